@@ -78,8 +78,8 @@ impl Config {
         with_port(host, self.peer_port().unwrap_or(0))
     }
 
-    /// The address advertised to clients: `client.advertise`, or else the only bind address. With several bind
-    /// addresses or a wildcard, it uses the host advertised to peers.
+    /// The address advertised to clients: `client.advertise`, or else the only bind address. It uses the host
+    /// advertised to peers if there are several bind addresses or a wildcard, or if only the bind address is loopback.
     pub fn client_address(&self) -> String {
         let port = self.client_port();
         if !self.client.advertise.is_empty() {

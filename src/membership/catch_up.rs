@@ -1,9 +1,9 @@
-//! Pulls a range of facts from every reachable peer, and knows when that is complete. Gossip rounds spread the same
-//! facts, but never report that they are done.
+//! Pulls a range of facts (gossiped cluster settings, such as ACL users) from every reachable peer, and detects when
+//! that is complete. Gossip rounds spread the same facts, but never report that they are done.
 //!
-//! The node sends each peer ordinary digests, one page of the range at a time. A page ends at a key that no node
-//! stores. So a delta that resumes at that key answers that page, and holds all that the node lacked of it. Every
-//! release answers digests, so this needs no capability.
+//! The node sends each peer ordinary gossip digests, one page of the range at a time. Each page ends at an artificial
+//! key that no node stores. A delta whose `resume` is that key must therefore be the complete answer to that page.
+//! Every release answers digests, so this needs no capability.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,8 @@ use crate::types::{MonoMs, NodeId};
 /// A page is requested again after this time: a message was lost, or the answer did not fit into one.
 const RETRY_MS: u64 = 100;
 
-/// The node must become available even if its peers are silent. This is many times the delay of a busy peer.
+/// The time limit of a pull: the node must become available even if no peer answers. This is many times the delay of a
+/// busy peer.
 const LIMIT_MS: u64 = 5_000;
 
 /// The page that a peer has yet to answer.
@@ -89,8 +90,9 @@ impl CatchUp {
         }
     }
 
-    /// `up` has the peers that the failure detector trusts. On a busy machine it can suspect all of them at first, so
-    /// its word counts only once a peer has answered.
+    /// Returns the driver's next step. `up` has the peers that the failure detector considers up. On a busy machine it
+    /// can suspect all of them at first. So a suspected peer is skipped only after another has answered, or if its port
+    /// could not be reached.
     pub(crate) fn poll(&mut self, now: MonoMs, state: &State, up: &BTreeSet<NodeId>) -> Step {
         let is_down =
             |peer: &NodeId| !up.contains(peer) && (self.is_informed || self.refused.contains(peer));

@@ -6,6 +6,7 @@
 //! - `storage`: group commit, the commit log, flushing, loading and recovery.
 //! - `replication`, `repair`, `control`: the shared state of the layers with these names.
 //! - `status`, `clients`, `backup`: statistics, client state and backups.
+//! - `transaction`: this node's part in transactions across partitions.
 //! - `bootstrap`, `identity`: start-up and the node ID.
 //! - `sim_hooks`: hooks for the simulator.
 

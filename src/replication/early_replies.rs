@@ -1,7 +1,8 @@
-//! Answers a forwarded write after one round trip, if the entry node is an owner and W is 2.
+//! Answers a forwarded write after one round trip, if the client's node (the *entry node*) is an owner and W is 2.
 //!
-//! The seat reports that it has logged the write. The entry node's own clean copy is the second, and its receipt has
-//! the reply. That costs a message, so it is done only where a link is long.
+//! The seat reports that it has logged the write, which is the first of the two copies. The entry node's own copy is
+//! the second, if it is *clean* (`Holding::Clean`). The reply arrives with that copy, in its receipt. The report costs
+//! an extra message, so the seat sends it only if it has a high-latency link.
 
 use super::codec::framing::put_extended;
 use super::codec::{Outcome, put_answer};
@@ -14,8 +15,8 @@ use crate::peer::FrameKind;
 use crate::protocol::receipts::RequestId;
 use crate::types::NodeId;
 
-/// A link is long from this round trip on. The copy may arrive at another worker, which the waiting one notices only
-/// with its next frame or its 10 ms tick.
+/// The round-trip time from which a link counts as *long*. A shorter one may not gain: if the copy arrives at another
+/// worker, the waiting worker notices it only with its next frame or its 10 ms tick.
 const LONG_MS: u64 = 10;
 
 #[derive(Debug, Default)]

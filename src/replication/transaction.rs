@@ -2,6 +2,10 @@
 //!
 //! A step follows the rules of any write. It runs only at the partition's coordinator, an unseated coordinator reads
 //! other replicas first, and the answer waits for W. The driver (`server/transaction/seat.rs`) does the waiting.
+//!
+//! The driver calls `Participant::attempt`, which adds its requests to other replicas to a `Pass`. Once those have
+//! ended, `Participant::settle` makes the answer final, or clears it so that the driver tries again. See
+//! `protocol::transaction` for the terms *intent*, *ledger* and *decision*.
 
 mod steps;
 
@@ -33,7 +37,7 @@ use crate::types::{Database, Hlc, PartitionId};
 pub(crate) const SEAT_MOVING: &str =
     "TRYAGAIN the partition is changing its seat; nothing was written";
 
-/// The R of a transaction that may lock keys of which no owner can be read.
+/// A read quorum of zero. It lets a transaction lock keys even if none of their owners can be read.
 pub(crate) const R_NONE: u8 = 0;
 
 /// Keys to load from the disk.
@@ -69,41 +73,42 @@ impl Tenure {
 /// What a step waits for before it is tried again.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// The replicas that the pass waits for.
+    /// Replies from other replicas.
     Replicas,
     Load(ColdKeys),
-    /// Its ticket, or a timer.
+    /// A key lock. The step's `Ticket` or a timer wakes the driver.
     Lock,
     /// The end of a pause, or of back-pressure from the disk.
     Hold,
 }
 
-/// One step at its seat.
+/// The state of one step at its seat, kept across attempts.
 #[derive(Debug)]
 pub(crate) struct Participant {
     pub(crate) partition: PartitionId,
     step: Step,
-    /// Provisional until the pass has settled.
+    /// Provisional until `settle` has checked the replies of the replicas.
     answer: Option<Answer>,
+    /// The state of the read of other replicas that an unseated coordinator makes first.
     consulted: Consulted,
-    /// How many keys that read has covered.
+    /// The number of keys that `consulted` covers.
     consulted_keys: usize,
-    /// Other replicas have shown their copies. A resolve or a revoke sets it when it asks them, and ends if they do not
-    /// answer.
+    /// The step has read the copies of other replicas, and need not do so again. `Resolve` and `Revoke` set this when
+    /// they send the reads. If those fail, the step answers with a retry.
     is_confirmed: bool,
-    /// The answer counts only if this still holds.
+    /// If the node has lost this tenure when the replicas have replied, the answer becomes `Unreplicated`.
     tenure: Option<Tenure>,
-    /// The step has applied this intent, which was prepared at this time. W acknowledgements within the tenure confirm
-    /// that.
+    /// An intent with increments that the step has applied, the time of its prepare, and the tenure at the apply. W
+    /// acknowledgements within that tenure confirm that no other node will apply it.
     unconfirmed: Option<(IntentId, Hlc, Tenure)>,
-    /// The locks go once the answer is final.
+    /// Whether to release the transaction's locks in this partition once the answer is final.
     releases: bool,
     ticket: Option<Ticket>,
     /// A one-phase commit from another node must begin by this time, because its client may get `NOQUORUM` afterwards.
     deadline_us: Option<u64>,
 }
 
-/// What a worker lends to a step.
+/// The worker's state that a step borrows for one attempt.
 pub(crate) struct Bench<'a> {
     pub(crate) plane: &'a mut Plane,
     pub(crate) stage: &'a mut Stage,
@@ -147,7 +152,8 @@ impl Participant {
         self.ticket.as_ref()
     }
 
-    /// Tries the step. What it waits for in the pass is marked with `index`.
+    /// Tries the step, and returns what the driver must wait for. `index` is the step's position in the slice that
+    /// `settle` gets.
     pub(crate) fn attempt(&mut self, bench: Bench<'_>, terms: &Terms, index: usize) -> Pending {
         let Bench {
             plane,
@@ -296,7 +302,7 @@ impl Participant {
         if !cold.is_empty() {
             return Err(Pending::Load(cold));
         }
-        // The first read may have brought the intent, and with it more keys.
+        // Reading other replicas may have fetched the intent. Its keys then need a read too.
         if std::mem::replace(&mut self.consulted_keys, named.len()) < named.len() {
             self.consulted = Consulted::default();
         }
@@ -309,7 +315,8 @@ impl Participant {
         Ok(intent)
     }
 
-    /// The pass of the last attempts has settled. `is_logged`: this node's own log has their writes.
+    /// Updates the steps' answers once the requests in `pass` have ended, and releases the locks of finished steps.
+    /// `is_logged` says whether this node's commit log has their writes.
     pub(crate) fn settle(
         all: &mut [Self],
         pass: &mut Pass,
@@ -385,7 +392,8 @@ impl Participant {
     }
 }
 
-/// Whether all owners have full disks, so that the seat stays and serves the transactions that add no data.
+/// Whether all reachable owners are read-only, as with full disks, and this node can still delete. The seat then stays
+/// here and serves the transactions that add no data.
 #[cold]
 fn keeps_seat_for_deletes(node: &Node, partition: PartitionId) -> bool {
     let view = node.view.load();

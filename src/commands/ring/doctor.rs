@@ -9,7 +9,8 @@ use crate::resp::Argv;
 
 pub(super) fn doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let mut facts = Facts::of(context.node);
-    // The user of RING OTHERS is not known here.
+    // Key prefixes must not reach a user with restricted keys. The user behind a forwarded request (RING OTHERS) is
+    // unknown here, so it counts as restricted.
     if context.session.login.is_forwarded || key_filter(context.node, context.session).is_some() {
         facts.untagged.clear();
     }

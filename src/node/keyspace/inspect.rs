@@ -46,7 +46,7 @@ impl Locked<'_> {
         }
     }
 
-    /// The type that the key shows.
+    /// The type that clients see, or `None` for a missing key.
     pub fn kind(&mut self, key: &[u8]) -> Result<Option<Kind>, Refusal> {
         match self.peek(key) {
             Ok(shown) => Ok(shown.map(|_| Kind::String)),
@@ -84,7 +84,7 @@ impl Locked<'_> {
             }))
     }
 
-    /// The deadline of a key of any type; `None`: there is no such key.
+    /// The expiry time of a key of any type. Returns `None` for a missing key, and `Some(None)` for one without a TTL.
     pub fn expiry_of(&mut self, key: &[u8]) -> Result<Option<Option<WallMs>>, Refusal> {
         match self.peek(key) {
             Ok(shown) => Ok(shown.map(|shown| shown.expiry)),
@@ -157,7 +157,8 @@ impl Locked<'_> {
         (hasher.finish() | 2) & !LIVE | live
     }
 
-    /// Seconds since the key was used, or its frequency: OBJECT IDLETIME and FREQ.
+    /// Returns the key's idle seconds and its access frequency, for OBJECT IDLETIME and FREQ. Both decode the same
+    /// field, so only the one that the eviction policy tracks is meaningful.
     pub fn usage(&mut self, key: &[u8]) -> Option<(u32, u32)> {
         let place = self.place(key);
         let (now, database) = (self.used.now, self.database);
@@ -169,7 +170,7 @@ impl Locked<'_> {
         ))
     }
 
-    /// RESTORE's IDLETIME and FREQ: the one that the eviction policy counts takes effect.
+    /// Applies RESTORE's FREQ under an LFU eviction policy, and its IDLETIME otherwise.
     pub fn set_usage(&mut self, key: &[u8], idle: Option<u32>, frequency: Option<u8>) {
         let place = self.place(key);
         let (now, counts_frequency) = (self.used.now, self.used.frequency);
@@ -187,7 +188,7 @@ impl Locked<'_> {
         }
     }
 
-    /// Bytes that a key takes in the table: MEMORY USAGE.
+    /// The bytes that a key takes in memory, including its collection, for MEMORY USAGE.
     pub fn memory(&mut self, key: &[u8]) -> Option<usize> {
         let place = self.place(key);
         let space = self.partition(place.partition).space(self.database)?;

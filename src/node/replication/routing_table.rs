@@ -2,6 +2,8 @@
 //!
 //! It lists the known nodes and their reachability, and each partition's owners, seat and write targets. It is an
 //! immutable snapshot that is replaced on every change. A worker uses one view for a whole pipeline batch.
+//!
+//! While partitions move, several layouts are *live*. Reads use one of them, and writes go to all.
 
 use std::sync::Arc;
 
@@ -20,7 +22,7 @@ impl NodeIndex {
     pub const ME: Self = Self(0);
 }
 
-/// One node.
+/// A node's entry in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
     /// The node's permanent ID.
@@ -41,9 +43,9 @@ pub struct Known {
     pub(crate) replica_port: Option<u16>,
     /// The release that it ran at its last start; empty: unknown.
     pub(crate) version: String,
-    /// Belongs to the layout that is read.
+    /// It is in the layout that reads use.
     pub member: bool,
-    /// Belongs to a layout that is written: connections to it are kept.
+    /// It is in a layout that receives writes, so this node keeps connections to it.
     pub linked: bool,
     /// The failure detector considers it up. This affects routing, but never membership.
     pub reachable: bool,
@@ -105,7 +107,7 @@ pub struct Share {
     pub to: SmallVec<[NodeIndex; 3]>,
 }
 
-/// One partition.
+/// Where the reads and writes of one partition go.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
     /// Its owners, first owner first.
@@ -160,15 +162,15 @@ pub struct View {
     pub least: u64,
     /// All nodes seen since the start, this node first.
     pub nodes: Vec<Known>,
-    /// By partition; shared by all views that route alike.
+    /// Indexed by partition. Successive views share it while the routes are unchanged.
     pub routes: Arc<[Route]>,
-    /// Replicas, clipped to the members.
+    /// The number of replicas in the read layout. It is at most the number of members.
     pub n: u8,
     /// The highest N of any live layout, which caps the write quorum.
     pub widest: u8,
-    /// Read quorum, clipped.
+    /// The read quorum, capped at `n`.
     pub r: u8,
-    /// Write quorum, clipped.
+    /// The write quorum, capped at `widest`.
     pub w: u8,
     /// How many of the W acknowledgements need an fsync.
     pub dw: u8,

@@ -1,4 +1,7 @@
 //! The partition sync state machine: queues and runs the syncs that this node starts.
+//!
+//! A sync compares one partition with one peer, a page of digests at a time. A *claim's sync* fetches the writes that
+//! this node needs before it takes a seat. Syncs queue in *lanes*, each with its own concurrency limit.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -134,6 +137,7 @@ impl Exchanges {
         other.or(done).map(MonoMs)
     }
 
+    /// Moves the claim syncs of these partitions to the background lane, because the node now has their seats.
     fn seated(&mut self, partitions: &Partitions) {
         let has_all = |job: &Job| job.is_claim() && partitions.contains(job.partition);
         let mut background = VecDeque::new();
@@ -151,6 +155,7 @@ impl Exchanges {
         queue.append(&mut background);
     }
 
+    /// Queues a sync. A repair extends an existing sync with the same target, and any other sync replaces it.
     fn wanted(&mut self, wanted: Option<Job>) {
         let Some(mut wanted) = wanted else {
             return;
@@ -176,6 +181,7 @@ impl Exchanges {
         queue.push_back(wanted);
     }
 
+    /// Starts queued syncs while their lanes have free slots.
     fn begin(&mut self, now: MonoMs, effects: &mut Vec<Effect>) {
         self.done
             .retain(|_, (.., at)| at.0.saturating_add(AFTER_MS) > now.0);
@@ -204,6 +210,7 @@ impl Exchanges {
         self.waiting = waiting;
     }
 
+    /// Handles the result of comparing the Merkle trees.
     fn looked(
         &mut self,
         now: MonoMs,

@@ -1,4 +1,5 @@
-//! The executor's side of the commit: which steps it sends, and how the transaction ends.
+//! The executor's side of the commit: which steps it sends, and how the transaction ends. The parent module defines
+//! *executor*, *intent*, *home* and *decision*.
 //!
 //! ```text
 //!   no written partition      Validate
@@ -24,7 +25,8 @@ use super::ledger::{Decision, Participants};
 use super::message::{Answer, Answers, CONTENDED, Reads, Replies, Step, Steps, UNANSWERED, Writes};
 use crate::types::{PartitionId, WallMs};
 
-/// A single written partition commits in one phase if its effects are larger, because an intent would copy them.
+/// A single written partition with more bytes of effects than this commits in one phase, because an intent would copy
+/// them.
 const OPTIONAL_INTENT_BYTES_MAX: usize = 64 * 1024;
 
 /// What a transaction has read and written, by partition.
@@ -34,6 +36,7 @@ pub(crate) struct Plan {
     pub(crate) effects: BTreeMap<PartitionId, Vec<Effect>>,
     pub(crate) now: WallMs,
     pub(crate) denyoom: bool,
+    /// Unseated coordinators may prepare the transaction.
     pub(crate) is_sloppy: bool,
     /// All members know [`Step::Pop`].
     pub(crate) may_revoke: bool,
@@ -57,7 +60,7 @@ pub(crate) enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Send(Steps),
-    /// The same after a pause: a seat is moving or unreachable.
+    /// Send these steps after a pause, because a seat is moving or unreachable.
     Resend(Steps),
     /// The attempt is over. Nothing waits for the answers to `cleanup`.
     End {
@@ -84,7 +87,7 @@ enum Phase {
     Resolve(Replies),
 }
 
-/// See the module's head.
+/// The state machine of one commit. The driver sends the steps in each `Next`, and passes the answers back.
 #[derive(Debug)]
 pub(crate) struct Commit {
     phase: Phase,
@@ -232,9 +235,9 @@ impl Commit {
                 for (at, answer) in answers {
                     match answer {
                         Answer::Done { replies } => all.extend(replies),
-                        // A second try would find no intent, and take that for a replicated apply.
+                        // A retry would find no intent, and wrongly conclude that the effects have been replicated.
                         Answer::Unreplicated => return self.give_up(),
-                        // Or it could reach another coordinator, whose increments would count as well.
+                        // A retry could reach another coordinator, which would apply the increments again.
                         Answer::Lost if self.participants.is_sloppy => return self.give_up(),
                         _ => again.push((at, resolve(Verdict::Commit))),
                     }
@@ -259,7 +262,7 @@ impl Commit {
                 let error = std::mem::take(error);
                 self.abort(Outcome::Restart(error))
             }
-            // Recovery will remove the elements.
+            // The commit is decided, so recovery will remove the popped elements. The client must get them.
             Phase::Resolve(_) if self.is_blocking_pop => end(Outcome::Committed(Replies::new())),
             _ => end(Outcome::InDoubt),
         }
@@ -289,7 +292,8 @@ impl Commit {
         if let Some(outcome) = failure(answers) {
             return self.abort(outcome);
         }
-        // An undisputed home may have replicas on the other side of a new network partition, and those may abort.
+        // If the home was seated when it prepared, only a seated node may decide. A new network partition may have cut
+        // it off from replicas that abort the transaction.
         let seated = (self.participants.home, Answer::Prepared { is_seated: true });
         let is_strict = answers.contains(&seated);
         self.phase = Phase::Decide {

@@ -1,7 +1,8 @@
 //! Decides which commands of a pipeline wait for earlier ones in other partitions.
 //!
-//! Commands in different partitions run concurrently. That is wrong where one announces or guards another: a push
-//! announces its payload, and `SET NX` guards what follows. Writes of one partition reach their seat in order anyway.
+//! Commands in different partitions run concurrently, with two exceptions. A push waits for earlier writes, because a
+//! consumer that pops a job's ID expects the job's data to exist. And every command waits for an earlier conditional
+//! write, because `SET NX` may take a lock for what follows. Writes of one partition reach their seat in order anyway.
 
 use crate::commands::{Command, Dependence, Group, is_script, queued};
 use crate::resp::Argv;
@@ -20,7 +21,7 @@ enum Kind {
     #[default]
     Read,
     Write,
-    /// Adds to a list, a sorted set or a stream, with the command of this number.
+    /// Adds to a list, a sorted set or a stream. Holds the command's number in the registry.
     Push(u16),
     /// A script or an EXEC, which may push.
     Program,
@@ -54,7 +55,7 @@ impl Role {
     }
 }
 
-/// The partitions of some requests.
+/// The partitions that a group of running requests uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Extent {
     #[default]
@@ -64,7 +65,7 @@ enum Extent {
 }
 
 impl Extent {
-    /// Whether a request in these partitions could overtake one of them.
+    /// Whether a new request in `partitions` could overtake a request of this group.
     fn is_apart_from(self, partitions: &[PartitionId]) -> bool {
         match self {
             Self::None => false,
@@ -87,12 +88,13 @@ pub(in crate::replication) struct Fence {
     has_reads: bool,
     writes: Extent,
     conditions: Extent,
-    /// The kind of the last write, and the writes before the run of that kind began.
+    /// The kind of the last write, and the partitions written before the current series of writes of that kind.
     run: (Kind, Extent),
 }
 
 impl Fence {
-    /// Notes a request that begins. False: it must wait until the others have ended.
+    /// Registers a request as running, or returns false if it must wait for the running ones to end. `is_strict` is set
+    /// if `client.pipeline_order` is `strict`.
     #[inline]
     pub(in crate::replication) fn admit(
         &mut self,
@@ -100,7 +102,7 @@ impl Fence {
         partitions: &[PartitionId],
         is_strict: bool,
     ) -> bool {
-        // A run of one command is a bulk load, in which no push announces another.
+        // A series of the same command is a bulk load, so its pushes wait only for the writes before the series.
         let before_run = if self.run.0 == role.kind {
             self.run.1
         } else {

@@ -1,4 +1,7 @@
 //! An owner's side of the search for lost writes: the internal request `receipts`.
+//!
+//! If a seat fails before it answers a forwarded write, the client's node (the *entry node*) asks the other owners
+//! whether they have received that write. See `protocol::receipts`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +14,7 @@ use crate::types::{NodeId, PartitionId};
 use crate::version::wire::{Reader, put_varint};
 use crate::worker::Worker;
 
+/// The entry node's request for the state of some writes.
 pub(super) struct Inquiry {
     /// The node that the writes were sent to, and how long ago.
     pub(super) seat: NodeId,
@@ -44,7 +48,7 @@ impl Inquiry {
         })
     }
 
-    /// One report for each request. `None`: the keys could not be spread.
+    /// Returns one report for each of `ids`, or `None` if copying the keys to the other owners failed.
     pub(super) async fn answer(&self, worker: &Worker) -> Option<Vec<Report>> {
         let node = &worker.node;
         let sent = (self.seat, node.mono_us().saturating_sub(self.age_us));
@@ -58,7 +62,8 @@ impl Inquiry {
         Some(reports)
     }
 
-    /// Sends the keys to all other reachable owners. Fails unless `w` owners have each key then.
+    /// Sends the written keys to the other reachable owners, except the failed seat. Fails unless at least `w` owners
+    /// then have each key.
     async fn spread(&self, worker: &Worker, w: u8) -> Option<()> {
         let (node, view) = (&worker.node, worker.node.view.load_full());
         let seat = view.index_of(self.seat);
@@ -95,7 +100,7 @@ impl Inquiry {
 pub(in crate::server) async fn serve(worker: &Worker, body: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let inquiry = Inquiry::decode(body)?;
-    // The entry node waits no longer.
+    // After this time, the entry node has stopped waiting for the answer.
     let limit = Duration::from_millis(2 * worker.node.view.load().request_timeout_ms);
     let reports = tokio::time::timeout(limit, inquiry.answer(worker)).await;
     for report in reports.ok()?? {

@@ -30,7 +30,7 @@ use crate::worker::transactions::{Finish, Queued};
 /// Once a commit is proposed the executor keeps trying for at least this long, which outlasts a failover.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
 
-/// An attempt that still finds new keys after this long ends. Its script names other keys in each run.
+/// The time limit for finding all keys of an attempt. It stops a script that uses different keys in each run.
 const DISCOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// A node that takes longer to count its subscribers counts as having none.
@@ -39,7 +39,8 @@ const AUDIENCE_PATIENCE: Duration = Duration::from_millis(250);
 /// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
 const FORGET_DELAY: Duration = Duration::from_millis(10);
 
-/// The decision of a pop waits this long for the next pop in its partition.
+/// The next pop in a partition deletes the decision of the previous one. If none comes within this time, the executor
+/// sends a `Forget`.
 const POP_FORGET_DELAY: Duration = Duration::from_millis(100);
 
 /// With a pause that doubles, these retries span 0.6 s.
@@ -75,7 +76,8 @@ impl Attempt {
         }
     }
 
-    /// Runs the jobs. It finishes and removes those that commit or make a query.
+    /// Runs and commits the jobs. A job gets its result and leaves `jobs` if it commits, or if it first needs the reply
+    /// to a query. The others stay for the caller to retry or fail.
     pub(super) async fn run(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
         let (workspace, complete) = match self.draft(jobs).await {
             Ok(drafted) => drafted,
@@ -113,6 +115,8 @@ impl Attempt {
         outcome
     }
 
+    /// Locks the declared keys, and runs the jobs on copies. A run guesses the values of undeclared keys and the
+    /// numbers of subscribers. This fetches the real ones, and repeats the run until it completes with no wrong guess.
     async fn draft(&mut self, jobs: &mut Vec<Queued>) -> Result<(Workspace, Complete), Outcome> {
         let worker = Rc::clone(&self.worker);
         let (node, began) = (&worker.node, worker.node.clock.now());
@@ -283,7 +287,8 @@ impl Attempt {
                     let next_commit = worker.transactions.committing.notified();
                     let _ = tokio::time::timeout(FORGET_DELAY, next_commit).await;
                 }
-                // Recovery leaves the keys of a sloppy intent locked for a second, so its abort must find a moving seat.
+                // Recovery would leave the keys of a sloppy intent locked for a second. So retry the abort, in case the
+                // seat is moving.
                 let retries = if terms.is_sloppy {
                     SLOPPY_CLEANUP_RETRIES
                 } else {

@@ -20,22 +20,23 @@ use crate::worker::Worker;
 /// A step travels over at most this many links.
 const HOPS_MAX: u8 = 2;
 
-/// For each hop, the sender waits this much and a round trip longer than the seat, so that it gets the seat's own account.
+/// For each hop, the sender waits this much plus a round trip longer than the seat does. It then gets the seat's answer
+/// instead of timing out first.
 const SLACK_MS: u64 = 200;
 
-/// A step with a longer wait than this may also wait for a seat that is busy with long work.
+/// If `Terms::wait_ms` exceeds this, the sender may extend its timeout while the seat is busy with a long operation.
 const BRIEF_WAIT_MS: u64 = 500;
 
 const UNREACHABLE: &str =
     "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written";
 
-/// One answer for each step.
+/// Sends each step to its seat, and returns one answer per step, in any order.
 pub(super) async fn send(worker: &Worker, terms: Terms, steps: Steps) -> Answers {
     relay(worker, terms, steps, (None, None)).await
 }
 
-/// The same for steps that another node has sent. `deadline_us` is the time by which a one-phase commit must begin,
-/// and `id` names its receipt.
+/// Runs the steps that this node coordinates, and sends the others to their seats. For steps from another node,
+/// `deadline_us` is the time by which a one-phase commit must begin, and `id` identifies its receipt.
 async fn relay(
     worker: &Worker,
     terms: Terms,
@@ -133,7 +134,7 @@ async fn relay(
     answers
 }
 
-/// Asks the other owners for the answer to a one-phase commit.
+/// Asks the other owners for the result of a one-phase commit that the seat has not answered.
 async fn recover(worker: &Worker, lost: LostWrite, wait_ms: u64) -> Option<Box<[u8]>> {
     let deadline = worker.node.clock.now() + Duration::from_millis(wait_ms);
     let Finding::Reply(reply) = lost_writes::find(worker, &[lost], deadline).await.pop()? else {

@@ -1,6 +1,7 @@
 //! Socket utilities for peer links.
 //!
 //! - `fault_injection`: breaks links for `RING CUT`.
+//! - `path`: dials a peer directly or through a relay.
 //! - `reconnect`: the reconnect policy.
 //! - `shared_writer`: a writer that several tasks share.
 

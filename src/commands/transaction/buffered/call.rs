@@ -1,4 +1,7 @@
-//! One command on a transaction's copies, from a client or from a script.
+//! Runs one command of a transaction or script on local copies of its keys.
+//!
+//! The copy of a large collection is an *excerpt*, which has only some elements. The copy of a key that is not locked
+//! yet is a *guess*. The *draft* records what the current run has done and what it still needs.
 
 use super::queries;
 use crate::commands::dispatch::{self, Ended, named, next_cold};
@@ -11,14 +14,16 @@ use crate::types::Database;
 /// A run stops after this many commands on guessed copies. A script may loop for ever on a wrong guess.
 const SPECULATIVE_CALLS_MAX: usize = 20_000;
 
-/// The command did not run. It needs more of this key if that is an excerpt. Otherwise the draft says what it needs.
+/// The command did not run because data is missing. If `key` names an excerpt, the command needs more of that
+/// collection. Otherwise the draft records what is missing.
 #[derive(Debug)]
 pub(in crate::commands) struct Interrupt {
     pub(in crate::commands) database: Database,
     pub(in crate::commands) key: Text,
 }
 
-/// Runs a command and leaves its reply in `context`. If the seat is to replay it, returns the number of that reply too.
+/// Runs a command and leaves its reply in `context`. If the seat must run the command again at commit, also returns the
+/// number that identifies the seat's reply, which replaces this one.
 pub(in crate::commands) fn call(
     context: &mut Context<'_>,
     (command, argv): (&'static Command, Argv<'_>),
@@ -91,7 +96,8 @@ fn supply(
                 .draft()
                 .sources
                 .require_seat(Key::new(database, name));
-            // An excerpt has no real versions, and the seat cannot replace a reply that a script has used.
+            // These commands read versions, which an excerpt lacks. A replay at the seat would be too late for a
+            // script, which uses the reply at once. So a script needs the full record.
             keys.forget_places();
             if is_from_script && !command.write && keys.first_cold(std::iter::once(name)).is_some()
             {
@@ -144,7 +150,8 @@ fn replayed_key(
     })
 }
 
-/// Keeps a message for after the commit, and answers with the subscribers on all nodes; for SPUBLISH, on this one.
+/// Defers a message until after the commit. Replies with the number of subscribers on all nodes, or on this node for
+/// SPUBLISH. Until the other nodes have been asked, the local number serves as a guess.
 fn publish(context: &mut Context<'_>, argv: Argv<'_>, is_sharded: bool) -> Ended {
     let (channel, stage) = (argv.get(1).unwrap_or_default(), &mut context.keys.stage);
     let draft = stage.draft();

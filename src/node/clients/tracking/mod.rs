@@ -1,5 +1,8 @@
 //! Client-side caching: turns changes of keys into invalidations (`docs/internals/tracking.md`).
 //!
+//! A *notice* names a changed key. Each node appends its notices to a *feed*, and a node with tracking clients reads
+//! the feeds of all its peers.
+//!
 //! - `notices`: the keys that a worker has changed.
 //! - `table`: this node's tracking clients, and the keys that they have read.
 
@@ -27,7 +30,7 @@ use crate::types::{Hlc, MonoMs, NodeId, WallMs};
 /// How far the clock of a seat may be ahead of this node's when this node answers an unconfirmed read.
 const SKEW_MS: u64 = 10_000;
 
-/// With more keys whose siblings expire, everything is invalidated.
+/// The limit on entries in `Tracking::expiring`. Above it, the node clears them and invalidates all keys.
 const EXPIRING_MAX: usize = 100_000;
 
 /// A peer whose feed this node reads.
@@ -35,7 +38,7 @@ const EXPIRING_MAX: usize = 100_000;
 pub(crate) struct Source {
     /// The peer has more notices.
     pub(crate) wake: Notify,
-    /// Replies that wait for the next read, which drops these senders when it has ended.
+    /// One sender for each client reply that waits for the next read of the feed. The read drops them when it ends.
     pub(crate) waiting: Mutex<Vec<oneshot::Sender<()>>>,
     /// A reply has begun to wait.
     pub(crate) urgent: Notify,
@@ -46,10 +49,12 @@ pub(crate) struct Source {
 /// The tracking state of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
-    /// A write loads these two under its partition's lock. So it sees them if it follows a tracked read of its key.
+    /// A write loads this flag and `has_feed` under its partition's lock. So a write that follows a tracked read of its
+    /// key sees their new values.
     has_clients: AtomicBool,
     has_feed: AtomicBool,
-    /// Copies of the seat's writes up to this hybrid time are reported too.
+    /// Normally only the seat reports a write. This replica also reports writes with timestamps up to this one: see
+    /// `Node::note_unconfirmed_read`.
     echoes_until: AtomicU64,
     table: Mutex<Table>,
     feed: Mutex<Option<Feed>>,
@@ -120,7 +125,7 @@ impl Tracking {
         }
     }
 
-    /// Reports encoded notices of this node's copies, here and to peers.
+    /// Delivers the encoded notices of local changes to this node's clients, and appends them to the feed.
     fn publish(&self, notices: &[u8]) {
         if self.has_clients() {
             self.invalidate(Notice::decode_all(notices).as_deref());
@@ -141,7 +146,8 @@ impl Tracking {
         self.change_feed(Feed::skip);
     }
 
-    /// A record is being read. The node reaps it when its last sibling expires, but the first changes what it shows.
+    /// Schedules an invalidation for when the first sibling of a record expires. That can change the visible value, but
+    /// ordinary expiry reports the key only when its last sibling expires.
     pub(crate) fn note_siblings(&self, key: &[u8], record: &Record, now: WallMs) {
         if self.is_on()
             && record.siblings().len() > 1
@@ -151,7 +157,7 @@ impl Tracking {
         }
     }
 
-    /// Reports the keys of [`Self::note_siblings`] whose time has come.
+    /// Sends the invalidations that [`Self::note_siblings`] has scheduled up to `now`.
     pub(crate) fn publish_due(&self, now: WallMs) {
         let mut expiring = self.expiring.lock();
         if expiring.len() > EXPIRING_MAX {
@@ -183,7 +189,7 @@ impl Tracking {
         feed.read(reader, position, now)
     }
 
-    /// The peers to wake. `None`: the feed is closed, which it is now if no peer reads it any more.
+    /// Closes the feed if no peer reads it any more. Returns the peers with unread notices, or `None` if it is closed.
     pub(crate) fn tend_feed(&self, now: MonoMs) -> Option<Vec<NodeId>> {
         let mut feed = self.feed.lock();
         if feed.take_if(|feed| feed.is_expired(now)).is_some() {
@@ -243,8 +249,8 @@ impl Node {
         self.tracked_peers().iter().all(is_tried)
     }
 
-    /// This node shows a copy that the seat has not confirmed. The seat may have reported a newer write already, so
-    /// this node reports that write again when it arrives.
+    /// Records that this node answers a read from a copy that the seat has not confirmed. The seat may have reported a
+    /// newer write already, so this node reports that write again when it arrives.
     #[inline]
     pub(crate) fn note_unconfirmed_read(&self) {
         let tracking = &self.keyspace.tracking;

@@ -1,4 +1,4 @@
-//! Installs a record in the table and the write batch, and updates counts, sizes and the expiry index.
+//! Installs a record in the memtable and the write batch, and updates counts, sizes and the expiry index.
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::slab::Collections;
@@ -18,7 +18,7 @@ pub(in crate::node) struct Write<'k> {
     pub(in crate::node) place: Place,
     pub(in crate::node) database: Database,
     pub(in crate::node) key: &'k [u8],
-    /// Some version has a value (expired or not): the key counts.
+    /// Some version has a value, expired or not, so the key is included in the key count.
     pub(in crate::node) live: bool,
     /// When the key's last version expires.
     pub(in crate::node) expiry: Option<WallMs>,
@@ -48,8 +48,9 @@ impl Write<'_> {
         );
     }
 
-    /// Puts the record into the table with these further state bits. `note` stages the write. The caller passes
-    /// the digests of the old and the new record if it knows them.
+    /// Puts the record into the memtable, and sets the extra entry flags in `state`. `note` adds the write to the
+    /// batch, and gets the change in the key count (-1, 0 or 1). The caller passes the Merkle digests of the old and
+    /// the new record if it knows them.
     #[inline]
     pub(in crate::node::keyspace) fn install(
         &self,
@@ -136,6 +137,7 @@ impl Write<'_> {
         );
     }
 
+    /// Updates the key count, the expiry index and the queue of tombstones.
     #[inline]
     fn index(&self, space: &mut Space, token: Token, change: i8) {
         space.keys = space.keys.saturating_add_signed(i64::from(change));
@@ -148,7 +150,7 @@ impl Write<'_> {
     }
 }
 
-/// Whether an entry refers to a tree-form collection.
+/// Whether an entry refers to a tree-form collection: one that is stored in the slab, and not packed into the entry.
 #[inline]
 pub(in crate::node) fn is_tree(found: &Entry) -> bool {
     found.is(entry::COLLECTION) && !matches!(record::peek(found.record()), Ok(Peek::Packed))

@@ -1,7 +1,7 @@
-//! Builds the filter of a partition's cold keys from the LSM tree.
+//! Builds the Bloom filter of a partition's cold keys from the LSM tree.
 //!
-//! A partition has no filter after a start, and deleted keys stay in a filter. Both cause lookups that find nothing.
-//! Once those have cost as much as a scan, the partition is queued here.
+//! A partition has no filter after a restart, and deleted keys stay in a filter. Both cause disk lookups that find
+//! nothing. Once those have cost as much as a scan, the partition is queued for one.
 
 use std::ops::ControlFlow;
 
@@ -26,7 +26,7 @@ pub(in crate::node::storage) struct FilterScan {
 type Step = (Vec<(Database, Token)>, Option<Vec<u8>>);
 
 impl Durable {
-    /// Continues the scan, or begins the next one. False: none is due. Blocks.
+    /// Runs one step of the scan, or begins the next queued one. Returns false if there is neither. Blocks on disk I/O.
     pub(in crate::node::storage) fn scan_filter(&self, scan: &mut Option<FilterScan>) -> bool {
         if let Some(running) = scan.take() {
             *scan = self.continue_scan(&running);
@@ -60,7 +60,7 @@ impl Durable {
             return None;
         }
         let Ok((found, next)) = step else {
-            // Commands report the keys that they cannot read.
+            // Continue without a filter. A command that needs an unreadable key will report the error.
             partition.cold = ColdFilter::default();
             return None;
         };
@@ -85,11 +85,12 @@ impl Durable {
                     return ControlFlow::Continue(());
                 };
                 if entries >= STEP_ENTRIES || bytes >= STEP_BYTES {
-                    // The filter holds tokens, so the rest of this token can be skipped, such as a collection's elements.
+                    // The filter holds tokens, so skip this token's other entries, such as a collection's elements.
                     found.push((at.database, at.token));
                     next = Some(token_range(scan.partition, at.database, at.token, at.token).1);
                     return ControlFlow::Break(());
                 }
+                // Leave out records that FLUSHDB has deleted.
                 let is_flushed =
                     |(_, record)| unflushed(&self.keyspace, at.database, record).is_none();
                 if at.rest.is_empty() && !parse_record_value(at.name, value).is_some_and(is_flushed)

@@ -15,7 +15,7 @@ use crate::types::{Database, PartitionId, Token};
 /// A batch is full at this many keys and elements. Other clients' loads wait behind it.
 const ITEMS_MAX: usize = 256;
 
-/// The same work is searched for cold keys this many more times.
+/// How often the same part of a queue may be searched again for cold keys.
 const REPEATS_MAX: u8 = 3;
 
 /// A key, in the order of the LSM tree.
@@ -24,7 +24,7 @@ type Name = (PartitionId, Database, Token, Box<[u8]>);
 /// What a batch needs of one key.
 #[derive(Debug, Default)]
 pub(in crate::node::storage) struct Need {
-    /// A command waits for it, and has left what it lacks in `Space::wanted`.
+    /// A command waits for this key. `Space::wanted` lists the parts that the command needs.
     pub(super) is_required: bool,
     /// The elements that later commands name, if it is a large collection.
     pub(in crate::node::storage) cells: Cells,
@@ -37,18 +37,19 @@ impl Need {
     };
 }
 
-/// Limits how often a queue of waiting work is searched for cold keys. A key may be evicted again before its turn,
-/// which is worth another search. But work that always waits, or a cache that is too small, must not cause one each
-/// time.
+/// Limits how often a queue of waiting commands is searched for cold keys. A loaded key may be evicted before its
+/// command runs, so a few repeats are allowed. Without a limit, commands that always wait, or a cache that is too
+/// small, would cause one search per command.
 #[derive(Debug, Default)]
 pub(crate) struct Searches {
-    /// The position in the queue where the last first search has ended.
+    /// The queue position up to which commands have been searched. A search that starts before it is a repeat.
     end: u64,
     repeats: u8,
 }
 
 impl Searches {
-    /// Runs `search` for the work that waits at `position`, if that is due. It gives the position where it has stopped.
+    /// Calls `search` for the command at `position`, unless the repeats are used up. `search` returns the position at
+    /// which it stopped.
     pub(crate) fn run(&mut self, position: u64, search: impl FnOnce() -> u64) {
         if position >= self.end {
             (self.end, self.repeats) = (search(), 0);
@@ -173,7 +174,8 @@ impl Node {
         self.sift(database, key).await;
     }
 
-    /// Loads the first cold keys among these, as many as fit one batch. Gives the number of keys that it has checked.
+    /// Checks up to `ITEMS_MAX` of these keys, and loads the cold ones. Returns the number of keys checked, or of all
+    /// keys if none can be cold.
     pub(crate) async fn load_ahead<'a>(
         &self,
         keys: impl Iterator<Item = (Database, &'a [u8])>,

@@ -4,9 +4,12 @@
 //! number of elements before it. The landmarks divide the collection into *sections*. An element's rank is found by
 //! counting from a landmark, so at most one section must be loaded.
 //!
-//! Invariant: unloaded elements never move, so only loading changes their count before a landmark. The code assumes
-//! that a section's unloaded elements are contiguous, and follow the range that is loaded from the section's start.
-//! That is exact for every rank that a caller may query, and elsewhere it keeps neighbours adjacent.
+//! Invariant: an element is loaded before it changes, so only loading changes the number of unloaded elements before a
+//! landmark. Their positions within a section are unknown. The code treats them as one block, directly after the loaded
+//! range at the section's start. That is exact once the caller has loaded what the `lacking_*` methods return. Other
+//! loaded elements may get a wrong rank, but neighbours still get consecutive ranks.
+//!
+//! In the names below, `here` means loaded and `unread` means not loaded.
 
 use std::ops::Range;
 
@@ -27,7 +30,7 @@ const SECTION_CELLS: usize = 256;
 /// The logical size of a landmark, excluding its member.
 const LANDMARK_BYTES: usize = 40;
 
-/// The sparse rank index. In a list, a mark's `score` holds a place.
+/// The sparse rank index. In a list, a mark's `score` holds the 64-bit prefix of an element's position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::record::collection) struct Landmarks {
     /// Sorted.
@@ -174,6 +177,7 @@ impl Sections<'_> {
         self.of.lacking_from(Kind::List, (place, is_back), cells)
     }
 
+    /// What must be loaded to have the first `cells` members of a span, or its last if `is_back`.
     fn by_score(self, span: Span, is_back: bool, cells: usize) -> Option<Lack> {
         let lack = self.of.lacking_scores(span.limited(is_back, cells))?;
         let is_all = self.of.touches_all(Kind::SortedSet, cells);

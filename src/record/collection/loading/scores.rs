@@ -246,7 +246,8 @@ impl Collection {
         Some(Lack::Scores(span.limited(is_back, most)))
     }
 
-    /// Records that all indexed members between two marks have been passed to [`Self::learn`].
+    /// Records that all indexed members between two marks have been passed to [`Self::learn`]. Forces a full load if
+    /// the index turns out to disagree with the header.
     pub fn learned_scores(&mut self, from: Mark, to: Mark) {
         if self
             .field_index

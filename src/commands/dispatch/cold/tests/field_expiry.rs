@@ -1,4 +1,7 @@
-//! A hash with field TTLs answers on disk as in memory, and is loaded in part.
+//! Tests that a hash with field TTLs gives the same replies from disk as from memory, without being fully loaded.
+//!
+//! A `Pair` runs each command on both engines and compares the replies. `cool` flushes and evicts all keys, and `pass`
+//! advances the clock.
 
 use super::*;
 use crate::commands::hash::tests::expiry::{all_ttls, by_chance, filling};
@@ -14,7 +17,7 @@ fn filled() -> Pair {
 impl OnDisk {
     fn reclaim_fields(&mut self) -> usize {
         let removed = self.bench.reclaim_fields();
-        // Any command commits the stage.
+        // Any command commits the pending write batch.
         self.run("PING");
         removed
     }
@@ -58,7 +61,7 @@ fn whatever_is_done_to_a_part_of_a_hash_is_done_to_the_whole() {
     ));
 }
 
-/// The header then names a latest deadline that no field has.
+/// After the HDEL, the header still stores the deleted field's expiry time as the latest one.
 #[test]
 fn a_hash_on_disk_ends_with_its_last_field_although_a_later_one_was_deleted() {
     let mut pair = filled();
