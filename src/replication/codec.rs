@@ -50,7 +50,7 @@ pub(super) const INNER: u8 = 4;
 
 /// Flag: a node that is not the seat has forwarded the command a second time. The receiver must run or refuse it.
 pub(super) const PASSED_ON: u8 = 8;
-/// The write has half the usual time to begin. Needs the capability `link-health`.
+/// Flag: the write has half the usual time to begin (see `link::request_age`). Needs the capability `link-health`.
 pub(super) const BRIEF: u8 = 16;
 /// The connection has chosen `READS AVAILABLE`. Needs the capability `available-reads`.
 pub(super) const READS_AVAILABLE: u8 = 32;
@@ -61,7 +61,7 @@ pub(super) const READS_STRICT: u8 = 64;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandItem<'a> {
     pub(super) flags: u8,
-    /// 2 or 3.
+    /// The client's RESP version: 2 or 3.
     pub(crate) protocol: u8,
     pub(super) database: Database,
     /// `r` and `w` are the quorums that the connection requested. 0 means the default.
@@ -85,7 +85,7 @@ pub(crate) struct Words<'a> {
 /// makes an older node run nothing.
 const AS_USER: &[u8] = b"AS";
 
-/// Puts a user before the words, if there is one.
+/// Prepends `AS` and the user's name and permissions to the arguments, if a user is given.
 pub(super) fn as_user(user: Option<Vec<u8>>, mut words: Vec<Box<[u8]>>) -> Vec<Box<[u8]>> {
     if let Some(user) = user {
         words.splice(..0, [AS_USER.into(), user.into()]);
@@ -93,10 +93,11 @@ pub(super) fn as_user(user: Option<Vec<u8>>, mut words: Vec<Box<[u8]>>) -> Vec<B
     words
 }
 
-/// This word and a client may come before all other words of a write. Needs the capability `tracking`.
+/// This keyword and a client's identity may precede the arguments of a write. Needs the capability `tracking`.
 const BY_CLIENT: &[u8] = b"BY";
 
-/// Puts a client with NOLOOP before the words, if there is one.
+/// Prepends `BY` and the client's identity, if one is given. A client that tracks keys with NOLOOP must get no
+/// invalidation for its own write.
 pub(super) fn by_client(writer: Option<Writer>, mut words: Vec<Box<[u8]>>) -> Vec<Box<[u8]>> {
     if let Some(writer) = writer {
         words.splice(..0, [BY_CLIENT.into(), encode_writer(writer).collect()]);
@@ -104,7 +105,7 @@ pub(super) fn by_client(writer: Option<Writer>, mut words: Vec<Box<[u8]>>) -> Ve
     words
 }
 
-/// Extension of command frames: the origin of the link's request IDs (8 bytes).
+/// Extension of command frames: the link's *origin* (8 bytes). It and a command's number form the request ID.
 pub(super) const ORIGIN: u64 = 2;
 
 /// Flag: the first two words are a request ID and a repeat mark. Either may be empty. Needs the capability `replies`.

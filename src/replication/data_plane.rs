@@ -35,7 +35,7 @@ pub struct Plane {
     pub(crate) waiting: Vec<Waiting>,
     /// A write in the next group waits for its replicas to fsync.
     pub(super) wants_disk: bool,
-    /// Keys of operations that peers refused, for the missed lists.
+    /// Keys of operations that peers refused or that `shed` skipped, for the missed lists.
     pub(super) refused: Vec<Missed>,
     /// Injected bugs: write while unseated without reading first, and count acknowledgements of shadowed writes.
     #[cfg(test)]
@@ -44,10 +44,11 @@ pub struct Plane {
     pub(super) pass_us: u64,
     /// New requests are queued, so the worker must flush another group.
     pub(super) is_asking: bool,
-    /// Acknowledgements that must not count yet, in the order in which they came.
+    /// Acknowledgements that wait for the seat state machine (see `quorum::acks`), in order of arrival.
     pub(super) held: Vec<Held>,
     /// Shadowed writes that are being restamped.
     pub(super) again: Again,
+    /// The partitions whose presumed seat has recently refused a forwarded write.
     pub(super) refusals: Refusals,
     pub(super) early: EarlyReplies,
     /// Until then, a write that cannot run is rejected without retries.
@@ -228,6 +229,7 @@ impl Plane {
         link.is_some_and(|link| link.is_full(self.in_flight_bytes_max))
     }
 
+    /// Takes the answer to a digest read. If `last` is set, an unanswered read is abandoned.
     pub(super) fn take_compared(
         &mut self,
         to: NodeIndex,
@@ -261,7 +263,7 @@ impl Plane {
         self.wake();
     }
 
-    /// The connection is closed, and its successor is [connected](Self::connected) next.
+    /// Handles a connection that was closed in order to replace it. The driver calls [`Self::connected`] next.
     pub(crate) fn replaced(&mut self, to: NodeIndex) {
         self.link(to).replaced();
         self.node.stats.peers.links.fetch_sub(1, Relaxed);

@@ -16,8 +16,9 @@ use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, WallMs};
 
-/// Expired hash fields that one call removes, shared among its hashes. Each hash gets at least the second number.
+/// The number of expired hash fields that one call of `Plane::end` removes, shared among its hashes.
 const FIELDS_AT_ONCE: usize = 1_000;
+/// The smallest share of one hash.
 const FIELDS_PER_HASH: usize = 8;
 
 impl Plane {
@@ -73,7 +74,8 @@ impl Plane {
         ended + fields
     }
 
-    /// Publishes the queued keyspace notifications that are this node's to announce. True: there were some.
+    /// Publishes the queued keyspace notifications for key misses, and for keys whose seat is this node. Discards the
+    /// others. Returns whether it published any.
     pub(crate) fn publish_events(&mut self) -> bool {
         let (node, mut has_published) = (Arc::clone(&self.node), false);
         let (events, view) = (&node.keyspace.events, node.view.load());

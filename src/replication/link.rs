@@ -46,6 +46,7 @@ struct Retained {
 struct Writes {
     /// The number of the last operation sent.
     last: u64,
+    /// The peer has acknowledged a commit up to this operation, and an fsync up to `synced`.
     committed: u64,
     synced: u64,
     /// No operation up to this number counts any more, because its refusal may have been forgotten. Its request has
@@ -62,7 +63,7 @@ struct Writes {
 }
 
 impl Writes {
-    /// The peer will never have these operations.
+    /// Records that the peer will never acknowledge these operations.
     fn give_up(&mut self, first: u64, last: u64) {
         match self.given_up.back_mut() {
             Some((_, end)) if *end + 1 == first => *end = last,
@@ -83,11 +84,11 @@ pub(crate) enum Compared {
     Equal,
     /// The replica has a different copy, so the read must run again.
     Grown,
-    /// It holds nothing.
+    /// The replica contributes nothing: it has no record, or its record could not be merged.
     Behind,
 }
 
-/// An answer to a digest.
+/// A replica's answer to a digest read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(super) compared: Compared,
@@ -95,7 +96,7 @@ pub(crate) struct Told {
     pub(super) ahead: Option<Box<Ahead>>,
     /// The replica's promised epoch, if requested.
     pub(super) promised: Option<Epoch>,
-    /// It counts towards R. A replica that finds nothing and has lost data does not.
+    /// Whether the answer counts towards R. "Not found" from a replica that has lost data does not.
     pub(super) heard: bool,
 }
 
@@ -141,19 +142,20 @@ pub struct Link {
     pub(super) grew_us: Option<u64>,
     /// The peer has lost data. Other replicas are asked first until this time.
     pub(super) lacks_until_us: u64,
-    /// It has refused a command: until then, in microseconds, writes get their full time to begin.
+    /// The peer has refused a command. Until this time, writes get the full window to begin instead of the brief one.
     pub(super) refused_until_us: u64,
     /// A pending read needs the peer's promised epoch.
     consulting: bool,
     pub(super) commands: Requests<Answered>,
     pub(super) clock: PeerClock,
-    /// Names this link in request IDs, from its first write on.
+    /// Identifies this link in request IDs. It is assigned at the first forwarded write that gets a receipt.
     pub(super) origin: Option<u64>,
     dates: outgoing::Dates,
     /// Scripts sent on this connection, each with this node's count of script flushes at the time.
     pub(super) scripts: BTreeSet<(u64, Name)>,
     /// Our index of each of the peer's actors.
     pub(super) actors: Vec<ActorIndex>,
+    /// How many of this node's actors have been sent on this connection.
     announced: usize,
     /// The floors in the peer's answers to reads.
     pub(super) floors: SentFloors,
@@ -203,6 +205,7 @@ impl Link {
             .collect()
     }
 
+    /// Sends the actors that the peer has not been sent yet, because operations refer to them by index.
     fn announce(&mut self, header: &Header, actors: &[Actor]) {
         let Some(new) = actors.get(self.announced..).filter(|new| !new.is_empty()) else {
             return;

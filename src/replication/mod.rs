@@ -13,6 +13,11 @@
 //! in the frames that arrive. A reply is sent only when W distinct nodes have committed its writes, or R nodes hold
 //! the data that it shows. A malformed frame closes its link.
 //!
+//! Some names recur in all files. The *entry node* is the node to which the client is connected. An *operation* is one
+//! log entry sent to a replica, and a *group* is all the writes that a worker commits together. A *pass* holds the
+//! pending replies of one pipeline batch. A *unit* is an EXEC, or the writes that a replica must merge together. A flag
+//! named `last` means that the request's time is up.
+//!
 //! - `route`: where a command runs.
 //! - `pipeline`, `quorum`: what its reply waits for.
 //! - `read_repair`: replicas that differ.

@@ -1,5 +1,9 @@
 //! `Pass`: the pending replies of one pipeline of requests, and what each still waits for. Most commands do not wait
 //! for one another (`order`, `fence`). Their replies leave together, in order, once the last of them has its quorum.
+//!
+//! The router (`Hook`) adds an `Item` for each reply that must wait. `Plane::poll` calls `Pass::advance` until every
+//! item is *settled*, which means that its outcome is known. Then `Pass::assemble` rewrites the connection's output,
+//! and retries the requests that need it.
 
 pub(super) mod fence;
 mod forwarded;
@@ -57,7 +61,7 @@ pub struct Asked {
 pub struct Anew {
     /// The request has run here, and its reads have since been compared with other owners.
     pub compared: bool,
-    /// It had been sent to another node, which did not run it.
+    /// The request was forwarded to another node, which gave no usable reply.
     pub refused: bool,
     /// The reads made before the write.
     pub consulted: Consulted,
@@ -82,6 +86,7 @@ pub(crate) enum Settled {
     Retry,
 }
 
+/// One wait of one request.
 #[derive(Debug)]
 pub(crate) struct Item {
     pub(super) span: Span,
@@ -98,11 +103,12 @@ const MANY: usize = 32;
 pub struct Pass {
     pub(super) items: Vec<Item>,
     pub(super) order: Order,
+    /// The outcomes of the first items, by index. Items settle in order.
     pub(super) settled: Vec<Settled>,
     /// The total size of the replies from other nodes.
     bytes: usize,
     overtime: Overtime,
-    /// The items that are lost writes with a tracer.
+    /// The indexes of the forwarded writes whose answers were lost, and may be recovered from receipts.
     lost: Vec<usize>,
     /// Published messages that peers have not confirmed yet, as node and request number.
     pub(super) told: Vec<(NodeIndex, u64)>,
@@ -212,7 +218,7 @@ impl Pass {
         indexes.zip(self.settled.drain(..))
     }
 
-    /// The request of this item was to be retried, and has been run outside the pass instead.
+    /// Sets the reply of an item that was due for a retry, after the caller has run its request outside the pass.
     pub(crate) fn resolve(&mut self, item: usize, reply: Vec<u8>) {
         if let Some(item) = self.items.get_mut(item) {
             item.waits = Waits::Replied(reply);
@@ -236,7 +242,7 @@ impl Pass {
         items.any(|item| matches!(&item.waits, Waits::Written { wanted, .. } if wanted.dw > 0 && !wanted.synced))
     }
 
-    /// Whether this many commands wait for a write quorum, and other nodes alone make up each of them.
+    /// Whether exactly `writes` commands wait for a write quorum, and each has it without this node's copy.
     pub(crate) fn is_replicated(&self, plane: &Plane, writes: usize) -> bool {
         let (mut count, mut last) = (0, None);
         for item in &self.items {
@@ -253,7 +259,7 @@ impl Pass {
         count > 0 && count == writes
     }
 
-    /// This node has fsynced all that it had written when the pass began to wait.
+    /// Records that this node has fsynced all that it had written when the pass began to wait.
     pub fn own_synced(&mut self) {
         for item in &mut self.items {
             if let Waits::Written { wanted, .. } = &mut item.waits {
@@ -323,7 +329,7 @@ impl Pass {
         self.is_told(plane, last)
     }
 
-    /// The settled replies from elsewhere that are errors or null. An error of this node is given as `-`.
+    /// The replacement replies that are errors or null. An error that the pass itself produced is given as `-`.
     pub(crate) fn failures_and_nulls(&self) -> impl Iterator<Item = (Span, &[u8])> {
         let items = self.items.iter().zip(&self.settled);
         items.filter_map(|(item, settled)| match settled {

@@ -82,6 +82,7 @@ impl Plane {
         true
     }
 
+    /// Handles a frame of answers to digest reads: merges the records that differ, and stores each result on the link.
     pub(super) fn compared(
         &mut self,
         from: NodeIndex,
@@ -127,7 +128,7 @@ impl Plane {
                 heard: !unheard.contains(&number),
             };
             match said {
-                // The read runs again, at the seat.
+                // A transaction has locked the key. The read runs again, at the seat.
                 Said::Equal if locked.contains(&number) => told.compared = Compared::Grown,
                 Said::Equal => {}
                 Said::Nothing | Said::Differs => {
@@ -201,7 +202,7 @@ impl Plane {
             actors,
         };
         let absorbed = locked.absorb_under(&incoming, floor);
-        // Another value could later occupy the same address.
+        // The early copy of a large value is found by its address, which another value could later occupy.
         locked.stage.ahead.clear();
         // The replica has no record, and its floor proves that the local version was deleted.
         let is_refuted = record.is_empty() && matches!(absorbed, Ok(Absorbed::Changed { .. }));

@@ -38,7 +38,9 @@ use seat_check::Observed;
 pub struct Served {
     /// Bytes for the driver to write.
     pub out: Vec<u8>,
+    /// Maps the peer's actor indexes to this node's.
     actors: Vec<ActorIndex>,
+    /// How many of this node's actors have been sent to the peer.
     announced: usize,
     floors: super::codec::watermarks::SentFloors,
     /// The number of the last operation received, committed or not.
@@ -46,9 +48,9 @@ pub struct Served {
     acknowledged: u64,
     /// Refused since the last acknowledgement.
     refused: Vec<u64>,
-    /// Merged since the last acknowledgement, but shadowed by a sibling (counterexample F6).
+    /// Merged since the last acknowledgement, but shadowed by a sibling (F6 in `docs/internals/counterexamples.md`).
     hidden: Vec<u64>,
-    /// An unidentified peer holds no seat.
+    /// The node at the other end. If this is `None`, the peer is treated as holding no seat.
     peer: Option<NodeId>,
     /// Merged writes whose seat epochs are not checked yet.
     observed: Observed,

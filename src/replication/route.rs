@@ -1,6 +1,10 @@
 //! Routing: `Hook` decides on which node a command runs.
 //!
 //! It sits between dispatch and the cluster, and also records what each reply waits for.
+//!
+//! Dispatch calls it through the trait `Elsewhere`, in three steps. `route` or `route_exec` chooses the node, and
+//! forwards the command if that is a peer. For a local command, `before` or `before_read` checks under the partition
+//! lock that it may run. Afterwards, `ran` or `ran_reads` adds its quorum wait to the `Pass`.
 
 mod atomicity;
 mod locate;
@@ -73,17 +77,17 @@ pub struct Hook<'a> {
     was_refused: bool,
     gate: LockGate,
     fence: Fence,
-    /// `client.pipeline_order`, once a command has needed it.
+    /// Whether `client.pipeline_order` is `strict`. The setting is read when a command first needs it.
     is_strict: Option<bool>,
     /// For a forwarded command, the time after which it must not begin to write.
     deadline_us: Option<u64>,
-    /// It was forwarded here as a brief write.
+    /// The command was forwarded here with half the usual time to begin (see `link::request_age`).
     came_brief: bool,
     /// The ID that a forwarded command keeps on its second hop.
     id: Option<RequestId>,
     /// Set if the command is the second run of a lost write.
     repeat: Option<Repeat>,
-    /// The first run may have arrived, so the second must not run.
+    /// The command is a repeat that must not run, because the first run may have arrived or the peer cannot check that.
     declines_repeat: bool,
     /// A write that cannot run now is retried.
     is_patient: bool,
@@ -173,6 +177,7 @@ impl<'a> Hook<'a> {
         self.pass.push_of(waits, Span::default(), asked);
     }
 
+    /// Queues a command on the link to `to`, and adds the wait for its reply to the pass.
     fn send_words<'k>(
         &mut self,
         session: &Session,
@@ -210,7 +215,7 @@ impl<'a> Hook<'a> {
     /// Whether a request may begin before the earlier ones of its pipeline have ended.
     #[inline]
     fn passes_fence(&mut self, session: &Session, send: &Send<'_>) -> bool {
-        // A retry, a forwarded request or a part of one has passed already.
+        // A retry, a forwarded request or a subrequest has passed the fence already, on the client's connection.
         if self.forwarded || session.is_reported {
             return true;
         }
@@ -227,6 +232,7 @@ impl<'a> Hook<'a> {
             .admit(role, &self.partitions, self.is_strict == Some(true))
     }
 
+    /// Decides whether a request whose keys are at `places` runs here, or is forwarded, split, postponed or refused.
     fn settle_route(&mut self, session: &Session, places: &Places, send: &Send<'_>) -> Routed {
         self.partitions.clear();
         places
@@ -269,7 +275,7 @@ impl<'a> Hook<'a> {
         if self.anyway {
             return Routed::Here;
         }
-        // A repeat is not passed on, because this node may still take the failed seat for alive.
+        // A repeat is not forwarded again, because this node may still consider the failed seat to be up.
         if self.forwarded && (self.passed_on || self.repeat.is_some() || !self.plane.is_up(to)) {
             return self.refuse(places, write);
         }
@@ -338,6 +344,7 @@ impl<'a> Hook<'a> {
 /// Why a node that is not the seat does not run a command; never seen by a client.
 const NOT_SEAT: &str = "TRYAGAIN not the seat";
 
+/// A request that is being routed.
 struct Send<'a> {
     write: bool,
     what: What<'a>,
@@ -345,6 +352,7 @@ struct Send<'a> {
 
 enum What<'a> {
     Command(&'static Command, Argv<'a>),
+    /// An EXEC. Its commands are in the session's queue.
     Unit,
 }
 

@@ -11,7 +11,7 @@ use crate::node::Stage;
 use crate::node::replication::routing_table::{Known, NodeIndex};
 
 impl Plane {
-    /// Takes the operations for such a replica out of the group.
+    /// Removes the queued operations for a replica that is being skipped, and records their keys as missed.
     pub(super) fn shed(&mut self, stage: &mut Stage) {
         let Some(fanout) = &mut stage.fanout else {
             return;

@@ -11,7 +11,8 @@ use crate::node::replication::routing_table::NodeIndex;
 /// The silence after which a link is stalled, apart from round trips. The workers check every 10 ms.
 const STALLED_AFTER_MS: u64 = 20;
 
-/// The failure detector has given its verdict this long after its deadline. If the peer is still up, commands leave.
+/// The time that the failure detector needs beyond its deadline to mark a peer down. If the peer is still up after
+/// that, the link sends commands again.
 const VERDICT_MS: u64 = 100;
 
 impl Plane {

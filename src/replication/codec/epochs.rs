@@ -22,19 +22,20 @@ use crate::protocol::seat::{Epoch, MAX_PARTITIONS};
 use crate::types::{Hlc, NodeId, PartitionId};
 use crate::version::wire::{Reader, put_varint};
 
-/// On apply frames.
+/// On apply frames: the sender's epochs that the receiver has not promised yet.
 pub(in crate::replication) const STAMPS: u64 = 1;
-/// On apply frames.
+/// On apply frames: the sender wants another acknowledgement after the fsync.
 pub(in crate::replication) const DISK: u64 = 2;
-/// On acknowledgements.
+/// On acknowledgements: the replica's promised epochs, for partitions whose seat the writer does not hold.
 pub(super) const NOTICES: u64 = 1;
-/// On acknowledgements.
+/// On acknowledgements: the operations that a sibling shadows.
 pub(super) const HIDDEN: u64 = 2;
-/// On reads and their answers.
+/// On reads: requests the replica's promised epochs. On their answers: holds those epochs.
 pub(in crate::replication) const PROMISES: u64 = 1;
-/// On answers to reads.
+/// On answers to reads: the answers that do not count towards R.
 pub(in crate::replication) const UNHEARD: u64 = 2;
-/// Of a read answer: the keys that a transaction has locked at this seat. Sent only if all members have transactions.
+/// On answers to reads: the keys that a transaction has locked at this seat. Sent only if all members support
+/// transactions.
 pub(in crate::replication) const LOCKED: u64 = 4;
 
 /// An epoch for each of some partitions.

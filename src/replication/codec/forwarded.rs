@@ -28,7 +28,7 @@ pub struct Ask {
     pub passed_on: bool,
     /// A write with half the usual time to begin.
     pub(crate) is_brief: bool,
-    /// 2 or 3.
+    /// The client's RESP version: 2 or 3.
     pub protocol: u8,
     /// Chosen by SELECT.
     pub database: Database,
@@ -36,9 +36,9 @@ pub struct Ask {
     pub quorum: Quorum,
     /// The earlier of the command's arrival time and due time, in microseconds since this node started.
     pub since_us: u64,
-    /// The client, if it has chosen NOLOOP.
+    /// The client, if it tracks keys with NOLOOP and so must get no invalidation for this write.
     pub(crate) writer: Option<Writer>,
-    /// The name and permissions of the user whose scripts these are. `None`: unrestricted.
+    /// The name and permissions of the user, for checking the commands that a script calls. `None` means unrestricted.
     pub(crate) user: Option<Box<[u8]>>,
     /// The ID for its receipt, if the entry node supports receipts.
     pub(crate) id: Option<RequestId>,

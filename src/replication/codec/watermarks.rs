@@ -17,18 +17,20 @@ use crate::types::{ActorIndex, Hlc, PartitionId};
 use crate::version::Floor;
 use crate::version::wire::Reader;
 
-/// On answers to reads.
+/// On answers to reads: complete floors.
 pub(in crate::replication) const FLOORS: u64 = 3;
 
-/// On answers to reads, for long floors.
+/// On answers to reads: floors with many entries, encoded as changes (see `SentFloors`).
 pub(in crate::replication) const FLOOR_CHANGES: u64 = 5;
 
-/// The long floors that one connection has carried. Both ends keep them, so that only changes are sent: against the
-/// partition's last floor, or else the last of any partition. The entries of dead actors thus travel once.
+/// The long floors that one connection has carried. Both ends keep them, so the sender encodes only the differences
+/// from the partition's previous floor. If there is none, it uses the last floor sent for any partition. The entries of
+/// dead actors are thus sent once.
 #[derive(Debug, Default)]
 pub(in crate::replication) struct SentFloors {
     by_partition: BTreeMap<PartitionId, Arc<Floor>>,
     last: Arc<Floor>,
+    /// The number of floors so far. It is sent as a sequence number, so the receiver detects a gap.
     count: u64,
 }
 

@@ -1,6 +1,9 @@
 //! Requests to a peer that await a reply.
 //!
 //! Requests are identified by number. When the link breaks, each ends as either unsent or lost.
+//!
+//! A forwarded write has a *hold*: the time during which the peer may still begin it. Its client gets no error before
+//! the hold ends (see `request_age`).
 
 use std::collections::VecDeque;
 
@@ -13,15 +16,16 @@ use crate::replication::codec::framing::put_extended;
 /// A queue of numbered requests, oldest first. Finished requests are removed from the front.
 #[derive(Debug)]
 pub(crate) struct Requests<T> {
-    /// Encoded, not yet in a frame.
+    /// The encoded requests that are not in a frame yet.
     pending: Vec<u8>,
     pending_first: u64,
     pending_count: u64,
+    /// The number of the newest request, which is at the back of `slots`.
     last: u64,
     slots: VecDeque<Slot<T>>,
     /// Bytes of the requests that wait for their answers.
     waiting_bytes: usize,
-    /// Last number of each timed frame that is not answered, and when it left, in microseconds.
+    /// For each unanswered frame that is being timed: its last request number, and its send time in microseconds.
     left: VecDeque<(u64, u64)>,
 }
 
@@ -39,10 +43,11 @@ enum Slot<T> {
         until_us: u64,
     },
     Answered(T),
-    /// It never left.
+    /// The request was never sent, or the peer has promised not to run it.
     Unsent,
-    /// The link broke: nobody will answer.
+    /// The request was sent, and then the link broke or the peer was marked down.
     Lost,
+    /// The caller has taken the result or discarded the request.
     Taken,
 }
 
@@ -186,7 +191,7 @@ impl<T> Requests<T> {
         matches!(self.slot(number), Some(Slot::Waiting { .. }))
     }
 
-    /// Whether a request that has left is still awaited.
+    /// Whether any request that was sent still awaits its answer.
     pub(super) fn has_unanswered(&self) -> bool {
         let mut sent = self.slots.iter().rev().skip(self.pending_count as usize);
         sent.any(|slot| matches!(slot, Slot::Waiting { .. }))

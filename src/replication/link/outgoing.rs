@@ -1,4 +1,7 @@
-//! Batches the digest reads and forwarded commands for a peer into frames.
+//! Batches the digest reads and forwarded commands for a peer into frames, and stores the answers.
+//!
+//! A frame is *due* at the time when it should have reached the peer. Its *date* is that time on the peer's clock. The
+//! peer uses the date to refuse writes that arrive too late (see `request_age`).
 
 use std::rc::Rc;
 
@@ -232,7 +235,8 @@ impl Link {
         !self.commands.has_unanswered()
     }
 
-    /// Starts or stops holding commands back. The ping ends the stall if the peer is only slow with one request.
+    /// Starts or stops holding commands back. A clock probe serves as a ping: its answer ends the stall if the peer is
+    /// only slow with one request.
     pub(in crate::replication) fn set_stalled(
         &mut self,
         is_stalled: bool,
@@ -245,18 +249,19 @@ impl Link {
         }
     }
 
-    /// A frame has arrived.
+    /// Records that a frame has arrived, so the peer no longer counts as slow or silent.
     #[inline]
     pub(in crate::replication) fn heard(&mut self) {
         (self.lags, self.is_stalled, self.silent_since_us) = (false, false, None);
     }
 
-    /// Sends commands again.
+    /// Ends a `drain`, so that the next flush sends commands again.
     pub(crate) fn resume(&mut self) {
         self.dates.is_draining = false;
     }
 
-    /// The connection is closed. If it was drained, the commands that were held back leave on the next one.
+    /// Resets the state of a closed connection. If it was drained, the commands that were held back are sent on the
+    /// next one.
     pub(in crate::replication) fn replaced(&mut self) {
         if self.commands.has_unanswered() {
             self.commands.lose_all();
@@ -324,7 +329,7 @@ impl Link {
         Ok(logged)
     }
 
-    /// The peer has answered a command.
+    /// Stores the answer to a forwarded command.
     pub(crate) fn answered(&mut self, number: u64, answered: Answered) {
         if matches!(&answered, Answered::Reply(reply) if ErrorCode::of_reply(reply) == Some(ErrorCode::NoScript))
         {

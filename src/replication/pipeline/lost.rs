@@ -1,4 +1,8 @@
-//! The part of a pass in the recovery of lost writes: receipts at the seat, and outcomes at the entry node.
+//! Recovers the replies of *lost writes*: forwarded writes that the seat never answered.
+//!
+//! The seat sends a *receipt*, which holds the reply, to the other owners with each forwarded write. If the answer is
+//! lost, the entry node (`server/retry.rs`) takes `Pass::lost_writes`, asks the owners about them, and gives the
+//! findings to `Pass::recover`. See `protocol::receipts`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,6 +20,7 @@ use crate::types::{Hlc, PartitionId};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tracer {
     pub(crate) id: RequestId,
+    /// The hybrid time at which the write was queued for the seat. `sent_us` is on the monotonic clock.
     pub(crate) sent: Hlc,
     pub(crate) sent_us: u64,
 }
@@ -31,8 +36,11 @@ pub(crate) struct LostWrite {
 /// What the owners know of a lost write.
 #[derive(Clone, Debug)]
 pub(crate) enum Finding {
+    /// The write succeeded with this reply.
     Reply(Vec<u8>),
+    /// No owner reported a trace of the write, so it may be repeatable. `has_crashed` refers to the seat.
     Untraced { has_crashed: bool, repeat: Repeat },
+    /// The outcome stays unknown, so the client gets `NOQUORUM`.
     Unknown,
 }
 
@@ -73,8 +81,8 @@ impl Plane {
 }
 
 impl Pass {
-    /// Queues a receipt for each node that gets the operations of the request that has just run. `index` is the one in
-    /// the request's span.
+    /// At the seat: queues a receipt for each node that gets the operations of the request that has just run. `index`
+    /// identifies the request, and equals `asked_from` of its span.
     #[inline]
     pub(crate) fn issue_receipt(
         &self,
@@ -128,8 +136,8 @@ impl Pass {
         lost.collect()
     }
 
-    /// Replaces the errors of the lost writes, given a finding for each. `may_repeat` judges a request, and is told
-    /// whether its seat has crashed.
+    /// Replaces the error of each lost write with its reply or a retry, if its finding allows that. `may_repeat` says
+    /// whether a request is safe to run twice. Its last argument is whether the seat has crashed.
     pub(crate) fn recover(
         &mut self,
         plane: &Plane,
@@ -179,7 +187,8 @@ impl Pass {
     }
 }
 
-/// No error of a repeat may claim that nothing was written, because the first run may still surface.
+/// Turns any error of a repeated write into an unknown outcome. The error must not claim that nothing was written,
+/// because the first run may still become visible.
 #[cold]
 pub(super) fn of_repeat(plane: &Plane, settled: Settled) -> Settled {
     match settled {

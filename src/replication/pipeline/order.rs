@@ -37,7 +37,7 @@ pub(crate) struct Order {
     postpones_unseen: bool,
     /// Partitions in which a write was refused, here or by a peer. No later write may run before its retry.
     refused: BTreeSet<PartitionId>,
-    /// The same holds for every partition.
+    /// Every partition counts as being in `refused`.
     pub(super) refuses_all: bool,
 }
 

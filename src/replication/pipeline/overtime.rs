@@ -19,20 +19,22 @@ const TIMEOUT_MIN_MS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(super) struct Overtime {
     is_allowed: bool,
-    /// The timeout is over, and the limit is not.
+    /// The timeout has passed, but by less than `OVERTIME_MAX`.
     pub(super) is_running: bool,
-    /// One timeout after an awaited peer was last seen busy. It may refuse the writes that queued behind its work.
+    /// The extended deadline for retries: one timeout after an awaited peer was last seen busy. That peer may refuse
+    /// the writes that queued behind its work, and they need time to run again.
     retry_until: Option<Instant>,
 }
 
 impl Pass {
-    /// The client has set no timeout of its own.
+    /// Lets the pass wait beyond its timeout. This must not override a timeout that the client has set.
     #[inline]
     pub(crate) fn allow_overtime(&mut self) {
         self.overtime.is_allowed = true;
     }
 
-    /// The extra time for finding and repeating lost writes. A timeout that is final gets none.
+    /// The extra time for finding and repeating lost writes. There is none if overtime is not allowed, or if the
+    /// timeout is below `TIMEOUT_MIN_MS`.
     pub(crate) fn recovery_time(&self, plane: &Plane) -> Option<Duration> {
         let timeout_ms = plane.view.request_timeout_ms;
         (self.overtime.is_allowed && timeout_ms >= TIMEOUT_MIN_MS)

@@ -12,6 +12,7 @@ use crate::replication::data_plane::Plane;
 /// An acknowledgement from a replica that has promised a later epoch. It counts only after this node is unseated.
 pub(crate) struct Held {
     pub(crate) from: NodeIndex,
+    /// Identifies the notice to the seat state machine.
     ticket: u64,
     ack: Acknowledged,
 }
@@ -31,7 +32,7 @@ impl Plane {
         }
     }
 
-    /// Counts acknowledgements whose notices are published.
+    /// Counts the held acknowledgements once the seat state machine has handled their notices and published the result.
     pub fn let_count(&mut self) {
         if self.held.is_empty() {
             return;

@@ -69,6 +69,7 @@ impl Key {
         left.filter(|to| plane.is_up(*to)).min_by_key(rank)
     }
 
+    /// Whether the open requests are too few to complete the quorum.
     fn is_short(&self) -> bool {
         self.open.len() < usize::from(self.needed)
     }
@@ -119,20 +120,20 @@ pub(crate) struct Read {
     keys: SmallVec<[Key; 1]>,
     /// The greatest R of the keys.
     r: u8,
-    /// Only this many replicas of some key could be asked, this node included.
+    /// Set if fewer than R replicas of some key could be asked. It holds their number, and the read fails.
     short: Option<u8>,
-    /// This node's copy has grown, so the command runs again.
+    /// A replica had a different copy or reported a lock, so the command must run again.
     again: bool,
     /// No hedge before this time, in microseconds.
     hedges_from_us: u64,
     /// No owner is left for a hedge.
     is_exhausted: bool,
-    /// Copies that have seen more than this node's.
+    /// Replicas' histories of large collections. The read waits until the local copies cover them.
     ahead: Vec<Ahead>,
 }
 
 impl Read {
-    /// Asks R replicas about a key. `counts_own`: this node's copy is one of them.
+    /// Asks enough replicas about a key to reach R. `counts_own` says whether this node's copy is one of the R.
     pub(in crate::replication) fn add(
         &mut self,
         (plane, view): (&mut Plane, &View),
@@ -206,7 +207,7 @@ impl Read {
         }
     }
 
-    /// Takes the answers that have come. `None`: more are needed. `last`: the time is up.
+    /// Processes the answers so far. Returns `None` if more are needed. `last` means that the time is up.
     pub(in crate::replication) fn advance(
         &mut self,
         plane: &mut Plane,
@@ -220,7 +221,8 @@ impl Read {
         Some(settled)
     }
 
-    /// Covers the keys whose seat did not answer, for client-side caching. A write may have arrived since the read.
+    /// For client-side caching, marks the reads that the seat did not answer as unconfirmed. Invalidates each such key
+    /// that has changed since the read.
     fn report_unconfirmed(&self, plane: &Plane) {
         for key in self.keys.iter().filter(|key| key.seat.is_some()) {
             plane.node.note_unconfirmed_read();
@@ -276,7 +278,7 @@ impl Read {
         })
     }
 
-    /// Returns whether some key lacks an answer that no retry would bring.
+    /// Counts the answers that have arrived. Returns whether some key lacks an answer that no retry would bring.
     fn take_answers(&mut self, plane: &mut Plane, last: bool) -> bool {
         let mut is_final = false;
         for key in &mut self.keys {
@@ -289,10 +291,10 @@ impl Read {
                         self.again |= told.compared == Compared::Grown;
                         self.ahead.extend(told.ahead.map(|ahead| *ahead));
                     }
-                    // It holds nothing of the key, and there is no other node to ask.
+                    // The node holds nothing of the key, and there is no other node to ask.
                     Standing::Answered(_) if key.has_fallback => is_final = true,
                     Standing::Answered(_) => {
-                        // It has lost data. A retry asks another owner first.
+                        // The replica has lost data. A retry asks another owner first.
                         let now_us = plane.node.mono_us();
                         plane.link(to).lacks(now_us);
                     }

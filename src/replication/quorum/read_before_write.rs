@@ -96,7 +96,7 @@ pub(crate) struct Asked {
     pub(in crate::replication) unlinked: SmallVec<[NodeIndex; 2]>,
     /// Answers that are still wanted.
     pub(in crate::replication) wanted: u8,
-    /// Set if this node's copy says nothing about the key.
+    /// Set if this node is a fallback or may have lost the key. The key is added to it when an owner's answer counts.
     pub(in crate::replication) heard: Option<Heard>,
     /// The epoch that answers must promise.
     pub(in crate::replication) epoch: Option<Epoch>,

@@ -108,7 +108,7 @@ impl Again {
         }
     }
 
-    /// The group that was being filled is being committed.
+    /// Starts the next group, because the commit of the current one has begun.
     fn leave(&mut self) {
         self.filling += 1;
     }
@@ -183,7 +183,7 @@ impl Plane {
         Ok(Some(Copies::of(route, 1, |to| fanout.batch(to).last)))
     }
 
-    /// The group that was being filled is being committed.
+    /// Records that the worker has begun to commit its group. Later restamps belong to the next group.
     pub fn own_leaving(&mut self) {
         self.again.leave();
     }

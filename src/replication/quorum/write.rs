@@ -87,6 +87,7 @@ impl Copies {
         }
     }
 
+    /// Like `short`, for the last operation only. Checks each live layout.
     fn short_of_last(&self, plane: &Plane, wanted: Wanted) -> Option<Had> {
         let Some(shares) = &self.shares else {
             return self.short_of(plane, wanted, self.own, |_| true);
@@ -104,6 +105,7 @@ impl Copies {
         short.min()
     }
 
+    /// Checks the quorum of one layout. `own` and `counts` say whether this node and each peer count in it.
     fn short_of(
         &self,
         plane: &Plane,

@@ -89,6 +89,7 @@ impl Served {
     }
 }
 
+/// Returns the next key of the batch that must be loaded, and the progress from which to resume afterwards.
 fn first_cold<'a>(
     locked: &mut Locked<'_>,
     (entries, mut loaded): (&'a [u8], Loaded),

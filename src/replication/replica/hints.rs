@@ -10,7 +10,7 @@ use crate::replication::codec::operations::{Payload, key_entry_of};
 use crate::types::NodeId;
 
 impl Served {
-    /// Keeps a record for an owner that its coordinator cannot reach. False: refused.
+    /// Stores a hint, given as the owner's ID (16 bytes) and a log entry. Returns false if this node refuses it.
     pub(super) fn keep_hint(
         &self,
         node: &Node,

@@ -16,7 +16,7 @@ use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::Entries;
 use crate::types::{ActorIndex, Database, NodeId, PartitionId, Token, WallMs};
 
-/// An operation on a key, and where it comes from.
+/// A decoded operation from the peer.
 #[derive(Clone, Copy)]
 pub(super) struct Operation<'a> {
     pub(super) number: u64,
@@ -28,7 +28,7 @@ pub(super) struct Operation<'a> {
     pub(super) payload: Payload<'a>,
 }
 
-/// An operation, or a [unit](super::atomic_batch), that waits.
+/// An operation or [atomic batch](super::atomic_batch) that waits for a load, or behind another that does.
 #[derive(Debug)]
 pub(super) struct Cold {
     /// The log entries as received.
@@ -38,7 +38,7 @@ pub(super) struct Cold {
     stamp: Option<Epoch>,
     /// The key that is to be loaded next.
     key: (Database, Box<[u8]>),
-    /// `None`: it is one operation.
+    /// The load progress of an atomic batch, or `None` for a single operation.
     unit: Option<Loaded>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Cold {
 #[derive(Debug, Default)]
 pub(super) struct Occupied {
     keys: BTreeSet<(PartitionId, Database, Token)>,
-    /// True: a unit is among them.
+    /// For each partition, whether one of those operations is an atomic batch.
     partitions: BTreeMap<PartitionId, bool>,
 }
 
@@ -157,8 +157,8 @@ impl Served {
         }
     }
 
-    /// Whether a node that is short of disk space takes this operation: a delete, or a client's write at a node that is
-    /// full too and so admits only commands that add no data.
+    /// Whether this node accepts an operation although it is short of disk space. It accepts deletes. It also accepts
+    /// new writes from a sender that is full too, because such a sender admits only commands that add no data.
     #[cold]
     pub(super) fn may_use_reserve(&self, node: &Node, one: &Operation<'_>) -> bool {
         let view = node.view.load();
@@ -175,7 +175,7 @@ impl Served {
         (is_admitted || is_removal()) && node.may_merge_removal()
     }
 
-    /// False: the key must be loaded first.
+    /// Merges or refuses one operation. Returns false if the key must be loaded first.
     fn merge(&mut self, node: &Node, one: &Operation<'_>, stage: &mut Stage, now: WallMs) -> bool {
         if node.may_merge(one.bytes().len(), stage).is_err() && !self.may_use_reserve(node, one) {
             self.refused.push(one.number);
@@ -198,7 +198,7 @@ impl Served {
         true
     }
 
-    /// Whether the sender reports this change to tracking clients itself.
+    /// Returns `Cause::Echo` for a new write from the seat, which reports the change to tracking clients itself.
     #[inline]
     pub(super) fn cause_of(&self, node: &Node, one: &Operation<'_>) -> Cause {
         if !node.keyspace.tracking.is_on() || one.flags & PASSED_ON != 0 {

@@ -137,6 +137,7 @@ pub(super) struct Unread {
     key: Box<[u8]>,
     /// The request, encoded as the body of a frame with one item.
     body: Vec<u8>,
+    /// The coordinator reads before a write, and wants this node's promised epoch.
     consulting: bool,
 }
 
@@ -167,6 +168,8 @@ impl Served {
         }
     }
 
+    /// Answers each digest in the body of a read frame, or defers it until its key is loaded. `consulting` means that
+    /// the coordinator reads before a write, and wants this node's promised epochs.
     pub(super) fn compare(
         &mut self,
         plane: &mut Plane,

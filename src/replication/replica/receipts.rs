@@ -1,4 +1,7 @@
 //! Collects the receipts and keys of the group that is arriving, and stores them in the connection's inbox.
+//!
+//! A *receipt* holds the reply of a forwarded write. The entry node asks for it if the seat fails before it answers
+//! (see `protocol::receipts`).
 
 use std::sync::Arc;
 
@@ -32,12 +35,13 @@ impl Collector {
         Ok(())
     }
 
+    /// Whether a group's receipts have arrived, but not yet all of its operations.
     #[inline]
     pub(super) fn is_open(&self) -> bool {
         self.group.holding != Holding::Nothing
     }
 
-    /// All operations up to this one have arrived.
+    /// Stores the open group if it is complete, given that all operations up to `number` have arrived.
     #[inline]
     pub(super) fn taken(&mut self, number: u64) {
         if self.is_open() && number >= self.group.last {
@@ -56,7 +60,8 @@ impl Served {
         self
     }
 
-    /// The connection has ended. A group that it broke off stays as a trace.
+    /// Handles the end of the connection. An incomplete group is stored too: it shows that its writes ran, but does not
+    /// confirm their replies.
     pub(crate) fn close(&mut self, now_us: u64, is_read_to_end: bool) {
         let is_complete = !self.receipts.is_open();
         self.receipts.taken(u64::MAX);
@@ -67,6 +72,7 @@ impl Served {
         }
     }
 
+    /// Marks the acknowledged groups as clean, unless `ack` reports a refusal, a shadowed write or another seat.
     pub(super) fn acknowledge_receipts(&mut self, plane: &Plane, ack: &Acknowledged) {
         let objects = !(ack.refused.is_empty() && ack.hidden.is_empty() && ack.notices.is_empty());
         if objects && self.receipts.is_open() {

@@ -18,6 +18,7 @@ pub(crate) struct Observed {
     unstamped: Vec<u64>,
     /// Partition, and the epoch that came with the write.
     writes: Vec<(PartitionId, Option<Epoch>)>,
+    /// Twice the length of `writes` after duplicates were last removed. They are not removed again below this length.
     limit: usize,
 }
 

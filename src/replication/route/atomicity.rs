@@ -1,7 +1,7 @@
 //! Which commands run as transactions across partitions, and which run in place.
 //!
-//! A command runs in place if all that it can write is in one partition. Several partitions need a two-phase commit
-//! even at one seat, because their replicas differ.
+//! A command runs *in place*, directly on the stored keys, if all that it can write is in one partition. Several
+//! partitions need a two-phase commit even at one seat, because their replicas differ.
 
 use crate::commands::{Command, Group, Placement, Plan, is_script, note_refusal, placement};
 use crate::node::Node;

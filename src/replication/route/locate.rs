@@ -17,10 +17,13 @@ use crate::resp::Argv;
 use crate::session::Session;
 use crate::types::PartitionId;
 
-/// The nodes that keep some keys.
+/// Where a request must run, given its keys.
 #[derive(Debug, Default)]
 pub(super) struct Places {
+    /// The node for the first key. `None` means that the request has no keys and runs here.
     pub(super) to: Option<NodeIndex>,
+    /// The connection must split the request or run it as a transaction, for example because its keys are on several
+    /// nodes.
     pub(super) several: bool,
     pub(super) partitions: SmallVec<[PartitionId; 4]>,
     /// An earlier command of the pipeline is still pending, and could see this one's effects.
@@ -58,7 +61,7 @@ impl Hook<'_> {
     /// The node that serves a read of this partition.
     fn reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.plane.view.route(partition);
-        // So that the connection sees its own writes.
+        // Use the same node as earlier commands of the pipeline, so that the connection sees its own writes.
         if let Some(to) = self.pass.order.followed(partition) {
             return Some(to);
         }
@@ -130,7 +133,8 @@ impl Hook<'_> {
             self.compared || !session.watched.is_empty() || placement != Placement::Declared;
         let mut places = self.place_all(at_seat, command, command.keys(argv))?;
         let is_spread = places.partitions.len() > 1 && !is_per_key(command);
-        // Here the seats confirm every key, or the read runs again. Another node could not start it again.
+        // A local read of several partitions needs no transaction: the seats confirm every key, or the read runs again.
+        // A node to which it was forwarded could not restart it.
         let is_local_read =
             !command.write && places.to == Some(NodeIndex::ME) && placement == Placement::Declared;
         // An unseated coordinator would have to read each undeclared key from other replicas first. So would a fallback,
@@ -143,7 +147,8 @@ impl Hook<'_> {
         };
         // A transaction tells this node what a script calls, so that MONITOR can show it.
         let is_monitored = plane.node.is_monitored() && !self.forwarded && is_script(command);
-        // For the same reason, a tracking client's script runs elsewhere only if it reads just its declared keys.
+        // Client tracking must know the keys that a script reads. So the script is forwarded only if it declares them
+        // all.
         let is_tracked = session.is_tracking && placement != Placement::Declared;
         // This node must know the elements of a pop before another node removes them.
         let is_safe_pop = is_blocking_pop(command) && !self.forwarded && plane.has_safe_pops();
@@ -161,7 +166,7 @@ impl Hook<'_> {
         Ok(places)
     }
 
-    /// One destination for all of these keys, or more than one. `at_seat`: a read goes to the seat if that answers.
+    /// Finds the node for each key. With `at_seat`, a read goes to the seat if the seat is responsive.
     fn place_all<'k>(
         &self,
         at_seat: bool,

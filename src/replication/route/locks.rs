@@ -32,7 +32,7 @@ impl LockGate {
             .is_some()
     }
 
-    /// The ticket with which the command waits. `None`: none of its keys is locked.
+    /// Returns the ticket with which the command must wait, or `None` if none of its keys is locked.
     #[cold]
     pub(super) fn check(
         &mut self,

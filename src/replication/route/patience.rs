@@ -23,7 +23,7 @@ impl Plane {
 }
 
 impl Hook<'_> {
-    /// The caller retries the requests that the pass postpones.
+    /// Lets the router postpone a write instead of rejecting it. The caller must retry the postponed requests.
     #[must_use]
     pub(crate) fn patient(mut self) -> Self {
         self.is_patient = true;

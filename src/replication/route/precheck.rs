@@ -29,7 +29,7 @@ impl Hook<'_> {
     #[inline]
     pub(super) fn is_losing_seat(&self, is_unable: bool) -> bool {
         let view = &self.plane.view;
-        // The write has arrived, so a node that reaches nobody has just been reconnected.
+        // A peer has just forwarded this write. So if all peers seem unreachable, this node has only just reconnected.
         let is_cut_off =
             is_unable && !view.alone && !view.nodes.iter().skip(1).any(|known| known.reachable);
         let can_write = |owner: NodeIndex| {

@@ -66,7 +66,7 @@ impl Hook<'_> {
         peers.unreachable.fetch_add(1, Relaxed);
     }
 
-    /// Counts one that is refused for overload.
+    /// Counts a command that is refused for overload, and returns its error.
     pub(super) fn overloaded(&self) -> CommandError {
         self.plane.node.stats.peers.busy.fetch_add(1, Relaxed);
         OVERLOAD
@@ -99,7 +99,7 @@ impl Hook<'_> {
         self.wrote(keys, quorum.w.or(w), quorum.dw.or(dw));
     }
 
-    /// The same for a command that has only read.
+    /// Like `await_quorum`, for a command that has only read.
     #[inline]
     pub(super) fn await_reads<'k>(
         &mut self,
@@ -140,6 +140,8 @@ impl Hook<'_> {
         }
     }
 
+    /// Relays a command's published messages, and registers the wait for W and DW copies of its writes. `None` selects
+    /// the cluster's default.
     pub(in crate::replication) fn wrote(
         &mut self,
         keys: &mut Locked<'_>,

@@ -23,12 +23,12 @@ impl Hook<'_> {
         self.compared = compared;
     }
 
-    /// The command has been sent to another node before, which did not run it.
+    /// Records whether the next command was forwarded before, to a node that did not run it.
     pub(crate) fn set_refused(&mut self, was_refused: bool) {
         self.was_refused = was_refused;
     }
 
-    /// The write that runs next must begin by this time, in microseconds since this node began.
+    /// Sets the time by which the next write must begin, in microseconds since this node started.
     pub(in crate::replication) fn set_deadline(&mut self, deadline_us: Option<u64>) {
         self.deadline_us = deadline_us;
     }
@@ -38,7 +38,7 @@ impl Hook<'_> {
         self.repeat = repeat;
     }
 
-    /// Whether the command was such a run, and must not be tried again.
+    /// Whether the router has declined to repeat a lost write. The caller must not try it again.
     pub(crate) fn declines_repeat(&self) -> bool {
         self.declines_repeat
     }
@@ -85,10 +85,11 @@ impl Hook<'_> {
         }
     }
 
-    /// Whether a write gets the brief window, in which a failed seat costs its client under half a second. A seat that
-    /// has just refused a command may be overloaded, and would refuse brief writes in vain.
+    /// Whether a write gets half the usual time to begin, so that a failed seat delays its client by under half a
+    /// second. It gets the full time if the seat has just refused a command: that seat may be overloaded, and would
+    /// miss the shorter deadline.
     fn is_brief(&self, to: NodeIndex, timeout_ms: u64) -> bool {
-        /// With less, the full window is brief already.
+        /// With a shorter timeout, the full window is short enough.
         const TIMEOUT_MIN_MS: u64 = 1_000;
         if self.forwarded {
             return self.came_brief;

@@ -70,7 +70,8 @@ impl Hook<'_> {
             return Before::Run;
         }
         let named: Vec<_> = named.collect();
-        // The key was free at the first run, so its value now is one that it has had since then.
+        // The key was unlocked when this read first ran. Its stored value was therefore current at some time during the
+        // read, even if the key is locked now.
         if self.compared && named.len() == 1 && !self.gate.covers_partition {
             return Before::Run;
         }
@@ -93,6 +94,9 @@ impl Hook<'_> {
         Before::Again
     }
 
+    /// Checks a write's deadline, and that the routing table is current. If this node may lack acknowledged writes,
+    /// starts reading the keys from other owners and returns `Before::Again`. The next attempt finds those reads in
+    /// `consulted`.
     pub(in crate::replication) fn may_run(
         &mut self,
         keys: &mut Locked<'_>,

@@ -16,7 +16,7 @@ pub fn line(what: &[u8], waiter: Waiter, kind: Kind, keys: &[&[u8]]) -> Vec<Box<
     line_in_group(what, waiter, (kind, None), keys)
 }
 
-/// The same with a consumer group, for a node with the capability `consumer-turns`. The byte 1 and the group's name
+/// Like `line`, with a consumer group, for a node with the capability `consumer-turns`. The byte 1 and the group's name
 /// follow the type.
 pub(crate) fn line_in_group(
     what: &[u8],
@@ -74,7 +74,7 @@ pub(super) fn answer(
         return None;
     };
     let (mut some, mut is_behind, mut has_earlier, mut exists) = (0, false, false, false);
-    // The client takes its places before a key is loaded, because requests that wait for a load resume in any order.
+    // The client joins all queues before any key is loaded, because requests that wait for a load resume in any order.
     for key in keys {
         locked.lock_one(key);
         if **what == *ENTER {

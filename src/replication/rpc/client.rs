@@ -93,7 +93,7 @@ impl Plane {
         Self::await_answer(to, number, pass);
     }
 
-    /// The same for a request that writes. The peer refuses it if it cannot begin within the timeout or by the
+    /// Like `inquire`, for a request that writes. The peer refuses it if it cannot begin within the timeout or by the
     /// deadline.
     pub(crate) fn inquire_write<'k>(
         &mut self,

@@ -3,6 +3,8 @@
 //! Nodes exchange the floors of their partitions (`protocol::gc`). The encoding names actors by ID, not by index, and
 //! groups partitions with equal floors.
 //!
+//! A *summary* is a hash of a floor's old entries. A node omits those entries if the peer's summary matches them.
+//!
 //! ```text
 //!   floors   groups: partitions, a bit for each; count, count x (actor (8 bytes), hlc)
 //!   summary  time, hash (8 bytes)
@@ -45,7 +47,8 @@ pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
             floor = recent;
         }
         if !node.is_logged() && !node.view.load().alone {
-            // This entry covers no write. It lets the other owners retire the actor, of which no disk will tell.
+            // This entry covers no write. It lets the other owners retire the actor, which this node will forget at a
+            // restart because it has no commit log.
             floor.raise(node.keyspace.actor(), Hlc(1));
         }
         match groups.iter_mut().find(|(known, _)| *known == floor) {
@@ -96,7 +99,8 @@ pub(crate) fn abridge(node: &Node, floor: &Floor, summary: Option<Summary>) -> V
     out
 }
 
-/// Reverses [`abridge`] with the old entries of `ours`. `None`: they differ, or the bytes are malformed.
+/// Reverses [`abridge`] with the old entries of `ours`. Returns `None` if those do not match the summary, or if the
+/// bytes are malformed.
 pub(crate) fn restore_abridged(
     node: &Node,
     bytes: &[u8],

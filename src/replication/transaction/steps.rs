@@ -1,4 +1,8 @@
 //! What each step of a transaction does under its partition's lock.
+//!
+//! `Participant::attempt` calls `Seat::carry_out`. An *intent* holds the effects that a seat has prepared. Each
+//! partition stores its intents and decisions in its *ledger*, an internal key. An effect is *late* if its key has
+//! changed between the prepare and the apply.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,8 +34,9 @@ use crate::version::{Dot, Mint};
 
 type Tried = Result<Answer, Pending>;
 
-/// An apply is prompt within this much hybrid time of its prepare, plus three round trips. The failure detector takes
-/// longer to replace a seat, and a successor whose clock only counts skips further (`control/silent_clocks.rs`).
+/// An apply counts as *prompt* if it follows its prepare within this much hybrid time, plus three round trips. The
+/// failure detector takes longer than that to replace a seat. If hybrid time is ahead of the wall clocks, the successor
+/// also advances its hybrid clock by more than this constant (`control/silent_clocks.rs`).
 const PROMPT_MS: u64 = 200;
 
 /// The node that carries a step out.
@@ -43,7 +48,8 @@ pub(super) struct Seat<'a> {
 }
 
 impl<'a> Seat<'a> {
-    /// The step's keys and the ledger are in memory. `intent` is the one that a commit resolves.
+    /// Runs a step. The caller has loaded its keys and the ledger. `intent` is the intent to apply, if the step
+    /// resolves a committed transaction.
     pub(super) fn carry_out(
         &self,
         one: &mut Participant,
@@ -80,7 +86,8 @@ impl<'a> Seat<'a> {
                     (partition, &*writes),
                     Some(forgets.as_slice()),
                 )?;
-                // As after a pop in place, the next command on the queue does not wait for the replicas.
+                // Release the locks at once. As after a pop outside a transaction, the next command on the key does not
+                // wait for the replicas.
                 self.node.transactions.locks.release((partition, self.id()));
                 return Ok(answer);
             }
@@ -175,6 +182,7 @@ impl<'a> Seat<'a> {
         is_granted.then_some(()).ok_or(Pending::Lock)
     }
 
+    /// Locks the wanted keys, and returns copies of them for the transaction to run on.
     fn lock(
         &self,
         keys: &mut Locked<'_>,
@@ -272,7 +280,8 @@ impl<'a> Seat<'a> {
         }
         self.acquire(keys, (partition, &mut one.ticket), popped())?;
         if !std::mem::replace(&mut one.is_confirmed, true) {
-            // Repairs move single keys, so the removal may have come from an owner that still has its decision alone.
+            // Repair copies one key at a time. So this node may have the pop's removal, while only another owner has
+            // its decision.
             let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
             // The ledger is read last, so an owner that shows the removal shows its decision too.
             hook.confirm(keys, popped(), reachable);
@@ -294,6 +303,7 @@ impl<'a> Seat<'a> {
         Ok(answer.unwrap_or_else(|refusal| Answer::refused(&refusal)))
     }
 
+    /// Stores the effects in the ledger as an intent. Each key's fingerprint lets `apply` detect a later change.
     fn prepare(
         &self,
         keys: &mut Locked<'_>,
@@ -377,7 +387,8 @@ impl<'a> Seat<'a> {
             Some(intent) if is_seated || !intent.needs_seat || is_unchecked => intent,
             Some(_) => return Ok(Answer::retry(SEAT_MOVING)),
             None => {
-                // It has been applied, unless this node may have missed the intent or still waits for the replicas.
+                // A missing intent has been applied, unless this node may have missed it or still waits for the
+                // replicas.
                 let is_done = is_seated && !self.terms.is_sloppy && !has_lease;
                 return Ok(if is_done {
                     Answer::DONE
@@ -393,7 +404,8 @@ impl<'a> Seat<'a> {
         }
         let is_late = |prepared: &Prepared| {
             let name = select(&mut keys, &prepared.effect.key);
-            // Expiry alone makes nothing late: the effects are applied at the transaction's time.
+            // Expiry changes only bit 0 of a fingerprint. It does not make an effect late, because effects are applied
+            // at the transaction's time.
             let now = keys.exact_fingerprint(name);
             !is_as_it_was(prepared.fingerprint, now) && prepared.fingerprint ^ now != 1
         };
@@ -454,8 +466,9 @@ impl<'a> Seat<'a> {
         Some(Mint { dot, interval_from })
     }
 
-    /// Reads the ledger and the keys of an orphan from N − W + 1 owners, or from all reachable ones if they are fewer.
-    /// This node may have lost its seat without knowing it. It then learns that its successor has applied the intent.
+    /// Reads the ledger and the keys of an intent whose locks have no lease any more. Asks N − W + 1 owners, or all
+    /// reachable ones if they are fewer. This node may have lost its seat without knowing it. It then learns that its
+    /// successor has applied the intent.
     fn read_replicas(
         &self,
         keys: &mut Locked<'_>,
@@ -471,8 +484,9 @@ impl<'a> Seat<'a> {
         hook.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
     }
 
-    /// The receipt for an intent's increments. Another node can have applied the intent if this one did not prepare it,
-    /// or if the seat has been claimed since. No other node will apply it once this write is confirmed.
+    /// Creates the receipt that keeps an intent's increments from counting twice. It is permanent if another node can
+    /// have applied the intent: this process did not prepare it, or the seat has been claimed since. Otherwise it is
+    /// needed only until this write is confirmed, after which no other node will apply the intent.
     fn receipt(&self, one: &mut Participant, intent: &Intent) -> Receipt {
         let tenure = Tenure::of(self.view, one.partition);
         let receipt = Receipt {
