@@ -44,6 +44,7 @@ pub(crate) struct MigratingConnection {
     /// What has arrived of the next request.
     pub(crate) input: Vec<u8>,
     pub(crate) ahead: Ahead,
+    /// The minimum size of the incomplete next request. It decides whether the worker for large requests serves it.
     pub(crate) next_bytes: usize,
 }
 

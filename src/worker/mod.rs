@@ -62,7 +62,9 @@ pub(super) struct Worker {
     disk_lags: Cell<bool>,
     /// How long the last commit took.
     pub(crate) commit_us: Cell<u64>,
+    /// The tasks that wait for a commit.
     waiting: RefCell<Vec<Waker>>,
+    /// Wakes the `committer` task.
     wanted: Notify,
     /// Starts the ticker when a request waits for other nodes.
     waited_for: Notify,
@@ -88,7 +90,7 @@ pub(super) struct Worker {
 /// so that a slow peer cannot exhaust this node's memory.
 const LINK_IN_FLIGHT_MAX: usize = 32 << 20;
 
-/// The same for large requests: a few of them, or one of any length.
+/// The in-flight limit of the worker for large requests. It admits a few of them, or one of any length.
 const BULK_LINK_IN_FLIGHT_MAX: usize = 256 << 20;
 
 /// Buffers kept for reuse, and the largest worth keeping.
@@ -147,7 +149,7 @@ impl Worker {
         self.group.get()
     }
 
-    /// Waits until a group is committed. False: it could not be, and nothing in it may be
+    /// Waits until a group is committed. Returns false if the commit failed, in which case nothing in the group may be
     /// acknowledged.
     pub(super) async fn commit(&self, group: u64) -> bool {
         self.wanted.notify_one();

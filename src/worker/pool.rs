@@ -33,7 +33,8 @@ use autoscale::{Balance, Done};
 /// the connection costs.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 1 << 20;
 
-/// Script workers tell their peers numbers from here on, so that their links end at the peers' script workers.
+/// In handshakes, script workers are numbered from this value, so that the peer serves their links on its own script
+/// workers.
 const SCRIPT_NUMBERS: u16 = 1 << 15;
 
 /// How often the load is sampled.
@@ -42,6 +43,7 @@ const STEP: Duration = Duration::from_millis(100);
 /// The inboxes of all workers. A worker runs as long as a sender for it exists.
 #[derive(Clone, Debug)]
 pub(crate) struct Workers {
+    /// The regular workers.
     pub(crate) in_turn: Vec<Sender<WorkerMessage>>,
     /// The worker for large requests. A simulated node has none.
     pub(crate) large: Option<Sender<WorkerMessage>>,
@@ -75,10 +77,11 @@ pub(crate) struct WorkerPool {
     workers: Vec<WeakSender<WorkerMessage>>,
     /// Numbered after the regular workers.
     large: Option<WeakSender<WorkerMessage>>,
-    /// Their numbers come last.
+    /// Numbered after the worker for large requests.
     scripts: Vec<WeakSender<WorkerMessage>>,
     /// Script workers are chosen in turn.
     script_turn: AtomicUsize,
+    /// The number of active workers. They are the first ones in `workers`.
     serving: AtomicUsize,
     /// Each worker's CPU clock, or `None` if the system provides none.
     times: Vec<OnceLock<Option<ProcessorTime>>>,

@@ -10,7 +10,7 @@ use super::Worker;
 use crate::node::{Committed, Stage};
 use crate::replication::Pass;
 
-/// Once this much waits for the next commit, writes and peers wait for the disk.
+/// The limit on bytes queued for the next commit. Above it, client writes and peers' operations wait for the disk.
 const AHEAD_BYTES_MAX: usize = 8 << 20;
 
 impl Worker {

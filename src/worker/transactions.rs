@@ -1,4 +1,6 @@
 //! The transactions that a worker's connections have queued for its executor (`server/transaction`).
+//!
+//! A *job* is one client's transaction. The executor runs several jobs together as a *batch*.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -25,7 +27,8 @@ pub(crate) struct Quorums {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Class {
     pub(crate) quorums: Quorums,
-    /// The first partition of a blocking pop. Other writes in its batch would make it commit in two phases.
+    /// For a blocking pop, its first partition. This keeps other writes out of its batch, because they would force a
+    /// two-phase commit.
     pub(crate) pops_at: Option<PartitionId>,
 }
 
@@ -65,9 +68,9 @@ impl Queued {
 #[derive(Debug, Default)]
 pub(crate) struct TransactionQueue {
     pub(crate) batches: RefCell<Batches<Queued, Class>>,
-    /// A task is about to start the batches that can start.
+    /// A task has been scheduled to start the batches that are ready.
     pub(crate) is_scheduled: Cell<bool>,
-    /// A batch is about to write to the seats.
+    /// Notified when a batch is about to write to the seats.
     pub(crate) committing: Notify,
     /// Pops that have ended. The next pop in the same partition deletes their decisions.
     pub(crate) ended_pops: RefCell<BTreeSet<(PartitionId, TransactionId)>>,

@@ -85,7 +85,7 @@ pub(crate) async fn dial(
     dial_at(node, &address, (to, path), purpose, limit).await
 }
 
-/// `address` is that of the first hop.
+/// Like `dial`, given the address of the first hop: the relay, or else the peer.
 async fn dial_at(
     node: &Node,
     address: &str,
@@ -144,8 +144,8 @@ pub(crate) async fn successor(
 }
 
 impl Worker {
-    /// [`successor`] for this worker's link. It returns when the old connection carries no unanswered command, because
-    /// the outcome of a write would be lost with it.
+    /// Like [`successor`], for this worker's link. It also waits until the old connection has no unanswered command or
+    /// the peer is down, because closing the connection would lose the outcome of a write.
     pub(crate) async fn next_connection(&self, to: NodeIndex, current: (NodeId, Path)) -> Dialled {
         const POLL: Duration = Duration::from_millis(1);
         let node = &self.node;

@@ -19,6 +19,7 @@ const LOOK: Duration = Duration::from_millis(10);
 #[derive(PartialEq, Eq)]
 struct Sign {
     reachable: bool,
+    /// The peer's actor, which changes when the peer restarts.
     life: Option<Actor>,
     path: Path,
 }

@@ -21,6 +21,7 @@ pub(crate) struct Wire {
     left: RefCell<Left>,
     /// The number of unwritten bytes, shared for back-pressure.
     pub(crate) left_bytes: Rc<Cell<usize>>,
+    /// Wakes `drain` when there may be queued output to write.
     stuck: Notify,
     /// Output is held back, for fault injection.
     muted: Cell<bool>,

@@ -49,6 +49,7 @@ struct Trial {
 /// The autoscaler's state.
 #[derive(Debug)]
 pub(super) struct Balance {
+    /// The size of the pool, of which `serving` workers are active.
     most: usize,
     serving: usize,
     /// Consecutive steps in which all active workers were busy and the pool could grow.
