@@ -35,6 +35,7 @@ const NEXT_BYTES: usize = 16 << 10;
 pub struct Batch {
     /// The encoded log entries, without the bytes of large records.
     ops: Vec<u8>,
+    /// The large records, held by reference, with their positions in `ops`.
     left_out: LeftOut,
     /// The encoded receipts of the forwarded writes among the operations.
     pub(crate) receipts: Vec<u8>,
@@ -224,6 +225,9 @@ impl Fanout {
         });
     }
 
+    /// Queues one operation for every target of its partition, as a hint if the target is a fallback. Records the key
+    /// as missed for unreachable owners without a fallback. `put` encodes the operation, given its flags and whether
+    /// the target is an owner.
     #[inline]
     fn spread(&mut self, named: Named<'_>, put: impl Fn(&mut Batch, u8, bool)) {
         if !self.on {

@@ -2,6 +2,9 @@
 //!
 //! Each incoming connection has an [`Inbox`], which outlives it. Receipts stay encoded until a node asks for one, and
 //! only such a search contends for an inbox's lock.
+//!
+//! A *receipt* holds the reply of a forwarded write. The client's node (the *entry node*) asks for it if the seat fails
+//! before it answers. A group of receipts is *clean* once this node has acknowledged its writes without objection.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,7 +27,8 @@ const CLOSED_KEPT_US: u64 = 60_000_000;
 /// The most inboxes of closed connections, however often links break.
 const CLOSED_KEPT: usize = 128;
 
-/// The most early replies, and the length of each. Other replies come with the seat's answer.
+/// The limits on the number of replies in `Early`, and on the length of each. A client whose reply is not kept waits
+/// for the seat's answer.
 const EARLY_KEPT: usize = 4_096;
 const EARLY_BYTES: usize = 1_024;
 
@@ -80,7 +84,8 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Stores a group, and returns an empty one.
+    /// Stores a group, and drops the oldest ones above the memory limit. Returns an empty group that may reuse their
+    /// buffers.
     pub(crate) fn store(&mut self, group: Group) -> Group {
         let mut spare = Group::default();
         self.bytes += group.bytes();
@@ -99,8 +104,9 @@ impl Inbox {
         spare
     }
 
-    /// Notes an acknowledgement, and passes on each group that it makes clean. One with any objection spoils all
-    /// groups that it may concern.
+    /// Marks the pending groups up to operation `number` as clean, and calls `on_clean` for each. `objects` means that
+    /// the acknowledgement reports a refusal, a shadowed write or another seat. That may concern any unacknowledged
+    /// group, so all of them become `Holding::Trace` instead.
     pub(crate) fn acknowledge(
         &mut self,
         number: u64,
@@ -137,7 +143,7 @@ impl Inbox {
     }
 }
 
-/// Replies to this node's own requests, from its clean receipts.
+/// The replies to writes that this node has forwarded, taken from clean receipts (see `replication::early_replies`).
 #[derive(Debug, Default)]
 struct Early {
     replies: BTreeMap<RequestId, Box<[u8]>>,
@@ -148,10 +154,10 @@ struct Early {
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
     inboxes: Mutex<Vec<Arc<Mutex<Inbox>>>>,
-    /// The origins of this node's links.
+    /// The numbers that identify this node's outgoing links in request IDs.
     origins: Mutex<BTreeSet<u64>>,
     early: Mutex<Early>,
-    /// A hybrid time no earlier than the sending of any write that has reached this node in a second hop.
+    /// An upper bound on the hybrid send time of every write that has reached this node after being forwarded twice.
     pub(crate) last_relayed: AtomicU64,
 }
 
@@ -186,7 +192,7 @@ impl Receipts {
         inbox
     }
 
-    /// The process of a peer that was connected at this time.
+    /// The actor of the peer's process that was connected at this time.
     pub(crate) fn actor_at(&self, peer: NodeId, at_us: u64) -> Option<Actor> {
         self.inboxes.lock().iter().find_map(|inbox| {
             let inbox = inbox.lock();
@@ -213,7 +219,8 @@ impl Receipts {
         (seat, sent_us): (NodeId, u64),
         layout: u64,
     ) -> Vec<Report> {
-        // Connections come first: the receipts of one that has ended are all stored.
+        // Check the connections before the receipts. If a connection is seen as ended, all its receipts are stored
+        // already.
         let actor = self.actor_at(seat, sent_us);
         let mut untraced = Report {
             has_closed: actor.is_some(),
@@ -248,7 +255,7 @@ impl Receipts {
             .collect()
     }
 
-    /// The keys of the groups of these requests. `None`: a receipt has been displaced.
+    /// All keys written by the groups that contain these requests. Returns `None` if a receipt is no longer stored.
     pub(crate) fn keys_of(&self, ids: &[RequestId]) -> Option<BTreeSet<(Database, Box<[u8]>)>> {
         let ids: BTreeSet<RequestId> = ids.iter().copied().collect();
         let (mut keys, mut found, mut previous) = (BTreeSet::new(), BTreeSet::new(), None);
@@ -262,7 +269,8 @@ impl Receipts {
         (found == ids).then_some(keys)
     }
 
-    /// Keeps those replies of a clean group that this node's clients wait for, and that need only the seat's copy too.
+    /// Keeps a clean group's replies to the writes that this node has forwarded with W = 2. This node's copy and the
+    /// seat's make up their quorum.
     pub(crate) fn keep_early(&self, group: &Group) {
         let (origins, mut early) = (self.origins.lock(), self.early.lock());
         for Receipt { id, w, reply } in Receipt::decode_all(&group.receipts) {

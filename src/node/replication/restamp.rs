@@ -3,6 +3,8 @@
 //! If a replica reports a sibling with a later timestamp, the coordinator repeats the write with a new dot
 //! (counterexample F6). Its clock has passed the sibling by then, so reads show the later of two acknowledged writes
 //! despite clock skew. The new version supersedes only the write's own first dot (G5).
+//!
+//! `docs/internals/counterexamples.md` describes F6 and G5.
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
