@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::acl::Reason;
 use crate::types::WallMs;
 
-/// A denial joins an equal one among this many recent entries, if that is at most so old.
+/// A denial is counted in an equal entry, if that is among this many newest entries and was updated within `GROUP_MS`.
 const GROUP_ENTRIES: usize = 10;
 const GROUP_MS: u64 = 60_000;
 

@@ -6,8 +6,9 @@
 //!   library                code | for each function: name | flags, u8 | 0, or 1 and a description
 //! ```
 //!
-//! Texts have their length first. All facts of one change get the same timestamp, so of two concurrent loads the same
-//! one wins in every part. A node keeps the old library until all parts of the new one have arrived.
+//! Each setting is a *fact* of limited size, so a large library is split into parts. Strings are length-prefixed. All
+//! facts of one change get the same timestamp, so of two concurrent loads the same one wins in every part. A node keeps
+//! the old library until all parts of the new one have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +31,8 @@ const VERSION: u8 = 1;
 /// Leaves room for the header in the first fact.
 const PART_BYTES: usize = MAX_VALUE_BYTES - 16;
 
-/// Every node rewrites all libraries whenever a cluster setting changes.
+/// The size limit of a library. It is low because every node saves all libraries again whenever a cluster setting
+/// changes.
 pub(crate) const LIBRARY_BYTES_MAX: usize = 1 << 20;
 
 /// The flags of a function, by bit.
@@ -131,7 +133,7 @@ impl Functions {
             facts.extend(unused.map(|part| (part, Bytes::new())));
             said.append(&mut facts);
         }
-        // The other half is for nodes that load libraries at the same time.
+        // Use only half of the limit, to leave room for libraries that other nodes load at the same time.
         let (most, new) = (
             Namespace::Functions.spec().limit / 2,
             said.iter()
@@ -179,7 +181,8 @@ impl Functions {
         }
     }
 
-    /// If concurrent loads have put one function name in two libraries, the first library by name has it.
+    /// Rebuilds `callable`. If concurrent loads have put one function name in two libraries, the library whose name
+    /// sorts first wins.
     fn index(&self, libraries: &Libraries) {
         let mut all = BTreeMap::new();
         for library in libraries.values().rev() {
@@ -214,6 +217,7 @@ fn part_name(library: &str, number: usize) -> Bytes {
     format!("{PART_PREFIX}{library}/{number}").into()
 }
 
+/// Encodes a library as facts. `None` deletes the library, by giving its first fact an empty value.
 fn facts_of(name: &str, library: Option<&Library>) -> Result<Vec<Said>, String> {
     let head_name = Bytes::from(format!("{HEAD_PREFIX}{name}"));
     let Some(bytes) = library.map(encode) else {
@@ -236,7 +240,8 @@ fn facts_of(name: &str, library: Option<&Library>) -> Result<Vec<Said>, String> 
         .collect())
 }
 
-/// `None`: a part has not arrived yet, or the library is from a later release.
+/// Decodes a library from its facts. Returns `None` if a part has not arrived yet, or if the format is from a later
+/// release.
 fn assemble(name: &str, head: &[u8], facts: &Facts) -> Option<Library> {
     let [VERSION, a, b, c, d, parts, first @ ..] = head else {
         return None;

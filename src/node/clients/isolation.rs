@@ -17,10 +17,10 @@ use crate::session::{ClientHandle, ClientKind};
 /// A node closes connections only after this long. By then the other nodes no longer refer clients to it.
 const GRACE_MS: u64 = 2_000;
 
-/// With this many hosts of Sentinel clients, a node stops listing them and takes every host for one.
+/// The limit on recorded hosts of Sentinel clients. At the limit, the node assumes that every host uses Sentinel.
 const HOSTS_MAX: usize = 65_536;
 
-/// One spelling for each host. A client of `localhost` may use both IPv4 and IPv6.
+/// Normalizes an address, so that each host has only one. A client of `localhost` may use both IPv4 and IPv6.
 fn canonical(host: IpAddr) -> IpAddr {
     match host.to_canonical() {
         IpAddr::V6(host) if host.is_loopback() => Ipv4Addr::LOCALHOST.into(),
@@ -48,14 +48,15 @@ pub(crate) fn is_cut_off(view: &View) -> bool {
 pub(crate) struct Isolation {
     /// The hosts that have sent a Sentinel query to some member. Nothing else marks their data connections.
     sentinel_hosts: Mutex<BTreeSet<IpAddr>>,
-    /// Those that have asked this node since it last told the other members.
+    /// The hosts that have queried this node since its last report to the other members.
     news: Mutex<BTreeSet<IpAddr>>,
     cut_off_since_ms: Mutex<Option<u64>>,
+    /// The node has been cut off for at least `GRACE_MS`.
     is_lasting: AtomicBool,
 }
 
 impl Isolation {
-    /// `is_relayed`: the client has asked another member.
+    /// Records that a host has sent a Sentinel query. `is_relayed` means that another member received and reported it.
     pub(crate) fn note_sentinel_client(&self, host: IpAddr, is_relayed: bool) {
         let mut hosts = self.sentinel_hosts.lock();
         if hosts.len() < HOSTS_MAX {

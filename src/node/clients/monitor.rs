@@ -11,7 +11,8 @@ use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ClientHandle, Session};
 
-/// The reasons to look at each command. They share a byte, so that dispatch tests both at once.
+/// Bits for the two features that observe every command: MONITOR and the counting of hot keys. They share a byte, so
+/// that dispatch tests both at once.
 const MONITORING: u8 = 1;
 const COUNTING: u8 = 2;
 

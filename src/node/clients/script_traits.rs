@@ -1,4 +1,7 @@
 //! What a node knows about each script, from its text and from its runs.
+//!
+//! These *traits* decide whether a script runs directly on the stored keys (*in place*) or as a transaction, and
+//! whether its connection moves to a script worker.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +13,15 @@ use crate::types::MonoMs;
 /// Scripts whose traits are cached. The cache starts empty again when it is full.
 const SCRIPTS_MAX: usize = 10_000;
 
-/// Where a script can run on a cluster.
+/// Which keys a script may touch. This decides where it can run in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScriptReach {
     /// It touches only the keys that its caller declares.
     Declared,
-    /// Possibly others. It runs in place only under a hash tag, and not before this time.
+    /// It may touch undeclared keys. It runs in place only if its declared keys share a hash tag, and not before
+    /// `from`.
     Open { from: MonoMs },
-    /// It publishes or looks at the whole keyspace, or it has left its hash tag before.
+    /// It publishes or looks at the whole keyspace, or an earlier run has touched a key outside its hash tag.
     Wide,
 }
 
@@ -28,7 +32,7 @@ pub(crate) enum Pace {
     Quick,
     /// It can loop, and has not finished quickly yet.
     Untried,
-    /// It has run for long, which counts until this time.
+    /// An earlier run took long. The script counts as slow until this time.
     Slow { until: MonoMs },
 }
 
@@ -50,7 +54,7 @@ impl TraitCache {
         self.0.read().get(name).copied()
     }
 
-    /// Stores the traits of a script, unless it has some. Returns those that it has then.
+    /// Returns the cached traits of a script. Stores `traits` first if there are none.
     pub(crate) fn get_or_insert(&self, name: Name, traits: Traits) -> Traits {
         let mut all = self.0.write();
         if all.len() >= SCRIPTS_MAX {

@@ -45,8 +45,8 @@ impl<'a> Sentinels<'a> {
         }
     }
 
-    /// The members that these clients can connect to while they are up. Before it has a layout, a node takes all that
-    /// it knows for members.
+    /// The members that have an address for these clients, reachable or not. Until this node has a layout, it treats
+    /// every known node as a member.
     pub(crate) fn all(self) -> impl Iterator<Item = &'a Known> {
         let is_starting = !self.view.has_layout();
         self.view.nodes.iter().filter(move |it| {
@@ -114,7 +114,8 @@ impl<'a> Sentinels<'a> {
     }
 }
 
-/// For a client of the replica port, the master that ROLE and INFO name: that of the first name, or else this node.
+/// The master that ROLE and INFO report to a client of the replica port. It is the master for the first of
+/// `client.sentinel_names`, or else this node. Returns `None` for clients of other ports.
 pub(crate) fn reported_master(node: &Node, client: &ClientHandle) -> Option<(String, u16)> {
     let (config, port) = (node.config.load(), client.local.port());
     if port == 0 || port != config.client.replica_port {

@@ -38,7 +38,8 @@ impl<'a> SlotMap<'a> {
         known.is_some_and(|it| it.reachable && !it.gone && !it.cluster_address.is_empty())
     }
 
-    /// The seat. If clients cannot reach that, an owner or any other node, which forwards.
+    /// The node that cluster clients should use for a partition, normally its seat. If clients cannot reach the seat,
+    /// it is an owner or any other node, which then forwards their commands.
     pub(crate) fn primary(self, partition: PartitionId) -> NodeIndex {
         let route = self.0.route(partition);
         // Only owners hear of claims. Any other node predicts the seat as the owners choose it.
@@ -141,7 +142,7 @@ impl<'a> SlotMap<'a> {
 pub(crate) struct Handovers(Mutex<BTreeMap<PartitionId, u64>>);
 
 impl Handovers {
-    /// Call this before the next view is published.
+    /// Records the partitions of which this node stops being the primary. Call this before `next` is published.
     pub(crate) fn note(&self, before: &View, next: &View, now_ms: u64) {
         if !SlotMap(before).serves(NodeIndex::ME) {
             return;

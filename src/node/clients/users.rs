@@ -1,5 +1,8 @@
 //! The cluster's users, as this node enforces them.
 //!
+//! Each node gossips its latest version of a user as a *fact* (a cluster setting). A user's `History` merges the
+//! versions from all nodes, and its `Account` holds the resulting rules.
+//!
 //! ```text
 //!   ACL SETUSER ─► histories ─► accounts ─► each connection's Login
 //!                   │     ▲
@@ -27,7 +30,8 @@ use crate::types::NodeId;
 /// The names of the facts that hold users begin with this.
 pub(crate) const PREFIX: &str = Namespace::Users.spec().prefix;
 
-/// New users may take half of the facts. The rest is for changing and deleting them from other nodes.
+/// New users may fill only half of the limit on facts. The rest is reserved for changes and deletions, because each
+/// node that changes a user needs a fact of its own.
 const FACTS_FOR_NEW_USERS: usize = Namespace::Users.spec().limit / 2;
 
 /// The cache of forwarded rules is emptied at this size.
@@ -38,12 +42,12 @@ const FORWARDED_MAX: usize = 1_024;
 pub(crate) struct Users {
     /// Counts changes. 0: the cluster has never had users.
     generation: AtomicU64,
-    /// There are users or disabled commands. It is the only field that a command reads otherwise.
+    /// Whether there are users or disabled commands. If not, a command reads no other field.
     needs_checks: AtomicBool,
     /// `client.disabled_commands`, which no user may run.
     disabled_commands: Vec<String>,
     pub(crate) default: Arc<Account>,
-    /// Held during a whole change.
+    /// Each user's versions, by name. `UserEdit` holds this lock during a whole change.
     histories: Mutex<BTreeMap<String, History>>,
     /// The users that exist, except the default user.
     accounts: Mutex<BTreeMap<String, Arc<Account>>>,
@@ -116,7 +120,8 @@ impl Users {
         }
     }
 
-    /// The user that another node has sent with a script: its name, a space and its permissions.
+    /// Decodes and caches the user that another node has sent with a script. `text` is the name, a space and the
+    /// permissions.
     pub(crate) fn forwarded(&self, text: &[u8], catalog: &Catalog) -> Arc<User> {
         let mut cache = self.forwarded.lock();
         if let Some(user) = cache.get(text) {
@@ -190,7 +195,7 @@ pub(crate) fn check_limits(users: Vec<User>) -> Result<(), String> {
     })
 }
 
-/// The right to change users. No account changes while it exists.
+/// A lock guard for changing users. No other thread can change an account while it exists.
 pub(crate) struct UserEdit<'a> {
     node: &'a Node,
     catalog: &'a Catalog,

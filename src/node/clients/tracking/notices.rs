@@ -10,14 +10,14 @@ use crate::types::{Database, Hlc};
 /// A larger buffer is freed after its batch.
 const KEPT_BYTES: usize = 64 << 10;
 
-/// What makes the present changes.
+/// The source of the changes that the worker is making. It decides which clients get an invalidation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Cause {
     #[default]
     Other,
     /// A command of a client with NOLOOP.
     Client(Writer),
-    /// The copy of a write that the seat has made, and reports itself.
+    /// A replicated write from the seat. The seat reports it, so this replica normally does not.
     Echo,
 }
 
@@ -42,7 +42,7 @@ impl Notices {
         self.tracking.as_deref().filter(|tracking| tracking.is_on())
     }
 
-    /// A write with this hybrid time has changed a key. Its partition is locked.
+    /// Records that a write with hybrid time `at` has changed a key. The caller holds the partition lock.
     #[inline]
     pub(crate) fn written(&mut self, database: Database, key: &[u8], at: Hlc) {
         let Some(tracking) = self.active() else {
@@ -55,7 +55,8 @@ impl Notices {
         }
     }
 
-    /// A key has expired or been evicted. That is no client's own write, even if a client's command has caused it.
+    /// Records that a key has expired or been evicted. NOLOOP does not suppress this, even if the client's own command
+    /// caused it.
     pub(crate) fn removed(&mut self, database: Database, key: &[u8]) {
         if self.active().is_some() {
             self.add(database, key, None);

@@ -21,11 +21,11 @@ type Readers = SmallVec<[u64; 2]>;
 #[derive(Debug)]
 pub(super) struct Client {
     handle: Arc<ClientHandle>,
-    /// Set with NOLOOP.
+    /// The client's identity in notices. It is set only with NOLOOP, to skip the client's own writes.
     writer: Option<Writer>,
     /// Empty unless the mode is BCAST.
     prefixes: BTreeSet<Bytes>,
-    /// The account of a connection that has not logged in to another.
+    /// The default user's account, which applies unless the connection has logged in as another user.
     default: Arc<Account>,
     /// The rules that have filtered its last broadcast.
     user: Arc<User>,
@@ -57,7 +57,7 @@ impl Client {
         handle.with_tracker(|tracker| tracker.invalidate(handle, keys));
     }
 
-    /// Sends the keys that its user may see.
+    /// Sends a BCAST client the invalidations for those changed keys that its user may see.
     fn broadcast(&mut self, changed: &[(&[u8], Option<Writer>)]) {
         let user = self
             .handle
@@ -84,7 +84,7 @@ impl Client {
 pub(super) struct Table {
     clients: BTreeMap<u64, Client>,
     keys: BTreeMap<Box<[u8]>, Readers>,
-    /// The readers of all keys.
+    /// The total length of the reader lists in `keys`.
     items: usize,
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
     /// 0: no limit.
@@ -123,7 +123,7 @@ impl Table {
         self.clients.insert(id, client);
     }
 
-    /// Returns whether other clients remain.
+    /// Removes a client. Returns whether other clients remain.
     pub(super) fn remove(&mut self, id: u64) -> bool {
         let prefixes = self.clients.remove(&id).map(|client| client.prefixes);
         for prefix in prefixes.unwrap_or_default() {
@@ -154,7 +154,8 @@ impl Table {
         self.has_read_groups = true;
     }
 
-    /// A BCAST client may have read any key with its prefix, on any connection.
+    /// Whether a client may have cached the consumer groups of this stream. A BCAST client may have read any key with
+    /// its prefix, on any connection.
     pub(super) fn may_cache_groups(&self, key: &[u8]) -> bool {
         self.has_read_groups || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
     }
@@ -177,7 +178,8 @@ impl Table {
         self.items += readers.len();
     }
 
-    /// Evicts the successor of a new key. That is arbitrary, and first in, first out for ascending names.
+    /// If the table is over its limit, invalidates the key that sorts after `new`, wrapping around. The choice is
+    /// arbitrary, but it evicts the oldest key if names ascend.
     fn make_room(&mut self, new: &[u8]) {
         if !self.is_over_limit() {
             return;
@@ -193,7 +195,8 @@ impl Table {
             return;
         };
         self.items -= readers.len();
-        // The writer stays, because it may have read the key again before this notice arrived.
+        // A NOLOOP client that made the change stays a reader, because it may have read the key again before this
+        // notice arrived.
         readers.retain(|id| match self.clients.get(id) {
             Some(client) if client.has_written(writer) => true,
             Some(client) if client.prefixes.is_empty() => {
@@ -215,7 +218,7 @@ impl Table {
         if self.prefixes.is_empty() {
             return;
         }
-        // A key has a writer only if no one else has changed it.
+        // NOLOOP suppresses a key only if the same client made all its changes in this batch.
         let mut changed: BTreeMap<&[u8], Option<Writer>> = BTreeMap::new();
         for notice in notices {
             let writer = changed.entry(notice.key).or_insert(notice.writer);
