@@ -59,7 +59,7 @@ pub struct ClientHandle {
     pub active_ms: AtomicU64,
     /// Selected database.
     pub database: AtomicU8,
-    /// 2 or 3.
+    /// The RESP version: 2 or 3.
     pub resp: AtomicU8,
     /// When the client became unauthenticated, in wall-clock milliseconds, or 0 if it is authenticated. It is closed 10
     /// s later.
@@ -72,7 +72,7 @@ pub struct ClientHandle {
     pub patterns: AtomicU32,
     /// Shard channels subscribed to.
     pub(crate) shard_channels: AtomicU32,
-    /// Queued by MULTI; −1: no MULTI.
+    /// The number of commands queued by MULTI, or −1 outside MULTI.
     pub queued: AtomicI64,
     /// `WATCHed` keys.
     pub watched: AtomicU32,
@@ -94,7 +94,7 @@ pub struct ClientHandle {
     pub(crate) tracker: Mutex<Option<Box<Tracker>>>,
     /// To be closed at once.
     pub killed: AtomicBool,
-    /// CLIENT UNBLOCK: 1 as by time-out, 2 with an error; 0: no.
+    /// A pending CLIENT UNBLOCK: 1 ends the wait like a timeout, and 2 ends it with an error. 0 means none.
     pub unblock: AtomicU8,
     /// Whether the client is blocked on a key, and whether it has been woken.
     invitation: Mutex<Invitation>,
@@ -217,7 +217,7 @@ impl ClientHandle {
         *self.invitation.lock() = Invitation::Awaited;
     }
 
-    /// Unlike `blocked`, this excludes backups, exports and WAIT.
+    /// Whether the client waits for a key. Unlike `blocked`, this excludes backups, exports and WAIT.
     pub(crate) fn is_blocked_on_key(&self) -> bool {
         !matches!(*self.invitation.lock(), Invitation::None)
     }
@@ -243,7 +243,7 @@ impl ClientHandle {
         }
     }
 
-    /// CLIENT UNBLOCK: 1 as by time-out, 2 with an error.
+    /// Ends the client's wait for CLIENT UNBLOCK: like a timeout if `how` is 1, or with an error if it is 2.
     pub fn unblock(&self, how: u8) {
         self.unblock.store(how, Ordering::Release);
         self.mailbox.nudge();

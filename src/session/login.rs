@@ -1,4 +1,4 @@
-//! Which user a connection is, and what a node counts for each user.
+//! A connection's ACL user (`Login`), and each user's counters and limits on this node (`Account`).
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::acl::{Reason, User};
 
-/// A user that has been idle may run this much of its rate at once.
+/// The size of the token bucket: after being idle, a user may run the commands allowed for this much time at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// An error costs about as much as a GET, so errors alone would not protect other users from a flood. A connection
@@ -18,7 +18,7 @@ const BURST: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A user's paused connections resume this far apart. Resuming together, they would delay other users by their sum.
+/// A user's paused connections resume this far apart. If they resumed together, other users would wait for all of them.
 const RESUME_GAP: Duration = Duration::from_millis(1);
 
 /// Denials by reason.
@@ -82,7 +82,7 @@ impl Account {
         *self.user.lock() = Arc::new(user);
     }
 
-    /// From now on a command that is still running for this user is denied everything.
+    /// Marks the user as deleted, and denies everything to its commands that are still running.
     pub(crate) fn delete(&self) {
         self.set_user(User::locked(&self.name));
         self.is_deleted.store(true, Release);

@@ -95,7 +95,7 @@ pub struct Quorum {
     pub(crate) reads: Option<Reads>,
 }
 
-/// What REPLCONF has said about the snapshot that SYNC is to send.
+/// The options that a client has set with REPLCONF, for the snapshot that SYNC sends.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SnapshotOptions {
     /// The client does not need the length in advance.
@@ -158,12 +158,13 @@ pub struct Session {
     pub script_since_us: Option<u64>,
     /// Whether a script moves the connection to another worker.
     pub(crate) script_move: ScriptMove,
-    /// A blocked command is retried, or a transaction runs on copies: the command neither waits nor counts.
+    /// A blocked command is being retried, or a transaction runs on copies. The command does not block, and is not
+    /// counted in the statistics.
     pub again: bool,
     /// The client's connection has checked the command against its user's rules, counted it and shown it to MONITOR,
     /// on this node or another.
     pub(crate) is_reported: bool,
-    /// The last command, if the connection is to complete its duration.
+    /// The last command's statistics, if the connection must still add the time that it waits for the reply.
     pub(crate) timing: Option<Timing>,
     pub(crate) unanswered: Unanswered,
     /// A script fails with the error of a command that it called, which INFO has counted already.

@@ -1,4 +1,7 @@
-//! What a connection and dispatch tell each other about moving to a script worker.
+//! The state that a connection and dispatch share in order to move a long script to a script worker.
+//!
+//! There, the script does not delay other clients. The connection sets `offer` to say whether it can move, and dispatch
+//! sets `is_wanted` to request the move.
 
 use std::time::Instant;
 
@@ -8,20 +11,20 @@ pub(crate) enum Offer {
     /// No: it is forwarded, retried or a part of another request, or the node has no script workers.
     #[default]
     None,
-    /// Yes, and one is free.
+    /// Yes, and a script worker is free.
     Free,
     /// Yes, but it would wait behind another script.
     Occupied,
-    /// It is on one.
+    /// The connection is already on a script worker.
     Here,
 }
 
-/// A connection's state.
+/// One connection's state for moving to a script worker.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptMove {
     pub(crate) offer: Offer,
     /// The next request has not run, and is to run on a script worker.
     pub(crate) is_wanted: bool,
-    /// The names of the untried scripts in this batch, and when each began.
+    /// The SHA-1 and start time of each script in this batch whose speed is not known yet.
     pub(crate) trials: Vec<([u8; 40], Instant)>,
 }

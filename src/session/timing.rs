@@ -1,4 +1,4 @@
-//! A command that has been counted, and whose duration is not known yet.
+//! Latency statistics that a connection keeps for its commands until their replies are final.
 
 /// The statistics of a command that has not been answered yet.
 #[derive(Debug)]
@@ -12,7 +12,7 @@ pub(crate) struct Timing {
     pub(crate) queued: Vec<u16>,
 }
 
-/// The commands that a single node has run for a connection since its last replies.
+/// On a standalone node, the commands that a connection has run since it last sent replies.
 #[derive(Debug, Default)]
 pub(crate) struct Unanswered {
     pub(crate) reads: u32,

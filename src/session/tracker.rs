@@ -48,7 +48,7 @@ pub(crate) struct Tracker {
     pub(crate) written: BTreeSet<Box<[u8]>>,
     /// A tracked read has begun, and its reply has not been written.
     is_reading: bool,
-    /// `None` invalidates everything.
+    /// The keys of each invalidation that waits for `replied`. An entry of `None` invalidates all keys.
     held: Vec<Option<Vec<Bytes>>>,
     held_bytes: usize,
 }
@@ -74,7 +74,7 @@ impl Tracker {
         self.is_reading = true;
     }
 
-    /// Every reply so far has been written to `own`'s socket.
+    /// Sends the held invalidations. Call this once all replies so far have been written to `own`'s socket.
     pub(crate) fn replied(&mut self, own: &ClientHandle) {
         (self.is_reading, self.held_bytes) = (false, 0);
         for keys in std::mem::take(&mut self.held) {
@@ -100,7 +100,7 @@ impl Tracker {
             }
             None => self.held = vec![None],
         }
-        // A blocked XREAD writes no reply, and releases them when it is woken.
+        // A blocked XREAD writes no reply, so wake the connection to make it send the held invalidations.
         own.mailbox.nudge();
     }
 
