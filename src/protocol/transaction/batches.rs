@@ -30,11 +30,13 @@ pub(crate) struct Batch<J> {
     pub(crate) keys: Vec<LockId>,
 }
 
-/// See the module's head. Only jobs of the same class `C` share a batch.
+/// The queue of one executor. `J` is a job, which is one transaction. Only jobs of the same class `C` share a batch.
 #[derive(Debug)]
 pub(crate) struct Batches<J, C> {
     waiting: VecDeque<Queued<J, C>>,
+    /// The keys that the running batches have declared.
     running: BTreeSet<LockId>,
+    /// The number of running batches.
     unfinished: usize,
 }
 
@@ -84,7 +86,7 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
         (!jobs.is_empty()).then_some(Batch { jobs, keys })
     }
 
-    /// A batch has ended.
+    /// Records that a batch has ended, which lets the jobs that wait for its keys start.
     pub(crate) fn finish(&mut self, keys: &[LockId]) {
         self.unfinished -= 1;
         for key in keys {

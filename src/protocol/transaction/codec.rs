@@ -27,7 +27,7 @@ pub(crate) trait Wire: Sized {
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
-/// A value with the version before it.
+/// Encodes the version byte, followed by the value.
 pub(crate) fn encode(value: &impl Wire) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
     out.push(VERSION);
@@ -42,7 +42,7 @@ pub(crate) fn decode<T: Wire>(bytes: &[u8]) -> Result<T, Malformed> {
     reader.is_empty().then_some(value).ok_or(Malformed)
 }
 
-/// A reader behind the version.
+/// Checks the version byte, and returns a reader of the remaining bytes.
 pub(super) fn open(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
     let rest = bytes.strip_prefix(&[VERSION]).ok_or(Malformed)?;
     Ok(Reader::new(rest))

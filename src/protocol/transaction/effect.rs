@@ -37,7 +37,8 @@ pub(crate) enum Operation {
     /// The key's expiry time after the operations before it.
     Expire {
         at: Option<WallMs>,
-        /// False: it only undoes what those operations do to the expiry time as a side effect.
+        /// Whether the transaction changed the expiry time. If not, this operation only undoes what the earlier
+        /// operations do to it as a side effect.
         is_changed: bool,
     },
     /// A command that takes or returns a causal context. Only the seat knows the versions, so it runs the command
@@ -67,7 +68,8 @@ wire_enum!(Operation {
 });
 
 impl Operation {
-    /// How many timestamps an intent reserves for it: one for each new element, and one that is no version.
+    /// The number of timestamps that an intent reserves for this operation: one for each element that it puts, and one
+    /// that no version carries. See `node/transaction/reserved.rs`.
     pub(crate) fn reserved_dots(&self) -> u64 {
         match self {
             Self::Put { elements, .. } => elements.len() as u64 + 1,

@@ -36,7 +36,7 @@ wire_enum!(Field {
 /// The written partitions of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Participants {
-    /// The one that holds the decision.
+    /// The partition whose ledger holds the decision.
     pub(crate) home: PartitionId,
     pub(crate) all: Vec<PartitionId>,
     /// See [`Terms::is_sloppy`](super::message::Terms::is_sloppy).
@@ -67,7 +67,8 @@ wire_struct!(Prepared {
 /// The effects of a prepared transaction in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Intent {
-    /// First in the encoding, so that a command can check them without decoding the rest.
+    /// The locks of the written keys. They come first in the encoding, so that a command can check them without
+    /// decoding the rest.
     pub(crate) locks: Vec<LockId>,
     pub(crate) participants: Participants,
     /// The transaction's clock reading.

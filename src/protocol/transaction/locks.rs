@@ -46,7 +46,7 @@ struct Holder {
     owner: Owner,
     keys: BTreeSet<LockId>,
     until: MonoMs,
-    /// It has prepared or is committing, and cannot be wounded.
+    /// The transaction has prepared or is committing, so an older request cannot take its locks.
     is_pinned: bool,
 }
 
@@ -58,7 +58,7 @@ struct Waiter<W> {
     wake: W,
 }
 
-/// See the module's head. `W` is the driver's handle for waking a waiter.
+/// The holders of one partition's locks, and the requests that wait. `W` is the driver's handle for waking a waiter.
 #[derive(Debug)]
 pub(crate) struct LockTable<W> {
     holders: Vec<Holder>,
@@ -108,7 +108,8 @@ impl<W: Clone> LockTable<W> {
         !self.holders.iter().any(conflicts)
     }
 
-    /// Takes locks for a transaction, or queues it. The lease of all its locks here lasts `until` then.
+    /// Takes locks for a transaction, and renews the lease of all its locks in this partition to end at `until`.
+    /// Returns false if the transaction was queued instead.
     pub(crate) fn acquire(
         &mut self,
         owner: Owner,

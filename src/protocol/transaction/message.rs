@@ -53,11 +53,12 @@ wire_struct!(Want { key, parts });
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Parts {
     All,
-    /// An excerpt with these parts, encoded as for DUMPPART.
+    /// An excerpt (a partial copy). `lacks` lists the parts that earlier runs needed, encoded as for DUMPPART.
     Listed {
         lacks: Text,
     },
-    /// Only the digest, of a small collection too: the executor has a replica. Needs the capability `local-copies`.
+    /// Only the digest, even of a small collection, because the executor has a replica. Needs the capability
+    /// `local-copies`.
     Digest,
 }
 
@@ -80,7 +81,7 @@ pub(crate) enum Content {
         bytes: Text,
         expiry: Option<WallMs>,
     },
-    /// A stream in either form, and what a write to it may assume. Needs the capability `streams`.
+    /// A stream, as a record or an excerpt, and what a write to it may assume. Needs the capability `streams`.
     Stream {
         bytes: Text,
         is_excerpt: bool,
@@ -129,7 +130,7 @@ wire_enum!(Content {
 /// A key as its seat had it under the lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
-    /// As WATCH takes it.
+    /// Changes when the key is written. WATCH records the same value.
     pub(crate) fingerprint: u64,
     pub(crate) content: Content,
 }
@@ -145,8 +146,8 @@ impl Snapshot {
         content: Content::Missing,
     };
 
-    /// Compares the answers of two nodes to [`Parts::Digest`]. A record is a string there, and its fingerprint is a
-    /// hash of its dots.
+    /// Compares the answers of two nodes to [`Parts::Digest`]. In such an answer only a string comes as a record, and a
+    /// string's fingerprint is a hash of its dots.
     pub(crate) fn has_same_versions(&self, other: &Self) -> bool {
         match (&self.content, &other.content) {
             (Content::Record { .. }, Content::Record { .. }) => {
@@ -167,7 +168,7 @@ pub(crate) struct Writes {
     pub(crate) effects: Vec<Effect>,
     /// The transaction's clock reading.
     pub(crate) now: WallMs,
-    /// A seat that is out of memory refuses it.
+    /// A seat that is out of memory must refuse these writes.
     pub(crate) denyoom: bool,
 }
 
@@ -273,7 +274,7 @@ wire_enum!(Answer {
 pub(crate) const CONTENDED: &str =
     "TRYAGAIN a key is locked by another transaction; nothing was written";
 
-/// The same when a seat or its replicas did not answer before anything was decided.
+/// The client's error when a seat or its replicas did not answer before anything was decided.
 pub(crate) const UNANSWERED: &str =
     "TRYAGAIN a node of the transaction did not answer in time; nothing was written";
 
@@ -301,6 +302,7 @@ impl Answer {
     }
 }
 
-/// An unseated coordinator prepares only sloppy transactions. The executor starts again with one.
+/// The answer of an unseated coordinator to a prepare that is not sloppy. The executor then restarts the transaction
+/// with `Terms::is_sloppy`.
 pub(crate) const UNSEATED: &str =
     "TRYAGAIN a partition of the transaction has no seat; nothing was written";

@@ -36,7 +36,8 @@ pub(crate) struct TransactionId {
     pub(crate) number: u64,
 }
 
-/// Holds or waits for locks. The smaller owner is the older one, and wins a conflict.
+/// A request that holds or waits for locks (unrelated to the owners of a partition). The smaller `Owner` is the older
+/// one, and wins a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
     /// When the first attempt began. Restarts keep it, so every transaction becomes the oldest in the end.

@@ -20,7 +20,8 @@ pub(crate) const DECISION_KEPT_MS: u64 = 10_000;
 /// The keys of an orphan open after this long if too few replicas are reachable for a decision.
 const OPEN_CUT_OFF_MS: u64 = 200;
 
-/// And after this long in any case. A failover is over well before, and keeps isolation.
+/// The keys of an orphan open after this long even if enough replicas are reachable. A failover ends well before that,
+/// so it keeps isolation.
 const OPEN_ANYWAY_MS: u64 = 5_000;
 
 /// The keys of a sloppy orphan open after this long at the latest.
@@ -29,7 +30,8 @@ const OPEN_SLOPPY_MS: u64 = 1_000;
 /// A sloppy orphan is decided once every member has been reachable for this long.
 const SLOPPY_ORPHAN_KEPT_MS: u64 = 15_000;
 
-/// The same for deleting a sloppy decision. An intent that arrived later would be aborted.
+/// A sloppy decision is deleted once every member has been reachable for this long. An intent that arrived later would
+/// be aborted.
 const SLOPPY_DECISION_KEPT_MS: u64 = 600_000;
 
 /// A ledger entry that may need recovery.
@@ -59,12 +61,15 @@ pub(crate) enum Action {
 
 #[derive(Debug)]
 struct Tracked {
+    /// When this node first observed the entry.
     since: MonoMs,
+    /// The driver is running an action for the entry.
     is_busy: bool,
+    /// The orphan no longer locks its keys.
     is_open: bool,
 }
 
-/// See the module's head.
+/// Tracks the age of each orphan and decision, and chooses its next action. `server/transaction/recovery.rs` drives it.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     tracked: BTreeMap<EntryId, Tracked>,
@@ -78,7 +83,8 @@ impl Recovery {
         self.degraded_at = now;
     }
 
-    /// Takes all entries of the partitions that this node coordinates.
+    /// Returns the actions that are due. `entries` must have all entries of the partitions that this node coordinates,
+    /// because any other entry is no longer tracked.
     pub(crate) fn observe(
         &mut self,
         entries: Vec<(PartitionId, TransactionId, Entry)>,
