@@ -24,17 +24,17 @@ use crate::version::{History, Mint};
 /// One apply of an intent, which another seat may have applied too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resolution {
-    /// Increments carry it, so that they count once.
+    /// Identifies the intent. Increments carry this receipt, so that two applies count only once.
     pub(crate) receipt: Receipt,
     /// The hybrid time of the prepare.
     pub(crate) prepared: Hlc,
-    /// The hybrid time before the apply. Later dots are its own.
+    /// The hybrid time before the apply. This apply has written any version with a later dot.
     pub(crate) began: Hlc,
     /// The seat that prepared the intent applies it, sooner than another node could replace that seat.
     pub(crate) is_prompt: bool,
     /// The dots that the preparing seat has [reserved](super::reserved).
     pub(crate) reserved: Option<Mint>,
-    /// This is that seat, and it assigns those dots to elements.
+    /// This node is the preparing seat, and assigns the reserved dots to elements.
     pub(crate) uses_reserved: bool,
 }
 
@@ -72,7 +72,7 @@ impl Applier {
         }
     }
 
-    /// The time at which the values of an operation rank. `None`: that of their dots.
+    /// The timestamp with which an operation's values compete against concurrent ones. `None`: the time of their dots.
     ///
     /// A rank costs a string 8 bytes, but takes an element out of its compact form. So a prompt apply gives elements
     /// none.
@@ -98,7 +98,8 @@ impl Applier {
         })
     }
 
-    /// Applies one operation. A replayed command is the caller's to run.
+    /// Applies one operation, except `Operation::Replay`, which the caller must run. `earlier_dots` is the number of
+    /// dots reserved for the intent's earlier operations.
     pub(crate) fn apply(
         &self,
         keys: &mut Locked<'_>,
@@ -192,6 +193,7 @@ impl Applier {
         Ok(())
     }
 
+    /// Sets the key to `value`, or deletes it if there is none.
     fn replace(
         &self,
         keys: &mut Locked<'_>,
@@ -253,7 +255,8 @@ impl Applier {
         Ok(())
     }
 
-    /// A late write to the state of a stream is joined with what is there, as a concurrent one would be.
+    /// In a late apply, merges a write to a stream's state with the stored state, as a concurrent write would be
+    /// merged. `None`: there is nothing to merge.
     fn joined(&self, change: &Change<'_, '_>, name: &[u8], value: &[u8]) -> Option<Brief> {
         self.late.as_ref()?;
         let current = change
@@ -277,7 +280,7 @@ impl Applier {
         let total = if kind == Kind::SortedSet {
             let [from, to] = [from, to].map(|bytes| Value::from_bytes(kind, bytes).score());
             let now = now.map_or(0.0, Value::score);
-            // The executor's own sum is exact to the last digit.
+            // If the score is unchanged, store the executor's result, because recomputing it could round differently.
             let shifted = Some(now + (to - from))
                 .filter(|sum| now.to_bits() != from.to_bits() && !sum.is_nan());
             Value::Score(shifted.unwrap_or(to))
@@ -315,7 +318,7 @@ impl Applier {
         Ok(record.siblings().iter().any(|it| self.is_later_expiry(it)))
     }
 
-    /// Was this element written after the prepare?
+    /// Whether the apply is late and this element was written after the prepare.
     fn is_newer(&self, element: Option<&Element>) -> bool {
         let element = element.filter(|_| self.late.is_some());
         element.is_some_and(|element| {

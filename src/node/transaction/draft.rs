@@ -40,11 +40,12 @@ pub(crate) struct Call {
 /// A command about the whole keyspace or all nodes, which the connection runs for its transaction.
 pub(crate) type Query = (Database, Vec<Text>);
 
+/// The parts of a key that commands have touched since its last effect.
 #[derive(Debug, Default)]
 struct Marks {
     is_replaced: bool,
-    /// Touched elements. One that was only incremented has its earlier value. A counter is the element "" of
-    /// [`Kind::String`].
+    /// The touched elements. An element that was only incremented maps to its earlier value, and any other to `None`. A
+    /// string counter is the element "" of [`Kind::String`].
     elements: BTreeMap<(Kind, Text), Option<Text>>,
     /// Hash fields whose TTL has changed.
     retimed: BTreeSet<Text>,
@@ -71,10 +72,12 @@ impl State {
     }
 }
 
+/// What the draft knows about one key.
 #[derive(Debug, Default)]
 struct Tracked {
+    /// The state when the copy was installed.
     loaded: State,
-    /// After its last effect.
+    /// The state after the key's last effect. The next effect describes the changes since then.
     base: State,
     marks: Marks,
     /// What a write to its stream may assume.
@@ -91,7 +94,7 @@ pub(crate) struct Draft {
     pub(crate) speculative_calls: usize,
     /// Subscribers by channel, on all nodes.
     pub(crate) audiences: BTreeMap<Text, i64>,
-    /// Channels that were not among them, with the count that the run assumed.
+    /// The channels missing from `audiences`, each with the number of subscribers that the run assumed.
     pub(crate) guessed: BTreeMap<Text, i64>,
     /// The replies to queries, and the first query that had none.
     pub(crate) answers: Arc<BTreeMap<Query, Vec<u8>>>,
@@ -163,11 +166,11 @@ fn encoded(value: &Value) -> Text {
     value.with_bytes(|bytes| bytes.into())
 }
 
-/// Copies of keys under their lock, with the draft in their stage.
+/// The locked private keyspace that holds a run's copies. Its write batch (`Stage`) holds the draft.
 pub(crate) struct Copies<'l, 'a>(pub(crate) &'l mut Locked<'a>);
 
 impl Copies<'_, '_> {
-    /// An empty keyspace of one partition for copies of keys of `real`, and a stage for it.
+    /// Creates an empty keyspace of one partition for copies of the keys of `real`, and a write batch for it.
     pub(crate) fn keyspace(
         real: &Keyspace,
         replica: Option<&Replica>,
@@ -271,7 +274,8 @@ impl Copies<'_, '_> {
         draft.keys.insert(key.clone(), tracked);
     }
 
-    /// The command that has run since [`Self::flush`] is to run again at the seat. Returns the number of its reply.
+    /// Records that the seat must replay the command that has run since [`Self::flush`], in place of that command's
+    /// changes to the copy. Returns the number that identifies the seat's reply.
     pub(crate) fn replay(&mut self, key: &Key, protocol: u8, words: Vec<Text>) -> u64 {
         let name = select(self.0, key);
         let state = State::of(self.0, name);
@@ -307,6 +311,7 @@ impl Copies<'_, '_> {
     }
 }
 
+/// Turns the changes since `tracked.base` into an effect, then advances the base and clears the marks.
 fn effect_of(keys: &mut Locked<'_>, key: &Key, tracked: &mut Tracked) -> Option<Effect> {
     let name = select(keys, key);
     let state = State::of(keys, name);
@@ -334,7 +339,8 @@ fn effect_of(keys: &mut Locked<'_>, key: &Key, tracked: &mut Tracked) -> Option<
                 deletes.then_some(Operation::Delete).into_iter().collect();
             operations.extend(element_operations(keys, name, marks, string.as_deref()));
             let is_changed = state.expiry != before.expiry;
-            // A key that begins again has lost its expiry time, or has got that of its policy.
+            // The operations may create the key, or empty and recreate it. It then has no expiry time or that of its
+            // policy, so the effect must state the right one.
             let may_begin = !before.exists || operations.len() != 1;
             if state.exists && (is_changed || may_begin) {
                 let at = state.expiry;

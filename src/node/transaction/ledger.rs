@@ -74,7 +74,7 @@ impl<'p> LedgerView<'p> {
         }
     }
 
-    /// Its entries with their encoded values. It skips fields of a later version.
+    /// The ledger's entries with their encoded values. Skips fields in a later format version.
     pub(crate) fn entries(self) -> impl Iterator<Item = (Field, &'p [u8])> {
         let collection = match self {
             Self::Here(collection) => Some(collection),
@@ -109,7 +109,8 @@ impl<'p> LedgerView<'p> {
             .collect()
     }
 
-    /// May an intent that is not among the `opened` hold a lock in `scope`?
+    /// Whether an intent may lock a key in `scope`, which is assumed while the ledger is cold. `opened` lists the
+    /// intents whose keys recovery has unlocked.
     pub(in crate::node) fn blocks(self, scope: &Scope, opened: &[TransactionId]) -> bool {
         matches!(self, Self::Cold)
             || self.entries().any(|(field, value)| match field {

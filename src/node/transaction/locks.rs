@@ -46,7 +46,7 @@ struct Shared {
     state: Mutex<State>,
 }
 
-/// See the module's head.
+/// One lock table for each partition, shared by all workers.
 #[derive(Debug)]
 pub(crate) struct Locks(Box<[Shared]>);
 
@@ -114,7 +114,7 @@ impl Locks {
         });
     }
 
-    /// Lets commands use the keys of an intent that stays.
+    /// Lets commands use the keys of an unresolved intent. Recovery calls this if it cannot get the decision.
     pub(crate) fn open(&self, (partition, id): (PartitionId, TransactionId)) {
         self.with(partition, |state| state.opened.push(id));
         self.release((partition, id));
@@ -219,6 +219,8 @@ impl Ticket {
         MonoMs(self.node.mono_ms())
     }
 
+    /// Queues the request or renews its place, and returns whether `scope` is free. If only the ledger blocks it, an
+    /// intent may have lost its executor, so this wakes the recovery task.
     fn wait(&self, state: &mut State, scope: &Scope, ledger: &LedgerView<'_>, now: MonoMs) -> bool {
         if !state.table.wait(self.owner, scope, &self.signal, now) {
             return false;
@@ -230,14 +232,15 @@ impl Ticket {
         !is_orphaned
     }
 
-    /// Wakes a task when it is worth trying again. Leases end without a signal, so the task needs a timer too.
-    /// True: it is worth it already.
+    /// Registers a task to be woken when the locks may have become free. Returns true if that has happened already.
+    /// Leases end without a signal, so the task needs a timer too.
     pub(crate) fn subscribe(&self, waker: &Waker) -> bool {
         *self.signal.waker.lock() = Some(waker.clone());
         self.signal.is_raised.load(Ordering::SeqCst)
     }
 
-    /// Is a plain command's wait over? It is if `is_late`, and has then timed out unless its keys are free.
+    /// Whether a plain command's wait is over: its keys are free, or its deadline has passed (`is_late`). If they are
+    /// still locked at the deadline, the ticket is marked as timed out.
     pub(crate) fn ends(&self, is_late: bool) -> bool {
         let is_free = self.is_free();
         self.has_timed_out

@@ -1,4 +1,5 @@
-//! A node's share of transactions across partitions (`protocol::transaction`).
+//! A node's shared state and keyspace operations for transactions across partitions. `protocol::transaction` defines
+//! the terms.
 //!
 //! | File | Contents |
 //! |---|---|
@@ -9,6 +10,7 @@
 //! | `sources` | chooses between those two for each key of a run |
 //! | `draft` | records what commands do to such copies, and turns it into effects |
 //! | `apply` | applies effects at the seat |
+//! | `reserved` | the dots that a seat reserves for the elements of an intent |
 //! | `unconfirmed` | the applied intents that a later seat could apply again |
 
 mod apply;
@@ -66,7 +68,7 @@ pub(crate) struct TransactionStats {
     pub(crate) oldest_orphan_ms: AtomicU64,
 }
 
-/// See the module's head.
+/// The transaction state that all workers of a node share.
 #[derive(Debug)]
 pub(crate) struct Transactions {
     pub(crate) locks: Locks,
@@ -75,6 +77,7 @@ pub(crate) struct Transactions {
     pub(crate) orphaned: Notify,
     /// The monotonic time at which a seat last moved, or a peer went up or down.
     pub(crate) rerouted_ms: AtomicU64,
+    /// The number for the next `TransactionId`.
     numbers: AtomicU64,
 }
 
@@ -118,7 +121,7 @@ pub(crate) fn lock_id(keyspace: &Keyspace, database: Database, name: &[u8]) -> L
     LockId { database, token }
 }
 
-/// Turns to the database of a key, and returns its name.
+/// Selects the key's database in `keys`, and returns the key's name.
 pub(crate) fn select<'k>(keys: &mut Locked<'_>, key: &'k Key) -> &'k [u8] {
     keys.database = key.database;
     keys.forget_places();

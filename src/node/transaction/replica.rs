@@ -66,7 +66,8 @@ impl Replica {
         self.keyspace.clock.last()
     }
 
-    /// What a seat with the same versions answers to [`Parts::Digest`], and the data.
+    /// Returns the snapshot with which a seat that has the same versions would answer [`Parts::Digest`], and the key's
+    /// data. `None`: the local replica cannot supply the key.
     pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<(Snapshot, LocalCopy)> {
         self.read(key, now, |keys| {
             let (name, place) = (&*key.name, keys.place(&key.name));
@@ -84,8 +85,8 @@ impl Replica {
         })
     }
 
-    /// More items for an excerpt that has `copied` elements so far. `None`: the collection no longer has this digest, or
-    /// the seat should send it whole.
+    /// Encodes the part `lack` of a collection, for an excerpt that has `copied` elements so far. `None`: the
+    /// collection no longer has this digest, or the seat should send all of it.
     pub(super) fn items(
         &self,
         (key, digest): (&Key, u64),
@@ -121,6 +122,8 @@ impl Replica {
         })
     }
 
+    /// Calls `read` under the partition's lock. `None` if this node does not own the key, the key is not entirely in
+    /// memory, or a long script holds the partition.
     fn read<T>(
         &self,
         key: &Key,

@@ -1,8 +1,8 @@
 //! The dots that a seat reserves for the elements of an intent.
 //!
-//! A seat can apply an intent and fail before any replica has that write. Its successor applies the intent again. A later
-//! removal sees only the second version of an element, so the first would bring the element back. Therefore the first
-//! apply takes its dots from a range that the intent determines, and the second apply supersedes that range.
+//! A seat can apply an intent and fail before any replica has that write. Its successor applies the intent again. A
+//! later removal sees only the second version of an element, so the first would bring the element back. Therefore the
+//! first apply takes its dots from a range that the intent determines, and the second apply supersedes that range.
 //!
 //! Invariants:
 //!
@@ -19,7 +19,8 @@ use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::ledger::Intent;
 use crate::types::Hlc;
 
-/// The oldest entries go beyond this number. Only intents that another node has resolved stay listed.
+/// The limit on reservations, above which the oldest are dropped. Only those of intents that another node has resolved
+/// accumulate.
 const CAPACITY: usize = 1024;
 
 /// A reservation holds this node's floors back until the recovery task has swept this often, usually for over a second.
@@ -76,8 +77,8 @@ impl Reservations {
         state.sealed
     }
 
-    /// A successor's apply puts the end of a range into a key's history. It must not look like a write that this node
-    /// has lost.
+    /// Whether an unused range ends at `hlc`. A successor's apply puts that time into a key's history, and this node
+    /// must not mistake it for a write that it has lost.
     pub(in crate::node) fn ends_at(&self, hlc: Hlc) -> bool {
         self.0.lock().unused.iter().any(|it| it.end == hlc)
     }
@@ -93,7 +94,8 @@ impl Locked<'_> {
         }
     }
 
-    /// Whether this node may still assign its dots from this time on. A later seal waits for the locked partitions.
+    /// Whether this node may still assign the reserved dots that begin at `first`. A later seal waits for the locked
+    /// partitions.
     pub(crate) fn may_use_reserved(&self, first: Hlc) -> bool {
         let keyspace = self.keyspace();
         let (sealed, flushed) = (

@@ -23,7 +23,7 @@ const WHOLE_CELLS: usize = 32;
 /// Elements from the front that every excerpt of a stream has: its header, its runs, and a little of what follows.
 const STREAM_FRONT_CELLS: usize = 4;
 
-/// Encoding a longer record takes too long to hold the table of actors meanwhile.
+/// For a longer record, the encoder clones the actor table, because it would hold the table's lock for too long.
 const QUICK_BYTES: usize = 4_096;
 
 /// Reads a key for an executor. `None`: the key must be loaded first.
@@ -43,7 +43,8 @@ pub(super) fn snapshot_of(
     }
     let fingerprint = keys.fingerprint(name);
     let content = if keys.needs_merge(name) {
-        // The executor merges them, so a function that fails is the error of one command and not of the transaction.
+        // The executor merges the siblings, so that a failing merge function fails one command and not the whole
+        // transaction.
         let bytes = record_of(keys, name).ok_or(CodecError::Unreadable)?;
         Some(Content::Record { bytes })
     } else if !keys.touch(name)? {
@@ -121,8 +122,8 @@ fn content_of(
     }))
 }
 
-/// The type of a collection that an excerpt can stand for. An excerpt shows neither the packed encoding nor the
-/// insertion order of a small hash.
+/// Returns the collection's type if an excerpt can replace it in a run. Small collections are excluded: an excerpt
+/// shows neither the packed encoding nor the insertion order of a small hash.
 fn divisible_kind(collection: &Collection) -> Option<Kind> {
     collection.kinds().next().filter(|kind| {
         let count = collection.count(*kind);
@@ -149,6 +150,7 @@ fn remote_excerpt(collection: &Collection, mut lacks: Vec<Lack>) -> Option<(Kind
     (kind == Kind::Stream || cells < collection.len()).then_some((kind, lacks))
 }
 
+/// The range of `cells` elements at the front or the back of a collection.
 fn end(kind: Kind, is_back: bool, cells: usize) -> Lack {
     let place = if is_back { u64::MAX } else { 0 };
     Lack::Stretch(Lacking {

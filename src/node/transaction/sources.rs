@@ -27,7 +27,7 @@ use crate::types::Hlc;
 struct Local {
     /// `None` for a string.
     digest: Option<u64>,
-    /// What the copy lacked last. Lacking the same again means that the replica cannot supply it.
+    /// The part that the run last requested. A second request for it means that the replica cannot supply it.
     lacked: Option<Lack>,
 }
 
@@ -66,7 +66,8 @@ impl Sources {
         !self.guesses.is_empty() || !self.needed.is_empty()
     }
 
-    /// The run needs the causal history of a key. Replicas with the same versions can differ in that.
+    /// Requires the seat's copy of a key, because the run needs its causal history. Replicas with the same versions can
+    /// have different histories.
     pub(crate) fn require_seat(&mut self, key: Key) {
         if self.local.contains_key(&key) {
             self.needed.insert(key);

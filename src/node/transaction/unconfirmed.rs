@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use crate::record::counter::IntentId;
 use crate::types::Hlc;
 
-/// The oldest entries go beyond this number. Once both receipts of an intent have met, they stay without an entry.
+/// The limit on listed intents, above which the oldest are dropped. A counter that has both receipts of an intent keeps
+/// them even if the intent is not listed.
 const CAPACITY: usize = 1024;
 
 /// The list of one node.

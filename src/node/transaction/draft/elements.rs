@@ -1,4 +1,4 @@
-//! Turns the marks of a collection's elements into operations.
+//! Builds the operations of an effect from the elements that a transaction has touched, and their final values.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use crate::protocol::transaction::effect::{Operation, Text};
 use crate::record::collection::Element;
 use crate::record::{Kind, stream};
 
-/// Removals come first, because the key may have been emptied and begun again with another type.
+/// Returns the operations for one key. `string` is its value if it is a string counter. Removals come first, because
+/// the key may have been emptied and recreated with another type.
 pub(super) fn element_operations(
     keys: &mut Locked<'_>,
     name: &[u8],
