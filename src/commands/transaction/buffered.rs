@@ -32,7 +32,7 @@ use crate::types::{Database, WallMs};
 /// A run takes no further command of a divisible job after this long, because it blocks its worker.
 const RUN_BUDGET: Duration = Duration::from_millis(50);
 
-/// The same after this many bytes of the job's replies.
+/// A run also ends a divisible job once its replies exceed this size.
 const REPLY_BUDGET_BYTES: usize = 1 << 20;
 
 /// One client's command, EXEC, or pipelined scripts.
@@ -66,7 +66,7 @@ impl Job {
         session
     }
 
-    /// The keys that it names or watches.
+    /// The keys that the job names or watches.
     pub(crate) fn keys(&self, node: &Node) -> Vec<Key> {
         let planned = self.planned();
         let commands = in_databases(node, self.database, &planned);
@@ -82,7 +82,8 @@ impl Job {
         matches!(&*self.commands, [only] if resolve(only.argv()).is_some_and(is_blocking_pop))
     }
 
-    /// Does it show versions? The copies have none for what other jobs of a batch write.
+    /// Whether the job has a command that may show versions. It cannot share a batch, because the copies lack the real
+    /// versions of what other jobs write.
     pub(crate) fn must_run_alone(&self) -> bool {
         self.planned()
             .iter()
@@ -94,7 +95,7 @@ impl Job {
 #[derive(Debug)]
 pub(crate) struct Executed {
     pub(crate) reply: Vec<u8>,
-    /// The number of the seat's reply that replaces it.
+    /// If the seat replays the command, the number of the seat's reply, which replaces `reply`.
     pub(crate) replay: Option<u64>,
     /// PUBLISH commands, to be run after the commit.
     pub(crate) published: Vec<OwnedArgv>,
@@ -133,7 +134,9 @@ pub(crate) struct Workspace {
     replica: Option<Replica>,
     /// The last run's guesses about keys that were not locked.
     guesses: BTreeMap<Key, Snapshot>,
+    /// The number of subscribers on all nodes, for each channel that has been counted.
     pub(crate) audiences: BTreeMap<Text, i64>,
+    /// The clock reading and random seed of all runs, and the parts of collections that earlier runs lacked.
     again: Again,
     /// Commands that the current run has begun.
     commands_begun: u64,
@@ -154,7 +157,7 @@ impl Workspace {
         Want { key, parts }
     }
 
-    /// Reads the clock, so the executor creates it once it holds the declared keys.
+    /// Reads the transaction's clock. The executor must therefore lock the declared keys first.
     pub(crate) fn new(
         node: &Node,
         replica: Option<Replica>,
@@ -187,7 +190,7 @@ impl Workspace {
         is_confirmed
     }
 
-    /// Runs the jobs in order. The error: a snapshot does not decode.
+    /// Runs the jobs in order, on fresh copies. Fails if a snapshot does not decode.
     pub(crate) fn run<'j>(
         &mut self,
         (node, stats): (&Node, &WorkerStats),
@@ -306,8 +309,8 @@ impl Workspace {
         })
     }
 
-    /// Returns the number of the seat's reply, if the command is replayed. The error: it was interrupted, for want of
-    /// more of this key if there is one.
+    /// Runs one command, and returns the number of the seat's reply if the seat must replay it. `Err` means that data
+    /// was missing. It names the key if the command needs more of an excerpt.
     fn run_command(
         &mut self,
         context: &mut Context<'_>,
@@ -315,7 +318,7 @@ impl Workspace {
         argv: Argv<'_>,
     ) -> Result<Option<u64>, Option<Key>> {
         let is_script = command.spec.group == Group::Scripting;
-        // Scripts make IDs and scores of TIME, so each gets its own microsecond.
+        // Scripts derive IDs and scores from TIME, so each script gets its own microsecond.
         context.session.script_since_us =
             is_script.then_some(self.again.since_us + self.commands_begun);
         self.commands_begun += 1;

@@ -19,7 +19,8 @@ pub(crate) struct ReplayRoom {
     out: Vec<u8>,
 }
 
-/// Applies effects whose keys are locked and loaded. `then` is the transaction's clock reading.
+/// Applies effects whose keys are locked and loaded, and returns the replies of the replayed commands. `then` is the
+/// transaction's clock reading. `finish` runs afterwards, under the same lock.
 pub(crate) fn apply_effects<'e, 'a>(
     (node, stats): (&'a Node, &'a WorkerStats),
     (keys, room): (Locked<'a>, &'a mut ReplayRoom),

@@ -1,4 +1,7 @@
 //! EXEC: plans, checks and runs the queued commands while it holds all their partition locks.
+//!
+//! Dispatch calls this for an EXEC that runs directly on this node's keys. `server/multi_node/transaction.rs` handles
+//! an EXEC that needs a transaction across partitions.
 
 use std::time::Instant;
 
@@ -160,8 +163,8 @@ fn lock(
     Ok(())
 }
 
-/// For a transaction that writes, publishes or watches keys: whether this node still coordinates it and has done the
-/// required reads.
+/// Asks the router whether the EXEC may run now. If it writes, publishes or watches keys, this node must still
+/// coordinate it and must have done the required reads. Otherwise the router checks it as a read.
 fn may_run<E: Elsewhere>(
     node: &Node,
     elsewhere: Option<&mut E>,
@@ -258,7 +261,7 @@ pub(in crate::commands) fn in_databases<'q>(
         })
 }
 
-/// A cold key among those queued.
+/// The first watched or queued key that must be loaded from disk before the EXEC runs.
 fn first_cold(
     node: &Node,
     locked: &mut Locked<'_>,

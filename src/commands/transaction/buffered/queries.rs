@@ -1,7 +1,8 @@
-//! KEYS, SCAN, DBSIZE, RANDOMKEY, INFO and their like inside a transaction.
+//! Answers *queries* inside a transaction: commands about the whole keyspace or node, such as KEYS, SCAN, DBSIZE,
+//! RANDOMKEY and INFO.
 //!
-//! They take no locks. The connection runs them as any client's, and the transaction starts again with the reply. This
-//! file corrects that reply by what the transaction has written itself.
+//! Queries take no locks. The connection runs one outside the transaction, which then restarts with the reply. This
+//! file adjusts that reply for the transaction's own uncommitted writes.
 
 use std::collections::BTreeMap;
 
@@ -89,7 +90,8 @@ pub(super) fn answer(
     Some(Ended::Replied)
 }
 
-/// The last step also returns the keys that the transaction has created.
+/// Writes a SCAN page without the keys that the transaction has deleted. The last page also lists the keys that it has
+/// created.
 fn scan(reply: &mut Reply<'_>, argv: Argv<'_>, answer: &[u8], known: &Known) {
     let mut names = bulks(answer);
     let cursor = if names.is_empty() {
