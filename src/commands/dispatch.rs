@@ -1,5 +1,9 @@
 //! Dispatch: looks a command up, checks it, locks its keys, runs it and updates statistics. The commands of an EXEC
 //! take the same steps.
+//!
+//! Client pipelines and forwarded batches call `Dispatch::execute_placed`. A request then passes through
+//! `execute_guarded` (ACL and rate limits, if any), `tracked` (client-side caching), `checked` (validation and
+//! routing), `run_here` (locks and cold keys) and `run_timed` (the command's handler).
 
 mod batch;
 mod cold;
@@ -110,6 +114,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         self.execute_permitted(session, placed, out)
     }
 
+    /// Runs a request that needs no further ACL check, and applies CLIENT REPLY to its reply.
     fn execute_permitted(
         &mut self,
         session: &mut Session,
@@ -170,6 +175,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         Ok(command)
     }
 
+    /// Validates and routes a request, and runs it if the router chooses this node.
     fn checked(
         &mut self,
         session: &mut Session,
@@ -355,7 +361,8 @@ pub fn run(
     run_timed(command, context, argv, (instant, false))
 }
 
-/// `waits`: the reply may wait for other nodes, so the connection completes the command's duration.
+/// Calls the command's handler, and reports the call to MONITOR and the statistics. `waits`: the reply may wait for
+/// other nodes, so the connection completes the command's duration.
 fn run_timed(
     command: &'static Command,
     context: &mut Context<'_>,

@@ -23,7 +23,8 @@ use crate::types::Database;
 pub(in crate::commands) struct Earlier<'a>(BTreeMap<(Database, &'a [u8]), bool>);
 
 impl<'a> Earlier<'a> {
-    /// A key that is worth loading for the next command before the transaction begins.
+    /// Returns a key to load for the next queued command before the transaction begins, and records that command's
+    /// writes.
     pub(in crate::commands) fn next(
         &mut self,
         (node, keys): (&Node, &mut Locked<'_>),
@@ -55,7 +56,7 @@ impl<'a> Earlier<'a> {
     }
 }
 
-/// Adds the keys of a request that has not run yet to a batch, as far as the command will use this node's copies.
+/// Adds the keys of a request that has not run yet to a batch of disk reads. Skips the keys that fail `runs_here`.
 pub(crate) fn add_cold_keys(
     batch: &mut LoadBatch<'_>,
     (database, argv): (Database, Argv<'_>),

@@ -40,7 +40,8 @@ pub fn foresee<'a>(
     let mut foreseen = Foreseen::default();
     let mut keys: SmallVec<[(Database, Place); TOGETHER]> = SmallVec::new();
     let mut last: Option<(&[u8], Place)> = None;
-    // For the latest key: where its first command names an element, and all its commands.
+    // Both describe the latest key. `named` has the collection type and the index of the argument that names an element
+    // in its first command. `following` has the consecutive commands on that key.
     let (mut named, mut following) = (None, SmallVec::<[Argv<'_>; TOGETHER]>::new());
     let (mut last_name, mut command): (&[u8], Option<&Command>) = (&[], None);
     for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {

@@ -61,7 +61,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
-/// Counts a script if its user may run it now. A refusal leaves no trace, because dispatch repeats the check.
+/// Whether the user may run a pipelined script now. If so, counts it against the user's rate. A refusal is not
+/// recorded, because dispatch repeats the check.
 pub(super) fn try_admit(node: &Node, session: &mut Session, call: (&Command, Argv<'_>)) -> bool {
     if node.users.is_disabled(call.1)
         || !acl::permits(node, session, call)

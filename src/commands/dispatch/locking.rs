@@ -1,4 +1,4 @@
-//! Locks the partitions of a command, and decides what becomes of a command that a long script is in the way of.
+//! Locks the partitions of a command. If a long script holds one, decides whether the command waits or gets BUSY.
 
 use crate::commands::registry::Command;
 use crate::commands::spec::KeySpec;
@@ -13,7 +13,8 @@ const BUSY: CommandError = CommandError::text(
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
 );
 
-/// Locks what a command needs. `place`: of its first argument or of a script's first key, if that is known.
+/// Locks the partitions that a command needs. `place` is the prefetched location of its first argument, or of a
+/// script's first key.
 #[inline]
 pub(super) fn lock(
     node: &Node,
@@ -42,7 +43,7 @@ pub(super) fn lock(
     }
 }
 
-/// The error for a command that needs what a script holds. `None`: the command waits.
+/// The error for a command whose partition a long script holds. `None`: the command waits.
 pub(in crate::commands) fn busy_error(
     node: &Node,
     session: &Session,

@@ -13,7 +13,8 @@ use crate::resp::Argv;
 use crate::session::{Session, TrackingMode};
 
 impl<E: Elsewhere> Dispatch<'_, E> {
-    /// Runs a request, with what client-side caching needs around it.
+    /// Runs a request. For client-side caching, it attributes the request's writes to the client and, on a cluster,
+    /// registers its keys first.
     #[inline]
     pub(super) fn tracked(
         &mut self,
@@ -116,6 +117,8 @@ fn note_write(session: &Session, (command, argv): (&Command, Argv<'_>)) {
     }
 }
 
+/// Registers the keys of a read, if the client's tracking mode covers it. With `always`, the read counts as covered
+/// regardless of OPTIN and OPTOUT.
 #[inline(never)]
 fn remember(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>), always: bool) {
     let handle = &session.handle;
@@ -135,7 +138,7 @@ fn remember(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>
     }
 }
 
-/// A request has ended. CLIENT CACHING covers one command or one transaction, and CLIENT commands do not count.
+/// Resets CLIENT CACHING after a request. It covers one command or one transaction, and CLIENT commands do not count.
 #[inline(never)]
 pub(crate) fn end_caching(session: &Session, argv: Argv<'_>) {
     let command = || Registry::get().find(argv.get(0)?);

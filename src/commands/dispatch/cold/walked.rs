@@ -21,7 +21,8 @@ pub(super) fn limit(command: &Command, argv: Argv<'_>) -> Option<usize> {
         .filter(|limit| *limit > 0)
 }
 
-/// The first source with required elements that are not in memory. The headers must be loaded.
+/// The first source with required elements that are not in memory. The headers must be loaded. The command iterates
+/// over (*walks*) the smallest source if `smallest` is set, and otherwise over the first.
 pub(super) fn first_unwalked<'a>(
     keys: &mut Locked<'_>,
     sources: &[&'a [u8]],
