@@ -40,6 +40,7 @@ pub(super) async fn dial_all(worker: Rc<Worker>, events: mpsc::Sender<Event>) {
     }
 }
 
+/// Connects to one peer, runs the connection, and reconnects with backoff until the routing table drops the link.
 async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mpsc::Sender<Event>) {
     let began = worker.node.clock.now();
     let elapsed = || MonoMs((worker.node.clock.now() - began).as_millis() as u64);

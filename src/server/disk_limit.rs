@@ -37,16 +37,17 @@ const HOLD_MAX_MS: u64 = 180_000;
 /// After this many removals a seat waits for the replicas, because clients' writes share the links.
 const WINDOW_KEYS: usize = 4_096;
 
-/// A key can leave the cache again before it is evicted.
+/// How often a seat loads a key in order to evict it. The key can leave the cache again in between.
 const LOAD_ATTEMPTS: usize = 3;
 
-/// The tree's overhead is below this. A higher measurement comes from deletes that were flushed during it.
+/// The cap on disk bytes per logical byte. The LSM tree's overhead is below this, so a higher measurement comes from
+/// deletes that were flushed during it.
 const RATIO_MAX: f64 = 1.25;
 
-/// Some partitions, with a number of live bytes.
+/// A request to a seat: some of its partitions, and the total of live bytes that they may keep.
 type Share = (Vec<PartitionId>, u64);
 
-/// Runs as long as the worker lives.
+/// Checks the size on disk, and runs cycles of eviction and compaction when needed. Runs as long as the worker lives.
 pub(super) async fn enforce(worker: Rc<Worker>) {
     let node = &worker.node;
     let Some(durable) = &node.durable else {
@@ -74,7 +75,7 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
         if !limit.must_reclaim(durable.stored_bytes()) {
             state.is_stuck.store(false, Relaxed);
         }
-        // Without a change of these, another cycle would find the same.
+        // If the last cycle could free nothing, another is useless until one of these changes or new writes arrive.
         let inputs = (
             limit,
             node.keyspace.eviction.policy(),
@@ -158,7 +159,7 @@ impl Reclaimer<'_> {
         (usage, is_first || has_evicted || bytes + least < before)
     }
 
-    /// Has each seat keep this share of the bytes that this node stores of its partitions.
+    /// Asks each seat to shrink its partitions to the fraction `kept` of their sizes on this node.
     async fn ask_seats(&self, sizes: &[(PartitionId, u64)], kept: f64) {
         let (worker, node) = (self.worker, &self.worker.node);
         let view = Arc::clone(&worker.refreshed().view);

@@ -1,4 +1,7 @@
-//! Runs the rounds in which a full node of a cluster has its victims evicted by their seats.
+//! Drives eviction on a cluster of memory engines.
+//!
+//! A node over its memory limit works in rounds. It chooses keys (*nominees*), asks their seats to evict them, and
+//! receives a verdict for each key.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::worker::Worker;
 /// A seat that needs longer than this, apart from the round trip, counts as having declined.
 const PATIENCE_MS: u64 = 250;
 
-/// Runs as long as the worker lives.
+/// Runs rounds whenever the node is over its limit, for as long as the worker lives.
 pub(super) async fn evict(worker: Rc<Worker>) {
     loop {
         worker

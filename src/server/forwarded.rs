@@ -2,6 +2,9 @@
 //!
 //! They run like a client's pipeline. Commands that arrive together share one batch, one commit group and one quorum
 //! wait.
+//!
+//! `peers/requests.rs` passes each request here as an `Ask`. An `inner` request is an internal RPC and not a Redis
+//! command.
 
 mod await_quorum;
 mod backpressure;
@@ -115,6 +118,8 @@ impl Forwarded {
         });
     }
 
+    /// Waits for the batch's quorums and answers it. Then runs the commands in `left` in further batches. `asked` is
+    /// when they all arrived.
     async fn finish(self: Rc<Self>, mut batch: Batch, mut left: VecDeque<Ask>, asked: Instant) {
         let (count, mut searches) = (left.len(), Searches::default());
         loop {
@@ -143,7 +148,8 @@ impl Forwarded {
         }
     }
 
-    /// The cold keys of the waiting command, which is at this position, and of those behind it.
+    /// Collects the cold keys of the commands in `left`, to load them together. `position` counts the commands that
+    /// have left that queue so far.
     fn cold_keys(
         &self,
         left: &VecDeque<Ask>,
@@ -174,7 +180,8 @@ impl Forwarded {
         batch
     }
 
-    /// Returns true if it stopped in order to send a piece to the replicas.
+    /// Runs commands from `left`. Returns true if it stopped early so that the caller can send a *piece* (the writes so
+    /// far of an unfinished commit group) to the replicas.
     fn run_piece(
         self: &Rc<Self>,
         left: &mut VecDeque<Ask>,
@@ -280,6 +287,8 @@ impl Forwarded {
         done
     }
 
+    /// Runs one request, and appends its reply to `output`, where it starts at offset `from`. `place` is the request's
+    /// index in its batch. `compared`: this is a retry whose reads have been compared with other owners.
     fn one(
         &self,
         (ask, foreseen): (&Ask, Option<Place>),

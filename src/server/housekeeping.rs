@@ -47,6 +47,7 @@ const CALM_TO_END: Duration = Duration::from_mins(1);
 
 /// Tracks how long the routing table has been unchanged.
 struct StablePeriod {
+    /// The version of the routing table that was first seen at `since`.
     number: u64,
     since: Instant,
 }
@@ -103,7 +104,8 @@ impl StablePeriod {
     }
 }
 
-/// The watermarks of this node's own writes, one per second.
+/// The recent watermarks of this node's own writes, one per second. Each is a time up to which all those writes were in
+/// the memtable.
 #[derive(Default)]
 struct Own {
     moments: VecDeque<Moment>,
@@ -112,6 +114,7 @@ struct Own {
 }
 
 impl Own {
+    /// Takes a new watermark, and logs the latest one whose writes are all in the commit log.
     fn step(&mut self, node: &Node) {
         node.keyspace.tick(node.clock.wall());
         let Some(moment) = node.keyspace.moment_unless_busy() else {

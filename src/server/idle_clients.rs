@@ -39,6 +39,7 @@ pub(super) async fn close_silent(worker: Rc<Worker>) {
     }
 }
 
+/// Enforces one client's output buffer limits, authentication deadline and idle timeout.
 fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
     let ([normal, _, pubsub], timeout_ms) = (config.output_limits, config.timeout_seconds * 1_000);
     let replies = if handle.kind() == ClientKind::Pubsub {

@@ -40,7 +40,7 @@ const BACKLOG: i32 = 511;
 /// The capacity of a worker's inbox.
 const HANDOVER: usize = 1_024;
 
-/// Each script worker has a link to every peer.
+/// The limit on script workers. It is low because each has a link to every peer.
 const SCRIPT_WORKERS_MAX: usize = 4;
 
 /// Redis's `tcp-keepalive`.
@@ -183,7 +183,7 @@ async fn accept_on(listener: &TcpListener, shared: &Shared) {
     }
 }
 
-/// The process is most likely out of file descriptors, and only waiting helps.
+/// Logs the error and pauses. The process is most likely out of file descriptors, and only waiting helps.
 async fn accept_failed(error: &std::io::Error) {
     tracing::warn!(%error, "cannot accept a connection");
     sleep(Duration::from_millis(100)).await;
@@ -301,6 +301,7 @@ pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> 
     worker
 }
 
+/// Handles one message from a worker's inbox.
 pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
     let worker = &repair.worker;
     match arrival {

@@ -1,4 +1,8 @@
-//! The entry node's search for the outcome of writes whose seat has failed (see `protocol::receipts`).
+//! Finds the outcome of forwarded writes whose seat failed before it answered (see `protocol::receipts`).
+//!
+//! The client's node asks the other owners whether they have received each write. The *finding* is the write's reply,
+//! or that no owner has a trace of it, or that the outcome is unknown. If too few owners have a write, one of them
+//! first *spreads* it: it copies the written keys to the others. `retry.rs` and `transaction/transport.rs` call this.
 
 pub(super) mod owner;
 
@@ -51,11 +55,14 @@ struct Search<'a> {
     worker: &'a Worker,
     seat: NodeIndex,
     seat_id: NodeId,
+    /// When the first of the writes was sent, in monotonic time.
     sent_us: u64,
     deadline: Instant,
 }
 
 impl Search<'_> {
+    /// Polls the owners until every write has a finding or the deadline passes. Then asks them to spread the writes
+    /// that need more copies.
     async fn run(&self, writes: &[&LostWrite]) -> Vec<Finding> {
         let partitions = writes.iter().flat_map(|write| &write.partitions);
         let owners: BTreeSet<NodeIndex> = partitions.flat_map(|at| self.owners(*at)).collect();
@@ -110,7 +117,8 @@ impl Search<'_> {
         owners.filter(|owner| *owner != self.seat).collect()
     }
 
-    /// Returns the finding, and the owners that must spread their copies before it holds. `None`: ask again.
+    /// Returns the finding for the write at `index` of the reports, and the owners that must spread their copies before
+    /// that finding is valid. `None`: the caller must ask again.
     fn judge(
         &self,
         write: &LostWrite,

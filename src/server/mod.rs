@@ -3,11 +3,12 @@
 //! - `startup`, `listener`, `simulated`: start a node and accept clients.
 //! - `connection`, `socket`, `pipeline`: a client connection, its I/O and its requests.
 //! - `multi_node`, `subrequests`: commands that are made of other requests.
-//! - `peers`, `forwarded`: peer links and the commands that peers forward.
+//! - `transaction`: transactions across partitions.
+//! - `dialler`, `peers`, `forwarded`: peer links and the commands that peers forward.
 //! - `retry`, `suspend`: the waits that both kinds of command share.
 //! - `lost_writes`: the outcome of writes whose seat has failed.
 //! - `housekeeping`, `idle_clients`: periodic tasks.
-//! - `eviction`: eviction in a cluster.
+//! - `eviction`, `disk_limit`: eviction at the memory limit in a cluster, and at the disk limit.
 //! - `snapshot`: snapshots of the cluster, for backups and exports.
 //! - `tracking`: client-side caching between nodes.
 
@@ -84,7 +85,7 @@ fn unsubscribe_some(node: &Node, session: &mut Session) -> bool {
     true
 }
 
-/// What CLIENT LIST shows, renewed after each batch.
+/// Copies the session's state to its shared handle after each batch, for CLIENT LIST and the idle checks.
 fn publish_state(session: &Session, query_bytes: usize, now: WallMs) {
     let handle = &session.handle;
     handle.active_ms.store(now.0, Ordering::Relaxed);

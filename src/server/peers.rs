@@ -145,6 +145,7 @@ async fn needless(worker: &Worker, to: NodeIndex) {
     }
 }
 
+/// Reads the peer's answers on an outgoing connection until it breaks.
 async fn listen(worker: &Rc<Worker>, to: NodeIndex, wire: &Wire) -> Broken {
     let mut reader = FrameReader::new(worker.node.cluster);
     loop {
@@ -207,7 +208,8 @@ pub(crate) async fn serve(
     broken
 }
 
-/// Writes until that fails. The socket may still hold the last writes of a peer that has died, so reading goes on.
+/// Writes answers until a write fails, then delays the end of the connection. The socket may still hold the last
+/// requests of a peer that has died, and the reader needs time to merge them.
 async fn write_answers(wire: &Wire, forwarded: &Forwarded) -> Broken {
     const READ_ON: Duration = Duration::from_secs(1);
     let drained = wire.drain().await;

@@ -70,9 +70,10 @@ pub(super) struct Held {
     /// The number of keys loaded for the command. Once they are many, `cache` keeps them in memory.
     loads: usize,
     pub(super) cache: Option<CacheHold>,
-    /// The client was woken for an element, and has not tried to take it yet.
+    /// Set if this client was woken for an element and has not tried to take it yet. The client that woke it waits
+    /// until this token is dropped.
     pub(super) turn: Option<Turn>,
-    /// The turns of the clients that this one has woken.
+    /// Each receiver resolves when the blocked clients that this client has woken have retried their commands.
     pub(super) woken: Vec<oneshot::Receiver<()>>,
 }
 
@@ -91,9 +92,9 @@ pub(super) enum Step {
     Write,
     /// A command waits for something.
     Wait(Ended),
-    /// Write what there is, then close.
+    /// Send the pending replies, then close.
     Close,
-    /// The same, with a client that may still be sending.
+    /// Like `Close`, but first discard input for a while, because the client may still be sending.
     Refuse,
 }
 
@@ -134,7 +135,7 @@ impl Pipeline {
         first_request(pending.get(..bytes).unwrap_or(pending))
     }
 
-    /// Runs every complete request of the input.
+    /// Runs the complete requests of the input, until one must wait or the replies must be sent.
     pub(super) fn run(&mut self, session: &mut Session) -> Step {
         let worker = Rc::clone(&self.worker);
         let instant = worker.node.clock.now();
@@ -161,6 +162,7 @@ impl Pipeline {
         step
     }
 
+    /// Sets up dispatch, with a router (`Hook`) unless all commands run on this node, and runs the requests.
     fn run_routed(
         &mut self,
         session: &mut Session,
@@ -194,6 +196,7 @@ impl Pipeline {
         step
     }
 
+    /// Parses and dispatches requests in order. `coming` holds requests that were parsed early to prefetch their keys.
     fn run_all(
         &mut self,
         session: &mut Session,

@@ -1,4 +1,7 @@
 //! Coordinates a snapshot of the cluster for one client, and reads it page by page (`protocol::snapshot`).
+//!
+//! A snapshot takes three rounds: all nodes pause writes, the seats freeze their partitions, and all nodes resume. RING
+//! BACKUP and SYNC call this.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,13 +18,14 @@ use crate::resp::Value;
 use crate::types::{PartitionId, WallMs};
 use crate::worker::Worker;
 
-/// The longest pause on a LAN. Held writes notice its end within 10 ms.
+/// The longest pause of writes on a LAN. Held writes notice its end within 10 ms.
 const PAUSE_MS: u64 = 150;
 
 /// The rounds, and the transactions that they wait for, take this many round trips.
 const ROUND_TRIPS: u64 = 6;
 
-/// Attempts go on for this long, which outlasts a failover. Writes run for at least `RETRY_MS` between two.
+/// The coordinator retries for this long, which outlasts a failover. Writes run for at least `RETRY_MS` between two
+/// attempts.
 const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_MS: u64 = 300;
 
@@ -96,7 +100,7 @@ impl Round {
         Ok((seats, Taken { time, pause }))
     }
 
-    /// Sends a step whose loss the leases make up for.
+    /// Sends a step and ignores failures. Leases make up for a lost step.
     async fn notify(&self, step: Step) {
         let _ = self.ask(step, RENEW_INTERVAL).await;
     }

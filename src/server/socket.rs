@@ -134,9 +134,9 @@ impl Socket {
         std::future::poll_fn(|context| Poll::Ready(self.poll_readable(context).is_ready())).await
     }
 
-    /// Reads what is there into a buffer taken only now, so that an idle connection holds none.
-    /// `None`: nothing was there after all. A short read tells tokio that the socket is drained,
-    /// which saves a second system call.
+    /// Reads the available input, and returns its length, or `None` if the read would block. It takes a buffer only
+    /// now, so that an idle connection holds none. A short read tells tokio that the socket is drained, which saves a
+    /// second system call.
     async fn read(&mut self, input: &mut Vec<u8>) -> Option<io::Result<usize>> {
         if let Some(bytes) = self.backlog.hand_on(input) {
             // Reading the backlog never waits, so yield to the worker's other clients.
@@ -237,7 +237,7 @@ impl Socket {
                 Blocked::Writable(writable) => return writable,
                 Blocked::Killed => {}
                 Blocked::Overflowed => return Err(too_slow(session, TOO_MANY_PUSHES)),
-                // It may have closed its sending half only.
+                // A client that has closed only its sending half still gets its replies.
                 Blocked::Readable => sends = self.read_ahead(session)?,
             }
         }
@@ -361,16 +361,17 @@ pub(super) fn buffer_limit(session: &Session) -> usize {
 }
 
 enum Event {
+    /// The client's mailbox has a pushed frame or a signal, such as a kill or a wake-up.
     Mail,
     Readable,
     Time,
 }
 
-/// What ends a wait for the client to take more.
+/// What ends a wait for the socket to become writable.
 enum Blocked {
     Writable(io::Result<()>),
     Readable,
     Killed,
-    /// Frames for it have been lost.
+    /// The client's mailbox has exceeded its limit and dropped frames.
     Overflowed,
 }

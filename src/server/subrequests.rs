@@ -28,7 +28,9 @@ pub(super) enum With {
     Watched(Vec<Watched>),
     ReplyMode(ReplyMode),
     Authenticated(bool),
+    /// If true, the requests skip ACL checks, MONITOR and call counts, which the client's command has covered.
     Reported(bool),
+    /// If true, a blocking command makes one attempt and does not wait.
     Again(bool),
     InExec(bool),
     /// Overrides [`Pipeline::is_local`].

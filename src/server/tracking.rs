@@ -1,5 +1,7 @@
 //! Drives client-side caching between nodes: reads the change feeds of peers, and wakes the readers of this node's.
 //!
+//! A node's *feed* lists its changed keys. A node with tracking clients turns its peers' feeds into invalidations.
+//!
 //! While no client in the cluster tracks keys, the task sleeps and sends nothing.
 
 use std::collections::BTreeSet;
@@ -20,10 +22,11 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, NodeId};
 use crate::worker::Worker;
 
-/// A feed is read at least this often. While it cannot be read, this is how long a client keeps a value.
+/// A feed is read at least this often. A failed read invalidates all keys, so clients then cache for about this long.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The least time between two reads of a feed, so that a busy one is read in batches. A waiting reply ends it.
+/// The least time between two reads of a feed, so that a busy feed is read in batches. A client reply that waits for
+/// the feed cuts the pause short.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// Runs as long as the worker lives.
@@ -82,7 +85,7 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
         }
     }
     tracking.sources.lock().remove(&peer);
-    // The peer's last notices are unread.
+    // The peer's last notices will never be read, so invalidate all keys.
     tracking.invalidate(None);
     tracking.work.notify_one();
 }

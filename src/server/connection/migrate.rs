@@ -1,7 +1,8 @@
 //! Moves a client connection to another worker.
 //!
 //! Between batches, a connection moves to the worker that [`crate::worker::pool`] chooses. It moves to the worker for
-//! large requests as soon as a length announces one. Within a batch, it moves before a script that may run for long.
+//! large requests as soon as a length prefix shows that a request is large. Within a batch, it moves before a script
+//! that may run for long.
 
 use tokio::sync::mpsc::error::SendError;
 
@@ -28,7 +29,8 @@ pub(super) fn destination(
     (to != here && moves).then_some(to)
 }
 
-/// Runs the client's requests, which may ask for a script worker.
+/// Runs the client's requests, after noting in the session whether a script worker is available. Dispatch may then hold
+/// a script back, so that the connection moves there first.
 pub(super) fn run_movable(worker: &Worker, session: &mut Session, pipeline: &mut Pipeline) -> Step {
     let (spread, here) = (&worker.spread, worker.number);
     let running = &worker.node.keyspace.long_scripts;

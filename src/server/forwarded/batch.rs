@@ -15,7 +15,8 @@ const ANSWER_EARLY_BYTES: usize = 1 << 20;
 pub(super) struct Ran {
     pub(super) ended: Ended,
     pub(super) wrote: bool,
-    /// It was not run, since this node is not its seat.
+    /// The command did not run, because this node is not its seat or its deadline has passed. The client's node routes
+    /// it again.
     pub(super) refused: bool,
 }
 
@@ -24,9 +25,10 @@ pub(super) struct Ran {
 pub(super) struct Batch {
     pub(super) asks: Vec<Ask>,
     pub(super) output: Vec<u8>,
+    /// The replies that wait for other nodes.
     pub(super) pass: Pass,
     pub(super) wrote: bool,
-    /// The commands that have written since the last commit.
+    /// The number of commands that have written since the last commit.
     pub(super) writes: usize,
     /// A command was passed on. The rest must go in the same frame, because the next node preserves order only within a
     /// frame.
@@ -37,7 +39,7 @@ pub(super) struct Batch {
     pub(super) stopped: Option<Ended>,
     /// The quorum reads made for the command that will run again.
     pub(super) consulted: Consulted,
-    /// Which of `asks` were not run, since this node is not their seat.
+    /// The indexes of the `asks` that did not run here: see `Ran::refused`.
     refused: BTreeSet<usize>,
 }
 
@@ -90,7 +92,7 @@ impl Batch {
         })
     }
 
-    /// The command at this place was not run, since this node is not its seat.
+    /// Records that the command at index `place` did not run here.
     pub(super) fn refuse(&mut self, place: usize) {
         self.refused.insert(place);
     }

@@ -38,6 +38,7 @@ fn number<'k>(words: &mut impl Iterator<Item = &'k [u8]>) -> Option<u64> {
     std::str::from_utf8(words.next()?).ok()?.parse().ok()
 }
 
+/// Decodes the first arguments of a forwarded EXEC: a count, then each watched key's database, name and fingerprint.
 fn watched<'k>(words: &mut impl Iterator<Item = &'k [u8]>) -> Vec<Watched> {
     let count = number(words).unwrap_or(0);
     let mut all = Vec::new();
@@ -56,6 +57,7 @@ fn watched<'k>(words: &mut impl Iterator<Item = &'k [u8]>) -> Vec<Watched> {
     all
 }
 
+/// Decodes the rest of a forwarded EXEC: for each command, a count and that many arguments.
 fn queue<'k>(words: &mut impl Iterator<Item = &'k [u8]>) -> Queue {
     let mut queue = Queue::default();
     while let Some(count) = number(words) {

@@ -36,7 +36,7 @@ impl Forwarded {
         self.send(ask.number, &out);
     }
 
-    /// Steps of a transaction.
+    /// Runs steps of a transaction for its executor.
     pub(super) async fn transaction(self: Rc<Self>, ask: Ask) {
         let serving = Serving::begin(&self.worker.node);
         let body = ask.words.argv().get(1).unwrap_or_default();
@@ -53,7 +53,7 @@ impl Forwarded {
         drop(serving);
     }
 
-    /// A step of a snapshot.
+    /// Runs one step of a snapshot for its coordinator.
     pub(super) async fn snapshot(self: Rc<Self>, ask: Ask) {
         let body = ask.words.argv().get(1).unwrap_or_default();
         let answer = snapshot::serve(&self.worker, body).await;
@@ -62,7 +62,7 @@ impl Forwarded {
         self.send(ask.number, &out);
     }
 
-    /// Keys that the peer has nominated for eviction.
+    /// Decides on the keys that the peer has nominated for eviction, and replies with a verdict for each.
     pub(super) async fn evict(self: Rc<Self>, ask: Ask) {
         let body = ask.words.argv().get(1).unwrap_or_default();
         let verdicts = eviction::serve(&self.worker, self.peer, body).await;
@@ -80,7 +80,7 @@ impl Forwarded {
         self.send(ask.number, &out);
     }
 
-    /// Partitions that take too much of the peer's disk.
+    /// Evicts keys from partitions that take too much of the peer's disk.
     pub(super) async fn shrink(self: Rc<Self>, ask: Ask) {
         let body = ask.words.argv().get(1).unwrap_or_default();
         disk_limit::serve(&self.worker, body).await;

@@ -32,17 +32,20 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// A client that leaves the elements to earlier ones checks this often that they do take them.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A shorter queue is never a backlog. The margin covers a copy that lags, and nodes with more clients than this one.
+/// The fewest elements that count as a backlog in `has_backlog`. The margin covers a local copy that lags, and nodes
+/// with more clients than this one.
 const BACKLOG_MIN: usize = 64;
 
 /// What a client finds when it joins the wait queues of its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Found {
     Nothing,
-    /// Nothing, and earlier clients wait. An attempt could take what a push brings for them.
+    /// The keys are empty, and earlier clients are waiting. An attempt now could take an element that is pushed for
+    /// them.
     Queued,
-    /// Only elements for clients that came before it.
+    /// The keys have elements, but only enough for the clients that came earlier.
     Promised,
+    /// A key has an element that this client may take.
     Something,
 }
 
@@ -144,7 +147,7 @@ async fn wait_in_queues(
     // would change the order. Its first attempt reports a wrong type or an unreachable key.
     let (mut is_first, mut refused) = (!is_alone(sub), false);
     loop {
-        // A later push wakes the client. An earlier one shows in the answer.
+        // A push after this call wakes the client. An earlier push shows in `found`.
         let found = enter(sub, awaited, None).await;
         let has_element = found == Found::Something;
         is_first &= found != Found::Queued;

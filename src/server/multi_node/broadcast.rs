@@ -58,8 +58,11 @@ pub(super) async fn run(
     merged.unwrap_or_else(unexpected)
 }
 
-/// FLUSHDB and FLUSHALL, in two rounds. An unreachable member's writes are flushed up to the last that was received
-/// from it. It learns the marker when it reconnects.
+/// Runs FLUSHDB or FLUSHALL in two rounds. The first (`FIX`) asks each node which writes the flush must cover. The
+/// second (`MARK`) distributes the merged answers as a flush marker.
+///
+/// An unreachable member's writes are flushed up to the last that was received from it. It learns the marker when it
+/// reconnects.
 async fn flush(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) -> Value {
     let mode = argv.get(1).map(<[u8]>::to_ascii_lowercase);
     if argv.len() > 2 || mode.is_some_and(|mode| mode != b"sync" && mode != b"async") {

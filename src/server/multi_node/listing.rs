@@ -1,4 +1,4 @@
-//! What differs between SCAN and CONFLICTS when they walk across nodes.
+//! The parts of a scan across nodes (`scan.rs`) that differ between SCAN and CONFLICTS.
 
 use crate::resp::{Value, request};
 
@@ -26,7 +26,7 @@ impl Listing {
         }
     }
 
-    /// Whether the key is listed, given the reply to its probe. A key that cannot be read now is.
+    /// Whether to list the key, given the reply to its probe. A key whose probe has failed is listed.
     pub(super) fn confirms(self, reply: &Value) -> bool {
         match (self, reply) {
             (Self::Keys, _) => *reply != Value::Integer(0),

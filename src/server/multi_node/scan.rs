@@ -88,7 +88,8 @@ fn partition_count(sub: &Subrequests<'_>) -> u16 {
     sub.worker.node.keyspace.partition_count()
 }
 
-/// A cluster client asks every primary and adds up the replies, so it sees only this node's slots.
+/// Whether the client's scans include this partition. A cluster client asks every primary and adds up the replies, so
+/// it sees only this node's slots.
 fn shows(sub: &Subrequests<'_>, partition: PartitionId) -> bool {
     !sub.session.handle.is_cluster_client
         || SlotMap(&sub.worker.node.view.load()).primary(partition) == NodeIndex::ME
@@ -162,6 +163,7 @@ fn read_quorum(sub: &Subrequests<'_>) -> usize {
     usize::from(sub.session.quorum.r.unwrap_or(view.r).min(view.n)).max(1)
 }
 
+/// Merges the owners' pages, hides the keys that the client may not see, and checks doubtful keys with quorum reads.
 async fn join(sub: &mut Subrequests<'_>, listing: Listing, pages: Vec<OwnerPage>) -> Step {
     let Joined {
         cursor,

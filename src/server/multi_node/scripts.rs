@@ -14,7 +14,8 @@ use crate::resp::{Argv, ErrorCode, OwnedArgv};
 /// Most scripts that share a commit. A conflict repeats all of them.
 const SCRIPTS_MAX: usize = 64;
 
-/// Most bytes of the scripts after the first. No argument can then exceed `client.max_bulk_bytes`.
+/// The limit on the total size of the requests after the first. It ensures that none of their arguments exceeds
+/// `client.max_bulk_bytes`.
 const BYTES_MAX: usize = 1 << 20;
 
 /// Consumes the pipeline's next requests for as long as they can share a commit with `first`.
@@ -65,7 +66,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, mut scripts: VecDeque<OwnedAr
             }
             Err(error) => (0..count).map(|_| Err(error.clone())).collect(),
         };
-        // What has divided this job is likely to divide the next one too.
+        // If the run stopped before the last script, the next run is likely to stop as early.
         most = results.len();
         let nanos_each = (sub.now() - began).as_nanos() as u64 / results.len().max(1) as u64;
         for (script, result) in scripts.drain(..results.len()).zip(results) {

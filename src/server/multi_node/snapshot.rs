@@ -23,7 +23,8 @@ use crate::server::snapshot::{next_page, take};
 use crate::session::ReplyMode;
 use crate::types::{Database, Printable, WallMs, hex};
 
-/// Keys that are read at once: at first, and at most. In between, as many as are expected to fill [`BATCH_BYTES`].
+/// The number of keys that a scan reads in its first batch. Later batches have as many as are expected to fill
+/// [`BATCH_BYTES`], up to `BATCH_MAX`.
 const FIRST_BATCH: usize = 4;
 const BATCH_MAX: usize = 1_000;
 const BATCH_BYTES: usize = 4 << 20;
@@ -96,6 +97,8 @@ async fn instant(sub: &Subrequests<'_>) -> Result<Option<WallMs>, String> {
     Ok(Some(take(&sub.worker, sub.session.handle.id).await?.time))
 }
 
+/// Writes the function libraries and the keys. If `instant` is an error, there is no snapshot, and a scan reads the
+/// keys.
 async fn write_all(
     sub: &mut Subrequests<'_>,
     snapshot: &mut Snapshot,
@@ -121,6 +124,7 @@ async fn write_all(
     Ok(())
 }
 
+/// Sends the keys of the snapshot that was taken at `time`, page by page.
 async fn write_frozen(
     sub: &mut Subrequests<'_>,
     snapshot: &mut Snapshot,

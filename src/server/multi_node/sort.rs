@@ -8,7 +8,7 @@ use crate::commands::Command;
 use crate::commands::sort::{Budget, Name, Sort, Text, names_others, words_to_store};
 use crate::resp::{Argv, ErrorCode, Value, request};
 
-/// `None`: this call names no such keys.
+/// Runs the SORT. `None`: the request is not a valid SORT whose patterns name other keys.
 pub(super) async fn run(
     sub: &mut Subrequests<'_>,
     command: &'static Command,

@@ -21,7 +21,7 @@ use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
 use crate::server::transaction::execute;
 use crate::worker::transactions::Finish;
 
-/// The connection's node is stopping.
+/// The client's error if the executor drops its job because the node is stopping.
 const STOPPING: &str = "NOQUORUM W=1 not met (acked 0); the write may still become visible";
 
 /// The pause before a refused job is queued again.
@@ -102,6 +102,7 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
     out
 }
 
+/// Appends the replies of committed EXEC commands in order, and runs those that were left to the connection.
 async fn conclude_all(
     sub: &mut Subrequests<'_>,
     commands: &[(Role, OwnedArgv)],
@@ -136,7 +137,8 @@ pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
     }
 }
 
-/// Runs a job as one transaction. `None`: a watched key has changed. The error is the client's.
+/// Runs a job as one transaction, and runs the queries that it needs, such as KEYS. `Ok(None)`: a watched key has
+/// changed. `Err` has the error reply for the client.
 pub(super) async fn run_job(
     sub: &mut Subrequests<'_>,
     mut job: Job,
@@ -145,9 +147,9 @@ pub(super) async fn run_job(
         return Ok(Some(Vec::new()));
     }
     let worker = Rc::clone(&sub.worker);
-    // Each query makes the job start again. A script that never asks the same twice would go on for ever.
+    // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
     let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
-    // The scripts of a pipeline have waited together before they run one by one.
+    // Pipelined scripts run one by one only after they have waited together, so they do not wait again.
     let has_waited = job.is_divisible && job.commands.len() == 1;
     let retry_until = sub.deadline();
     let mut quorum = sub.session.quorum;

@@ -22,6 +22,7 @@ pub(super) struct Requests<'a> {
     forwarded: &'a Rc<Forwarded>,
     from: Option<NodeIndex>,
     reader: FrameReader,
+    /// The replica's protocol state for this link, and its unsent answers.
     served: Served,
     /// The peer has closed the connection, between two frames.
     is_read_to_end: bool,
@@ -70,6 +71,7 @@ impl<'a> Requests<'a> {
         }
     }
 
+    /// Reads from the socket once and serves what has arrived, loading cold keys as needed.
     async fn turn(&mut self) -> Result<(), Broken> {
         let worker = self.worker;
         self.read().await?;
@@ -92,6 +94,7 @@ impl<'a> Requests<'a> {
         more(&mut self.reader, &self.wire.stream).await
     }
 
+    /// Handles all complete frames: merges replicated writes, answers reads and starts forwarded commands.
     fn take_in(&mut self) -> Result<(), Broken> {
         let worker = self.worker;
         let mut plane = worker.plane.borrow_mut();
@@ -164,8 +167,9 @@ impl<'a> Requests<'a> {
         Ok(())
     }
 
-    /// Waits for the commit of the current group. While the disk lags, it goes on reading: commands must not wait for
-    /// the disk, and with one read for each commit this replica would fall ever further behind.
+    /// Waits for the commit of the current group, and returns whether it succeeded. While the disk lags, it keeps
+    /// reading the socket. Commands must not wait for the disk, and with one read for each commit this replica would
+    /// fall ever further behind.
     async fn commit(&mut self) -> Result<bool, Broken> {
         let worker = self.worker;
         let mut commit = pin!(worker.commit(worker.group()));

@@ -13,13 +13,14 @@ use crate::server::socket::Socket;
 use crate::server::subrequests::{Subrequests, With};
 use crate::session::{Quorum, ReplyMode, Session};
 
-/// The latency of a larger batch reflects its size and not the load.
+/// A batch with more input than this is not used to measure load, because its latency reflects its size.
 const QUICK_BYTES: usize = 16 * 1024;
 
 /// A retried request that has become a multi-node command, and the session state that it came with.
 pub(super) struct Deferred {
     request: OwnedArgv,
     asked: Asked,
+    /// CLIENT REPLY suppresses the reply.
     silent: bool,
 }
 
@@ -91,7 +92,7 @@ impl Pipeline {
         self.once_timeout_ms = None;
         crate::commands::record_batch(&self.worker.stats, &mut session.unanswered);
         match step {
-            // The same requests go on.
+            // The batch continues after this wait, so keep its start time.
             Step::Wait(Ended::Load(..) | Ended::Again) => return,
             Step::Read | Step::Write | Step::Close if self.executed > QUICK_BYTES => {}
             Step::Read | Step::Write | Step::Close if self.executed > 0 => {
@@ -128,6 +129,8 @@ impl Pipeline {
         }
     }
 
+    /// Implements `Retryable::retry`: parses the request at `span` again, and dispatches it with its original session
+    /// state.
     fn retry(
         &mut self,
         session: &mut Session,
@@ -180,7 +183,7 @@ impl Pipeline {
         }
         stage.fan_out(false);
         stage.notices.publish();
-        // A repeat that cannot run leaves the outcome of its first run unknown.
+        // If a lost write is repeated and cannot run, the outcome of its first run is still unknown.
         if let Some(error) = unknown
             && (hook.declines_repeat() || ended == Ended::Split || out.get(start) == Some(&b'-'))
         {
@@ -235,7 +238,7 @@ impl Pipeline {
     }
 }
 
-/// A retried request may turn into a multi-node command, so the parent pipeline retries in the context of one.
+/// A pipeline retries through `Subrequests`, because a retried request may turn into a multi-node command.
 impl Retryable for Subrequests<'_> {
     fn pending(&mut self) -> &mut Pass {
         &mut self.parent.pass

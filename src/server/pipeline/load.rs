@@ -28,11 +28,11 @@ impl Pipeline {
             length = consumed;
             self.add_keys(session, &mut batch, request.argv(pending));
         }
-        // The request is an EXEC.
+        // If the request is an EXEC, it needs the keys of the queued commands.
         for queued in session.queue.iter().flat_map(|queue| &queue.commands) {
             self.add_keys(session, &mut batch, queued.argv());
         }
-        // Most requests need one batch, and should not wait for their turn to hold the cache.
+        // The first batch counts as one load. Most requests need no other, and should not queue to pin the cache.
         self.held.loads += if self.held.loads == 0 {
             1
         } else {

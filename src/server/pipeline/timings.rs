@@ -9,13 +9,13 @@ use crate::session::{Session, Timing};
 use crate::types::MAX_BULK_BYTES;
 use crate::worker::Worker;
 
-/// An idle connection keeps room for this many.
+/// The capacity of `Timings::waiting` that an idle connection keeps.
 const KEPT: usize = 32;
 
 /// The durations of one pipeline's unanswered commands.
 #[derive(Debug, Default)]
 pub(super) struct Timings {
-    /// With the offset of each request in the input, in order.
+    /// The input offset and the timing of each request whose reply waits, sorted by offset.
     waiting: Vec<(usize, Timing)>,
     /// How long the next command has waited before it could run, for a lock or a read.
     carried: Duration,
@@ -44,7 +44,7 @@ impl Timings {
         }
     }
 
-    /// Notes the replies that have replaced what this node wrote.
+    /// Updates the timings of the commands whose final reply is an error or a null.
     pub(super) fn settled(&mut self, pass: &Pass) {
         for (span, reply) in pass.failures_and_nulls() {
             let found = self

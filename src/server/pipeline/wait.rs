@@ -20,7 +20,8 @@ use crate::session::Session;
 const TURN_MAX: Duration = Duration::from_secs(1);
 
 impl Pipeline {
-    /// Waits for what a command could not do at once, then answers it.
+    /// Handles the reason why `run` stopped. After a load or a hold, the caller runs the command again. A blocking or
+    /// multi-node command finishes here, and its reply is appended to the output.
     pub(crate) async fn wait(&mut self, session: &mut Session, socket: &mut Socket, ended: Ended) {
         let handle = Arc::clone(&session.handle);
         let blocked = handle.blocked.load(Ordering::Relaxed);
@@ -35,7 +36,7 @@ impl Pipeline {
                 socket.is_gone |= handle.killed.load(Ordering::Acquire) || has_left;
             }
             Ended::Wait(Wait::Keys(_)) | Ended::Split => {
-                // Its duration depends on the number of its parts, so it says nothing about the load.
+                // The command's duration depends on the number of its sub-requests, so it says nothing about the load.
                 self.read_at = None;
                 let sub = &mut Subrequests::new(self, session, socket);
                 Box::pin(multi_node::run_next(sub, ended == Ended::Split)).await;
@@ -63,7 +64,7 @@ impl Pipeline {
                 drop(reply);
                 session.settle_reply(start, &mut self.output);
             }
-            // What it waited for was settled with the pass.
+            // `settle` has already waited for the other nodes.
             Ended::Again | Ended::Replied | Ended::Close | Ended::Sent => {}
         }
         handle.blocked.store(blocked, Ordering::Relaxed);
@@ -82,7 +83,7 @@ impl Pipeline {
     /// Waits until the blocked clients that this pipeline has woken have had their turn.
     pub(crate) async fn await_woken(&mut self) {
         for over in self.held.woken.drain(..) {
-            // Resolved by the end of the turn, whatever came of it.
+            // The receiver resolves when the turn ends, whether or not the woken client got an element.
             let _ = tokio::time::timeout(TURN_MAX, over).await;
         }
     }

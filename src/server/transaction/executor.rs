@@ -24,11 +24,11 @@ use crate::types::{Hlc, PartitionId};
 use crate::worker::Worker;
 use crate::worker::transactions::{Class, Finish, Queued, Quorums};
 
-/// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request timeout.
-/// A restart asks for twice the time that the last attempt took.
+/// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request
+/// timeout. A restart asks for twice the time that the last attempt took.
 const LEASE_MS: u64 = 400;
 
-/// A script may run for 5 s.
+/// The longest lease. It must cover a script, which may run for 5 s.
 const LEASE_MAX_MS: u64 = 15_000;
 
 /// The first attempt of a batch waits this long for locks. Then the jobs that are not blocked go on without the others.
@@ -38,7 +38,7 @@ const BATCH_WAIT_MS: u64 = 100;
 /// seat's claim and for the recovery of an intent, one after the other.
 const FAILOVER_GRACE: Duration = Duration::from_secs(2);
 
-/// A shorter request timeout gets no grace, and nor does a client's own.
+/// The shortest request timeout that gets `FAILOVER_GRACE`. A timeout that the client has set never gets it.
 const GRACE_FROM_MS: u64 = 1_000;
 
 /// The pause between attempts doubles up to this.
@@ -96,7 +96,7 @@ pub(in crate::server) async fn execute(
     Some((job, finish))
 }
 
-/// What the client asks for, or else the strictest among the policies of the declared keys.
+/// The quorums that the client asks for, or else the strictest among the policies of the declared keys.
 fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
     let (view, policies) = (
         worker.node.view.load(),
@@ -165,8 +165,8 @@ fn schedule(worker: &Rc<Worker>) {
 struct Running {
     worker: Rc<Worker>,
     keys: Vec<LockId>,
-    /// Its age in conflicts over locks. With the age of its oldest job, it would wound the batch of another executor
-    /// that has just been granted the keys.
+    /// When the batch started, which is its age in conflicts over locks. If it had the age of its oldest job, it would
+    /// take the locks that another executor's batch has just been granted.
     since: Hlc,
 }
 
@@ -182,6 +182,8 @@ fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64) {
     });
 }
 
+/// Makes attempts until each job has a result or has moved to another task. With several jobs, the first attempt waits
+/// at most `first_wait_ms` for locks.
 async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
     let (worker, node) = (&running.worker, &running.worker.node);
     // A lock must last until the prepare arrives, which may be passed on.
@@ -282,7 +284,7 @@ fn is_passing(
         .all(|at| view.owners_up(view.route(*at)) >= usize::from(needed.min(view.n)))
 }
 
-/// A refusal may be one job's alone, so each job of a batch tries by itself.
+/// Fails a single job with `error`. Several jobs are retried separately, because only one may have caused the refusal.
 fn refuse(running: &Rc<Running>, jobs: Vec<Queued>, error: &str) {
     let is_alone = jobs.len() == 1;
     for queued in jobs {
@@ -294,7 +296,7 @@ fn refuse(running: &Rc<Running>, jobs: Vec<Queued>, error: &str) {
     }
 }
 
-/// The jobs that have declared no key in a troubled partition go on without the others.
+/// Moves the jobs that have declared no key in a `troubled` partition (one in which a step failed) to their own task.
 fn split(running: &Rc<Running>, jobs: &mut Vec<Queued>, troubled: &BTreeSet<PartitionId>) {
     let keyspace = &running.worker.node.keyspace;
     let is_troubled = |queued: &Queued| {

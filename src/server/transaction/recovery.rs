@@ -85,6 +85,8 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
     }
 }
 
+/// Collects the orphaned intents and the decisions in the ledgers that this node coordinates, and drops abandoned
+/// locks. Fails if a long script holds a partition.
 fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
     let (view, keyspace, locks) = (node.view.load(), &node.keyspace, &node.transactions.locks);
     let (mut entries, mut pending) = (Entries::new(), 0);
@@ -139,6 +141,8 @@ fn orphan(view: &View, partition: PartitionId, intent: &[u8]) -> Option<Entry> {
     })
 }
 
+/// Gets the verdict by proposing "abort" at the home. Then resolves the orphan or, for a delivery, resolves all
+/// partitions and deletes the decision.
 async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
     let view = worker.node.view.load_full();
     let terms = Terms {
@@ -151,7 +155,7 @@ async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
         hops: 0,
         is_sloppy: false,
     };
-    // A stored verdict may lack W or have lost to a later epoch, so a delivery asks too.
+    // A stored verdict may lack W or have lost to a later epoch, so a delivery also asks the home first.
     let (participants, is_delivery) = match action {
         Action::Decide(participants) => (participants, false),
         Action::Deliver(decision) => (decision.participants, true),

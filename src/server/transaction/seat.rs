@@ -1,4 +1,5 @@
-//! Carries out a request's steps in the partitions that this node coordinates, and waits for what they need.
+//! Runs transaction steps in the partitions that this node coordinates. A `Participant` has the logic of one step. This
+//! driver retries it while it waits for locks, cold keys or replicas.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use crate::worker::Worker;
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
 const LOCK_POLL: Duration = Duration::from_millis(10);
 
-/// Loads may go on for this long after the request's time, because a large key takes seconds.
+/// Loads may continue for this long after the request's deadline, because a large key takes seconds.
 pub(super) const LOAD_GRACE: Duration = Duration::from_secs(10);
 
-/// After this many rounds of loads the cache is evicting the step's keys, and must be held.
+/// After this many rounds of loads the cache must be evicting the step's keys, so the driver pins it.
 const LOADS_UNHELD: usize = 20;
 
-/// One answer for each step.
+/// Runs the steps until all have ended or `terms.wait_ms` has passed, and returns one answer for each. See
+/// `transport::relay` for `deadline_us` and `id`.
 pub(super) async fn carry_out(
     worker: &Worker,
     terms: &Terms,

@@ -44,8 +44,8 @@ pub(super) async fn run(
         if was_wrong_type && !is_first {
             continue;
         }
-        // A client that is blocked already waits for the cluster to recover. XREAD also outlasts a key of another
-        // type.
+        // A client that is already blocked waits for the cluster to recover. XREAD also keeps waiting if the key has
+        // changed to another type.
         let outlasts = code.is_some_and(ErrorCode::is_unavailable)
             || is_plain && code == Some(ErrorCode::WrongType) && found != Found::Something;
         let waits = is_null(&reply) || code == Some(ErrorCode::TryAgain) || outlasts && !is_first;
