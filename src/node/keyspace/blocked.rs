@@ -27,6 +27,7 @@ const SILENT_MS: u64 = 30_000;
 /// The types whose elements go to one client each.
 const AWAITED: [Kind; 2] = [Kind::List, Kind::SortedSet];
 
+/// Whether a wake-up that was sent at `invited` has timed out.
 fn is_void(invited: WallMs, now: WallMs) -> bool {
     now.0.saturating_sub(invited.0) > WAKE_TIMEOUT_MS
 }
@@ -48,6 +49,7 @@ struct Standing {
     kind: Kind,
     /// The consumer group of an XREADGROUP.
     group: Option<Bytes>,
+    /// When the client was woken. Entering the queue again clears it.
     invited: Option<WallMs>,
     /// Its last renewal. `None` for a local client, which always removes itself.
     heard: Option<WallMs>,
@@ -58,10 +60,11 @@ struct Standing {
 struct Line {
     /// Ordered by arrival.
     places: BTreeMap<u64, Standing>,
+    /// Each client's key in `places`.
     numbers: BTreeMap<(Waiter, Kind), u64>,
     /// The [signal](Stream::signal) of the key's stream when its readers were last invited.
     signal: Option<u64>,
-    /// A reader of a stream has entered. A write to a list need not look through the line.
+    /// A stream reader has entered this queue. While this is false, a write skips the search for readers.
     has_readers: bool,
 }
 
@@ -148,7 +151,8 @@ impl Waiting {
         self.stream_changed(key, || Stream(collection).signal(), now, invited);
     }
 
-    /// Wakes the readers of a stream if its signal has changed. That of a deleted stream is 0.
+    /// Wakes the readers of a stream if its signal has changed. The signal is a number that changes whenever a blocked
+    /// reader may get a reply. It is 0 for a deleted stream.
     pub(in crate::node) fn stream_changed(
         &mut self,
         key: &[u8],
@@ -274,7 +278,7 @@ impl Locked<'_> {
         self.line_of(key).enter(key, kind, waiter, heard).group = group;
     }
 
-    /// Are all elements of a locked key promised to clients that stand before this one?
+    /// Whether the clients ahead of `waiter` in the queue will take all elements of a locked key.
     pub(crate) fn is_behind(&mut self, key: &[u8], kind: Kind, waiter: Waiter) -> bool {
         let count = match self.collection(key, kind) {
             Ok(Some(collection)) => collection.count(kind),
@@ -290,12 +294,12 @@ impl Locked<'_> {
         let mut ahead = places
             .filter(|one| one.kind == kind)
             .take_while(|one| one.waiter != waiter);
-        // Only a fresh invitation shows that the line moves. Its first client may be on a node that has died.
+        // Only a recent wake-up shows that the queue advances. Its first client may be on a node that has died.
         let invited = ahead.next().and_then(|first| first.invited);
         invited.is_some_and(|at| !is_void(at, now)) && 1 + ahead.take(count).count() >= count
     }
 
-    /// Does another client stand before this one in the line of a locked key?
+    /// Whether another client is ahead of `waiter` in the queue of a locked key.
     pub(crate) fn has_earlier(&mut self, key: &[u8], waiter: Waiter) -> bool {
         let line = self.line_of(key).0.get(key);
         line.and_then(|line| line.places.values().next())

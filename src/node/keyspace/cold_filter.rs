@@ -27,7 +27,7 @@ pub(in crate::node) struct Budget<'a> {
     pub(in crate::node) limit: u64,
 }
 
-/// A Bloom filter cannot grow, so a full one gets another beside it.
+/// One Bloom filter. It cannot grow, so `ColdFilter` adds another layer when this one is full.
 #[derive(Debug)]
 struct Layer {
     bloom: Bloom,
@@ -36,7 +36,7 @@ struct Layer {
 }
 
 impl Layer {
-    /// `None`: it does not fit the budget.
+    /// Returns `None` if the layer does not fit the budget.
     fn new(capacity: u64, budget: Budget<'_>) -> Option<Self> {
         let capacity = capacity.max(LAYER_KEYS_MIN);
         let bytes = Bloom::bytes_for(capacity);
@@ -60,10 +60,10 @@ impl Drop for Layer {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// Any key may be cold.
+    /// There is no filter, so any key may be cold.
     #[default]
     Missing,
-    /// It has the keys that were evicted since its scan began, and those that the scan has passed.
+    /// The filter has only the keys that were evicted since its scan began, and those that the scan has passed.
     Scanning,
     Ready,
 }
@@ -76,7 +76,7 @@ pub(in crate::node) struct ColdFilter {
     /// The number of keys added, and the total capacity of the layers.
     len: u64,
     capacity: u64,
-    /// Lookups in the tree that found nothing, since the last scan began.
+    /// Lookups in the LSM tree that found nothing since the last scan. `u64::MAX` once another scan has been requested.
     misses: u64,
 }
 
@@ -89,7 +89,7 @@ impl ColdFilter {
         }
     }
 
-    /// An empty filter that a scan of about `keys` keys is to fill. It is missing if that does not fit the budget.
+    /// Empties the filter for a scan of about `keys` keys. The state is `Missing` if they do not fit the budget.
     pub(in crate::node) fn begin_scan(&mut self, keys: u64, budget: Budget<'_>) {
         *self = Self::default();
         if self.grow(keys, budget) {
@@ -101,7 +101,7 @@ impl ColdFilter {
         self.state == State::Scanning
     }
 
-    /// The scan has added all keys of the tree.
+    /// Marks the filter as ready, after the scan has added all keys of the LSM tree.
     pub(in crate::node) fn end_scan(&mut self) {
         if self.is_scanning() {
             (self.state, self.misses) = (State::Ready, 0);
@@ -136,7 +136,7 @@ impl ColdFilter {
         self.len += 1;
     }
 
-    /// Counts a lookup that found nothing. True, once: such lookups have now cost as much as a scan would.
+    /// Counts a lookup that found nothing. Returns true once, when such lookups have cost as much as a scan would.
     pub(in crate::node) fn note_miss(&mut self, keys: u64) -> bool {
         if self.misses == u64::MAX || self.is_scanning() {
             return false;
@@ -165,7 +165,8 @@ impl ColdFilter {
     }
 }
 
-/// Tokens are hashes already. The multiplication spreads a range of them, as a repair brings it, over all blocks.
+/// Tokens are hashes already, but a repair adds a narrow range of them. The multiplication spreads such a range over
+/// all blocks of the filter.
 #[inline]
 fn hash(database: Database, token: Token) -> u64 {
     let both = token.0.wrapping_add(database.0.into());

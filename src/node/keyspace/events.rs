@@ -1,7 +1,7 @@
-//! Keyspace notifications: which are on, and the queue of those that no write of a client causes.
+//! Keyspace notifications: the enabled classes, and a queue for the events that no client write causes.
 //!
-//! Every replica expires, evicts and merges its own copy, and notes the event. Housekeeping publishes it only at the
-//! partition's seat, so a subscriber hears it once.
+//! Every replica expires, evicts and merges its own copy, and queues the event. Housekeeping publishes it only at the
+//! partition's seat, so a subscriber receives it once.
 
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
@@ -12,7 +12,7 @@ use crate::resp::OwnedArgv;
 use crate::store::table::entry;
 use crate::types::{Database, EventClasses};
 
-/// Bytes of events that may wait for housekeeping, which comes ten times a second. More are dropped.
+/// The queue's size limit, above which events are dropped. Housekeeping empties the queue ten times a second.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
 /// An event's class, as its letter in `notify-keyspace-events`, and its name.
@@ -23,7 +23,7 @@ pub(crate) const FIELD_EXPIRED: EventKind = ('h', "hexpired");
 pub(crate) const DELETED: EventKind = ('g', "del");
 pub(crate) const EVICTED: EventKind = ('e', "evicted");
 pub(crate) const SIBLINGS: EventKind = ('v', "siblings");
-/// Only the node that ran the read notes this one, so it publishes it too.
+/// Only the node that ran the read queues this event, so that node publishes it even without the seat.
 pub(crate) const KEY_MISS: EventKind = ('m', "keymiss");
 
 #[derive(Debug)]
@@ -46,9 +46,9 @@ impl Event {
 
 #[derive(Debug, Default)]
 pub(crate) struct Events {
-    /// Zero while no kind of channel is chosen.
+    /// The bits of `EventClasses`, or 0 if neither keyspace (`K`) nor keyevent (`E`) channels are enabled.
     classes: AtomicU16,
-    /// The events, and their bytes.
+    /// The queued events and their size in bytes.
     queue: Mutex<(Vec<Event>, usize)>,
 }
 
@@ -105,7 +105,8 @@ impl Events {
 }
 
 impl Locked<'_> {
-    /// Has the key expired since housekeeping last looked? A write that replaces it must announce that.
+    /// Whether the key has expired but housekeeping has not reaped it yet. A write that replaces the key must then
+    /// publish the expiry event.
     pub(crate) fn is_unreaped(&mut self, key: &[u8]) -> bool {
         let place = self.place(key);
         let space = self.partition(place.partition).space(self.database);

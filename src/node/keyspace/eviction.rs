@@ -28,11 +28,10 @@ use victims::{EvictionPolicy, idleness};
 /// Keys looked at for each one evicted: Redis's `maxmemory-samples`.
 const SAMPLES: usize = 5;
 
-/// Partitions they are taken from.
+/// Partitions sampled for each evicted key.
 const SAMPLED_PARTITIONS: usize = 3;
 
-/// Tries without a candidate before every partition is asked: keys, or those with an expiry, may be
-/// few among many partitions.
+/// Failed samples before the search visits every partition. Most partitions may have no key that the policy evicts.
 const TRIES: usize = 16;
 
 /// The approximate size of a tombstone.
@@ -43,6 +42,7 @@ const DEAD_BYTES: u64 = 100;
 const DEAD_SHARE: u64 = 4;
 
 struct Candidate {
+    /// The eviction priority. The candidate with the highest value is evicted.
     idle: u64,
     id: PartitionId,
     database: Database,
@@ -76,7 +76,7 @@ pub(in crate::node) fn used_bytes(keyspace: &Keyspace, stage: &Stage) -> u64 {
 /// The outcome of eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
-    /// The table is within its bound.
+    /// The memtable is within its limit.
     Enough,
     /// Memory is still over the limit, and later calls will evict more.
     Growing,
@@ -125,12 +125,12 @@ pub fn evict_until(
     }
 }
 
-/// How hard a candidate is looked for.
+/// How widely the search for a candidate looks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reach {
     /// Random pages of some partitions.
     Somewhere,
-    /// Every partition, and all of it if need be: finds a candidate if there is one.
+    /// Every partition, in full if necessary. This finds a candidate if one exists.
     Everywhere,
 }
 
@@ -203,7 +203,7 @@ impl<'k> Search<'k> {
         search.best
     }
 
-    /// Considers some keys of a partition.
+    /// Samples keys of a partition, and keeps the best candidate. Skips the keys of prepared transactions.
     fn sample(&mut self, id: PartitionId, sampler: &mut Sampler) {
         let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
             return;
@@ -316,6 +316,7 @@ pub fn drop_overdue(keyspace: &Keyspace, stage: &mut Stage, overdue: &Overdue) {
     );
 }
 
+/// Drops this node's copy of a live key, without a tombstone. Returns false if there is no such key.
 fn drop_key(
     keyspace: &Keyspace,
     partition: &mut Partition,

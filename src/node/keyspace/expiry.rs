@@ -44,7 +44,7 @@ pub fn reap_due(
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
             continue;
         };
-        // A prepared transaction may extend the life of its keys.
+        // A prepared transaction may extend the TTL of its keys.
         let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
         for (database, space) in partition.spaces_mut() {
             let mut skipped = Vec::new();
@@ -57,7 +57,7 @@ pub fn reap_due(
                 }
                 for key in space.table.keys_of(token) {
                     if let Some(since) = space.overdue_since(token, &key, now) {
-                        // It is found again until the seat has deleted it.
+                        // The collection is rechecked until the seat deletes it. Notify clients only the first time.
                         if since == at {
                             stage.notices.removed(database, &key);
                             space.waiting.removed(&key, now, &mut stage.invited);
@@ -85,7 +85,7 @@ pub fn reap_due(
             let left = budget.saturating_sub(reaped + overdue.len() - before);
             let is_held = |token| prepared.contains(&LockId { database, token });
             for key in space.check_fields((now, left), is_held) {
-                // This copy hides the fields from now on, whenever the seat removes them.
+                // This replica hides the fields from now on, even if the seat removes them later.
                 stage.notices.removed(database, &key);
                 overdue.push(Overdue {
                     partition: id,
@@ -140,7 +140,7 @@ struct Reaped<'k> {
     key: &'k [u8],
 }
 
-/// Drops the expired values of one key. A key whose values are all gone no longer counts.
+/// Drops the expired values of one key. Returns true if no value is left, so that the key leaves the key count.
 fn reap(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -286,14 +286,14 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
     looked
 }
 
-/// Drops a partition's oldest tombstone, even if some owner lacks it. False: none was found up to `until`.
+/// Drops a partition's oldest tombstone, even if some owner lacks it. Returns false if it finds none up to `until`.
 pub(super) fn forget_first(
     keyspace: &Keyspace,
     stage: &mut Stage,
     id: PartitionId,
     until: Hlc,
 ) -> bool {
-    /// The queue also holds keys that have been written again.
+    /// The most queue entries to check per database. The queue also holds keys that have been written again.
     const LOOKS: usize = 8;
     let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
         return false;
@@ -333,6 +333,7 @@ enum Fate {
     Waits,
 }
 
+/// Drops the key's record if it is a tombstone and `goes` accepts it.
 fn forget_one(
     space: &mut Space,
     stage: &mut Stage,

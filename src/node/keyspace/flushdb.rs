@@ -142,7 +142,7 @@ impl Node {
 }
 
 impl Locked<'_> {
-    /// Raises the markers of databases, and takes away what they cover. All partitions are locked.
+    /// Raises the markers of these databases, and deletes all that they cover. The caller has locked all partitions.
     pub(in crate::node) fn flush_below(&mut self, markers: &[(Database, Floor)]) -> Left {
         self.keyspace().resets.fetch_add(1, Ordering::Release);
         self.keyspace().tracking.publish_all();

@@ -26,7 +26,7 @@ pub struct HybridClock {
     limit: AtomicU64,
 }
 
-/// A pinned command follows the clock for this long.
+/// How long the timestamps of a pinned command keep following the clock.
 const PINNED_MS: u64 = 5;
 
 /// Timestamps of a command that must rank as of the moment at which it locked its partitions.
@@ -54,7 +54,7 @@ impl Pinned {
 }
 
 impl HybridClock {
-    /// Pins the present time.
+    /// Starts a sequence of timestamps that stay close to the current time.
     #[inline]
     pub(crate) fn pin(&self, wall: WallMs) -> Pinned {
         let last = self.last().max(Hlc::from_wall(wall));
@@ -104,12 +104,12 @@ impl HybridClock {
         true
     }
 
-    /// The last time minted or seen.
+    /// The latest timestamp assigned or received.
     pub fn last(&self) -> Hlc {
         Hlc(self.last.load(Ordering::Relaxed))
     }
 
-    /// The ceiling to lease next, when the present one is near.
+    /// The next ceiling to lease, if the clock is near the current one.
     pub fn wanted_lease(&self, wall: WallMs) -> Option<Hlc> {
         lease_needed(self.last(), wall, self.ceiling())
     }

@@ -51,7 +51,7 @@ pub struct Locked<'a> {
     guards: SmallVec<[(PartitionId, MutexGuard<'a, Partition>); 1]>,
     /// The database that the connection selected.
     pub database: Database,
-    /// Wall clock of this batch.
+    /// The wall-clock time of the current pipeline batch.
     pub now: WallMs,
     /// The worker's write batch.
     pub stage: &'a mut Stage,
@@ -59,31 +59,34 @@ pub struct Locked<'a> {
     pub(in crate::node) used: Use,
     /// Reads record no access (CLIENT NO-TOUCH).
     pub(crate) no_touch: bool,
+    /// The last key's address, length and location. It saves hashing the same slice again.
     last_place: Option<(*const u8, usize, Place)>,
     /// Caches the index of the last guard used, since a key needs it several times.
     last_guard: Cell<usize>,
     /// The locations of the keys that were locked together. `next_place` is the one expected next.
     places: Vec<(*const u8, usize, Place)>,
     next_place: usize,
+    /// The record that the last read has decoded. The value that the read returns borrows from it.
     general: Option<Record>,
     /// The packed collections that the last read has opened.
     pub(super) opened: Vec<Collection>,
+    /// Set by `pin_timestamps`.
     pinned: Option<Pinned>,
     /// While this is set, new values rank at this earlier time instead of at their dots.
     pub(crate) backdated: Option<Hlc>,
 }
 
-/// A key as plain commands see it.
+/// A string as GET and similar commands see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shown<'a> {
-    /// The value of the winner.
+    /// The value of the winning version.
     pub value: &'a [u8],
     /// Its deadline.
     pub expiry: Option<WallMs>,
 }
 
 impl<'a> Locked<'a> {
-    /// Nothing locked yet.
+    /// Creates a guard that holds no lock yet.
     #[inline]
     pub fn new(
         keyspace: &'a Keyspace,
@@ -302,7 +305,7 @@ impl<'a> Locked<'a> {
         &mut self.guards[index].1
     }
 
-    /// The partition with the stage: two borrows that a write needs at once.
+    /// Borrows a locked partition and the write batch together, as a write needs both.
     #[inline]
     pub(super) fn partition_and_stage(&mut self, id: PartitionId) -> (&mut Partition, &mut Stage) {
         let index = self.guard_index(id);
@@ -310,7 +313,7 @@ impl<'a> Locked<'a> {
         (&mut self.guards[index].1, self.stage)
     }
 
-    /// Runs `visit` on every partition, locking those that are not held.
+    /// Runs `visit` on every partition. The guard must hold all locks or none. With none, it locks each in turn.
     pub fn for_each_partition(&mut self, mut visit: impl FnMut(PartitionId, &mut Partition)) {
         for id in self.keyspace.partition_ids() {
             if self.guards.is_empty() {
@@ -321,7 +324,7 @@ impl<'a> Locked<'a> {
         }
     }
 
-    /// One partition, held or locked for the time of the visit.
+    /// Runs `visit` on one partition. If the guard holds no locks, it locks the partition for the call.
     pub fn with_partition<T>(
         &mut self,
         id: PartitionId,

@@ -14,10 +14,10 @@ use super::Keyspace;
 use super::partition::Partition;
 use crate::types::PartitionId;
 
-/// A script that has run for this long is no longer waited for, and can be killed.
+/// Once a script has run for this long, `lock_unless_busy` stops waiting for it, and SCRIPT KILL can stop it.
 pub(crate) const SLICE: Duration = Duration::from_millis(5);
 
-/// A thread that waits for a partition checks this often why it is held.
+/// How often a thread that waits for a partition checks whether a long script holds it.
 pub(super) const RECHECK: Duration = Duration::from_millis(1);
 
 const KILLABLE: u8 = 0;
@@ -71,7 +71,7 @@ impl LongScript {
         }
     }
 
-    /// Makes the script unkillable. False: it has been killed, and must not write.
+    /// Makes the script unkillable. Returns false if it has already been killed, and must not write.
     pub(crate) fn begin_write(&self) -> bool {
         self.leave_killable(WRITTEN)
     }
@@ -80,12 +80,12 @@ impl LongScript {
         self.state.load(SeqCst) == KILLED
     }
 
-    /// From now on it counts as the holder of every partition.
+    /// Marks the script as the holder of every partition.
     pub(crate) fn extend(&self) {
         self.is_extended.store(true, SeqCst);
     }
 
-    /// Is the script in this state afterwards?
+    /// Moves a killable script to `state`. Returns whether the script is now in that state.
     fn leave_killable(&self, state: u8) -> bool {
         let changed = self.state.compare_exchange(KILLABLE, state, SeqCst, SeqCst);
         changed.is_ok() || changed == Err(state)
@@ -100,10 +100,10 @@ impl LongScript {
     }
 }
 
-/// The list, oldest entry first.
+/// The running long scripts, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct LongScripts {
-    /// Its length, so that an empty list costs one load.
+    /// The length of `running`, so that checking an empty list needs no lock.
     count: AtomicUsize,
     running: Mutex<Vec<Arc<LongScript>>>,
 }

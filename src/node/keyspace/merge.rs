@@ -58,7 +58,7 @@ pub enum NotAbsorbed {
     /// It does not decode.
     #[error("the record cannot be decoded: {0}")]
     Damaged(#[from] CodecError),
-    /// It is a patch of a version that is not here.
+    /// It is a patch whose base version this node lacks.
     #[error("a string patch arrived without its base version")]
     Unfounded,
     /// It names an actor that the sender has not announced.
@@ -355,7 +355,7 @@ pub(super) fn digest_of_dots(mut dots: impl Iterator<Item = Dot>, actors: &[Acto
     })
 }
 
-/// Spreads one dot over 64 bits. Clients choose neither half, so a mixer is enough.
+/// Hashes a dot. Clients choose neither the actor nor the time, so an unkeyed mixing function is enough.
 #[inline]
 fn dot_hash(actor: Actor, hlc: Hlc) -> u64 {
     let mut x = actor.0 ^ hlc.0.wrapping_mul(0x9E37_79B9_7F4A_7C15);

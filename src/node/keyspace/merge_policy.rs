@@ -38,7 +38,7 @@ pub struct MergeFailure {
 }
 
 impl Keyspace {
-    /// Makes a keyspace of copies treat conflicts as `real` does.
+    /// Copies the policies and the merge runner of the node's keyspace, `real`, into this scratch keyspace.
     pub(crate) fn adopt_policies(&self, real: &Self) {
         self.policies.store(real.policies.load_full());
         if let Some(runner) = real.merge_runner.get() {
@@ -46,7 +46,7 @@ impl Keyspace {
         }
     }
 
-    /// The function that decides what this record shows. `None`: it has no conflict, or its policy has no function.
+    /// The function that merges this record's siblings. `None` if it has no conflict, or its policy has no function.
     pub(in crate::node) fn merge_function(
         &self,
         key: &[u8],

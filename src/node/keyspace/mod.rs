@@ -76,7 +76,7 @@ pub struct Founding {
     pub actor: ActorIndex,
     /// All known actors.
     pub actors: ActorTable,
-    /// What the clock must stay above.
+    /// The clock starts above this time.
     pub clock_from: Hlc,
     /// The durable ceiling of the clock.
     pub ceiling: Hlc,
@@ -145,7 +145,7 @@ pub struct Keyspace {
     pub handoff: Handoff,
     /// The running incremental deletes.
     pub(super) sieves: Sieves,
-    /// Where each partition keeps the intents and decisions of transactions.
+    /// The key under which each partition stores its transaction ledger: the intents and decisions.
     pub(in crate::node) ledgers: LedgerKeys,
     /// Intents that a later seat could apply again.
     pub(crate) unconfirmed: Unconfirmed,
@@ -296,14 +296,14 @@ impl Keyspace {
         self.partitions.get(usize::from(partition.0))?.try_lock()
     }
 
-    /// Is there such a partition, and does nobody hold it just now?
+    /// Whether the partition exists and is currently unlocked.
     #[inline]
     pub(super) fn is_free(&self, partition: PartitionId) -> bool {
         let found = self.partitions.get(usize::from(partition.0));
         found.is_some_and(|found| !found.is_locked())
     }
 
-    /// All partitions, in the order of the disk.
+    /// All partition IDs in ascending order, which is also their order in the LSM tree.
     pub fn partition_ids(&self) -> impl DoubleEndedIterator<Item = PartitionId> + use<> {
         (0..self.partition_count()).map(PartitionId)
     }

@@ -43,13 +43,13 @@ pub struct Space {
     pub keys: u64,
     /// Deadlines of hot keys, soonest first.
     pub expiring: Deadlines,
-    /// When to look for expired fields in which hot hash.
+    /// The schedule of checks for expired fields in resident hashes.
     pub(in crate::node) field_checks: FieldChecks,
-    /// Tombstones and expired stubs, waiting for the floor.
+    /// The queue of deleted and expired keys whose records can be dropped once the floor covers them.
     pub dead: Dead,
     /// The clients blocked on these keys.
     pub waiting: Waiting,
-    /// The collections that were watched last.
+    /// The fingerprints of the most recently watched collections. See `rewrites`.
     pub(in crate::node) watches: Watches,
     /// The backups that need the old content of a key before it changes.
     pub(in crate::node) snapshots: Snapshots,
@@ -107,17 +107,17 @@ fn space_bit(index: usize) -> u32 {
 pub struct Partition {
     /// Database 0, which holds most keys, is stored inline next to the lock.
     spaces: SmallVec<[Space; 1]>,
-    /// One bit for each space that has been written. The ledger's database is the last, so most before it are unused.
+    /// One bit for each space that has been written. Iteration skips the others: transaction ledgers use the last
+    /// database, which leaves most spaces before it unused.
     used_spaces: u32,
     /// The version vector up to which this node has seen every write of the partition (`protocol::gc`).
     pub floor: Arc<Floor>,
     /// The latest timestamp of a record that was dropped other than by GC or FLUSHDB. A later write of an absent key
     /// must not extend its interval below it.
     pub last_dropped: Option<Hlc>,
-    /// The table holds every record of the partition: a key that is not in it does not exist, and
-    /// the tree need not be asked.
+    /// The memtable holds every record of the partition, so a lookup never needs the LSM tree.
     pub complete: bool,
-    /// Which keys may be only in the tree, if it is not complete.
+    /// The filter of keys that may be only in the LSM tree. It applies while `complete` is false.
     pub(in crate::node) cold: ColdFilter,
     /// The Merkle trees have been complete, so a database without a `Space` is known to be empty.
     pub hashed: bool,
@@ -130,7 +130,7 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// An empty partition; `complete` when there is no tree, or nothing in it.
+    /// An empty partition. The caller sets `complete` if there is no LSM tree, or the tree is empty.
     pub fn new(complete: bool, floor: Arc<Floor>) -> Self {
         Self {
             spaces: SmallVec::new(),
@@ -162,6 +162,7 @@ impl Partition {
         &mut self.spaces[index]
     }
 
+    /// Creates the spaces up to `index`, and marks that one as used.
     #[cold]
     fn reach(&mut self, index: usize) {
         self.used_spaces |= space_bit(index);
@@ -192,7 +193,7 @@ impl Partition {
         self.spaces().map(|(_, space)| space.keys).sum()
     }
 
-    /// Keys are about to be evicted. The caller adds each to [`Self::cold`] before it unlocks the partition.
+    /// Prepares for evicting keys. The caller adds each to [`Self::cold`] before it unlocks the partition.
     pub(in crate::node) fn begin_eviction(&mut self) {
         if std::mem::take(&mut self.complete) {
             self.cold = ColdFilter::empty();
@@ -200,7 +201,7 @@ impl Partition {
         self.evictions += 1;
     }
 
-    /// A key leaves the table without being added to the filter. From now on, any key may be cold.
+    /// Discards the filter, because a key leaves the memtable without being added to it. Any key may then be cold.
     pub(in crate::node) fn drop_filter(&mut self) {
         self.begin_eviction();
         self.cold = ColdFilter::default();

@@ -30,7 +30,8 @@ pub struct Policy {
     pub dw: Option<u8>,
     /// Seconds to live for writes that name no expiry.
     pub ttl_seconds: Option<u64>,
-    /// Kept in the cluster's facts only. The copy in the commit log omits it, so older releases can read that.
+    /// The read mode. Only the gossiped policy has it. The commit log omits it, so that older releases can read the
+    /// log.
     pub(crate) reads: Option<Reads>,
 }
 
@@ -85,8 +86,8 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policies {
     by_prefix: BTreeMap<Vec<u8>, Policy>,
-    /// The merge functions of some policies. Those have [`Conflict::Siblings`], which is all that an older release and
-    /// the commit log keep of them: without the function, a read fails and hides nothing.
+    /// The names of merge functions, by prefix. Their policies have [`Conflict::Siblings`], which is all that the
+    /// commit log and older releases store. Without the function, a read of siblings then fails instead of hiding one.
     functions: BTreeMap<Vec<u8>, Arc<str>>,
 }
 
@@ -122,7 +123,7 @@ impl Policies {
         !self.functions.is_empty()
     }
 
-    /// The policy of a prefix as the cluster's facts have it: `siblings w=1 merge=name`. Empty if there is none.
+    /// The gossiped form of a prefix's policy, such as `siblings w=1 merge=name`. Empty if the prefix has none.
     pub(crate) fn text(&self, prefix: &[u8]) -> String {
         match (self.get(prefix), self.function(prefix)) {
             (Some(policy), Some(function)) => format!("{policy} merge={function}"),

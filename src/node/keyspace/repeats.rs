@@ -1,6 +1,7 @@
-//! Checks under the partition lock that the second run of a lost write cannot follow its first.
+//! Decides, under the partition's lock, whether a write may run again after its seat failed to reply.
 //!
-//! The first run can arrive without its receipt: inside a later write of another worker, or by repair.
+//! The write must not be applied twice. Its *receipt*, which tells replicas that it has run, is not enough to check:
+//! the first run can arrive without it, inside a later write of another worker or by repair.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,7 +12,8 @@ use crate::protocol::receipts::Repeat;
 use crate::types::planted::{Wrong, is_planted};
 
 impl Locked<'_> {
-    /// Whether the key has seen no write that could be the first run, and would show no conflict with that run.
+    /// True if the key has seen no write that could be the first run. The policy must also be LWW, so that clients see
+    /// no conflict if the first run arrives later.
     pub(crate) fn may_repeat(&mut self, node: &Node, key: &[u8], repeat: Repeat) -> bool {
         if is_planted(Wrong::RepeatIsUnchecked) {
             return true;

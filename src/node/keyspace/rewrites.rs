@@ -9,19 +9,20 @@ use std::collections::VecDeque;
 use super::locked::Locked;
 use crate::types::Token;
 
-/// Entries for each partition and database.
+/// The most aliases per partition and database.
 const WATCHED_MAX: usize = 32;
 
+/// Maps a collection's actual fingerprint to the one that WATCH compares.
 #[derive(Clone, Copy, Debug)]
 struct Alias {
     token: Token,
-    /// While the exact fingerprint is this,
+    /// The actual fingerprint. The alias applies only while the collection still has it.
     exact: u64,
-    /// WATCH sees this one.
+    /// The fingerprint from before the writes that changed nothing.
     shown: u64,
 }
 
-/// The collections of one space that were watched last, oldest first.
+/// The aliases of the most recently watched collections of one space, oldest first.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Watches(VecDeque<Alias>);
 
@@ -57,14 +58,14 @@ impl Locked<'_> {
         });
     }
 
-    /// What WATCH remembers of a key, for [`is_as_it_was`](super::inspect::is_as_it_was).
+    /// The fingerprint that WATCH compares with [`is_as_it_was`](super::inspect::is_as_it_was).
     pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
         let exact = self.exact_fingerprint(key);
         let alias = self.alias(key).filter(|alias| alias.exact == exact);
         alias.map_or(exact, |alias| alias.shown)
     }
 
-    /// WATCH: returns the key's fingerprint, which writes that change nothing then keep.
+    /// WATCH: returns the key's fingerprint, and keeps it stable across writes that change nothing.
     pub(crate) fn watch(&mut self, key: &[u8]) -> u64 {
         let (shown, place) = (self.fingerprint(key), self.place(key));
         if self.collection_at(place, key).is_some() {
@@ -82,7 +83,7 @@ impl Locked<'_> {
         }
     }
 
-    /// The write since `before` has changed nothing that a client can see.
+    /// Hides the write since `before` from WATCH and tracking clients, because it has changed nothing visible.
     #[inline]
     pub(crate) fn changed_nothing(&mut self, key: &[u8], before: BeforeWrite) {
         self.stage.notices.withdraw(before.notices);

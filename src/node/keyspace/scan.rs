@@ -81,17 +81,18 @@ fn behind(token: Token) -> Option<Token> {
     (token.0 & !(step - 1)).checked_add(step).map(Token)
 }
 
-/// Live keys of one stretch of tokens, and where the stretch ends (`None`: with the partition).
+/// The selected keys in one range of tokens.
 struct Stretch {
     keys: Vec<(Token, Vec<u8>, Kind)>,
+    /// The token at which the next range begins, or `None` at the end of the partition.
     end: Option<Token>,
     /// Entries looked at.
     looked: usize,
 }
 
 impl Locked<'_> {
-    /// One step of SCAN: about `count` keys, fewer where most entries are dead. Cold keys come from
-    /// `durable`, which may block: then this runs on a reader's thread.
+    /// One step of SCAN: about `count` keys, or fewer if most entries are tombstones. Reading cold keys from `durable`
+    /// may block, so the caller then runs this on a reader thread.
     pub fn scan(&mut self, cursor: u64, count: usize, durable: Option<&Durable>) -> Scanned {
         self.scan_of(cursor, count, durable, &|_| true)
     }

@@ -12,7 +12,7 @@ pub struct Sums {
     pub dirty_bytes: AtomicI64,
     /// Bytes of the filters of cold keys.
     pub(crate) filter_bytes: Arc<AtomicU64>,
-    /// Reads that found siblings and showed one.
+    /// Reads that found siblings and returned only the winner.
     pub conflicts_masked: AtomicU64,
     /// Runs of merge functions.
     pub(crate) merge_calls: AtomicU64,

@@ -64,7 +64,7 @@ impl Locked<'_> {
     /// DEL: supersedes all local versions with a tombstone. Writes nothing for a missing key.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Refusal> {
         let exists = match self.exists(key) {
-            // Only its reply needs the merged value, so it works when the function does not.
+            // DEL needs the merged value only for its reply, so it proceeds if the merge function fails.
             Err(Refusal::Unmerged(_)) => true,
             exists => exists?,
         };
@@ -106,6 +106,9 @@ impl Locked<'_> {
         }
     }
 
+    /// Whether a new dot's interval may extend back to this actor's previous dot. That claims all its writes of the key
+    /// in between, which is unsafe if the node has dropped or lost one. `mine` means that this node has written the
+    /// key, and has not dropped it since.
     #[inline]
     pub(super) fn may_extend(&self, partition: PartitionId, mine: bool) -> bool {
         if self.keyspace.is_forgetful() {
@@ -119,6 +122,7 @@ impl Locked<'_> {
         may_extend(mine, last_dropped, own_floor)
     }
 
+    /// Assigns the dot of a new write to a key with this history.
     pub(in crate::node) fn mint_for(
         &mut self,
         place: Place,
@@ -134,7 +138,8 @@ impl Locked<'_> {
         mint(history, self.keyspace.actor(), self.tick(), extend)
     }
 
-    /// Replaces everything seen by one version; `None` is a tombstone.
+    /// Replaces all local versions with one. A `value` of `None` writes a tombstone. `stamp` overrides the LWW
+    /// timestamp.
     #[inline]
     pub(in crate::node) fn overwrite(
         &mut self,

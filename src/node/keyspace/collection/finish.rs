@@ -27,6 +27,7 @@ pub(in crate::node) struct Settled<'k> {
     pub(in crate::node) last: Hlc,
     pub(in crate::node) used: Use,
     pub(in crate::node) now: WallMs,
+    /// This node has written the key, and has not dropped it since.
     pub(in crate::node) mine: bool,
     /// The collection's expiry time.
     pub(in crate::node) deadline: Option<WallMs>,
@@ -34,7 +35,7 @@ pub(in crate::node) struct Settled<'k> {
     pub(in crate::node) is_noted: bool,
 }
 
-/// The state of the entry of a collection that has changed.
+/// The flags of a memtable entry whose collection has changed.
 fn changed_state(mine: bool, logged: bool) -> u8 {
     let mine = if mine { entry::MINE } else { 0 };
     let dirty = if logged { entry::DIRTY } else { 0 };
@@ -76,7 +77,8 @@ impl Locked<'_> {
         );
     }
 
-    /// Stores a replaced or merged collection. `last` is the change's latest timestamp, and `mine` marks a local write.
+    /// Stores a replaced or merged collection. `number` is its slab index, and `last` is the change's latest timestamp.
+    /// `mine` means that this node has written the key, and has not dropped it since.
     pub(in crate::node) fn settle(
         &mut self,
         (place, key, number): (Place, &[u8], Option<u32>),
@@ -217,10 +219,11 @@ impl Settled<'_> {
         let mut record = std::mem::take(&mut stage.packed);
         record.clear();
         collection.encode_packed(self.deadline, &mut record);
-        // The common writes note the digest when they open a packed record. No digest is 0.
+        // Most writes compute the old Merkle digest when they open a packed record. 0 means that it is unknown.
         let old_digest = Some(collection.hashed()).filter(|digest| *digest != 0);
         let new_digest = space.hashes.digest(self.place.token, &collection);
-        // A tree that has shrunk goes back first, so that the write takes it out of the sums and indexes.
+        // A collection that has shrunk to the packed form first returns to its slab slot. `install` then removes it
+        // from the size totals and the indexes.
         space.collections.restore((self.number, collection));
         let write = Write {
             place: self.place,

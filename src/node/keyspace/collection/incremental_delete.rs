@@ -36,7 +36,8 @@ const ABANDONED_MS: u64 = 10_000;
 pub(in crate::node) struct Sieves(Mutex<BTreeSet<(Database, Box<[u8]>)>>);
 
 impl Sieves {
-    /// Calls [`Collection::is_sifted_for`], and registers the key so that an abandoned scan can be found.
+    /// Whether the scan for the delete `arrival` has finished ([`Collection::is_sifted_for`]). Also registers the key,
+    /// so that an abandoned scan can be found.
     pub(in crate::node::keyspace) fn is_sifted(
         &self,
         (database, key): (Database, &[u8]),

@@ -10,10 +10,10 @@ use crate::record::collection::ElementKey;
 use crate::record::{self, Collection, Peek};
 use crate::types::Database;
 
-/// A collection that is being changed, and its number if it is a tree of the slab.
+/// A collection that is taken out for writing, with its slab index. A packed collection has no index.
 pub(in crate::node) type Lent = (Option<u32>, Box<Collection>);
 
-/// Converts a collection to the form in which a table keeps it. True: it is packed.
+/// Converts a collection to the form in which the memtable stores it. Returns true if that is the packed form.
 #[inline]
 pub(in crate::node) fn pack(collection: &mut Collection, database: Database) -> bool {
     // Transaction ledgers stay trees: they are read in place, and a release without the packed form must skip them.
@@ -37,13 +37,13 @@ pub struct Collections {
 }
 
 impl Collections {
-    /// The collection of this number.
+    /// The collection at this slab index.
     #[inline]
     pub fn get(&self, number: u32) -> Option<&Collection> {
         self.slots.get(number as usize)?.as_deref()
     }
 
-    /// The collection of this number, to change it.
+    /// The collection at this slab index, for writing.
     pub fn get_mut(&mut self, number: u32) -> Option<&mut Collection> {
         self.slots.get_mut(number as usize)?.as_deref_mut()
     }
@@ -83,7 +83,7 @@ impl Collections {
         Some(collection)
     }
 
-    /// Puts back what was lent and has not changed.
+    /// Returns a lent collection to its slot. A packed one is only a copy, and is dropped.
     #[inline]
     pub(in crate::node) fn restore(&mut self, (number, collection): Lent) {
         if let Some(number) = number {
@@ -109,7 +109,7 @@ impl Collections {
         self.slots.get_mut(number as usize)?.take()
     }
 
-    /// Puts back what was lent.
+    /// Returns a lent collection to its reserved slot.
     pub fn give_back(&mut self, number: u32, collection: Box<Collection>) {
         if let Some(slot) = self.slots.get_mut(number as usize) {
             *slot = Some(collection);

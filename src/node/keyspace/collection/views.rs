@@ -28,23 +28,24 @@ use crate::record::collection::{Reach, STEP_BITS};
 use crate::record::{self, Collection, Kind, Peek};
 use crate::types::WallMs;
 
-/// Elements that a step of a scan shows, and where the next step begins.
+/// The result of one step of HSCAN, SSCAN or ZSCAN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
-    /// 0: the scan is over.
+    /// The cursor of the next step, or 0 at the end.
     pub cursor: u64,
-    /// The ranks of what this step shows.
+    /// The ranks of the elements that this step returns.
     pub ranks: Range<usize>,
 }
 
 /// Bits of an element's hash that a cursor leaves out: cursors stay below 2^53, as JavaScript needs.
 const CURSOR_SHIFT: u32 = STEP_BITS;
 
+/// The lowest element hash that a step with this cursor returns.
 fn place_of(cursor: u64) -> u64 {
     cursor.saturating_sub(1) << CURSOR_SHIFT
 }
 
-/// What a step of a scan needs of a collection.
+/// The elements that must be loaded for one scan step.
 pub fn scan_reach(kind: Kind, cursor: u64, count: usize) -> Reach {
     Reach::From(kind, place_of(cursor), count)
 }
@@ -61,7 +62,7 @@ fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan 
         let element = collection.element_at(kind, rank)?;
         Some(element.prefix() >> CURSOR_SHIFT)
     };
-    // Elements that share a cursor come in one step.
+    // Return all elements that share a cursor in the same step.
     let last = to.checked_sub(1).and_then(stretch);
     while to < total && stretch(to) == last {
         to += 1;
@@ -91,7 +92,7 @@ impl Locked<'_> {
         Ok(self.collection(key, Kind::Set)?.map(SetView))
     }
 
-    /// Sets to read side by side, in the order of their keys. WRONGTYPE if any key holds another type.
+    /// Views of several sets, in the order of their keys. Fails with WRONGTYPE if any key holds another type.
     pub fn members_of_each<'k>(
         &mut self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -119,7 +120,7 @@ impl Locked<'_> {
         Ok(self.collection(key, Kind::SortedSet)?.map(SortedSetView))
     }
 
-    /// A set or a sorted set, and which of them it is; `None`: the key shows neither.
+    /// The key's set or sorted set, with its type. Returns `None` for a missing key or another type.
     pub fn any_members(&mut self, key: &[u8]) -> Option<(&Collection, Kind)> {
         let kind = self.kind(key).ok().flatten();
         let kind = kind.filter(|kind| matches!(kind, Kind::Set | Kind::SortedSet))?;
@@ -145,7 +146,8 @@ impl Locked<'_> {
     }
 }
 
-/// A hash at a time. It shows no field that has expired by then, but those keep their ranks until they are removed.
+/// A hash as of the given time. The view hides fields that have expired by then, but those keep their ranks until they
+/// are removed.
 #[derive(Clone, Copy, Debug)]
 pub struct HashView<'v>(pub(in crate::node) &'v Collection, WallMs);
 

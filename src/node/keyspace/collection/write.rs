@@ -66,10 +66,11 @@ pub struct Change<'c, 'a> {
     begun: bool,
     /// An element was removed, and no dot has been assigned since.
     owes_mint: bool,
+    /// The latest timestamp that this write has assigned.
     last: Hlc,
     /// The timestamp of this write's first dot.
     first: Option<Hlc>,
-    /// Timestamps to assign before those of the clock.
+    /// Timestamps that a transaction's intent has reserved. New dots use them up before they use the clock.
     reserved: Range<u64>,
 }
 
@@ -106,11 +107,13 @@ impl Change<'_, '_> {
         self.len() == 0
     }
 
+    /// Assigns the next dot, and adds it to the delta's history.
     #[inline]
     fn mint(&mut self) -> crate::version::Mint {
         let keyspace = self.locked.keyspace;
         if self.kind == Kind::Stream && self.first.is_none() {
-            // Later deltas can name every dot of this one. An unused time leaves a gap at a replica that lacks it.
+            // Skip one timestamp. Later deltas can name every dot of this delta, but not the skipped time. So a replica
+            // that misses this delta sees a gap in its history.
             self.locked.tick();
         }
         let hlc = if is_planted(Wrong::CellsShareADot) && self.last > Hlc(0) {
@@ -137,6 +140,7 @@ impl Change<'_, '_> {
         mint
     }
 
+    /// Lists a changed element for the delta.
     #[inline]
     fn note(&mut self, element: &[u8]) {
         if self.is_heard {
@@ -144,7 +148,7 @@ impl Change<'_, '_> {
         }
     }
 
-    /// Puts an element: a field with its value, a member, a member with its score. True: it is new.
+    /// Writes a field with its value, a set member, or a member with its score. Returns true if the element is new.
     pub fn put(&mut self, element: &[u8], value: Value) -> bool {
         let mint = self.mint();
         self.put_minted(element, value, mint)
@@ -293,6 +297,7 @@ impl Change<'_, '_> {
         Some(removed.into_parts())
     }
 
+    /// Stores the collection and adds the delta to the write batch.
     fn finish(&mut self) {
         if self.touched {
             self.settle_deadline();

@@ -31,20 +31,20 @@ use crate::types::{Database, Hlc, NodeId, PartitionId, WallMs};
 /// The most keys that one round nominates. They take a few milliseconds.
 const ROUND_KEYS: usize = 512;
 
-/// A round frees this part of the limit beyond the excess, and at most these bytes, so that few writes start one.
+/// A round frees an extra `limit / SPARE_SHARE` bytes, at most `SPARE_BYTES_MAX`, so that few writes start a round.
 const SPARE_SHARE: u64 = 256;
 const SPARE_BYTES_MAX: u64 = 64 << 10;
 
-/// A node that exceeds its limit by this part of it stops waiting for other nodes.
+/// A node that exceeds its limit by `limit / OVERFLOW_SHARE` bytes stops waiting for other nodes to evict.
 const OVERFLOW_SHARE: u64 = 8;
 
-/// Tombstones may take this part of the limit while no member has missed any.
+/// Tombstones may take `limit / HEALTHY_DEAD_SHARE` bytes while no member has missed any.
 const HEALTHY_DEAD_SHARE: u64 = 16;
 
-/// Surplus tombstones go by these ages, oldest first. A younger one may not have reached all owners.
+/// Surplus tombstones are dropped in passes with these minimum ages. A younger one may not have reached all owners.
 const TOMBSTONE_AGES_MS: [u64; 3] = [60_000, 4_000, 250];
 
-/// What writers share with the task that evicts.
+/// The state that writing workers share with the eviction task.
 #[derive(Debug, Default)]
 pub(crate) struct Pressure {
     /// Notified while the node is above its limit.
@@ -60,7 +60,7 @@ pub(crate) struct Pressure {
 pub(crate) enum Verdict {
     /// The node does not hold the seat, or cannot evict the key now.
     Declined = 0,
-    /// The removal of this key, or of an idler one, is on its way.
+    /// The seat has removed this key or an idler one, and replicates the removal.
     Evicted = 1,
     /// The seat has no record of the key. The nominating node has missed its removal.
     Unknown = 2,
@@ -76,7 +76,7 @@ impl Verdict {
     }
 }
 
-/// Evicts for one worker. The caller holds no partition, and sends the stage's operations afterwards.
+/// Evicts keys on one worker. The caller must hold no partition lock, and replicates the write batch afterwards.
 pub(crate) struct Evictor<'a> {
     node: &'a Node,
     stage: &'a mut Stage,
@@ -86,7 +86,7 @@ pub(crate) struct Evictor<'a> {
 }
 
 impl<'a> Evictor<'a> {
-    /// `None`: this node evicts nothing, or only its own copies.
+    /// Returns `None` if this node evicts nothing, or only its own copies.
     pub(crate) fn new(node: &'a Node, stage: &'a mut Stage) -> Option<Self> {
         let (eviction, view) = (&node.keyspace.eviction, &stage.fanout.as_ref()?.view);
         let applies = eviction.is_on()
@@ -148,7 +148,7 @@ impl<'a> Evictor<'a> {
         let keyspace = &self.node.keyspace;
         let pressure = &keyspace.eviction.pressure;
         count_dead(keyspace);
-        // Surplus tombstones that must stay for a moment displace no keys.
+        // Surplus tombstones that remain will be dropped soon, so no keys are evicted for their bytes.
         let waiting = self.drop_tombstones(self.surplus_tombstones(), self.overflows());
         let wanted = match self
             .excess()
@@ -173,7 +173,7 @@ impl<'a> Evictor<'a> {
         let mut by_seat: BTreeMap<NodeIndex, Vec<Key>> = BTreeMap::new();
         for key in nominees {
             let route = self.view.route(keyspace.partition_of(&key.name));
-            // A removal would not reach a node that is no owner.
+            // The seat's removal reaches only owners, so a node that is not an owner handles its copy itself.
             let seat = route.seat.filter(|_| route.kept());
             by_seat
                 .entry(seat.unwrap_or(NodeIndex::ME))
@@ -204,8 +204,8 @@ impl<'a> Evictor<'a> {
         chosen
     }
 
-    /// Evicts a node's nominees. Only the seat sees the reads through all nodes, so it may choose an idler key of that
-    /// node instead.
+    /// Evicts the nominees of node `from`, as their seat. Only the seat sees the reads from all nodes, so it may
+    /// instead evict an idler key that `from` stores.
     pub(crate) fn serve(&mut self, from: NodeId, nominees: &[Key]) -> Vec<Verdict> {
         let peer = self.view.index_of(from).filter(|it| *it != NodeIndex::ME);
         let rivals = peer.map_or_else(Vec::new, |peer| self.seats_shared_with(peer));
@@ -224,7 +224,8 @@ impl<'a> Evictor<'a> {
         nominees.iter().map(decide).collect()
     }
 
-    /// Ends the round for a nominee. This node drops its own copy if no seat will remove it. False: the key stays.
+    /// Applies the seat's verdict on the nominating node, which drops its own copy if no seat will remove it. Returns
+    /// false if nothing was evicted.
     pub(crate) fn conclude(&mut self, key: &Key, verdict: Verdict) -> bool {
         let keyspace = &self.node.keyspace;
         let place = keyspace.place(&key.name);
@@ -308,9 +309,9 @@ impl<'a> Evictor<'a> {
         }
     }
 
-    /// Drops up to `count` of the oldest tombstones, and returns how many of them remain.
+    /// Drops up to `count` of the oldest tombstones. Returns `count` minus the number dropped.
     fn drop_tombstones(&mut self, count: u64, of_any_age: bool) -> u64 {
-        /// Several nodes' rounds create tombstones here.
+        /// Exceeds `ROUND_KEYS`, because the rounds of several nodes create tombstones on this node.
         const ROUND_TOMBSTONES: u64 = 8 * ROUND_KEYS as u64;
         let keyspace = &self.node.keyspace;
         let (most, mut dropped) = (count.min(ROUND_TOMBSTONES), 0);
@@ -334,7 +335,8 @@ impl<'a> Evictor<'a> {
     }
 }
 
-/// Evicts a key of the disk engine if this node coordinates it. False: it stays, perhaps because it is not loaded.
+/// Evicts a key from the disk engine if this node coordinates it. Returns false if the key stays, for example because
+/// it is not loaded.
 pub(crate) fn evict_stored(node: &Node, stage: &mut Stage, view: &Arc<View>, key: &Key) -> bool {
     // Routing table 0 describes a single node even if the node belongs to a cluster.
     let coordinates =
@@ -385,7 +387,8 @@ pub(crate) fn is_seat(view: &View, id: PartitionId) -> bool {
 }
 
 impl Search<'_> {
-    /// Considers a nominee, which wins a tie. The error is the verdict if no key is to be evicted for it.
+    /// Makes the nominee the best candidate unless a sampled key is idler. An error is the final verdict, and the
+    /// caller then evicts nothing.
     fn offer(&mut self, key: &Key, sampler: &mut Sampler) -> Result<(), Verdict> {
         let keyspace = self.keyspace;
         let Place {

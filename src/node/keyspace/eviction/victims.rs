@@ -83,7 +83,7 @@ impl EvictionPolicy {
 #[derive(Debug, Default)]
 pub struct Eviction {
     policy: AtomicU8,
-    /// Logical bytes the table may hold; 0: no bound.
+    /// The limit on the memtable's logical size, or 0 for no limit.
     pub bound: AtomicU64,
     pub(crate) pressure: Pressure,
 }
@@ -119,7 +119,7 @@ impl Eviction {
     }
 }
 
-/// A new key's frequency, so that it is not the first to go.
+/// The initial frequency of a key. It is above 0, so that new keys are not evicted first.
 pub(in crate::node) const LFU_START: u32 = 5;
 /// Minutes for one step of decay.
 const LFU_DECAY_MINUTES: u32 = 1;
@@ -195,12 +195,12 @@ fn chance() -> u32 {
     })
 }
 
-/// An entry used now, with this frequency.
+/// Encodes the LFU value of an entry that is accessed now and has this frequency.
 pub fn used_often(now: u32, count: u8) -> u32 {
     ((now / 60) & 0xFFFF) << 8 | u32::from(count)
 }
 
-/// The frequency of an entry last used at `used`, decayed to `now`.
+/// Decodes the frequency from the LFU value `used`, and applies its decay up to `now`.
 pub fn decayed(used: u32, now: u32) -> u32 {
     let minutes = (now / 60).wrapping_sub(used >> 8) & 0xFFFF;
     (used & 0xFF).saturating_sub(minutes / LFU_DECAY_MINUTES)

@@ -22,16 +22,16 @@ const GRACE_MS: u64 = 60_000;
 /// When to recheck an expired collection that another node coordinates, or that is in its grace period.
 const AGAIN_MS: u64 = 10_000;
 
-/// A collection that was found to be past its deadline.
+/// An expired collection, or a hash that may have expired fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overdue {
-    /// Where it lives.
+    /// The key's partition.
     pub partition: PartitionId,
-    /// In which database.
+    /// The key's database.
     pub database: Database,
     /// Its key.
     pub key: Box<[u8]>,
-    /// Its deadline.
+    /// The collection's expiry time. For expired fields, the time of the check.
     pub since: WallMs,
 }
 
@@ -42,7 +42,7 @@ pub enum Ended {
     Yes,
     /// It no longer exists, or is not due yet.
     Not,
-    /// Some of it has to be read first.
+    /// The caller must first load part of it from disk.
     Cold,
 }
 

@@ -15,20 +15,21 @@ use crate::types::{Token, WallMs};
 /// The longest time until a hash is checked. It bounds how long the entry of a deleted or evicted hash stays.
 const CHECK_MAX_MS: u64 = 600_000;
 
-/// A hash whose expired fields were not removed is checked again after this time. Another node has its seat.
+/// The delay before a hash with expired fields is checked again, in case this node is not the seat that removes them.
 const AGAIN_MS: u64 = 10_000;
 
 /// Expired fields that are read from disk at a time.
 const READ_FIELDS: usize = 4_096;
 
-/// When to check which hash in memory. An entry counts only while the hash has the same time, so none is ever removed.
+/// The schedule of checks for expired fields in resident hashes. Each hash stores the time of its next check. An entry
+/// with another time is ignored, so outdated entries need no removal.
 ///
-/// It is apart from the index of key TTLs, which also tells eviction and INFO which keys are volatile.
+/// It is separate from the index of key TTLs, which also tells eviction and INFO which keys are volatile.
 #[derive(Debug, Default)]
 pub(in crate::node) struct FieldChecks(BTreeSet<(WallMs, Token)>);
 
 impl FieldChecks {
-    /// A collection has changed.
+    /// Schedules a check of a changed hash for its earliest field expiry, or within `CHECK_MAX_MS`.
     #[inline]
     pub(in crate::node) fn changed(&mut self, token: Token, hash: &mut Collection, now: WallMs) {
         if let Some(deadlines) = hash.field_deadlines() {
@@ -37,7 +38,7 @@ impl FieldChecks {
         }
     }
 
-    /// A collection has come into the memtable.
+    /// Schedules an immediate check of a hash that has entered the memtable, if it has had field TTLs.
     pub(in crate::node) fn loaded(&mut self, token: Token, hash: &mut Collection) {
         if let Some(check) = hash.field_check() {
             *check = None;
@@ -45,7 +46,7 @@ impl FieldChecks {
         }
     }
 
-    /// The hash is checked at this time, or earlier.
+    /// Schedules a check for `at`, unless an earlier one is scheduled.
     fn schedule(&mut self, token: Token, hash: &mut Collection, at: WallMs) {
         let check = hash.field_check();
         if let Some(check) = check.filter(|check| check.is_none_or(|planned| at < planned)) {
@@ -61,7 +62,8 @@ impl FieldChecks {
 }
 
 impl Space {
-    /// Runs up to `budget` checks, and returns the hashes that may have expired fields. A hash that `is_held` waits.
+    /// Runs up to `budget` checks, and returns the hashes that may have expired fields. Postpones a hash if `is_held`
+    /// says that a prepared transaction holds it.
     pub(super) fn check_fields(
         &mut self,
         (now, budget): (WallMs, usize),
@@ -97,8 +99,9 @@ impl Space {
 }
 
 impl Locked<'_> {
-    /// Removes up to `limit` expired fields of a hash, and returns how many. A hash that has no others is deleted, and
-    /// counts as one. `None`: the key must be loaded first. The caller coordinates its partition, and has locked it.
+    /// Removes up to `limit` expired fields of a hash, and returns their number. A hash without live fields is deleted,
+    /// which counts as one. Returns `None` if the key must be loaded first. The caller coordinates the partition and
+    /// holds its lock.
     pub(crate) fn reclaim_fields(&mut self, key: &[u8], limit: usize) -> Option<usize> {
         let (place, now, database) = (self.place(key), self.now, self.database);
         let deadlines = self
@@ -135,7 +138,8 @@ impl Locked<'_> {
     }
 }
 
-/// More is read only when the expired fields in memory are gone.
+/// What `reclaim_fields` must load. It reads more fields from disk only after it has removed the expired ones in
+/// memory.
 fn reach_of_reclaim(hash: &Collection, now: WallMs) -> Reach {
     if hash.expired_count(now) > 0 || hash.has_only_expired_fields(now) {
         return Reach::Head;

@@ -1,4 +1,6 @@
-//! Excerpts of large collections ([`crate::record::collection::excerpt`]) among the copies that a command runs on.
+//! Stores and reads *excerpts* ([`crate::record::collection::excerpt`]): copies of some elements of a large collection.
+//!
+//! A command uses them when it runs on copies of its keys, as in a transaction.
 
 use std::borrow::Cow;
 
@@ -38,7 +40,7 @@ impl Locked<'_> {
         Ok(())
     }
 
-    /// What the last command lacked of a key.
+    /// The part of a key that the last command needed and did not find in memory.
     pub(in crate::node) fn wanted(&mut self, key: &[u8]) -> Option<&Lack> {
         let partition = self.place(key).partition;
         self.partition(partition)
@@ -65,7 +67,7 @@ impl Locked<'_> {
         excerpt.learn_items(kind, items, (dot, &keyspace.actors.lock()))
     }
 
-    /// The changes to the excerpt of a key. `None`: the key has something else by now, or nothing.
+    /// Takes the encoded changes of a key's excerpt. Returns `None` if the key no longer holds the excerpt `serial`.
     pub fn take_changes(&mut self, key: &[u8], serial: u64) -> Option<Vec<u8>> {
         let (place, database) = (self.place(key), self.database);
         let number = self.number_of(place, key)?;
@@ -74,7 +76,7 @@ impl Locked<'_> {
         (collection.serial() == Some(serial)).then(|| collection.take_changes())?
     }
 
-    /// The collection that a key shows, all of it or a part.
+    /// The key's visible collection, which may be only partly loaded.
     pub fn shown_collection(&mut self, key: &[u8]) -> Result<Option<&Collection>, Refusal> {
         let (place, kind) = (self.place(key), self.kind(key)?);
         if let Some(Cow::Owned(opened)) = kind.and_then(|_| self.collection_at(place, key)) {

@@ -23,6 +23,7 @@ impl Locked<'_> {
         self.show(key, false, false)
     }
 
+    /// Reads a string. `strict` refuses siblings under the policy `siblings`, and `touch` records an access.
     #[inline]
     pub(in crate::node) fn show(
         &mut self,
@@ -81,7 +82,7 @@ impl Locked<'_> {
         }
     }
 
-    /// The decoded record of a key, for commands that speak of versions. Missing: an empty record.
+    /// The decoded record of a key, with all its versions. A missing key gives an empty record.
     pub fn record(&mut self, key: &[u8]) -> Result<Record, Refusal> {
         let place = self.place(key);
         let Some((found, collections)) = find(&mut self.guards, self.database, place, key) else {
@@ -99,7 +100,7 @@ impl Locked<'_> {
         Ok(decoded)
     }
 
-    /// The collection of a key, if it shows this kind. Errors: WRONGTYPE.
+    /// The key's collection, or `None` for a missing key. Fails with WRONGTYPE if the key has another type.
     pub(crate) fn collection(
         &mut self,
         key: &[u8],

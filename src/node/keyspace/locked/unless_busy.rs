@@ -1,11 +1,13 @@
-//! Locking beside [long scripts](crate::node::keyspace::long_scripts). After an error the caller drops the guard.
+//! Locking methods that fail with `Busy` instead of waiting for a [long script](crate::node::keyspace::long_scripts).
+//!
+//! After an error the guard may hold only some of the locks, so the caller drops it.
 
 use super::Locked;
 use crate::node::keyspace::long_scripts::{Busy, Held, RECHECK};
 use crate::node::keyspace::{Keyspace, Place};
 
 impl Locked<'_> {
-    /// [`Self::lock_one`]. `place`: where the key lives, if that is known.
+    /// Like [`Self::lock_one`], but can fail. The caller passes the key's location in `place` if it knows it.
     #[inline]
     pub(crate) fn try_lock_one(&mut self, key: &[u8], place: Option<Place>) -> Result<(), Busy> {
         let place = place.unwrap_or_else(|| self.keyspace.place(key));
@@ -16,7 +18,7 @@ impl Locked<'_> {
         Ok(())
     }
 
-    /// [`Self::lock_many`].
+    /// Like [`Self::lock_many`], but can fail.
     pub(crate) fn try_lock_many<'k>(
         &mut self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -24,13 +26,13 @@ impl Locked<'_> {
         self.lock_many_by(keys, Keyspace::lock_unless_busy)
     }
 
-    /// [`Self::lock_all`].
+    /// Like [`Self::lock_all`], but can fail.
     pub(crate) fn try_lock_all(&mut self) -> Result<(), Busy> {
         self.lock_partitions(self.keyspace.partition_ids(), Keyspace::lock_unless_busy)
     }
 
     /// Locks all other partitions and releases none. That breaks the lock order, so it waits only while `may_wait` is
-    /// true. False: some are missing.
+    /// true. Returns false if it gave up before it held all locks.
     pub(crate) fn lock_rest(&mut self, may_wait: impl Fn() -> bool) -> bool {
         let keyspace = self.keyspace;
         for (index, id) in keyspace.partition_ids().enumerate() {

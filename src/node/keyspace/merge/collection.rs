@@ -19,7 +19,7 @@ use crate::types::ActorIndex;
 use crate::version::{Floor, History};
 
 impl Locked<'_> {
-    /// Merges a delta of another node into what is here. Its partition must be locked.
+    /// Merges another node's delta into the local copy. The key's partition must be locked.
     pub fn absorb_delta(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let of = (incoming.place, incoming.key);
         let name = |actor| translate(actor, incoming.actors).ok();
@@ -31,7 +31,7 @@ impl Locked<'_> {
         self.take_delta(of, translated_delta(incoming.record, incoming.actors)?)
     }
 
-    /// Would [`Self::absorb_delta`] say that the key is cold? Nothing is merged.
+    /// Whether [`Self::absorb_delta`] would report the key as cold. Nothing is merged.
     pub fn lacks_for_delta(&mut self, incoming: &Incoming<'_>) -> bool {
         self.keyspace.may_be_cold.load(Relaxed)
             && Delta::decode(incoming.record).is_ok_and(|delta| {
@@ -67,8 +67,8 @@ impl Locked<'_> {
         }
     }
 
-    /// Merges the most common delta: new values for a collection that is in memory, or for a missing key. False: it needs
-    /// the general merge, and nothing was done.
+    /// Merges the most common delta: new values for a resident collection or a missing key. Returns false, and changes
+    /// nothing, if the general merge is needed.
     fn take_puts(&mut self, (place, key): (Place, &[u8]), puts: &Puts<'_>) -> bool {
         let covers = |floor: &Floor| {
             !floor.is_empty() && puts.elements.iter().any(|put| floor.covers(put.dot))
@@ -163,6 +163,7 @@ impl Locked<'_> {
         self.absorb_arrival(of, theirs.into(), Shape::Record(&encoded))
     }
 
+    /// The general merge of a record or delta into a collection. `shape` is its encoded form, for the write batch.
     fn absorb_arrival(
         &mut self,
         (place, key): (Place, &[u8]),

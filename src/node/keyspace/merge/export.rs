@@ -1,4 +1,4 @@
-//! The digest or record of a key, as it is sent to another replica.
+//! Encodes the local copy of a key for another replica, and detects received writes that a sibling shadows.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -134,7 +134,7 @@ impl Locked<'_> {
     }
 }
 
-/// Increments are never hidden: they add up.
+/// Whether the record's latest write is an increment. Increments add up, so no sibling shadows them.
 pub(super) fn adds(record: &Record) -> bool {
     let last = record.latest();
     last.is_some_and(|last| last.counts.run.is_some())

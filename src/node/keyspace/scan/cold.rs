@@ -11,7 +11,8 @@ use crate::record::Kind;
 use crate::store::key::{parse_record_key, parse_record_value, token_range};
 use crate::types::{PartitionId, Token};
 
-/// Keys that only the tree has, from a token on, until there are enough.
+/// Reads the selected keys from the LSM tree, between the tokens `from` and `end`. Skips the `hot` keys, which the
+/// memtable has. Stops at a cursor boundary after it has found `wanted` keys or examined `left` entries.
 pub(super) fn cold_keys(
     locked: &Locked<'_>,
     durable: &Durable,

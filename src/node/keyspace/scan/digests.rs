@@ -19,13 +19,13 @@ use crate::types::{Actor, Database, PartitionId, Token};
 pub struct HeldPage {
     /// One digest per location, in order.
     pub held: Vec<Held>,
-    /// The keys there, in the same order.
+    /// The keys at those locations, in the same order.
     pub keys: Vec<(Place, Vec<u8>)>,
-    /// Where the next page begins; `None`: this one ends with the partition.
+    /// Where the next page begins, or `None` at the end of the partition.
     pub end: Option<Place>,
 }
 
-/// What a page is to cover.
+/// A request for one page.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     /// The partition.
@@ -39,7 +39,7 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// The first place from here on that is wanted.
+    /// The first requested location at or after `from`.
     fn next(&self, from: Place) -> Option<Place> {
         let next = match &self.stretch.leaves {
             Some(leaves) => leaves.next(from)?,
@@ -62,8 +62,8 @@ impl Wanted {
 }
 
 impl Locked<'_> {
-    /// Reads a page, at least one token of it. Cold records come from `durable`, which may block.
-    /// `None`: the tree could not be read.
+    /// Reads a page that covers at least one token. Reading cold records from `durable` may block. Returns `None` on a
+    /// read error.
     pub fn held(
         &mut self,
         wanted: &Wanted,
@@ -163,7 +163,7 @@ impl Locked<'_> {
 }
 
 impl HeldPage {
-    /// Records of one token are one item.
+    /// Adds a record. Records with the same token share one item, whose digest is the XOR of theirs.
     fn add(&mut self, place: Place, key: Vec<u8>, digest: u64) {
         match self.held.last_mut().filter(|held| held.place == place) {
             Some(held) => held.digest ^= digest,

@@ -81,7 +81,7 @@ impl Locked<'_> {
         Ok(total)
     }
 
-    /// EXPIRE of a counter that only this node has written, without decoding it. False: the key is something else.
+    /// EXPIRE of a counter that only this node has written, without decoding it. Returns false for any other key.
     pub(super) fn expire_counter(&mut self, key: &[u8], at: WallMs) -> Result<bool, Refusal> {
         let place = self.place(key);
         let Found::Ours(Simple {
@@ -95,7 +95,7 @@ impl Locked<'_> {
         };
         let digits = smallvec::SmallVec::<[u8; 24]>::from_slice(value);
         let hlc = self.tick();
-        // The value below the increments gets a new version and keeps its rank.
+        // The base value gets a new dot, and keeps its LWW timestamp.
         let stamp = counted.below.map_or(Hlc(0), |below| below.stamp);
         counted.below = Some(Below { hlc, stamp });
         let simple = Simple {
@@ -117,7 +117,7 @@ impl Locked<'_> {
             Ok(Some(shown)) if parse_integer(shown.value).is_ok() => {
                 Some(Value::Bytes(shown.value.into()))
             }
-            // The increment fails.
+            // The increment will fail, so there is nothing to record.
             _ => return,
         };
         let database = self.database;
@@ -152,7 +152,7 @@ impl Locked<'_> {
         })
     }
 
-    /// [`Self::increment`] on the decoded record, which has room for a receipt.
+    /// The general path of [`Self::increment`]. It decodes the record, and can store a transaction's receipt in it.
     #[cold]
     pub(in crate::node) fn increment_general<E: From<Refusal>>(
         &mut self,
@@ -190,7 +190,7 @@ impl Locked<'_> {
                 .merge_function(key, &record, self.now)
                 .is_some()
         {
-            // The seat gets the total. To add to the merged value it would run the function, which may fail there.
+            // Send the seat the total. For an increment it would run the merge function, which may fail there.
             draft.replaced(self.database, key);
         }
         // A TTL needs a base value to attach to. Siblings are resolved, as by any read-modify-write.
@@ -217,7 +217,7 @@ impl Locked<'_> {
         Ok(total)
     }
 
-    /// Is this the only node there is?
+    /// Whether this is a single node, which replicates nothing.
     pub(in crate::node) fn is_alone(&self) -> bool {
         self.stage.fanout.is_none()
     }

@@ -32,7 +32,7 @@ type Named = (PartitionId, Database, Token);
 struct Known {
     of: Named,
     version: Dot,
-    /// The view under which it was sent to the other owners.
+    /// The number of the routing table under which it was sent to the other owners, if it was sent.
     sent: Option<u64>,
 }
 
@@ -40,7 +40,9 @@ struct Known {
 #[derive(Debug, Default)]
 pub struct Parts {
     known: SmallVec<[Known; 2]>,
+    /// The index in `known` for the next new string. It wraps around, so the oldest is replaced.
     next: usize,
+    /// The base version of the current write, and the byte range that it changes.
     changed: Option<(Dot, Range<usize>)>,
     /// The keyspace's reset count at the last check.
     resets: u64,
@@ -54,8 +56,8 @@ pub(in crate::node) struct Patched {
 }
 
 impl Parts {
-    /// Tracks a long record that is staged, and sent under the view `sent`. Returns a patch if this worker also staged
-    /// its base version.
+    /// Tracks a long record that is being staged, and sent under routing table `sent`. Returns a patch if this worker
+    /// also staged its base version.
     pub(in crate::node) fn note(
         &mut self,
         of: Named,

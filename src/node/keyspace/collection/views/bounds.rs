@@ -12,7 +12,7 @@ pub enum ScoreBound {
 }
 
 impl ScoreBound {
-    /// The members from this bound up to another.
+    /// The span of the score index from this lower bound to the upper bound `greatest`.
     pub fn up_to(self, greatest: Self) -> Span {
         let mark = |score, is_behind| Mark::of_score(score_prefix(score) + u64::from(is_behind));
         let from = match self {
@@ -57,7 +57,7 @@ pub enum LexBound<'b> {
 }
 
 impl LexBound<'_> {
-    /// Bytes of the member that it names.
+    /// The length of the bound's member in bytes, or 0 for `-` and `+`.
     pub(super) fn len(self) -> usize {
         match self {
             Self::Least | Self::Greatest => 0,

@@ -31,7 +31,7 @@ impl Change<'_, '_> {
         ListView(self.collection())
     }
 
-    /// HSET: puts a field. True: it is new.
+    /// HSET: sets a field, and returns true if it is new.
     pub fn put_field(&mut self, field: &[u8], value: &[u8]) -> bool {
         self.drop_if_expired(field);
         self.put(field, Value::Bytes(value.into()))
@@ -82,7 +82,7 @@ impl Change<'_, '_> {
         self.push_at_end(value, false);
     }
 
-    /// LINSERT: puts an element so that it has this index; at the end if the list is shorter.
+    /// LINSERT: inserts an element at this index, or at the end if the list is shorter.
     pub fn insert(&mut self, index: usize, value: &[u8]) {
         self.put_at(value, |list, dot| {
             let at = |rank: usize| {
@@ -128,7 +128,7 @@ impl Change<'_, '_> {
         Some((member, score.score()))
     }
 
-    /// Removes the elements of these indexes, or ranks of a hash or set in its own order.
+    /// Removes the list elements at these indexes, or the hash fields or set members at these ranks.
     pub fn remove_range(&mut self, indexes: Range<usize>) {
         if self.kind() == Kind::List && self.collection().is_packed() {
             for index in (indexes.start..indexes.end.min(self.len())).rev() {

@@ -25,7 +25,7 @@ impl<'v> ListView<'v> {
         self.0.bytes_at(Kind::List, rank)
     }
 
-    /// Elements of these indexes; from the tail, by `rev()`.
+    /// The elements at these indexes, from head to tail.
     pub fn range(
         &self,
         indexes: Range<usize>,

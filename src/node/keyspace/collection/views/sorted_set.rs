@@ -23,6 +23,7 @@ impl<'v> SortedSetView<'v> {
         Some(self.of_all(here..here + 1).start)
     }
 
+    /// Converts ranks among the loaded members to ranks in the entire sorted set.
     fn of_all(self, here: Range<usize>) -> Range<usize> {
         self.0.ranks_of_all(Kind::SortedSet, here)
     }
@@ -68,7 +69,7 @@ impl<'v> SortedSetView<'v> {
         self.range(rank..rank.saturating_add(1)).next()
     }
 
-    /// Members and scores of these ranks; reversed, by `rev()`.
+    /// The members and scores at these ranks, lowest first.
     pub fn range(
         &self,
         ranks: Range<usize>,
@@ -92,7 +93,7 @@ impl<'v> SortedSetView<'v> {
         self.of_all(from..to)
     }
 
-    /// The ranks of the members between these bounds, where all scores are alike.
+    /// The ranks of the members between these bounds. Assumes that all scores are equal.
     pub fn by_lex(&self, least: LexBound<'_>, greatest: LexBound<'_>) -> Range<usize> {
         let from = self.0.scored_before(|_, member| least.is_above(member));
         let to = self.0.scored_before(|_, member| !greatest.is_below(member));

@@ -1,4 +1,7 @@
-//! Streams in the keyspace: the view for readers, and what a writer may assume of its copy.
+//! Stream access in the keyspace: the view for readers, and the `Writer` state for writes.
+//!
+//! A *run* is a sequence of entries that one process, its *owner*, has appended (`docs/internals/streams.md`). This
+//! file decides whether a write may continue this process's latest run.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -10,7 +13,7 @@ use crate::store::table::entry;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::Dot;
 
-/// With 28 bits, the value of a run needs no allocation.
+/// Limits an owner ID to 28 bits, so that the encoded value of a run needs no allocation.
 const OWNER_MASK: u64 = (1 << 28) - 1;
 
 impl Locked<'_> {
@@ -19,7 +22,7 @@ impl Locked<'_> {
         Ok(self.collection(key, Kind::Stream)?.map(Stream))
     }
 
-    /// What the executor of a transaction may assume of a stream; `None`: the key has none.
+    /// The `Writer` that the seat sends to a transaction's executor. Returns `None` if the key has no stream.
     pub(in crate::node) fn stream_writer(&mut self, key: &[u8]) -> Option<Writer> {
         let (place, owner) = (self.place(key), self.stream_owner());
         let stream = self
@@ -31,16 +34,18 @@ impl Locked<'_> {
         Some(self.writer_of((place, stream), owner, extend))
     }
 
-    /// The owner of this process's runs. It is above those that stand for no process.
+    /// The owner ID of this process's runs. It is greater than the IDs that are reserved for runs without an owner.
     ///
-    /// An intent whose keys were opened may still append to a run, so the process then stops continuing its runs.
+    /// An undecided intent whose keys were unlocked may still append to a run. So the ID changes at each such unlock,
+    /// and the process stops continuing its earlier runs.
     pub(in crate::node) fn stream_owner(&mut self) -> u64 {
         let opened = self.keyspace.opened_intents.load(Relaxed);
         let actor = self.name_of(self.keyspace.actor());
         (actor.wrapping_add(opened) & OWNER_MASK).max(Writer::UNOWNED.owner + 1)
     }
 
-    /// `extend`: this node has held the key without a break since it last wrote it.
+    /// Finds the run that `owner` may continue, and checks whether this replica's history of the stream has gaps.
+    /// `extend` means that this node has not dropped the key since it last wrote it.
     pub(in crate::node) fn writer_of(
         &self,
         (place, stream): (Place, &Collection),
@@ -49,7 +54,8 @@ impl Locked<'_> {
     ) -> Writer {
         let (clock, me) = (stream.clock(), self.keyspace.actor());
         let is_alone = self.keyspace.floors.is_alone();
-        // A run must not fork, so its owner needs its latest state. A node that evicts keys cannot know, and continues.
+        // A run must not fork, so the owner continues it only from its latest state. A single node and a node that has
+        // detected a rollback skip this check.
         let is_latest = |run: &u64| {
             let written = || stream.element(Kind::Stream, &name::run(*run));
             let is_unbroken = || {

@@ -26,7 +26,7 @@ impl Whole {
 }
 
 impl Locked<'_> {
-    /// A collection with its deadline; `None`: there is no such key, or it is a string.
+    /// Copies a collection and its expiry time. Returns `None` for a missing key or a string.
     pub fn whole(&mut self, key: &[u8]) -> Result<Option<Whole>, Refusal> {
         let Some(kind) = self.kind(key)?.filter(|kind| *kind != Kind::String) else {
             return Ok(None);

@@ -37,7 +37,7 @@ impl<'a> Locked<'a> {
         Ok(change)
     }
 
-    /// Takes the collection of a key out of its space, if it has a live one.
+    /// Takes the key's collection out for writing, if it is live. Fails if the collection has another type.
     #[inline(always)]
     #[allow(
         clippy::inline_always,

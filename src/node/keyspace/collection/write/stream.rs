@@ -1,4 +1,5 @@
-//! The part of a stream write that depends on the node: which run it appends to.
+//! Chooses the *run* to which a stream write appends. A run is a sequence of entries from one process
+//! (`docs/internals/streams.md`).
 
 use super::Change;
 use crate::datatypes::brief::Brief;
@@ -17,7 +18,7 @@ impl Change<'_, '_> {
         self.put(name, Value::Bytes(value));
     }
 
-    /// What this write may assume.
+    /// The run that this write may continue, and whether the replica has gaps. A transaction uses the seat's answer.
     pub(crate) fn writer(&mut self) -> Writer {
         if let Some(draft) = &mut self.locked.stage.draft {
             return *draft.writer(self.locked.database, self.key);
@@ -27,7 +28,7 @@ impl Change<'_, '_> {
             .writer_of((self.place, self.collection()), owner, self.extend)
     }
 
-    /// The number of a new run. The rest of a transaction continues it.
+    /// Chooses a random number for a new run. Later commands of the same transaction continue that run.
     pub(crate) fn begin_run(&mut self) -> u64 {
         let actor = self.locked.name_of(self.locked.keyspace.actor());
         let random = (self.locked.stage.sampler.bits() ^ actor) & name::RUN_MAX;
