@@ -1,4 +1,6 @@
-//! Evicts clean records from memory when the cache is full.
+//! The cache thread, which evicts clean (flushed) records from the memtable when the cache is full.
+//!
+//! This file also adds loaded and replayed records to the expiry index.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,7 +48,7 @@ struct Victim {
     database: Database,
     token: Token,
     key: SmallVec<[u8; 32]>,
-    /// False: the entry only says that the tree has no such key.
+    /// False for an "absent" marker, which the filter of cold keys does not need.
     is_stored: bool,
 }
 
@@ -96,7 +98,7 @@ impl Durable {
         }
     }
 
-    /// One step of the cache's thread. False: there was nothing to do.
+    /// One step of the cache thread. Returns false if there was nothing to do.
     pub(super) fn tend_cache(&self, sampler: &mut Sampler, scan: &mut Option<FilterScan>) -> bool {
         self.loader.ask_again(&self.keyspace);
         self.refuse_unreadable();
@@ -135,7 +137,7 @@ impl Durable {
         Duration::from_millis((room >> 20).clamp(20, if is_cold { 20 } else { 250 }))
     }
 
-    /// Evicts from some partitions. False: there is nothing to do, or nothing clean was found.
+    /// Evicts from some partitions. Returns false if no eviction is needed or possible.
     fn evict_some(&self, sampler: &mut Sampler) -> bool {
         if self.excess() == 0 || self.cache_held.load(Ordering::Acquire) {
             return false;
@@ -151,7 +153,7 @@ impl Durable {
         evicted.take(SAMPLE_PARTITIONS).sum::<usize>() > 0
     }
 
-    /// Evicts from a locked partition, and gives the number of keys.
+    /// Evicts from a locked partition, and returns the number of evicted keys.
     pub(super) fn evict_from(&self, partition: &mut Partition, sampler: &mut Sampler) -> usize {
         if partition.given_up.is_some() {
             // The tree still has stale records from before the release, so it must not be read.
@@ -253,6 +255,8 @@ impl Durable {
     }
 }
 
+/// Whether the LSM tree has the entry's current state. `epoch` identifies the running flush, or is 0. The entries that
+/// it has collected are no longer dirty, but are not in the tree yet.
 pub(super) fn is_evictable(found: &Entry, epoch: u8) -> bool {
     let is_in_tree = epoch == 0 || found.epoch() != epoch || is_planted(Wrong::EvictsDuringFlush);
     !found.is(entry::DIRTY | entry::LOADING) && is_in_tree

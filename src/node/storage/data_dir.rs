@@ -27,8 +27,8 @@ pub struct Storage {
     pub own: NodeDisk,
     /// The tree.
     pub tree: Arc<dyn Tree>,
-    /// Fsyncs, ingestion and cache have threads of their own. Without them, the node's driver
-    /// calls [`super::Durable::each_second`], and nothing is flushed unless it takes those steps too.
+    /// Whether the engine starts its background threads. Without them, the node's driver calls
+    /// [`super::Durable::each_second`], and must run any flushes itself.
     pub threads: bool,
 }
 

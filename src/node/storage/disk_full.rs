@@ -18,12 +18,12 @@ use crate::version::lease_above;
 /// Room for the small files that the tree writes when it is reopened.
 const REOPEN_BYTES: u64 = 4 << 20;
 
-/// Between two checks for room.
+/// The pause between two checks for free space.
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) const NO_ROOM: &str = "not enough disk space to flush to the LSM tree";
 
-/// What waits for room on the disk.
+/// The work that is postponed until the disk has free space.
 #[derive(Default)]
 pub(super) struct Stall {
     /// The log has a backlog, or has yet to fsync it. Changed under the log's lock only.
@@ -64,7 +64,7 @@ impl Durable {
         let resumed = self.writer.lock().log.resume();
         let synced = resumed.and_then(|handle| handle.sync());
         drop(syncing);
-        // Also without progress: a worker may have found the lock taken.
+        // Wake the waiters even without progress, because a worker may have found the fsync lock taken.
         self.publish_synced(synced.as_ref().map_or(0, |synced| synced.sequence));
         match synced {
             Ok(_) => {}
@@ -139,7 +139,7 @@ impl Durable {
         }
     }
 
-    /// Fails the node, unless the error only says that a wait for room ended with the shutdown.
+    /// Fails the node unless it is stopping, because a shutdown also ends a wait for free space with an error.
     pub(super) fn fail_unless_stopping(&self, reason: &str) {
         if !self.stopping.load(Ordering::Acquire) {
             self.fail(reason);

@@ -16,15 +16,16 @@ use crate::protocol::disk_limit::{Admission, Limit};
 pub(super) const OVER_LIMIT: &str =
     "OOM command not allowed when used disk space > 'storage.max_disk'.";
 
-/// The log is flushed when it reaches this part of the limit, because a flush stores its records twice for a moment.
+/// A flush starts when the unflushed log reaches `limit / FLUSH_SHARE`, because a flush briefly stores its records
+/// twice.
 const FLUSH_SHARE: u64 = 16;
 
-/// The size is checked whenever this part of the limit has been logged.
+/// The size is checked after every `limit / CHECK_SHARE` logged bytes.
 const CHECK_SHARE: u64 = 256;
 
 const POLL: Duration = Duration::from_millis(10);
 
-/// The polls after which a flush or the deletion of files is no longer awaited. A backup can keep old files open.
+/// The most polls while waiting for a flush or for the deletion of files. A backup can keep old files open.
 const POLLS_MAX: usize = 3_000;
 
 #[derive(Default)]
@@ -37,9 +38,9 @@ pub(crate) struct DiskLimit {
     pub(crate) is_stuck: AtomicBool,
     /// Notified when a limit is set.
     pub(crate) is_set: Notify,
-    /// Admits one request to evict at a time, so that the next one sees its result.
+    /// Serializes eviction requests, so that each sees the result of the previous one.
     pub(crate) turn: tokio::sync::Mutex<()>,
-    /// Flushes are due until this many have ended.
+    /// The flusher keeps flushing until its count of finished flushes reaches this number.
     wanted_flushes: AtomicU64,
     is_rewriting: AtomicBool,
     uses: Mutex<ranking::ColdUses>,
@@ -127,8 +128,8 @@ impl Durable {
         self.poll_until(|| self.applier.drains() >= wanted).await;
     }
 
-    /// Compacts the whole tree into about `left` bytes, and waits until the old files are gone. False: the disk has no
-    /// room for that.
+    /// Compacts the whole LSM tree, and waits until the old files are deleted. `left` is the expected size of the
+    /// result. Returns false if the disk has no room for that.
     pub(crate) async fn rewrite_for_limit(self: &Arc<Self>, limit: Limit, left: u64) -> bool {
         if self.tree.sizes().is_ok_and(|sizes| sizes.merge_bytes == 0) {
             // The tree has no files.

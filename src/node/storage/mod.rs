@@ -92,10 +92,11 @@ pub struct Durable {
     durability: Mutex<Durability>,
     writer: Mutex<Writer>,
     extent: Arc<Extent>,
-    /// Kept for as long as the node lives.
+    /// Keeps other processes out of the data directory while the node runs.
     _lock: Option<Arc<DirectoryLock>>,
     disk: NodeDisk,
     tree: Arc<dyn Tree>,
+    /// The file that records how far the log is fsynced and flushed, so that a start can detect lost data.
     high_water: Mutex<HighWater<NodeDisk>>,
     name_key: [u8; 16],
     failure: OnceLock<String>,
@@ -103,17 +104,20 @@ pub struct Durable {
     directory: PathBuf,
     /// The marker file that makes the next start verify the tree has been written.
     noted: AtomicBool,
+    /// Free space was below the reserve at the last check.
     disk_full: AtomicBool,
     delegation: wal::syncer::Delegation,
     stall: disk_full::Stall,
     reserve_bytes: u64,
+    /// How long a flush waits for workers to log the changes that it has collected.
     log_first: Duration,
-    /// Bytes logged since free space was last looked at.
+    /// Bytes logged since an append last checked the free space.
     unwatched: AtomicU64,
     /// Free bytes at the last check, or `u64::MAX` before the first.
     seen_free: AtomicU64,
     pub(crate) limits: limits::Limits,
     pub(crate) disk_limit: disk_limit::DiskLimit,
+    /// The mutex with which the cache thread waits on `cache_signal`.
     cache_park: Mutex<()>,
     /// Admits one [`CacheHold`] at a time.
     cache_turn: Arc<Semaphore>,
@@ -125,8 +129,9 @@ pub struct Durable {
     appended: AtomicU64,
     /// Publishes the sequence number up to which the log is fsynced.
     synced: watch::Sender<u64>,
+    /// Held during a segment rotation, and while a large group is appended in pieces.
     rotating: Mutex<()>,
-    /// Held by the one thread that fsyncs the log. Comes before the log's lock.
+    /// Held by the one thread that fsyncs the log. This lock is taken before `writer`.
     syncing: Mutex<()>,
     sync_wanted: Mutex<bool>,
     sync_signal: Condvar,
@@ -171,7 +176,7 @@ pub struct DurableReport {
     pub tree_compacting: bool,
     /// Ingestions since the start.
     pub drains: u64,
-    /// Wall milliseconds of the end of the last one; 0: none yet.
+    /// When the last ingestion ended, in wall-clock milliseconds, or 0.
     pub last_drain_ms: u64,
 }
 
@@ -182,7 +187,7 @@ impl Durable {
         self.sync_signal.notify_one();
     }
 
-    /// Waits until the log is fsynced up to a group. False: it failed.
+    /// Waits until the log is fsynced up to the group `sequence`. Returns false if the log has failed.
     async fn wait_synced(&self, sequence: u64) -> bool {
         let mut synced = self.synced.subscribe();
         // The sender lives as long as `self`, so this cannot fail.
@@ -197,7 +202,7 @@ impl Durable {
         synced != FAILED && synced >= target
     }
 
-    /// Waits until everything appended so far is fsynced. False: time is up, or the log failed.
+    /// Waits until everything appended so far is fsynced. Returns false after the timeout, or if the log has failed.
     pub async fn fsynced(&self, timeout: Option<Duration>) -> bool {
         let target = self.appended.load(Ordering::Acquire);
         self.want_sync();
@@ -208,7 +213,7 @@ impl Durable {
         }
     }
 
-    /// Log or tree has failed: from now on nothing is acknowledged.
+    /// Records a failure of the commit log or the LSM tree. The node then acknowledges no write until it restarts.
     fn fail(&self, reason: &str) {
         if self.failure.set(reason.to_owned()).is_ok() {
             tracing::error!(
@@ -332,7 +337,7 @@ impl Durable {
         self.applier.undrained()
     }
 
-    /// Has the log failed, and why?
+    /// The reason why the commit log or the LSM tree has failed, if one has.
     pub fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }

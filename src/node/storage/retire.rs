@@ -29,7 +29,8 @@ const STATE: [&str; 8] = [
 
 const IDENTITY: &str = "node.toml";
 
-/// Whether the data directory is known to hold no keys. One that is damaged or locked is not; the start reports why.
+/// Whether the data directory is known to hold no keys. Returns false for a damaged or locked directory, whose error
+/// the normal start-up then reports.
 pub(crate) fn is_empty(config: &Config, identity: &Identity, clock: &Clock) -> bool {
     let directory = Path::new(&config.node.data_dir);
     if !STATE

@@ -68,7 +68,8 @@ impl Durable {
             changes.append(&mut self.collect_into(&mut flush, id));
         }
         pause(WITHIN_FLUSH_MS).await;
-        // The ingestion would block this thread for either, and no other task could end its wait.
+        // Wait here for the log's backlog and for open write batches. The ingestion would wait by blocking this thread,
+        // and no other task could then end its wait.
         while self.failure().is_none()
             && (self.stall.holds_log() || !self.keyspace.moment().is_settled())
         {

@@ -23,29 +23,30 @@ use crate::version::LEASE_MS;
 const PAGE_KEYS: usize = 256;
 const PAGE_BYTES: u64 = 2 << 20;
 
-/// Access times are whole seconds and lag a little. One this close to a write is taken for that write. Others get
-/// this much credit, so that the lag never ranks a read behind an earlier write.
+/// Access times are whole seconds and lag a little. An access within this time of a write counts as that write. Later
+/// accesses are moved forward by this much, so that the lag never ranks a read as older than an earlier write.
 const SAME_USE_MS: u64 = 1_200;
 
 /// Each generation of [`ColdUses`] has one key for this many bytes of cache. Together they take about a tenth as much.
 const CACHE_BYTES_PER_USE: u64 = 512;
 const USES_MIN: u64 = 32_768;
 
-/// A rank is 8 bits of rarity, 44 bits of age, and 12 bits of the token that break ties.
+/// A rank has 8 bits of frequency, 44 bits of time, and 12 bits of the token that break ties. All are inverted, so rare
+/// and old keys rank highest.
 const TIME_MAX: u64 = (1 << 44) - 1;
 
-/// The access times or frequencies of cold keys. A full generation replaces the one before it.
+/// The access times or frequencies of cold keys, in two generations. When `recent` is full, it replaces `older`.
 #[derive(Default)]
 pub(super) struct ColdUses {
     recent: BTreeMap<Token, u32>,
     older: BTreeMap<Token, u32>,
 }
 
-/// Ranks keys alike in several scans.
+/// Fixed inputs for ranking keys, so that ranks from several scans are comparable.
 #[derive(Clone, Copy)]
 pub(crate) struct Ranking {
     policy: EvictionPolicy,
-    /// The time, on the scale of writes, from which access times count.
+    /// The origin of access times, which count from the node's start, on the time scale of writes.
     start_ms: u64,
     now_s: u32,
     salt: u64,
@@ -53,8 +54,8 @@ pub(crate) struct Ranking {
 
 impl Ranking {
     pub(crate) fn new(node: &Node) -> Self {
-        // After a restart hybrid time stands still ahead of the wall clock, and all writes seem to be the latest. Recent
-        // access times then move ahead of it.
+        // After a restart the hybrid clock waits ahead of the wall clock, so every write would seem newer than any
+        // read. Shift access times forward, so that recent reads are newer again.
         let now = node.clock.wall().0;
         let ahead_ms = node.keyspace.clock.last().wall().0.saturating_sub(now);
         let shift_ms = if ahead_ms > SAME_USE_MS / 2 {
@@ -109,24 +110,25 @@ pub(crate) struct StoredKey {
     token: Token,
     written: WallMs,
     expiry: Option<WallMs>,
-    /// Under which a collection's elements are stored.
+    /// The generation under which a collection's elements are stored.
     generation: Option<u64>,
 }
 
-/// A part of a partition.
+/// The live keys in one range of a partition.
 #[derive(Default)]
 pub(crate) struct Page {
     pub(crate) keys: Vec<StoredKey>,
-    /// The bytes of everything else.
+    /// The bytes that belong to no live key, such as tombstones and elements of deleted collections.
     pub(crate) dead: u64,
-    /// All bytes, with those of keys that only the memtable knows to be deleted.
+    /// All bytes read, including those of keys whose delete is not flushed yet.
     pub(crate) scanned: u64,
     /// Where the next page begins.
     pub(crate) next: Option<Vec<u8>>,
 }
 
 impl Durable {
-    /// Keeps the access time of a key that leaves the memtable, if it says more than the key's last write.
+    /// Saves the access time or frequency of a key that leaves the memtable, unless its last write implies the same
+    /// rank.
     pub(in crate::node::storage) fn remember_use(&self, token: Token, found: &Entry) {
         if !self.keyspace.eviction.has_policy() || !found.is(entry::COUNTED) {
             return;
@@ -151,7 +153,8 @@ impl Durable {
         }
     }
 
-    /// Reads the page at `from`, which is empty for the first. It blocks. A read error ends the partition.
+    /// Reads the page that starts at `from`, which is empty for the first page. Blocks. After a read error, the rest of
+    /// the partition is skipped.
     pub(crate) fn ranked_page(&self, id: PartitionId, from: Vec<u8>, ranking: Ranking) -> Page {
         let (start, end) = partition_range(id);
         let mut page = Page::default();

@@ -23,6 +23,7 @@ pub(in crate::node::storage) struct Taken {
     /// Large records still to be copied: the index in `changes`, the key and the record.
     shared: Vec<(usize, Box<[u8]>, Bytes)>,
     cells: Vec<TakenCells>,
+    /// The partition's release number, if the LSM tree still has records from before its release.
     given_up: Option<u64>,
 }
 
@@ -35,7 +36,8 @@ struct TakenCells {
 }
 
 impl Durable {
-    /// Takes the dirty records of one partition, sorted in tree order.
+    /// Takes the dirty records of one partition for the flush `epoch`, sorted in tree order. Adds the dropped keys to
+    /// `absent` and the dirty bytes to `collected`. Sets `sweep` if the GC scan will have work.
     pub(in crate::node::storage) fn collect(
         &self,
         id: PartitionId,

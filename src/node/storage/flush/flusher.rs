@@ -1,6 +1,8 @@
 //! The flusher: the only thread that writes to the LSM tree. It seals the current log segment, collects the dirty
 //! records partition by partition (the tree's key order), and ingests them. It deletes the sealed segments only after
 //! the ingestion is durable.
+//!
+//! In names, *applier* means the flusher, and a *drain* or an *ingestion* is one flush.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -45,11 +47,14 @@ pub(in crate::node::storage) struct Applier {
     pub(super) pending: AtomicU64,
     /// The log bytes that the running ingestion covers.
     pub(super) ingesting: AtomicU64,
+    /// The callers that have requested a flush that has not begun yet.
     waiters: Mutex<Vec<Waiter>>,
     /// Waiters for the ingestion under way.
     served: Mutex<Vec<Waiter>>,
     signal: Condvar,
+    /// The number of finished flushes.
     pub(in crate::node::storage) drains: AtomicU64,
+    /// When the last flush ended, in wall-clock milliseconds, or 0.
     pub(in crate::node::storage) last_drain: AtomicU64,
     /// The epoch of the running ingestion, or 0 if there is none.
     pub(in crate::node::storage) epoch: AtomicU8,
@@ -57,6 +62,7 @@ pub(in crate::node::storage) struct Applier {
     pub(in crate::node::storage) sweep: AtomicBool,
     /// The tree has had cells of collections.
     pub(in crate::node::storage) cells: AtomicBool,
+    /// The progress of the sweep.
     pub(in crate::node::storage) walk: Mutex<Walk>,
     /// Held during each step of the sweep.
     pub(in crate::node::storage) sweeping: Mutex<()>,
@@ -110,7 +116,7 @@ impl Applier {
         self.signal.notify_one();
     }
 
-    /// The next ingestion is for all present waiters. False: there are none.
+    /// Assigns the current waiters to the next ingestion. Returns false if there are none.
     pub(in crate::node::storage) fn serve_waiters(&self) -> bool {
         let waiters = std::mem::take(&mut *self.waiters.lock());
         let is_asked = !waiters.is_empty();
@@ -126,7 +132,7 @@ impl Applier {
         }
     }
 
-    /// Answers those and all later waiters with an error.
+    /// Sends an error to the waiters of both the running ingestion and the next one.
     pub(in crate::node::storage) fn answer_all(&self, reason: &str) {
         let mut later = std::mem::take(&mut *self.waiters.lock());
         self.served.lock().append(&mut later);
@@ -255,7 +261,7 @@ impl Durable {
         )
     }
 
-    /// Ticks until the files of a rewritten tree are gone.
+    /// Runs the tree's housekeeping a few times, so that it deletes the files that a compaction has replaced.
     fn let_go(&self) {
         const PAUSE: Duration = Duration::from_millis(20);
         for _ in 0..SETTLING_TICKS {

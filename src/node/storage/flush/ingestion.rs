@@ -15,7 +15,7 @@ use crate::store::tree::Change;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, PartitionId};
 
-/// Between two checks whether the collected records are in the log.
+/// The pause between two checks of whether the collected records are in the log.
 const LOGGED_PAUSE: Duration = Duration::from_millis(2);
 
 /// A flush under way.
@@ -24,6 +24,7 @@ pub(in crate::node::storage) struct Flush {
     sealed: (u64, Hlc),
     /// The counts, FLUSHDB markers and floors of that moment.
     metadata: [Vec<u8>; 3],
+    /// Tags the collected entries, so that the cache keeps them until this flush ends.
     epoch: u8,
     absent: Vec<Absent>,
     /// It holds records that the sweep must visit.
@@ -33,7 +34,7 @@ pub(in crate::node::storage) struct Flush {
 }
 
 impl Durable {
-    /// Flushes the dirty records, and gives the number of entries. The simulator takes the same steps.
+    /// Flushes the dirty records, and returns the number of tree entries written. The simulator takes the same steps.
     pub(in crate::node::storage) fn ingest_dirty(&self) -> Result<u64, String> {
         let mut flush = self.begin_flush()?;
         let partitions = self.keyspace.partition_ids();
@@ -96,7 +97,7 @@ impl Durable {
         self.collect(id, *epoch, absent, sweep, collected)
     }
 
-    /// Writes the collected records to the tree, which keeps them only once the log has them.
+    /// Writes the collected records to the LSM tree. The ingestion commits only after `log_first` has succeeded.
     pub(in crate::node::storage) fn ingest_logged(
         &self,
         changes: impl Iterator<Item = Change>,
@@ -232,7 +233,7 @@ impl Durable {
     }
 }
 
-/// Epochs go from 1 to 255 and around; 0 means that no ingestion is under way.
+/// Epochs cycle from 1 to 255, because 0 means that no ingestion is running.
 fn next_epoch(drains: u64) -> u8 {
     (drains % 255) as u8 + 1
 }

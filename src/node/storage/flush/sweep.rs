@@ -71,8 +71,11 @@ struct Met {
     bytes: usize,
     /// The last tree key visited.
     last: Vec<u8>,
+    /// Another scan is needed.
     again: bool,
+    /// The tree entries to delete.
     dead: Vec<Change>,
+    /// The names and values of the tombstones among `dead`, which must also leave the Merkle tree.
     forgotten: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -180,6 +183,7 @@ impl Durable {
         deleted.map(|_| ())
     }
 
+    /// Decides what to do with one tree entry, and records that in `met`.
     fn meet(&self, heads: &mut Heads<'_>, met: &mut Met, (name, value): (&[u8], &[u8])) {
         if parse_record_key(name).is_some_and(|parsed| !parsed.rest.is_empty()) {
             if !heads.has(name) {
@@ -255,6 +259,7 @@ impl Durable {
         }
     }
 
+    /// Decides on a record or a collection header. `kept` has the floors that the tree's metadata stores.
     fn judge(&self, (name, value): (&[u8], &[u8]), kept: &Floors, now: WallMs) -> Verdict {
         let Some(place) = parse_record_key(name) else {
             return Verdict::Keep;
@@ -358,5 +363,6 @@ enum Verdict {
     Delete,
     /// A tombstone below the floor.
     Forget,
+    /// The key has expired data. The sweep loads it, so that active expiry finds it.
     Reap(Database, Vec<u8>),
 }

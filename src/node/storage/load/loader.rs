@@ -178,14 +178,15 @@ impl Loader {
         if !readings.is_empty() {
             self.submit(self.job(readings, loaded)).await;
         }
-        // The last key comes first, so that this task is not woken for each of them.
+        // Wait for the last key first, so that this task is not woken for each key.
         for receiver in receivers.into_iter().rev() {
-            // An error: the readers have stopped, and so has the node.
+            // This fails only if the reader threads have stopped with the node.
             let _ = receiver.await;
         }
     }
 
-    /// Joins the waiters for a key. The first of them has a job to submit. `None`: there is nothing to wait for.
+    /// Adds a waiter for a key. The first waiter also gets a job, which it must submit. Returns `None` if there is
+    /// nothing to wait for.
     pub(in crate::node::storage) fn join_or_begin(
         &self,
         keyspace: &Arc<Keyspace>,
@@ -213,7 +214,7 @@ impl Loader {
         }
         let (name, is_cold) = ((database, key.to_vec()), matches!(known, Known::Cold));
         let mut waiting = self.loads.waiting.lock();
-        // What is being read now may not be all that is wanted: each waiter checks again.
+        // A running read may not cover all that this caller needs, so each waiter checks again afterwards.
         let (one, reading) = match extent.filter(|_| is_cold || !waiting.contains_key(&name)) {
             Some(extent) => {
                 let one = waiting.entry(name).or_default();
@@ -228,7 +229,7 @@ impl Loader {
         Some((receiver, reading))
     }
 
-    /// Begins to load a key, and gives up when the readers are busy.
+    /// Starts loading a key without waiting. Does nothing if the job queue is full.
     pub(in crate::node::storage) fn begin(
         &self,
         keyspace: &Arc<Keyspace>,

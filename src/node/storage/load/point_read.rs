@@ -23,6 +23,7 @@ use crate::version::Floor;
 pub(in crate::node::storage) struct Reading {
     pub(in crate::node::storage) keyspace: Weak<Keyspace>,
     pub(in crate::node::storage) loads: Arc<Loads>,
+    /// Identifies this read. Only the latest read of a key may replace its placeholder.
     pub(in crate::node::storage) number: u64,
     pub(in crate::node::storage) place: Place,
     pub(in crate::node::storage) database: Database,
@@ -30,12 +31,12 @@ pub(in crate::node::storage) struct Reading {
     pub(in crate::node::storage) extent: Extent,
     /// This read owns no placeholder. Any placeholder for the key belongs to another read.
     pub(in crate::node::storage) ended: bool,
-    /// False: it is read ahead of its command, and may be skipped.
+    /// A command waits for this key. Otherwise the read is a prefetch, and may be skipped.
     pub(super) is_required: bool,
 }
 
 impl Reading {
-    /// Reads the key and installs it. Gives the size of a key that was not in memory. Blocks.
+    /// Reads the key and installs it. Returns its size if it was cold, and otherwise 0. Blocks.
     pub(in crate::node::storage) fn read(mut self, tree: &dyn Tree, name_key: &[u8; 16]) -> usize {
         let Some(keyspace) = self.keyspace.upgrade() else {
             return 0;
@@ -63,7 +64,7 @@ impl Reading {
         let space = partition.space_mut(database);
         let was_here = std::mem::replace(&mut self.ended, true);
         if was_here || self.take_placeholder(space) {
-            // Each waiter checks again.
+            // The error can be ignored, because each waiter checks the key again.
             let _ = read.put(keyspace, space, of);
             observer::tell(|| Happened::To(database, key.into(), Change::Merged));
         }
@@ -277,7 +278,7 @@ pub(super) fn in_place_of_collection(
     entry
 }
 
-/// A clean entry that holds a small collection of the tree.
+/// A clean entry that holds a loaded collection in packed form.
 fn cold_packed(keyspace: &Keyspace, key: &[u8], collection: &Collection) -> Entry {
     let mut record = Vec::with_capacity(256);
     let deadline = collection.deadline(|| keyspace.actors.lock().clone());

@@ -1,4 +1,6 @@
 //! Reads some elements of a collection from the LSM tree: by name, by range of places, or through the score index.
+//!
+//! A *place* is the 64-bit prefix by which a collection orders its elements. A *mark* is a position in the score index.
 
 use std::ops::ControlFlow;
 
@@ -45,7 +47,7 @@ impl Part {
         Ok(Some(Self::Cells(cells, marks)))
     }
 
-    /// Puts it into its collection. After an error, the collection serves nothing until it has been read in full.
+    /// Adds the cells to their collection. After an error, commands cannot use it until it has been read in full.
     pub(super) fn put_into(
         self,
         collection: &mut Collection,

@@ -6,7 +6,7 @@ use crate::node::storage::wal::batch::Change;
 use crate::types::{ActorIndex, Database, PartitionId};
 use crate::version::Floor;
 
-/// SELECT accepts 0 to 255.
+/// A database number has one byte.
 const DATABASES: usize = 256;
 
 /// Keys by partition and database.

@@ -33,6 +33,7 @@ pub struct Checked {
     pub log: Report,
     /// Problems outside the commit log.
     pub faults: Vec<String>,
+    /// The last log segment that the LSM tree covers.
     applied: u64,
     mark: Mark,
 }
@@ -107,7 +108,8 @@ pub fn check(storage: &Storage) -> Result<Checked, OpenError> {
     })
 }
 
-/// Accepts the loss. `None`: nothing was wrong, and nothing was changed.
+/// Records the data loss, and sets the damaged part of the log aside. Returns `None`, and changes nothing, if the
+/// directory is undamaged.
 pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenError> {
     let checked = check(storage)?;
     if checked.is_whole() {

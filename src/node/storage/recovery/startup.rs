@@ -285,7 +285,9 @@ type Born = (
     Hlc,
 );
 
+/// The inputs for the new keyspace that do not come from the replay.
 struct Begun {
+    /// The LSM tree may have records, so keys may be cold.
     stored_any: bool,
     now: WallMs,
 }

@@ -64,16 +64,16 @@ pub struct Stage {
     pub table_bytes: isize,
     /// Change of the dirty records' logical bytes.
     pub dirty_bytes: isize,
-    /// Writes since the stage was made: tells a caller whether its command wrote.
+    /// The number of writes since this batch was created. A caller compares it to see whether its command wrote.
     pub writes: u64,
     /// Is there a log?
     pub logged: bool,
     groups: Groups,
     /// Tracks long strings, so that partial writes can be logged as patches.
     pub parts: Parts,
-    /// Random numbers for eviction, RANDOMKEY and LFU.
+    /// Random numbers, for example for eviction and RANDOMKEY.
     pub sampler: Sampler,
-    /// The cache engine could not make room for the current write.
+    /// The memory engine could not make room for the current write.
     pub(in crate::node::storage) is_full: bool,
     /// The blocked clients to wake after the command, because their key has received data.
     pub invited: Vec<Waiter>,
@@ -289,6 +289,7 @@ impl Stage {
         self.noted((partition, database), change, at);
     }
 
+    /// Counts a log entry, and records its change of the key count.
     #[inline]
     fn noted(&mut self, (partition, database): (PartitionId, Database), by: i8, at: Hlc) {
         self.count();
@@ -390,6 +391,7 @@ impl Stage {
     }
 }
 
+/// The log entry's flags for a change of the key count: 1 if the key was created, 2 if it was deleted.
 #[inline]
 fn flags(change: i8) -> u8 {
     match change {

@@ -215,7 +215,7 @@ impl Node {
         sleep(Duration::from_millis(5)).await;
     }
 
-    /// Evicts a limited number of keys if the cache engine is above its memory limit.
+    /// Evicts a limited number of keys if the memory engine is above its limit.
     #[inline]
     pub fn make_room(&self, stage: &mut Stage) -> Room {
         self.make_room_for(0, stage)
@@ -240,7 +240,8 @@ impl Node {
         room
     }
 
-    /// Admits a write of `length` bytes, or returns the error reply. The cache engine evicts first.
+    /// Admits a write of `length` bytes, or returns the error reply. The memory engine evicts first. `denyoom` marks a
+    /// command that may add data.
     #[inline]
     pub fn may_write(
         &self,

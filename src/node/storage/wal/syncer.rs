@@ -168,7 +168,7 @@ impl Durable {
         self.synced.send_modify(|at| *at = (*at).max(sequence));
     }
 
-    /// Leases hybrid time up to a ceiling, at once.
+    /// Persists a clock lease up to `ceiling`, and waits for the fsync.
     pub fn lease(&self, ceiling: Hlc) {
         self.lease_for(ceiling, Hlc(0));
     }
@@ -185,7 +185,7 @@ impl Durable {
         }
     }
 
-    /// Makes a lease durable and grants it. False: the disk is full.
+    /// Makes a lease durable, and raises the clock's limit. Returns false if the disk is full.
     pub(in crate::node::storage) fn write_lease(&self, ceiling: Hlc) -> Result<bool, String> {
         let entry = (EntryKind::HLC_LEASE, meta::encode_u64(ceiling.0));
         match self.append_own(&[entry], |_| {}) {
@@ -267,6 +267,7 @@ impl Durable {
         self.free_bytes().is_none_or(|free| free >= needed)
     }
 
+    /// Checks `storage.max_disk` and the free space, and decides whether writes are refused.
     pub(in crate::node::storage) fn watch_disk(&self) {
         self.check_limit();
         let Some(free) = self.free_bytes() else {

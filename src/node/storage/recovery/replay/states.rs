@@ -13,6 +13,7 @@ pub(super) fn is_after(bytes: &[u8], last: Hlc) -> bool {
     }
 }
 
+/// The entry flag `COUNTED` if the record has a value, and otherwise 0.
 pub(super) fn counted(bytes: &[u8]) -> u8 {
     let value = match record::peek(bytes) {
         Ok(Peek::Simple(simple)) => simple.value.is_some(),

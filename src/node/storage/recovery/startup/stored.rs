@@ -25,6 +25,7 @@ pub(super) struct Stored {
     pub(super) handoff: Vec<(EntryKind, Vec<u8>)>,
     /// Log entries up to this sequence number may refer to lost data.
     pub(super) gaps: u64,
+    /// The metadata names a flushed segment, so the tree may have records.
     pub(super) any: bool,
 }
 
