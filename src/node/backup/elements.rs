@@ -1,4 +1,5 @@
-//! Reads a frozen collection in pieces: first the elements in memory, then those that only the LSM tree has.
+//! Reads a collection of a backup snapshot in pieces: first the elements in memory, then those that only the LSM tree
+//! has.
 
 use std::iter::Peekable;
 
@@ -15,7 +16,7 @@ use crate::version::{Floor, History, Interval};
 /// The unread part of a collection.
 pub(super) struct Elements {
     collection: Collection,
-    /// The kinds that are left in memory, and the next rank in the last of them.
+    /// The types whose elements in memory are still unread. `rank` is the next element of the last type in the list.
     kinds: Vec<Kind>,
     rank: usize,
     /// The number of elements that the tree has yet to supply.
@@ -53,7 +54,8 @@ impl Elements {
         }
     }
 
-    /// Reads a piece, and says whether it is the last. The last has the history and the singleton cells.
+    /// Reads a piece, and returns whether it is the last. The last piece has the history and the singleton cells.
+    /// Versions that the FLUSHDB `marker` covers are left out.
     pub(super) fn read(
         &mut self,
         tree: &mut Peekable<Pairs>,
@@ -72,7 +74,7 @@ impl Elements {
             cells.extend(next);
         }
         if is_last {
-            // The GC scan removes flushed elements without updating the header.
+            // The GC scan removes elements that a FLUSHDB has deleted, without updating the header's count.
             if self.stored > 0 && marker.is_empty() {
                 return Err(
                     "collection elements are missing from the LSM tree; see `dynamo check`"

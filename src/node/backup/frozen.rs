@@ -1,4 +1,6 @@
-//! Reads a frozen partition in key order: its [preimages](super::preimages), over a snapshot of the LSM tree.
+//! Reads a *frozen* partition, which is its state at the instant of a backup, in key order.
+//!
+//! The reader merges the [preimages](super::preimages) (copies of memtable entries) with a snapshot of the LSM tree.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;
@@ -29,7 +31,7 @@ pub(super) const UNDECODABLE: &str = "a record cannot be decoded; see `dynamo ch
 const OVER_BUDGET: &str =
     "too much data was overwritten before it was read; write the backup to a faster destination";
 
-/// What the partitions of one snapshot share.
+/// The state that all partitions of one snapshot share.
 pub(super) struct Context {
     pub(super) actors: ActorTable,
     flushed: Arc<Vec<Floor>>,
@@ -37,7 +39,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// The caller has locked the partitions.
+    /// Captures the actor table and the FLUSHDB markers. The caller has locked the partitions that it will freeze.
     pub(super) fn of(keyspace: &Keyspace) -> Self {
         let budget = BUDGET_BYTES + keyspace.sums.table_bytes.load(Relaxed) / 2;
         Self {
@@ -53,7 +55,7 @@ impl Context {
             .unwrap_or(Floor::NONE)
     }
 
-    /// The portable form of a record, without what a FLUSHDB has deleted. `None`: nothing is left.
+    /// The portable form of a record, without the versions that a FLUSHDB has deleted. `None` if nothing is left.
     pub(super) fn portable(
         &self,
         database: Database,
@@ -92,7 +94,8 @@ pub(super) struct Frozen {
 }
 
 impl Frozen {
-    /// Freezes a partition. The time does not depend on its size. Transaction ledgers are left out.
+    /// Freezes a partition, in a time that does not depend on its size. Only a recently released partition is copied at
+    /// once. Transaction ledgers are left out.
     pub(super) fn new(
         node: &Node,
         id: PartitionId,
@@ -189,6 +192,7 @@ impl Frozen {
 }
 
 impl FrozenSpace {
+    /// Takes the next images under the partition's lock, once the previous ones have been read.
     fn refill(&mut self, keyspace: &Keyspace, id: PartitionId) {
         while self.images.is_empty()
             && let Some(shared) = self.preimages.take()
@@ -231,7 +235,7 @@ impl FrozenSpace {
     }
 }
 
-/// `None`: the pair is a cell or an index entry.
+/// Parses a tree entry that holds a record or a header. Returns `None` for a cell or an index entry.
 fn parse_record(name: &[u8], value: &Bytes) -> Option<(Position, Bytes)> {
     let parsed = parse_record_key(name).filter(|parsed| parsed.rest.is_empty())?;
     let (key, record) = parse_record_value(parsed.name, value)?;

@@ -47,10 +47,11 @@ const READINGS_MAX: usize = 16;
 /// A snapshot is released if its next page is not requested within this time.
 pub(crate) const SILENT_MS: u64 = 300_000;
 
-/// The start of the error of a cluster that cannot take a snapshot now. The reason follows.
+/// The prefix of the error reply when the cluster cannot take a snapshot now. The reason follows it.
 pub(crate) const NO_INSTANT: &str = "TRYAGAIN cannot take a snapshot of one instant: ";
 
-/// Why RING BACKUP PAGE fails without a snapshot. By this text `dynamo admin` recognises a cluster that has them.
+/// The error of RING BACKUP PAGE without an open snapshot. `dynamo admin` matches this text to detect that a cluster
+/// supports snapshots.
 pub(crate) const NO_SNAPSHOT: &str = "this connection has no open snapshot, or it has timed out";
 
 /// What a connection asks for.
@@ -90,6 +91,7 @@ struct Open {
     reading: Reading,
     vouches: bool,
     lacks: bool,
+    /// When the client last requested a page.
     asked: WallMs,
 }
 

@@ -1,8 +1,8 @@
-//! Copy-on-write: keeps what the keys of a [`Space`] held when it was frozen.
+//! Copy-on-write for backups: keeps an *image* of the content that each key of a [`Space`] had when it was frozen.
 //!
-//! Every change of a key calls [`Space::preserve`] first. On the memory engine that lasts until the reader has passed
-//! the key. On the disk engine it lasts until the space is *sealed*, at the latest by the next flush: the unflushed
-//! records are copied, and a snapshot of the LSM tree supplies the rest.
+//! Every change of a key calls [`Space::preserve`] first. On the memory engine, that saves an image unless the backup's
+//! reader has passed the key. On the disk engine, it saves images until the reader or the next flush *seals* the space.
+//! Sealing copies the unflushed records, and opens a snapshot of the LSM tree for the rest.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -29,11 +29,11 @@ const IMAGE_BYTES: usize = 128;
 /// The reader copies about this much under one lock.
 const STEP_BYTES: usize = 1 << 20;
 
-/// What a key held.
+/// The content of a key at the instant of the snapshot.
 pub(super) enum Image {
-    /// What the LSM tree has, if anything.
+    /// The LSM tree has the key's record, if there is one.
     Stored,
-    /// Nothing, whatever the LSM tree has.
+    /// The key did not exist, even if the LSM tree still has a record.
     Missing,
     Record(Bytes),
     Collection(Box<Collection>),
@@ -42,7 +42,8 @@ pub(super) enum Image {
 /// Images, each with the bytes that it has taken from the budget.
 pub(super) type Images = BTreeMap<Position, (Image, usize)>;
 
-/// The memory that writers may still use for the images of one snapshot. Beyond it the snapshot fails, not the writes.
+/// The memory that writers may still use for the images of one snapshot. If they exceed it, the snapshot fails and
+/// writes continue.
 pub(super) struct Budget {
     left: AtomicI64,
     is_exceeded: AtomicBool,
@@ -77,7 +78,7 @@ pub(super) struct Preimages {
     database: Database,
     durable: Option<Arc<Durable>>,
     budget: Arc<Budget>,
-    /// Keys with a smaller token have been copied. `None`: all keys have.
+    /// Keys with a smaller token have been copied. `None` once all keys have been copied, or the budget is exceeded.
     next: Option<Token>,
     images: Images,
     tree: Option<Pairs>,
@@ -88,7 +89,8 @@ pub(super) struct Preimages {
 pub(in crate::node) struct Snapshots(Vec<Weak<Mutex<Preimages>>>);
 
 impl Space {
-    /// Must precede every change of a key's content, and its removal unless the LSM tree has it.
+    /// Saves a key's image for the open snapshots. Call this before changing the key, and before removing it unless the
+    /// LSM tree has it.
     #[inline]
     pub(in crate::node) fn preserve(&mut self, token: Token, key: &[u8]) {
         if !self.snapshots.0.is_empty() && !is_planted(Wrong::SnapshotReadsLiveData) {
@@ -96,7 +98,8 @@ impl Space {
         }
     }
 
-    /// Must precede a flush of this space to the LSM tree, and the removal of all its keys.
+    /// Makes the open snapshots independent of the memtable. Call this before flushing the space to the LSM tree, and
+    /// before removing all its keys.
     pub(in crate::node) fn seal_snapshots(&mut self) {
         self.for_each_snapshot(Preimages::seal);
     }
@@ -176,12 +179,12 @@ impl Preimages {
             .or_insert_with(|| (image_of(found, collections), 0));
     }
 
-    /// Copies all that only the memtable has, and opens the LSM tree.
+    /// Copies the unread records that only the memtable has, and opens a snapshot of the LSM tree.
     fn seal(&mut self, space: &mut Space) {
         let Some(from) = self.next.take() else {
             return;
         };
-        // Read before the tree is opened, because a running flush may end in between.
+        // Read the flush epoch before opening the tree, because a running flush may end in between.
         let is_stored = self.durable.as_ref().map(|durable| durable.has());
         for slot in space.table.iter().filter(|slot| slot.token >= from) {
             if !is_stored.as_ref().is_some_and(|is| is(&slot.entry)) {

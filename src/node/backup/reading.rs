@@ -1,5 +1,5 @@
-//! Reads one node's copy of a partition, or its hints, as whole records. A backup uses this if it is of one node, or if
-//! the cluster cannot take a snapshot.
+//! Reads one node's copy of a partition, or its hints, as full records. The backup tool uses this to back up one node,
+//! and when the cluster cannot take a snapshot.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 1 << 20;
 
 /// The unread records.
 pub(super) enum Reading {
-    /// With the partition's floor, as in [`Page::floor`].
+    /// A frozen partition and its encoded floor ([`Page::floor`]).
     Partition(Box<Frozen>, Vec<u8>),
     Hints(std::vec::IntoIter<(Database, Bytes, Bytes)>, Context),
 }
@@ -62,7 +62,7 @@ impl Reading {
         Ok(page)
     }
 
-    /// Returns false at the end.
+    /// Appends the next record to `out`. Returns false at the end.
     fn append_next(&mut self, keyspace: &Keyspace, out: &mut Vec<u8>) -> Result<bool, String> {
         match self {
             Self::Partition(frozen, _) => {

@@ -142,7 +142,7 @@ impl Node {
             .map_err(|refusal| refusal.to_string())
     }
 
-    /// Can every member store this record?
+    /// Checks that every member supports the features that the record uses: field TTLs and streams.
     fn check_capabilities(&self, portable: &Portable<'_>) -> Result<(), String> {
         let cells = portable.decoded.cells();
         let fields = cells.iter().filter(|cell| cell.kind == Kind::Hash);
@@ -158,6 +158,7 @@ impl Node {
         }
     }
 
+    /// Parses a record for a merge, and advances the clock to its latest timestamp.
     fn checked<'a>(&self, saved: &'a [u8]) -> Result<Portable<'a>, String> {
         let portable = parsed(saved)?;
         self.keyspace.floors.retirement.note_restored();
@@ -209,7 +210,7 @@ impl Locked<'_> {
     /// Why merging `theirs` leaves the key as it is.
     fn why_unchanged(&self, key: &[u8], theirs: &Record) -> Restored {
         let covers = |marker: &Floor| theirs.dots().any(|dot| marker.covers(dot));
-        // A key that was written again after a flush has not superseded the record.
+        // If a FLUSHDB has deleted the record, a later write of the key does not count as superseding it.
         let is_superseded = self
             .record_bytes_at(self.keyspace.place(key), key)
             .is_some()
@@ -236,7 +237,8 @@ impl Locked<'_> {
     }
 }
 
-/// Whether merging a record would lose increments, because the key has folded later runs without them.
+/// Whether merging `theirs` would lose increments. That happens if the local counter has folded later runs of
+/// increments into one sum, without the runs in `theirs`.
 fn would_hide_runs(keys: &mut Locked<'_>, key: &[u8], theirs: &Record) -> bool {
     let (place, floor) = (keys.place(key), keys.floor_of(key));
     let mut cells = theirs.cells().iter().filter(|cell| cell.is_counted());
@@ -258,7 +260,8 @@ fn parsed(saved: &[u8]) -> Result<Portable<'_>, String> {
     Portable::parse(saved).map_err(|error| format!("ERR {error}"))
 }
 
-/// Lets `read` see portable records as clients would have seen them at `now`, under the policies of `real`.
+/// Calls `read` on a scratch keyspace with these portable records. It sees them as clients would have at `now`, under
+/// the policies of `real`.
 pub(crate) fn with_scratch<T>(
     real: &Keyspace,
     now: WallMs,
@@ -322,7 +325,7 @@ fn in_scratch<T>(
     read(&mut apart)
 }
 
-/// Writes what a scratch keyspace shows of a key, with new dots.
+/// Copies a key's visible value or siblings from the scratch keyspace `apart` to `keys`, with new dots.
 fn put_shown(
     keys: &mut Locked<'_>,
     key: &[u8],

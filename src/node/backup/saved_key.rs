@@ -1,5 +1,7 @@
-//! A key of a backup, apart from any keyspace: joins its pieces, compares it with an earlier backup, and cuts it into
-//! slices that each fit one request.
+//! Processes one key of a backup without a keyspace.
+//!
+//! A backup stores a large collection in several *pieces*. This file joins them, and compares the key with an earlier
+//! backup. For a restore, it splits the key into *slices* that each fit one request.
 
 use super::elements::cell_bytes;
 use super::portable::{self, NotPortable, Portable};
@@ -15,6 +17,7 @@ use crate::version::{ActorTable, Floor, History, Interval};
 pub(crate) struct SavedKey {
     pub(crate) position: Position,
     pub(crate) records: Vec<Box<[u8]>>,
+    /// In an incremental backup: the key has been deleted since the base.
     pub(crate) is_deleted: bool,
 }
 
@@ -23,6 +26,7 @@ pub(crate) struct SavedKey {
 pub(crate) struct Collector(Vec<Box<[u8]>>);
 
 impl Collector {
+    /// Adds a piece, and returns the key if that was its last piece.
     pub(crate) fn add(&mut self, piece: Piece) -> Option<SavedKey> {
         self.0.push(piece.record);
         if !piece.is_last {
@@ -83,8 +87,9 @@ impl SavedKey {
         Ok((digest, history, has_value))
     }
 
-    /// What an incremental backup stores if this key of its base has become `now`. The result includes the base's
-    /// history, so it supersedes the base even if the cluster has dropped the tombstones in between.
+    /// Compares this key from the base backup with its current state, `now`. Returns the entry for the incremental
+    /// backup, or `None` if it needs none. The entry includes the base's history, so it supersedes the base even if the
+    /// cluster has dropped the tombstones in between.
     pub(crate) fn change_to(self, now: Option<Self>) -> Result<Option<Self>, NotPortable> {
         if now.as_ref().is_some_and(|now| now.records == self.records) {
             return Ok(None);
@@ -138,7 +143,7 @@ impl SavedValue {
         Ok(value)
     }
 
-    /// The size of the largest element. `None`: this is no collection, so it cannot be cut.
+    /// The size of the largest element. Returns `None` if the key is not a collection, and so cannot be split.
     pub(crate) fn largest_element(&self) -> Option<usize> {
         let largest = self.record.cells().iter().map(cell_bytes).max();
         largest.filter(|_| Collection::is_needed_for(&self.record))
@@ -186,9 +191,9 @@ impl SavedValue {
         slices.map(|slice| encode(&slice, &self.actors)).collect()
     }
 
-    /// Records of about `limit` bytes whose merge is this record. Each has the versions and the history of one period,
-    /// so the receiver's history stays compact. Singleton cells come last, because a TTL that has passed would delete
-    /// only the slices before it.
+    /// Splits the record into slices of about `limit` bytes that merge back into it. Each has the versions and the
+    /// history of one period, so the receiver's history stays compact. Singleton cells, such as the TTL, come last,
+    /// because a TTL that has passed would delete only the slices before it.
     pub(crate) fn merge_slices(self, limit: usize) -> Result<Vec<Vec<u8>>, NotPortable> {
         let (mut history, mut cells) = self.record.into_parts();
         let single: Vec<Cell> = cells.extract_if(.., |cell| is_single(cell.kind)).collect();
@@ -245,7 +250,7 @@ fn time_of(cell: &Cell) -> Hlc {
         .map_or(Hlc(0), |version| version.dot.hlc)
 }
 
-/// Runs of cells that stay within `limit` bytes if possible. Neighbours with the same time stay together.
+/// Splits cells into groups of at most `limit` bytes if possible. Adjacent cells with the same timestamp stay together.
 fn chunks(cells: &[Cell], limit: usize) -> impl Iterator<Item = &[Cell]> {
     let mut bytes = 0;
     cells.chunk_by(move |cell, next| {

@@ -1,5 +1,8 @@
-//! One node's part in a snapshot of the cluster (`protocol::snapshot`). The pause and the frozen partitions have
-//! leases, so a coordinator that dies leaves nothing behind.
+//! Runs one node's steps of a cluster snapshot (`protocol::snapshot`).
+//!
+//! The coordinator (`server/snapshot.rs`) tells each node to pause writes, freeze the partitions whose seats it holds,
+//! and resume. It then reads those partitions. The pause and the frozen partitions have leases, so a coordinator that
+//! dies leaves nothing behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,6 +50,7 @@ pub(crate) struct Cursor {
     pub(crate) used_ms: u64,
 }
 
+/// The unread partitions that this node has frozen for one snapshot.
 struct Open {
     partitions: BTreeMap<PartitionId, Frozen>,
     renewed_ms: u64,
@@ -71,7 +75,7 @@ impl std::fmt::Debug for ClusterSnapshots {
 }
 
 impl ClusterSnapshots {
-    /// Drops what has outlived its lease.
+    /// Drops the frozen partitions and ends the pause, if their leases have expired.
     pub(crate) fn expire(&self, now_ms: u64) {
         self.open
             .lock()
@@ -164,7 +168,7 @@ impl Node {
     }
 
     fn begin_pause(&self, id: u64, lease_ms: u64) -> Result<(), String> {
-        // Such a hint may hold an acknowledged write that its seat lacks.
+        // An undelivered hint for a reachable node may hold an acknowledged write that the seat lacks.
         let (view, kept) = (self.view.load(), self.keyspace.handoff.kept());
         let mut up = view.nodes.iter().filter(|it| it.reachable && !it.gone);
         if let Some(owner) = up.find(|it| kept.get(&it.id).is_some_and(|kept| kept.hints > 0)) {
@@ -184,10 +188,11 @@ impl Node {
         Ok(())
     }
 
+    /// Pauses writes, and reports this node's seats and the decided transactions in their ledgers.
     async fn pause_for(&self, id: u64, lease_ms: u64) -> Result<Answer, String> {
         self.begin_pause(id, lease_ms)?;
         let (seats, mut decided) = (self.paused_seats(id)?, Vec::new());
-        // A decision checks the pause under its partition's lock, so none can follow this scan.
+        // A seat checks the pause under the partition's lock before it stores a decision, so this scan misses none.
         for partition in &seats {
             for field in self.ledger_fields(id, *partition).await? {
                 if let Field::Decision { id, .. } = field {
@@ -213,6 +218,7 @@ impl Node {
         }
     }
 
+    /// Waits until this node has applied its intents of the `decided` transactions, and then freezes its partitions.
     async fn freeze_after(
         &self,
         id: u64,
@@ -239,7 +245,8 @@ impl Node {
         self.freeze(id, &seats)
     }
 
-    /// Holds all locks together, because a command that began before the pause may write in several partitions.
+    /// Freezes the partitions with all their locks held together, because a command that began before the pause may
+    /// write in several of them.
     fn freeze(&self, id: u64, seats: &[PartitionId]) -> Result<Answer, String> {
         let locks = seats.iter().map(|at| self.keyspace.lock_unless_busy(*at));
         let mut locks = locks.collect::<Result<Vec<_>, _>>().map_err(|_| BUSY)?;
