@@ -1,26 +1,28 @@
-//! Decides how a node stays within `storage.max_disk`: when it reclaims space, what it evicts and which writes it admits.
+//! Decides how a node stays within `storage.max_disk`: when it reclaims space, what it evicts and which writes it
+//! admits. `server/disk_limit.rs` is the driver.
 //!
 //! Only a compaction frees space, and it writes the new files before it deletes the old ones. So a node that evicts
 //! keeps its data well below the limit. The *size* here is that of the commit log and the current files of the LSM tree.
 
 use std::collections::BTreeMap;
 
-/// Eviction leaves this percentage of the limit.
+/// Eviction reduces the size to this percentage of the limit.
 const TARGET_PERCENT: u64 = 40;
 
-/// Eviction begins here, so that writes can continue while it runs.
+/// Eviction begins at this percentage, early enough that writes can continue while it runs.
 const EVICT_PERCENT: u64 = 50;
 
-/// Writes wait here. A compaction of everything then reaches 116 %, and a flush adds about 6 %.
+/// Client writes wait from this percentage on. A full compaction then temporarily takes 116 % of the limit, and a flush
+/// adds about 6 %.
 const HOLD_PERCENT: u64 = 58;
 
-/// Copies from other nodes cannot wait, and are refused here.
+/// Replica writes from other nodes cannot wait, so the node refuses them from this percentage on.
 const SHED_PERCENT: u64 = 80;
 
-/// A node that does not evict looks for garbage from here on.
+/// A node that does not evict starts to reclaim garbage at this percentage.
 const COMPACT_PERCENT: u64 = 90;
 
-/// The resolution with which victims are told from other keys.
+/// The most buckets in the histogram of eviction ranks. Keys in one bucket count as equally ranked.
 const BUCKETS_MAX: usize = 4_096;
 
 /// Which writes a node takes.
@@ -29,7 +31,7 @@ pub(crate) enum Admission {
     All,
     /// Clients' writes wait for eviction.
     Hold,
-    /// They wait, and copies that add data are refused.
+    /// Clients' writes wait, and replica writes that add data are refused.
     Shed,
     /// Clients' writes that add data are refused.
     Refuse,
@@ -46,7 +48,7 @@ impl Limit {
         self.bytes / 100 * percent
     }
 
-    /// `is_stuck`: eviction cannot make room.
+    /// Which writes the node accepts at this size. `is_stuck` means that eviction cannot make room.
     pub(crate) fn admission(self, size: u64, is_stuck: bool) -> Admission {
         if size < self.percent(if self.evicts { HOLD_PERCENT } else { 100 }) {
             Admission::All
@@ -75,13 +77,13 @@ impl Limit {
     }
 }
 
-/// The logical bytes of some partitions.
+/// The result of scanning some partitions, in logical bytes (as opposed to the size of the files).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Usage {
     pub(crate) live: u64,
     /// Tombstones, and elements of deleted collections.
     pub(crate) dead: u64,
-    /// All that the LSM tree shows, with the keys whose deletes are not flushed yet.
+    /// Everything read from the LSM tree, including keys whose deletes are not flushed yet.
     pub(crate) scanned: u64,
     /// The evictable bytes by rank, without the lowest `shift` bits of the rank.
     buckets: BTreeMap<u64, u64>,
@@ -107,7 +109,7 @@ impl Usage {
         !self.buckets.is_empty()
     }
 
-    /// Selects the keys to evict so that `kept` bytes stay. `None`: there are none.
+    /// Selects the keys to evict so that `kept` bytes stay. Returns `None` if no key needs to or can be evicted.
     pub(crate) fn cutoff(&self, kept: u64) -> Option<Cutoff> {
         let (mut left, mut cutoff) = (self.live.saturating_sub(kept), None);
         for (bucket, bytes) in self.buckets.iter().rev() {
@@ -134,6 +136,7 @@ pub(crate) struct Cutoff {
 }
 
 impl Cutoff {
+    /// Whether to evict a key of this rank and size. A key in the boundary bucket uses up part of `left`.
     pub(crate) fn takes(&mut self, rank: u64, bytes: u64) -> bool {
         let bucket = rank >> self.shift;
         if bucket == self.bucket && self.left > 0 {

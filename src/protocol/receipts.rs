@@ -1,8 +1,9 @@
-//! Receipts: how the entry node learns the outcome of a write whose seat has failed.
+//! Receipts let the *entry node*, which forwarded a client's write, learn its outcome after the seat has failed.
+//! `server/lost_writes.rs` is the driver.
 //!
-//! The seat sends the reply of a forwarded write to the owners, ahead of the write's operations. If the seat's answer
-//! is lost, the entry node collects a [`Report`] from each owner, and [`judge`] decides what follows. A missing receipt
-//! never proves that the write did not run. `docs/internals/failover.md` has the reasoning.
+//! The seat sends the write's reply (the *receipt*) to the owners, ahead of the write's operations. If the seat's
+//! answer is lost, the entry node collects a [`Report`] from each owner, and [`judge`] decides what follows. A missing
+//! receipt never proves that the write did not run. `docs/internals/failover.md` has the reasoning.
 
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, Hlc};
@@ -10,7 +11,7 @@ use crate::types::{Actor, Hlc};
 /// A longer reply is not sent to the owners, so that a few receipts cannot displace all others.
 const REPLY_BYTES_MAX: usize = 256 << 10;
 
-/// The W of a receipt that only shows that the write ran.
+/// This value of `Receipt::w` marks a receipt without a reply, which only shows that the write ran.
 pub(crate) const NO_REPLY: u8 = 0;
 
 /// Names one forwarded request in the whole cluster.
@@ -110,9 +111,9 @@ impl<'a> Receipt<'a> {
 pub(crate) enum Holding {
     #[default]
     Nothing = 0,
-    /// It has received the operations, and not logged them yet.
+    /// The owner has received the write's operations, but has not logged them yet.
     Pending = 1,
-    /// It has acknowledged them, with no refusal, shadowed write or notice of a later seat.
+    /// The owner has acknowledged the operations, with no refusal, shadowed write or notice of a later seat.
     Clean = 2,
     /// The write ran, but this copy does not confirm its reply.
     Trace = 3,
@@ -130,16 +131,17 @@ pub(crate) struct Report {
     pub(crate) has_restarted: bool,
 }
 
-/// What the entry node does about a lost write, as far as one partition goes.
+/// What the entry node concludes about a lost write from the owners of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// W owners have it. The report at this index has the reply.
+    /// W owners have the write. The report at this index has the reply.
     Confirmed(usize),
-    /// The same, once that owner has copied the keys to enough other nodes.
+    /// One copy is missing. The reply in the report at this index is final once that owner has copied the keys to
+    /// enough other nodes.
     Spread(usize),
-    /// Ask again.
+    /// An owner is still logging the write, so the entry node must ask again.
     Wait,
-    /// No surviving owner knows of it. `has_crashed`: they have also read all that the seat sent.
+    /// No surviving owner knows of the write. With `has_crashed`, they have also read everything that the seat sent.
     Untraced {
         has_crashed: bool,
     },
@@ -160,7 +162,8 @@ pub(crate) fn judge(reports: &[Option<&Report>]) -> Verdict {
             Verdict::Confirmed(index)
         }
         _ if count(Holding::Pending) > 0 => Verdict::Wait,
-        // Every successor reads a holder or the seat. But a restarted seat may never have logged the write.
+        // With the failed seat there are W copies, so every later seat reads one of them. That does not hold for a seat
+        // that has restarted, which may never have logged the write.
         Some((index, w)) if copies + 1 == w && !answered().any(|it| it.has_restarted) => {
             Verdict::Spread(index)
         }

@@ -26,17 +26,20 @@ pub(crate) enum Step {
     Release,
 }
 
+/// A node's reply to a `Step`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Done,
     Refused {
         reason: String,
     },
+    /// The node has paused. It lists the partitions of which it is the seat, and the decided transactions that all
+    /// nodes must resolve before they freeze.
     Paused {
         seats: Vec<PartitionId>,
         decided: Vec<TransactionId>,
     },
-    /// With the time of each database's last FLUSHDB.
+    /// The node has frozen its partitions. It reports the time of each database's last FLUSHDB.
     Frozen {
         flushes: Vec<(Database, Hlc)>,
     },
@@ -69,7 +72,8 @@ impl PartialOrd for Position {
     }
 }
 
-/// A portable record, or a part of one. The record has the cells and the histories of all its pieces.
+/// One key's record in portable form, or a part of a large record. The full record is the union of the elements and
+/// histories of all its pieces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Piece {
     pub(crate) position: Position,
@@ -133,7 +137,8 @@ wire_enum!(Frame {
     1 => Pieces { pieces },
 });
 
-/// From the answers to the pause: the node that serves each partition, and the next step.
+/// Evaluates the answers to the pause. Returns each partition's seat and the freeze request, or an error unless every
+/// partition has exactly one seat.
 pub(crate) fn after_pause<N: Copy>(
     answers: impl Iterator<Item = (N, Answer)>,
     partitions: u16,
@@ -155,7 +160,8 @@ pub(crate) fn after_pause<N: Copy>(
     }
 }
 
-/// Checks the answers to the freeze. A flush is no transaction, and may have reached only some nodes.
+/// Checks that all nodes froze with the same FLUSHDB times. FLUSHDB is not a transaction, so it may have reached only
+/// some nodes.
 pub(crate) fn after_freeze(answers: &[Answer]) -> Result<(), String> {
     if answers.iter().all(|it| Some(it) == answers.first()) {
         Ok(())

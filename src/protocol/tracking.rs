@@ -1,7 +1,8 @@
 //! The change feed of client-side caching (`docs/internals/tracking.md`).
 //!
-//! A node appends the names of its changed keys to a bounded [`Feed`]. A node with tracking clients reads the feed of
-//! every peer through a [`Cursor`]. The reader gets either every notice since its last answer, or a gap.
+//! A node appends the names of its changed keys (*notices*) to a bounded [`Feed`]. A node with tracking clients reads
+//! the feed of every peer through a [`Cursor`]. The reader gets either every notice since its last answer, or a *gap*:
+//! notices may be missing, so it must invalidate all keys.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +15,7 @@ const FEED_BYTES_MAX: usize = 4 << 20;
 /// A feed that no peer has read for this long is closed.
 const LEASE_MS: u64 = 15_000;
 
-/// A client with NOLOOP: its node, and its ID there.
+/// The client that made a change, if it uses NOLOOP and so wants no invalidation for it: its node, and its ID there.
 pub(crate) type Writer = (NodeId, u64);
 
 /// The bytes of a writer on the wire.
@@ -64,7 +65,7 @@ impl<'a> Notice<'a> {
     }
 }
 
-/// The latest notices of one node. A position counts bytes.
+/// The latest notices of one node. A position is a byte offset in the stream of all its notices.
 #[derive(Debug)]
 pub(crate) struct Feed {
     start: u64,
@@ -75,7 +76,8 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    /// The first position is random, so that a position in an earlier feed of the node gives a gap. It is never 0.
+    /// Creates an empty feed. The first position is random, so that a position in an earlier feed of the node gives a
+    /// gap. It is never 0.
     pub(crate) fn new(random: u64) -> Self {
         Self {
             start: (random >> 1) + 1,
@@ -106,7 +108,8 @@ impl Feed {
         self.bytes.clear();
     }
 
-    /// The answer to a reader: the next position, 0 for a gap or else 1, and the notices.
+    /// Encodes the answer to a reader at `position`: the next position (8 bytes), then either 0 for a gap, or 1 and the
+    /// notices.
     pub(crate) fn read(&mut self, reader: NodeId, position: u64, now: MonoMs) -> Vec<u8> {
         let end = self.end();
         self.last_read = now;
@@ -125,7 +128,8 @@ impl Feed {
         !self.readers.is_empty()
     }
 
-    /// The readers that are behind. Each is returned once for each of its reads.
+    /// Takes the readers that have unread notices, so that the caller can wake them. A reader is returned at most once
+    /// until it reads again.
     pub(crate) fn take_behind(&mut self) -> Vec<NodeId> {
         let end = self.end();
         let behind = self.readers.extract_if(.., |_, position| *position != end);
@@ -137,7 +141,7 @@ impl Feed {
     }
 }
 
-/// A reader's position in the feed of one peer. The default is in no feed.
+/// A reader's position in the feed of one peer. The default, 0, lies in no feed, so the first read gives a gap.
 #[derive(Debug, Default)]
 pub(crate) struct Cursor(u64);
 
@@ -146,9 +150,11 @@ impl Cursor {
         self.0
     }
 
-    /// Takes the peer's answer, or the lack of one. `None`: notices may have been missed.
+    /// Advances past the peer's answer, which is `None` if the request failed. Returns the notices, or `None` for a
+    /// gap.
     ///
-    /// The first answer after a failure is a gap too, because reads in between may have lacked that peer's copies.
+    /// The first answer after a failure is a gap too, because client reads in between may have missed that peer's
+    /// copies.
     pub(crate) fn advance<'a>(&mut self, answer: Option<&'a [u8]>) -> Option<Vec<Notice<'a>>> {
         self.0 = 0;
         let (position, rest) = answer?.split_first_chunk()?;

@@ -121,6 +121,7 @@ struct Round {
     recheck_at: Option<MonoMs>,
     /// The leaves to recheck, each with the XOR of both sides' hashes.
     suspects: BTreeMap<Leaf, u64>,
+    /// The leaves whose difference was the same in two consecutive checks.
     confirmed: Vec<Leaf>,
     unready: usize,
     /// The partitions that differ or were not fully compared.
@@ -132,6 +133,7 @@ struct Round {
 pub struct Comparer {
     peers: BTreeMap<NodeId, Peer>,
     round: Option<Round>,
+    /// The ID of the latest request for hashes. Replies to earlier requests are ignored.
     look: u64,
     /// Also compare the internal database. Releases without transactions refuse to be asked about it.
     pub(crate) includes_internal: bool,
@@ -264,6 +266,7 @@ impl Comparer {
         self.advance(at, effects);
     }
 
+    /// Ends the running comparison, and schedules the next one with that peer after a randomized interval.
     fn end(&mut self, at: Moment) {
         let Some(round) = self.round.take() else {
             return;

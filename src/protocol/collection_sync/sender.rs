@@ -40,9 +40,13 @@ const FIRST: Position = Some((Kind::String, 0));
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
+    /// Requesting the receiver's history.
     Looking,
+    /// Comparing digests, to find the removals that the receiver has missed.
     Comparing(Position),
+    /// Scanning the local copy for elements with writes that the receiver has not seen.
     Gathering(Position),
+    /// Sending those elements, oldest first.
     Sending,
 }
 
@@ -288,6 +292,7 @@ impl Sender {
         self.send(cells, receiver_history)
     }
 
+    /// Builds a `Take` request. `heard` is the history that the receiver will have once it accepts.
     fn send(&mut self, mut cells: Vec<Cell>, heard: History) -> Step {
         cells.sort_by(|a, b| (a.kind, &a.element).cmp(&(b.kind, &b.element)));
         cells.dedup_by(|a, b| (a.kind, &a.element) == (b.kind, &b.element));

@@ -29,6 +29,8 @@ pub struct Rising {
     told: BTreeMap<NodeId, Floors>,
     /// The reported floors of partitions that differed, held until their sync ends.
     differing: BTreeMap<(NodeId, PartitionId), Floor>,
+    /// The floors learned in this period. At each period's end, floors move on to `ready_to_log`, then to `logged`, and
+    /// then take effect.
     learned: Floors,
     ready_to_log: Floors,
     logged: Floors,

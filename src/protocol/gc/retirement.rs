@@ -1,7 +1,8 @@
-//! Decides when dead actors are *retired*: every owner has all of their writes that still exist.
+//! Decides when dead actors are *retired*. An actor is dead once its process has ended, and retired once every owner
+//! has all of its writes that still exist. `repair/gc/retirement.rs` is the driver.
 //!
-//! A round alternates a census of all members with a pass, in which this node compares each of its partitions with
-//! each other owner. `docs/internals/retirement.md` has the argument.
+//! A round alternates two steps. In a *census*, every member reports which actors can still write. In a *pass*, this
+//! node compares each of its partitions with each other owner. `docs/internals/retirement.md` has the argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +17,12 @@ const PASSES: u8 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Presence {
     pub(crate) actor: Actor,
-    /// The actors that have a connection to it. A dead one's writes may still arrive there.
+    /// The actors that have a connection to the member. A dead actor's writes may still arrive on such a connection.
     pub(crate) connected: Vec<Actor>,
-    /// All of its future writes are later.
+    /// The member's hybrid time. All of its future writes are later.
     pub(crate) clock: Hlc,
     pub(crate) layout: u64,
-    /// The number of records that it has taken from backups.
+    /// The number of records that the member has restored from backups.
     pub(crate) restored: u64,
 }
 
@@ -62,8 +63,10 @@ pub(crate) enum Next {
 /// One attempt to retire actors.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Round {
+    /// The candidates for retirement. Each census removes the actors that are running or connected.
     dead: BTreeSet<Actor>,
     pairs: Vec<Pair>,
+    /// The first census. The round is abandoned if a later one has other members, actors, layouts or restore counts.
     first: Option<Census>,
     passes: u8,
     /// The pairs that this pass has yet to compare.
@@ -71,7 +74,8 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// `actors` must have been known before the first census, so that none of them starts after it.
+    /// Starts a round with `actors` as candidates. The caller must list them before the first census, so that none of
+    /// them starts after it.
     pub(crate) fn new(actors: BTreeSet<Actor>, pairs: Vec<Pair>) -> Self {
         Self {
             dead: actors,
@@ -80,7 +84,7 @@ impl Round {
         }
     }
 
-    /// Takes a census that began after the last pass.
+    /// Evaluates a census, which must have begun after the last pass, and returns the next step.
     pub(crate) fn counted(&mut self, census: &Census) -> Next {
         let first = self.first.get_or_insert_with(|| census.clone());
         let state = |(node, it): (&NodeId, &Presence)| (*node, it.actor, it.layout, it.restored);
@@ -106,7 +110,7 @@ impl Round {
         Next::Pass
     }
 
-    /// Follows anti-entropy. Only a comparison that began during this pass counts.
+    /// Records anti-entropy's progress on a pair. Only a comparison that began during this pass counts.
     pub(crate) fn note(&mut self, pair: Pair, progress: Progress) {
         let Some(last) = self.pending.get_mut(&pair) else {
             return;

@@ -31,6 +31,7 @@ pub struct HintBook {
     names: BTreeMap<Name, HintId>,
     /// The locations whose hints have changed since the last [`Self::take_changed`].
     pub(super) changed: BTreeSet<HintPlace>,
+    /// The delivery queue of each recipient.
     pub(super) lanes: BTreeMap<NodeId, Lane>,
     pub(super) flights: BTreeMap<Delivery, InFlight>,
     pub(super) bytes: u64,

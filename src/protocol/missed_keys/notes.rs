@@ -22,6 +22,7 @@ pub const BATCHES_MAX: usize = 4;
 #[derive(Debug)]
 pub(super) struct Sent {
     pub(super) batch: Batch,
+    /// The sequence number of the batch's last note.
     up_to: u64,
     is_acknowledged: bool,
 }

@@ -21,6 +21,7 @@ struct OwnerReplay {
     queue: NoteQueue,
     /// Notes that arrived out of order or twice.
     late: BTreeMap<u64, (Place, Box<[u8]>)>,
+    /// The key notes up to this sequence number have been removed.
     forgotten: u64,
     partitions: BTreeMap<PartitionId, u64>,
     partitions_forgotten: BTreeMap<PartitionId, u64>,

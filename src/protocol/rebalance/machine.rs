@@ -25,6 +25,7 @@ pub struct Transition {
     current: Option<Progress>,
     /// The progress that it last announced.
     announced: Option<Progress>,
+    /// The ticket of the outstanding `Effect::Settle`. The node announces no progress until it completes.
     settling: Option<u64>,
     tickets: u64,
     sync: Option<Sync>,
@@ -116,6 +117,8 @@ impl Transition {
         self.evaluate(world, effects);
     }
 
+    /// Takes every step that the members' announcements allow: updates the live layouts, switches reads, requests syncs
+    /// and announces this node's progress.
     fn evaluate(&mut self, world: &World<'_>, effects: &mut Vec<Effect>) {
         let Some(mut current) = self.current.or_else(|| initial_progress(self.me, world)) else {
             return self.watch(world, effects);
@@ -238,6 +241,8 @@ impl Transition {
         (self.me, self.announced)
     }
 
+    /// Requests the partition syncs for `newest` once all members have acknowledged it, and sets `synced` when none is
+    /// left.
     fn synchronise(&mut self, world: &World<'_>, newest: &Arc<Layout>, effects: &mut Vec<Effect>) {
         let Some(current) = self.current.as_mut() else {
             return;

@@ -17,9 +17,11 @@ const REQUESTED_MAX: usize = crate::protocol::partition_sync::RUNNING_MAX;
 pub(super) struct Sync {
     pub(super) to: LayoutId,
     pub(super) ticket: u64,
+    /// The partitions that still need syncs.
     pub(super) left: Wanted,
     /// The peers that each partition has been synced with.
     pub(super) done: BTreeMap<PartitionId, Vec<NodeId>>,
+    /// The syncs that were requested and have not ended.
     pub(super) asked: BTreeSet<(PartitionId, NodeId)>,
     /// The nodes that have received this node's outgoing partitions.
     pub(super) given: BTreeSet<NodeId>,

@@ -58,6 +58,7 @@ pub fn wanted(old: &Layout, new: &Layout, me: NodeId, w: u8) -> Wanted {
     wanted
 }
 
+/// The number of other old owners from which `me` must fetch a partition that it owns in `new`.
 fn partners(old: &Layout, new: &Layout, partition: PartitionId, me: NodeId, w: usize) -> usize {
     let (old_n, new_n) = (old.replicas(), new.replicas());
     let old_w = w.clamp(1, old_n);

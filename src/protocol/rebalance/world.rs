@@ -53,7 +53,8 @@ pub(super) fn orphans_partitions(world: &World<'_>, read: LayoutId) -> bool {
     theirs.any(|partition| !is_left(newest, partition) && is_left(read, partition))
 }
 
-/// The oldest layout that a member may still read, and all newer ones.
+/// The oldest layout that a member may still read, and all newer ones. `reads` is the number of the layout that this
+/// node reads.
 pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>> {
     let is_read = |place: usize| {
         let from = world.layouts.get(place..).unwrap_or_default();

@@ -14,6 +14,7 @@ use crate::types::{Hlc, NodeId, PartitionId};
 pub(super) struct Batch {
     claims: BTreeMap<(NodeId, Hlc), Partitions>,
     kept: BTreeMap<(NodeId, Hlc), Partitions>,
+    /// By claimant and claim time: the yielded partitions, and the subset that this node was coordinating.
     yields: BTreeMap<(NodeId, Hlc), (Partitions, Partitions)>,
     promises: BTreeMap<NodeId, BTreeMap<Epoch, Partitions>>,
     foreign: BTreeMap<NodeId, Partitions>,

@@ -1,4 +1,8 @@
 //! Handles seat events from other nodes: claims, yields, promises, foreign writes and partition syncs.
+//!
+//! A *claim* asks to coordinate a partition under a new epoch. An owner grants it with a *yield*, and thereby
+//! *promises* that epoch: it refuses earlier claims from then on. A *foreign* write is one that a node other than the
+//! promised seat coordinated.
 
 use std::cmp::Ordering;
 
@@ -54,8 +58,8 @@ impl Seats {
         }
     }
 
-    /// Keeps a claim for later if its node is considered down and the other owners can write. This node forwards nothing
-    /// to such a claimant, so after a yield its clients would have no seat for [`HOLD_MS`].
+    /// Defers a claim if the claimant is considered down and the other owners can write, and returns whether it did.
+    /// This node forwards nothing to such a claimant, so after a yield its clients would have no seat for [`HOLD_MS`].
     fn defer_claim(&mut self, at: StepTime, partition: PartitionId, epoch: Epoch) -> bool {
         let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
             return false;
@@ -69,7 +73,8 @@ impl Seats {
         is_deferred
     }
 
-    /// Handles the deferred claim of a node that is up again. One that it has not repeated may have been dropped.
+    /// Handles the deferred claim of a node that is up again. Ignores a claim that was not repeated within `RESEND_MS`,
+    /// because the claimant may have dropped it.
     pub(super) fn resume_claim(
         &mut self,
         at: StepTime,

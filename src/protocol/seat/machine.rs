@@ -240,7 +240,8 @@ impl Seats {
                 state.hold_until = None;
             }
             if let Some(claim) = state.claim.as_mut().filter(|_| resend) {
-                // The other owners have replaced this node, and defer its claim. It forwards to them meanwhile.
+                // If no owner has yielded since a stall, the others have replaced this node and are deferring its
+                // claim. It stops coordinating and forwards to them meanwhile.
                 claim.may_serve &= !claim.follows_stall || claim.yielded != 0;
                 let hlc = claim.hlc;
                 for to in state.waits_for(self.me, state.up(&self.down)) {

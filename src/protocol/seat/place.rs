@@ -163,6 +163,7 @@ impl SeatState {
         changed
     }
 
+    /// The node's bit in a mask over `order`, or 0 if it is not an owner.
     pub(super) fn bit(&self, node: NodeId) -> u32 {
         let index = self.order.iter().position(|owner| *owner == node);
         index.map_or(0, |index| 1 << index)
@@ -227,6 +228,7 @@ impl SeatState {
         }
     }
 
+    /// Whether this node must still wait before it claims.
     pub(super) fn holds(&self, now: MonoMs) -> bool {
         self.hold_until.is_some_and(|until| now < until)
     }

@@ -58,7 +58,7 @@ const ADJUST_MAX_MS: u64 = 10_000;
 pub enum Work {
     /// A page that this node compares with another owner.
     Exchange,
-    /// Records that another owner lacks, as its page has shown.
+    /// Sending the records that a peer lacks, in answer to a page of its partition sync.
     Answer,
     /// Hints and missed keys.
     Handoff,
@@ -92,6 +92,7 @@ pub struct Admission {
     /// Whether background work was scheduled since the last adjustment.
     worked: bool,
     adjusted_at: MonoMs,
+    /// The cumulative latency histogram at the last adjustment.
     answered: Durations,
     p99_us: Option<u64>,
     /// The average p99 latency without background work.
