@@ -72,6 +72,7 @@ impl Exchanger {
         }
     }
 
+    /// Steps the anti-entropy state machine and executes its effects. Tombstone GC also learns the results.
     fn compare(self: &Rc<Self>, input: Input) {
         let node = &self.worker.node;
         let at = Moment {

@@ -60,7 +60,7 @@ impl Sent {
 enum DeliveryState {
     /// A background task is reading or sending, and will report the next state.
     InBackground(oneshot::Receiver<DeliveryState>),
-    /// This peer must acknowledge all of these.
+    /// The operations are queued for this peer, which must acknowledge all of them.
     Awaited(NodeIndex, Operations),
     /// Merged on this node, and waiting for an fsync.
     Merged,
@@ -316,6 +316,7 @@ impl HandoffDriver {
         merged.for_each(|sent| sent.state = DeliveryState::Finished(is_kept));
     }
 
+    /// Merges a hint into the local keyspace. A hint already uses this node's actor indexes, so they map to themselves.
     fn absorb(&self, hint: &Hint) -> Result<Absorbed, NotAbsorbed> {
         let node = &self.worker.node;
         let mut stage = self.worker.stage.borrow_mut();
@@ -341,6 +342,7 @@ impl HandoffDriver {
         }
     }
 
+    /// Queues a hint on the link to a peer, and returns the operation that the peer must acknowledge.
     fn push(&self, to: NodeIndex, named: Named<'_>, hint: &Hint) -> Option<Operations> {
         let mut stage = self.worker.stage.borrow_mut();
         let fanout = stage.fanout.as_mut()?;

@@ -51,7 +51,8 @@ pub(crate) struct Exchanger {
     /// The peer's floor at the start of each sync, with the local count of floor losses at that
     /// time.
     peer_floors: RefCell<BTreeMap<JobId, (Floor, u64)>>,
-    /// The syncs whose peer has different old entries in its floor.
+    /// The syncs that must send the full floor with each page. An offer normally replaces the floor's old entries with
+    /// a summary, which works only if the peer has the same old entries.
     unabridged: RefCell<BTreeSet<JobId>>,
     /// The ended syncs for missed lists, each with whether it succeeded.
     ended: RefCell<Vec<(NodeId, PartitionId, bool)>>,
@@ -276,6 +277,7 @@ impl Exchanger {
         node.keyspace.raise_floors(floors, lost);
     }
 
+    /// Reports a successful sync to the component that requested it.
     fn done(&self, partition: PartitionId, with: NodeId, purpose: Purpose) {
         match purpose {
             Purpose::Claim(claim) => {
@@ -288,6 +290,7 @@ impl Exchanger {
         }
     }
 
+    /// Reports the end of a repair to tombstone GC and to actor retirement. `done` is false if it was abandoned.
     fn repaired(&self, with: NodeId, partition: PartitionId, done: bool) {
         let mut rising = self.gc.rising.borrow_mut();
         rising.repaired(with, partition, done);

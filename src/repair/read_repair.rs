@@ -15,6 +15,7 @@ pub(crate) fn take_in(worker: &Rc<Worker>, from: NodeIndex) {
     }
 }
 
+/// Loads the key and merges the reply, and repeats both until the key has stayed in memory for the merge.
 async fn read(worker: Rc<Worker>, from: NodeIndex, answer: Late) {
     let mut hold = None;
     loop {
@@ -30,6 +31,7 @@ async fn read(worker: Rc<Worker>, from: NodeIndex, answer: Late) {
     }
 }
 
+/// Tries to merge the reply. Returns false if the key must be loaded again.
 fn is_over(worker: &Worker, from: NodeIndex, answer: &Late) -> bool {
     let mut plane = worker.plane.borrow_mut();
     let mut stage = worker.stage.borrow_mut();

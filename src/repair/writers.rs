@@ -1,7 +1,8 @@
 //! Finds out which actors have written a peer's versions of some keys.
 //!
-//! A repaired record carries the sender's floor, which tells the peer that its old versions are dead. Only the entries
-//! of their writers matter. Without this request, every record would carry one entry for each restart.
+//! A repaired record carries the sender's floor, which tells the peer that its old versions are dead. The peer needs
+//! only the floor entries of the actors that wrote those versions (the *writers*), so the sender asks for them first.
+//! Otherwise every record would carry one entry for each restart of a node.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +16,18 @@ use crate::worker::Worker;
 /// The keys of one request, which the peer loads as one batch.
 const REQUEST_KEYS: usize = 256;
 
-/// A longer key costs more to send twice than most floors.
+/// Longer keys are left out of the request: sending such a key twice costs more than sending most floors.
 const KEY_BYTES_MAX: usize = 1_024;
 
 /// For each key, its writers, or `None` if the peer could not load it.
 type Answer = Vec<Option<Vec<Actor>>>;
 
-/// The writers of the keys for which a peer has named them.
+/// The writers that a peer has reported, by key.
 #[derive(Default)]
 pub(super) struct Writers(BTreeMap<Key, Vec<ActorIndex>>);
 
 impl Writers {
-    /// Asks about the keys whose floors are long.
+    /// Requests the writers of those keys whose partition has a floor with many entries.
     pub(super) async fn ask<'k>(
         worker: &Worker,
         peer: NodeId,

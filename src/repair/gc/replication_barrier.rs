@@ -124,7 +124,7 @@ impl Barrier<'_> {
         tokio::time::timeout(within, reached).await.unwrap_or(false)
     }
 
-    /// Whether this node has all the partitions that it owns, and no data of others.
+    /// Whether this node has complete data for the partitions that it owns, and no data for any other partition.
     fn is_whole(&self) -> bool {
         let (node, view) = (&self.0.node, self.0.node.view.load());
         let is_left = |id| !view.route(id).kept() && node.keyspace.lock(id).is_used();

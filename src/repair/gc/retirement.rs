@@ -25,17 +25,21 @@ use crate::version::Floor;
 /// The interval between checks whether a pass is over.
 const POLL: Duration = Duration::from_millis(250);
 
+/// The state of the retirement driver.
 #[derive(Default)]
 pub(in crate::repair) struct Rounds {
     running: RefCell<Option<Round>>,
+    /// The earliest start of the next round, or 0 before the first check.
     next_ms: Cell<u64>,
-    /// The number of actors, the layout, and the numbers of lost floors and of floor entries, as of the last round.
+    /// The state at the start of the last successful round: the number of actors, the layout's number, the count of
+    /// floor losses and the number of floor entries. While it is unchanged, a round starts only if a record needs one.
     done_for: Cell<(usize, u64, u64, usize)>,
-    /// The members' actors in that round.
+    /// The actors that were still running in that round.
     living: RefCell<Vec<ActorIndex>>,
 }
 
 impl Rounds {
+    /// Passes anti-entropy's progress on these partitions to the running round, if there is one.
     pub(in crate::repair) fn note(
         &self,
         with: NodeId,
@@ -157,7 +161,8 @@ impl Exchanger {
         }
     }
 
-    /// Asks every node for its presence, and then waits until only owners hold the writes made so far.
+    /// Asks every member which actors can still write, and then checks that all earlier writes have reached their
+    /// owners and that no other node holds any. Returns `None` if a step fails.
     async fn census(&self, view: &View) -> Option<Census> {
         let node = &self.worker.node;
         let mut census = Census::from([(node.id, node.presence()?)]);
@@ -179,7 +184,8 @@ impl Exchanger {
         (is_delivered && self.is_stable(view)).then_some(census)
     }
 
-    /// Lets counters fold, and raises the retired actors' floors as far as records wait for them.
+    /// Applies the result of a round. Raises the retired actors' floors over the writes that records are waiting for,
+    /// and publishes the actors so that counters can fold their increments together.
     async fn retire(&self, mut retired: Retired) {
         let keyspace = &self.worker.node.keyspace;
         let retirement = &keyspace.floors.retirement;
@@ -198,7 +204,8 @@ impl Exchanger {
             keyspace.retiring(&floors);
             self.adopt_floors(&floors, retired.lost).await;
         }
-        // An actor without a floor may be known only from a backup, and a later backup may continue its runs.
+        // Leave out actors without a floor. Such an actor may be known only from a backup, and restoring a later backup
+        // may bring more of its increments.
         let actors: Floor = retired
             .actors
             .iter()

@@ -68,6 +68,8 @@ impl Exchanger {
         reply.and_then(|body| decode_hashes(&body).ok())
     }
 
+    /// Builds the partition's Merkle trees until they are complete or a disk read fails. An urgent build is not
+    /// throttled.
     async fn build(&self, partition: PartitionId, is_urgent: bool) {
         let node = &self.worker.node;
         let databases = node.config.load().client.databases;

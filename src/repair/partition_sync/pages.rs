@@ -31,6 +31,7 @@ pub(super) struct Page {
 }
 
 impl Exchanger {
+    /// Reads the first page of local digests in `stretch`, and passes it to the state machine.
     pub(super) async fn read(self: Rc<Self>, job: JobId, partition: PartitionId, stretch: Stretch) {
         if !self.is_urgent(job) {
             self.worker.node.turn(Work::Exchange).await;
@@ -66,6 +67,8 @@ impl Exchanger {
         self.step(Input::Read { job, offer });
     }
 
+    /// Sends a page and the local floor to the peer, and passes the answer to the state machine. An empty reply means
+    /// that the peer cannot expand the abridged floor, so the offer is repeated with the full one.
     pub(super) async fn offer(self: Rc<Self>, job: JobId, to: NodeId, offer: Offer) {
         let mut body = Vec::new();
         encode_offer(&offer, &mut body);

@@ -102,6 +102,7 @@ impl Repair {
         &dead - &left
     }
 
+    /// Merges the peer's "no record" and its floor into one key. Returns whether the key has no version left.
     async fn drop_if_dead(
         &self,
         partition: PartitionId,
