@@ -47,6 +47,7 @@ impl Control {
         }
     }
 
+    /// Executes one operator request. Only `Request::Plan` returns a plan.
     fn operate(&mut self, request: Request) -> Answer {
         match request {
             Request::Stage { node, wanted, now } => {
@@ -93,6 +94,7 @@ impl Control {
         Ok(None)
     }
 
+    /// Sets a fact (a gossiped last-writer-wins register) with a fresh timestamp.
     pub(super) fn set_fact(&mut self, (name, value): (Bytes, Bytes)) {
         let hlc = self.node.keyspace.tick(self.node.clock.wall());
         let change = Change::FactSet { name, value, hlc };
@@ -199,6 +201,7 @@ impl Control {
         replaced.filter(silent).collect()
     }
 
+    /// Computes the layout that the staged changes lead to, and its description for `RING PLAN`.
     fn plan(&self) -> Result<(Plan, Layout), String> {
         let changes = self.staged();
         let (newest, next) = (self.newest()?, self.next(&changes)?);
@@ -272,6 +275,7 @@ impl Control {
         Ok((plan, next))
     }
 
+    /// Describes a staged change for the operator.
     fn said(&self, node: NodeId, change: &Staged) -> String {
         let name = self.name(node);
         match change {
@@ -285,6 +289,7 @@ impl Control {
         }
     }
 
+    /// Lists the members of either layout, with their partition counts before and after the change.
     fn planned(&self, old: &Layout, new: &Layout) -> Vec<Planned> {
         let members = old.members().iter().chain(new.members());
         let ids: BTreeSet<NodeId> = members.map(|member| member.id).collect();

@@ -1,4 +1,5 @@
-//! The driver of `cluster.bootstrap_expect` (`membership/bootstrap.rs`).
+//! Creates a cluster from several nodes that start together. This is the driver of `cluster.bootstrap_expect`
+//! (`membership/bootstrap.rs`). A node proposes a *roster*, the list of first members, and the others vote on it.
 //!
 //! It runs before `join`, and only on a data directory without an identity. It ends when it has written the identity
 //! and the cluster state, as the founder or as an admitted node. The start then goes on like any restart.
@@ -67,7 +68,7 @@ pub(crate) async fn bootstrap(
     let listener =
         listener.map_err(|error| JoinError::Refused(format!("the peer port: {error}")))?;
     let voter = Rc::new(Voter::open(config, me)?);
-    // No vote is cast once the rounds have ended: this drops the listener and its connections.
+    // Leaving the `select!` drops the listener and its connections, so this node casts no vote after its last round.
     let admission = tokio::select! {
         biased;
         admission = run_rounds(config, clock, &voter, &local) => admission?,
@@ -85,6 +86,7 @@ pub(crate) async fn bootstrap(
     Ok(())
 }
 
+/// Polls the seeds until a cluster admits this node, or until this node may create one.
 async fn run_rounds(
     config: &Config,
     clock: &Clock,
@@ -122,7 +124,7 @@ async fn run_rounds(
     }
 }
 
-/// A new cluster whose first layout has the whole roster.
+/// Creates a cluster whose first layout includes every node of the roster.
 fn found(config: &Config, clock: &Clock, roster: Roster) -> Result<Admission, JoinError> {
     let (partitions, n) = (config.cluster.partitions, config.cluster.n);
     let members: Vec<_> = roster.iter().map(ring_member).collect();

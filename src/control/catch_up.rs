@@ -1,4 +1,5 @@
-//! Fetches the users from the peers at a start. The saved ones may include a user who has been deleted since.
+//! Fetches the ACL users from the peers at startup, before the node accepts clients. The node's saved state may include
+//! a user that was deleted while it was down. `membership/catch_up.rs` decides the steps.
 
 use tokio::sync::oneshot;
 

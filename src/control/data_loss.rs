@@ -37,7 +37,7 @@ impl Control {
         }
     }
 
-    /// Handles such a message about this node.
+    /// Handles a peer's report of this node's previous incarnation (see `send_last_incarnation`).
     pub(super) fn last_incarnation_received(&self, body: &[u8]) {
         // A later version may append fields.
         let (words, _) = body.as_chunks::<8>();

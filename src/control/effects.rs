@@ -1,4 +1,5 @@
-//! Executes the effects of the state machines in order. An effect waits until the state that it depends on is durable.
+//! Steps the gossip, failure detector and lifecycle state machines for the control task, and executes their effects in
+//! order. An effect waits until the state that it depends on is durable.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -121,6 +122,7 @@ impl Control {
         self.detect_at(self.now(), input);
     }
 
+    /// Steps the failure detector, and passes changes of reachability on to the seats and the routing table.
     pub(super) fn detect_at(&mut self, at: MonoMs, input: DetectorInput) {
         let mut effects = Vec::new();
         self.detector.step(at, input, &mut effects);
@@ -180,6 +182,7 @@ impl Control {
         effects
     }
 
+    /// Steps the lifecycle state machine and executes its effects.
     pub(super) fn live(&mut self, input: LifecycleInput) {
         for effect in self.decide(input) {
             match effect {
@@ -194,7 +197,7 @@ impl Control {
 }
                     self.node.shut_down(false);
                 }
-                // These need the connection that asked: `asked` carries them out.
+                // These occur only for a join request. `asked` executes them, because it has the connection.
                 LifecycleEffect::Admit { .. }
                 | LifecycleEffect::GiveUp { .. }
                 | LifecycleEffect::Answer { .. }
@@ -208,7 +211,7 @@ impl Control {
         }
     }
 
-    /// A node asks to be admitted.
+    /// Handles another node's join request, and sends the answer through `back`.
     pub(super) fn asked(&mut self, body: &[u8], back: &mpsc::Sender<Vec<u8>>) {
         let Ok(Message::Ask(entry)) = Message::decode(body) else {
             tracing::warn!("malformed join request");
@@ -252,7 +255,8 @@ impl Control {
         newest.is_some_and(|layout| layout.replicas() > 1) && self.node.config.load().cluster.w > 1
     }
 
-    /// The drained members. They do not also announce whether they have all their data.
+    /// The members that may lack data. Every drained member counts, because it does not also announce whether its data
+    /// is complete.
     fn resting(&self) -> BTreeSet<NodeId> {
         let drained = drained(self.gossip.state().facts());
         drained.into_keys().collect()

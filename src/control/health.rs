@@ -1,4 +1,7 @@
-//! Gives up seats while this node is impaired, and ranks other impaired nodes last.
+//! Moves seats away from *impaired* nodes, which are slow or have unreliable links.
+//!
+//! Each node judges its own health (`membership/health.rs`) and gossips the result. All nodes then rank an impaired
+//! owner after the healthy ones when they choose a seat.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,14 +14,14 @@ use crate::membership::{Capability, impaired, impaired_fact};
 const LATE: Duration = Duration::from_millis(25);
 
 impl Control {
-    /// The control task woke this long after its timer.
+    /// Records that the control task woke `by` after its timer was due.
     pub(super) fn woke_late(&mut self, by: Duration) {
         if by > LATE {
             self.health.waited_for_cpu(by.as_millis() as u64);
         }
     }
 
-    /// Announces a change of this node's health, and applies those of all nodes.
+    /// Gossips this node's health if it has changed, and ranks the owners again if any node's health has changed.
     pub(super) fn check_health(&mut self) {
         let waited_ms = self.node.stats.slow_commit_ms.swap(0, Relaxed);
         self.health.waited_for_disk(waited_ms);

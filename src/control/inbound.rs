@@ -12,7 +12,8 @@ use crate::types::{MonoMs, NodeId};
 const BUSY_MS: u64 = 200;
 
 impl Control {
-    /// Handles one frame. Gossip messages are appended to `gossip`.
+    /// Handles one frame. `back` replies on the connection that delivered it. Gossip messages are only appended to
+    /// `gossip`, so that the caller can handle them together.
     pub(super) fn frame(
         &mut self,
         from: NodeId,
@@ -67,7 +68,7 @@ impl Control {
                 self.detect(DetectorInput::Heard(known.id));
             }
             if asked != told.0 && asked > heard {
-                // The silence began with the request, up to one pulse ago.
+                // The wait for a reply began with the request, up to one polling interval ago.
                 let age_ms = self.node.mono_us().saturating_sub(asked) / 1_000;
                 let age_ms = age_ms.min(IDLE_PULSE.as_millis() as u64);
                 let at = MonoMs(self.now().0.saturating_sub(age_ms));

@@ -193,21 +193,25 @@ fn saved(known: Option<&Identity>, remembered: Option<&Memory>, id: NodeId) -> O
             .get(id)
             .map_or(Status::Joining, |entry| entry.status),
     });
-    // Data made before there were clusters: its node founded one of its own.
+    // An identity without saved state predates cluster support. Such a node is the founder of its own cluster.
     from_memory.or(known.map(|known| Saved {
         cluster: known.cluster,
         status: Status::Member,
     }))
 }
 
+/// The source of the node's identity.
 enum Outcome {
+    /// The data directory already has an identity.
     Known(Identity),
+    /// The node has just created or joined this cluster.
     Made {
         cluster: ClusterId,
         founded: Founded,
     },
 }
 
+/// Executes the lifecycle's effects until the node has a cluster. The control task then takes over the lifecycle.
 struct JoinDriver<'a> {
     config: &'a Config,
     clock: &'a Clock,
@@ -219,6 +223,7 @@ struct JoinDriver<'a> {
     founds: bool,
     /// The parameters of the cluster that answered last.
     founded: Option<Founded>,
+    /// This node's member entry, if it has just created or joined a cluster.
     described: Option<MemberEntry>,
     /// The lifecycle's latest message for the operator.
     message: Option<String>,
@@ -327,7 +332,7 @@ impl JoinDriver<'_> {
 /// The node as its settings describe it.
 pub(super) fn entry(config: &Config, id: NodeId) -> MemberEntry {
     let name = match config.node.name.as_str() {
-        // A name that outlives the disk lets the node take its former place.
+        // The peer address survives the loss of the disk, so the node can replace its former member entry.
         "" if config.cluster.bootstrap_expect > 0 => config.peer_address(),
         "" => default_name(id),
         name => name.to_owned(),

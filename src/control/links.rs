@@ -97,7 +97,7 @@ impl Outgoing {
         }
     }
 
-    /// Is there a connection?
+    /// Whether the connection is open.
     pub(super) fn stands(&self) -> bool {
         self.stands.load(Ordering::Relaxed)
     }
@@ -108,6 +108,8 @@ impl Outgoing {
     }
 }
 
+/// Keeps a connection to one member open: dials it, sends the queued `frames`, and redials after a failure or a change
+/// of path (direct or relayed).
 async fn talk(
     node: Arc<Node>,
     (to, address): (NodeId, String),
@@ -261,7 +263,8 @@ fn is_at_work(node: &Node) -> bool {
     now_us.saturating_sub(last_us) < AT_WORK_US && !node.stats.waits_for_disk(now_us)
 }
 
-/// Handles the complete frames in `bytes`. Returns false if the connection must close.
+/// Handles and removes the complete frames in `bytes`. `belongs` says whether the peer named a cluster in its
+/// handshake. Returns false if the connection must close.
 async fn heard(
     node: &Node,
     peer: NodeId,

@@ -98,7 +98,7 @@ pub(crate) struct Control {
     /// The members that rank last for seats because they are slow or unreliable.
     impaired: BTreeMap<NodeId, Impairment>,
     layouts: Layouts,
-    /// The layouts or the members' rebalance progress may have changed.
+    /// Whether `refresh_layouts` must run, because the layouts or the members' rebalance progress may have changed.
     look: bool,
     /// When this incarnation last refused writes.
     refused_at: Option<MonoMs>,
@@ -107,6 +107,7 @@ pub(crate) struct Control {
     indexes: Indexes,
     /// The inputs of the current routes.
     routed: Option<publish::Routed>,
+    /// The peers that the failure detector considers up.
     up: BTreeSet<NodeId>,
     links: BTreeMap<NodeId, Outgoing>,
     /// Members whose control connection has broken.
@@ -114,6 +115,7 @@ pub(crate) struct Control {
     /// Return paths on incoming connections. They are used while the peer is not a known member, or the outgoing
     /// connection is down.
     backs: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
+    /// The cluster state as saved on disk.
     memory: Memory,
     /// When to retry a failed save of the cluster state.
     keeps_at: MonoMs,
@@ -134,7 +136,7 @@ pub(crate) struct Control {
     told: BTreeMap<NodeId, (u64, u64)>,
     /// Poll at the [`PULSE`] rate until this time.
     busy_until: MonoMs,
-    /// The hybrid clock does not skip for a failed peer again before this time.
+    /// The earliest time at which `skip_unseen_timestamps` may skip again.
     skips_from: MonoMs,
 }
 
@@ -226,7 +228,7 @@ impl Control {
         }
     }
 
-    /// Where others send events.
+    /// A sender through which workers and connections report events to the control task.
     pub(crate) fn events(&self) -> mpsc::Sender<Event> {
         self.events.clone()
     }
@@ -278,6 +280,7 @@ impl Control {
         }
     }
 
+    /// Handles expired timers and polls the state that workers and commands share. Runs after every wake-up.
     fn tick(&mut self) {
         let now = self.now();
         let past = |deadline: Option<MonoMs>| deadline.is_some_and(|at| at <= now);
@@ -340,7 +343,8 @@ impl Control {
                 self.refresh_entry(peer);
                 self.detect(DetectorInput::Heard(peer));
                 if self.relays.contains_key(&peer) {
-                    // The outages were the direct link's, so the peer is probed and trusted at once.
+                    // The earlier outages were caused by the direct link. Reporting a restart makes the detector probe
+                    // and trust the relayed peer at once.
                     self.detect(DetectorInput::Restarted(peer));
                 }
             }
@@ -366,6 +370,8 @@ impl Control {
         }
     }
 
+    /// Sends a frame on this node's connection to the peer, or on the peer's own connection if that one is down. The
+    /// frame may be lost.
     fn send(&self, to: NodeId, kind: FrameKind, body: &[u8]) {
         let frame = links::framed(&self.node, kind, body);
         let link = self.links.get(&to);

@@ -24,13 +24,15 @@ impl Control {
         self.send(to, FrameKind::PROBE, &body);
     }
 
+    /// Whether the peer echoes a probe's time, so that this node can measure the round trip.
     fn times_probes(&self, peer: NodeId) -> bool {
         let view = self.node.view.load();
         let known = view.index_of(peer).and_then(|index| view.node(index));
         known.is_some_and(|known| known.capabilities.contains(Capability::LinkHealth))
     }
 
-    /// Probes the peers that the failure detector leaves alone because they answer other requests.
+    /// Probes busy peers to measure their round trips. The failure detector does not probe a peer that answers other
+    /// requests.
     pub(super) fn measure_links(&mut self) {
         let now = self.now();
         let all = self.round_trips.iter();
@@ -43,7 +45,7 @@ impl Control {
         }
     }
 
-    /// Takes a peer's probe, which its connection has answered already.
+    /// Records the health report in a peer's probe. The connection's task has already answered the probe.
     pub(super) fn probed(&mut self, from: NodeId, body: &[u8]) {
         self.detect(DetectorInput::Contacted(from));
         if let Some(&[outages, delay_percent, ..]) = body.get(TIME_BYTES..) {

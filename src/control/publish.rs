@@ -156,7 +156,7 @@ impl Control {
         self.node.handovers.note(&before, &next, now.0);
         let has_other_seats = next.has_other_seats(&before);
         if has_other_seats {
-            // The new seats have confirmed none of the reads so far.
+            // For client-side caching: the new seats have confirmed none of this node's earlier reads.
             self.node.note_unconfirmed_read();
         }
         let mut peers = before.nodes.iter().zip(&next.nodes);
@@ -173,7 +173,8 @@ impl Control {
         }
         self.node.view.store(Arc::clone(&next));
         if next.layout != before.layout {
-            // A copy that this node gives away is never repaired, and a client may have read it.
+            // Invalidate all client-side caches. A client may have read a stale copy that this node now gives away, and
+            // no repair of that copy would follow.
             self.node.keyspace.tracking.publish_all();
         }
         self.node.viewed.notify_waiters();

@@ -48,7 +48,7 @@ impl Layouts {
         self.transition.reads()
     }
 
-    /// The newest, in effect or not.
+    /// The newest committed layout, whether or not it is in effect.
     pub(super) fn newest(&self) -> Option<&Arc<Layout>> {
         self.kept.last()
     }
@@ -174,6 +174,7 @@ impl Control {
         self.commit(&next);
     }
 
+    /// Gossips this node's rebalance progress.
     fn say(&mut self, progress: &Progress) {
         let change = Change::FactSet {
             name: fact_name(self.node.id),
@@ -252,7 +253,7 @@ impl Control {
         ))
     }
 
-    /// Commits a layout for these members.
+    /// Computes and commits a layout for these members.
     pub(super) fn claim(&mut self, members: &[NodeId]) {
         let known = self.gossip.state().members();
         let Some(newest) = self.layouts.newest() else {

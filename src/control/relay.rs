@@ -106,7 +106,7 @@ pub(super) async fn choose_paths(
     }
 }
 
-/// A path that works, if there is one, and otherwise the direct one. Each round tries other relays.
+/// Returns a working path to the peer, or the direct path (`None`) if none works. Each `round` tries different relays.
 async fn search(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Path {
     let limit = Duration::from_millis(TRIAL_MS);
     if trial(node, to, None, limit).await {

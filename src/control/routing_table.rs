@@ -157,6 +157,8 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
     }
 }
 
+/// Builds a node's entry in the table. `member`: it is in the layout that reads use. `linked`: it is in any live
+/// layout.
 fn known(
     id: NodeId,
     entry: Option<&MemberEntry>,
@@ -231,6 +233,7 @@ impl Part {
         other.replicas() == self.owners.len() && theirs.all(|owner| self.owners.contains(&owner))
     }
 
+    /// The nodes whose acknowledgements count towards W in this layout.
     fn share(&self, indexes: &mut Indexes) -> Share {
         let chosen = self.chosen.iter().map(|target| indexes.of(target.node));
         let (own, to) = chosen.partition::<SmallVec<[NodeIndex; 3]>, _>(|to| *to == NodeIndex::ME);
@@ -242,6 +245,8 @@ impl Part {
     }
 }
 
+/// Computes a partition's seat, owners and write targets. Its *keepers* are its owners in all live layouts. Those that
+/// are not yet owners in the layout for reads are *coming*.
 fn route(
     partition: PartitionId,
     indexes: &mut Indexes,

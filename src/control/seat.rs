@@ -183,6 +183,8 @@ impl Control {
         }
     }
 
+    /// Waits in the background until every worker has sent its pending writes to the claimant `to`, and then reports
+    /// `ticket` to the control task.
     fn hand_over(&self, ticket: u64, partitions: &Partitions, to: NodeId) {
         for partition in partitions.iter() {
             // The lock is a barrier. Earlier holders used the old routing table and have queued their writes. Later

@@ -1,5 +1,7 @@
+//! Detects that a node and its seeds belong to different clusters.
+//!
 //! A node that was started once without a seed has founded a cluster of its own. If it is restarted with the seed of
-//! another cluster, it joins that cluster when it holds no keys. Otherwise both clusters report the conflict.
+//! another cluster and holds no keys, it joins that cluster. Otherwise both clusters report the conflict.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -13,7 +13,8 @@ use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::types::Hlc;
 
 impl Control {
-    /// At startup, applies the saved facts. A new cluster adopts this node's configuration instead.
+    /// At startup, applies the saved facts. If there are none and this node has just created the cluster (`begins`),
+    /// gossips the node's configuration as the first facts.
     pub(super) fn take_facts(&mut self, begins: bool) {
         self.node.facts.listen();
         if self
@@ -43,7 +44,7 @@ impl Control {
         let node = Arc::clone(&self.node);
         let mut hlc = Hlc::default();
         self.gossip_all(facts.into_iter().map(|(name, value)| {
-            // The parts of a library follow its first fact, and share its timestamp.
+            // A function library can span several facts. Its parts follow its first fact, and share that timestamp.
             if !name.starts_with(PART_PREFIX.as_bytes()) {
                 hlc = node.keyspace.tick(node.clock.wall());
             }

@@ -11,7 +11,7 @@
 use super::Control;
 use crate::types::{Hlc, MonoMs, WallMs};
 
-/// A smaller lead is covered by the time that passes between a write and its error.
+/// A clock that is ahead by less needs no correction: this much time passes between a write and its error reply.
 const LEAD_MS: u64 = 20;
 
 /// How far the clock skips: 16 million timestamps, and more than the time between two ticks of the control task.
@@ -27,7 +27,8 @@ const FOLLOW_MS: u64 = 60_000;
 const LEAD_MAX_MS: u64 = 60 * 60 * 1_000;
 
 impl Control {
-    /// Call when a peer is marked down, before this node takes over its seats.
+    /// Skips the timestamps that a failed peer may have used. Call it when the peer is marked down, before this node
+    /// takes over its seats.
     pub(super) fn skip_unseen_timestamps(&mut self) {
         let (last, now) = (self.node.keyspace.clock.last(), self.now());
         if last.wall().0 > self.node.clock.wall().0 + LEAD_MS && now >= self.skips_from {
@@ -37,7 +38,7 @@ impl Control {
         self.follow_silent_clocks();
     }
 
-    /// Call on every tick.
+    /// Keeps the hybrid clock ahead of the estimated wall clocks of recently failed peers. Call it on every tick.
     pub(super) fn follow_silent_clocks(&self) {
         let now_ms = self.node.mono_ms();
         let silent = self.links.keys().filter(|peer| !self.up.contains(peer));

@@ -13,16 +13,18 @@ use crate::membership::{Item, JoinAnswer, MemberEntry, Refusal};
 use crate::peer::dial::BOOTSTRAP;
 use crate::peer::{Class, DialError, FrameKind, HANDSHAKE_TIMEOUT, Header, Local, dial};
 
+/// The result of a round.
 pub(super) enum Polled {
     Admitted(Admission),
-    /// With the refusal of a member, if there was one.
+    /// No cluster admitted this node. Holds the round's replies, and a member's refusal if there was one.
     Ended(Round, Option<Refusal>),
 }
 
 /// What one address replied.
 enum Reply {
     Vote(Vote),
-    /// A member of a cluster, with its answer to the request to join. It gives none while the node must wait.
+    /// The node there already belongs to a cluster. Holds its answer to the join request, or `None` if no answer
+    /// arrived, as happens while this node must wait.
     Member(Option<Told>),
     Failed(String),
 }
@@ -106,6 +108,7 @@ fn silent(addresses: &[String], failures: &BTreeMap<String, String>) -> Vec<Stri
     failed.min_by_key(Vec::len).unwrap_or_default()
 }
 
+/// Sends one address the roster in `body`, or a join request if the node there already belongs to a cluster.
 async fn ask(address: &str, me: MemberEntry, local: &Local, body: &[u8]) -> Reply {
     let dialled = dial(address, local, Class::Control, BOOTSTRAP, HANDSHAKE_TIMEOUT).await;
     let (mut stream, established) = match dialled {

@@ -50,11 +50,12 @@ impl Voter {
         })
     }
 
-    /// A node with an identity never reads the file again, so a failure does no harm.
+    /// Deletes the saved vote. A node with an identity never reads the file again, so a failure does no harm.
     pub(super) fn remove_file(&self) {
         let _ = files::remove(&self.path);
     }
 
+    /// Returns whether this node grants its vote. It grants one only after saving it.
     fn vote(&self, proposer: NodeId, roster: &[MemberEntry]) -> bool {
         if !self.machine.borrow_mut().vote(proposer, roster) {
             return false;
@@ -66,7 +67,7 @@ impl Voter {
         saved.is_ok()
     }
 
-    /// A connection carries one request.
+    /// Answers the one request that a connection carries.
     async fn answer(&self, mut stream: Stream, proposer: NodeId) -> Option<()> {
         let (header, body) = receive(&mut stream, FrameKind::BOOTSTRAP).await?;
         let vote = Vote {

@@ -1,8 +1,9 @@
 //! Orders the effects of the seat machine.
 //!
-//! A yield must not be sent before the old seat's writes have reached the claimant. So the effects after a handover
-//! wait for the workers, in order and for a bounded time. A timeout is safe: the remaining writes are then acknowledged
-//! with a notice.
+//! A node that gives up a seat first sends its pending writes to the claimant (the *handover*), and then grants the
+//! claim (the *yield*). The yield must not overtake those writes. So the effects after a handover wait for the workers,
+//! in order and for a bounded time. A timeout is safe: the acknowledgements of the remaining writes then carry a notice
+//! that the seat has moved.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -58,6 +59,7 @@ pub struct Seating {
     seats: Seats,
     /// Effects that wait for the current handover.
     waiting: VecDeque<Effect>,
+    /// The ticket and the deadline of the running handover.
     handing: Option<(u64, MonoMs)>,
     tickets: u64,
 }
@@ -132,6 +134,7 @@ impl Seating {
         }
     }
 
+    /// Turns queued effects into actions, up to and including the next handover.
     fn go_on(&mut self, now: MonoMs, acts: &mut Vec<Act>) {
         while self.handing.is_none()
             && let Some(effect) = self.waiting.pop_front()
