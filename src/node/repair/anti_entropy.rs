@@ -34,7 +34,8 @@ const UNREADABLE: u64 = 1;
 #[derive(Debug, Default)]
 pub struct Hashes(Option<Box<Kept>>);
 
-/// The fields that every write needs come first, next to the tree's root, for cache locality.
+/// A Merkle tree and the progress of building it. The fields that every write needs come first, next to the tree's
+/// root, for cache locality.
 #[derive(Debug)]
 #[repr(C)]
 struct Kept {
@@ -147,6 +148,7 @@ impl Kept {
         of(&self.actors).unwrap_or(UNREADABLE)
     }
 
+    /// Copies the actor table's new entries into the cache.
     #[cold]
     fn meet(&mut self) {
         let table = self.table.lock();
@@ -156,7 +158,7 @@ impl Kept {
 
     #[inline]
     fn toggle(&mut self, token: Token, record: &[u8]) {
-        // A marker says that there is no record.
+        // An empty memtable entry only marks the key as absent, and has no digest.
         if !record.is_empty() {
             let digest = self.digest(|actors| digest_of(record, actors));
             let by = contribution(self.database, token, digest);
@@ -238,7 +240,7 @@ impl Partition {
         Some(&kept.tree)
     }
 
-    /// The hashes of one row below its root.
+    /// The hashes of one row of this partition's trees. Empty for a row of partition roots, or if the tree is missing.
     fn row(&self, row: Row) -> Vec<u64> {
         let of = |database: Database| self.tree(database);
         match row {

@@ -1,7 +1,8 @@
 //! Collection sync: the causal history of a collection.
 //!
 //! Two replicas of a large collection compare histories, so that they send only the missing elements
-//! (`protocol::collection_sync`).
+//! (`protocol::collection_sync`). This module reads and merges the local copy for them. *Heard* means a key's causal
+//! history joined with its partition's floor, and a *cell* is one element with its versions.
 
 use std::borrow::Cow;
 
@@ -45,7 +46,7 @@ impl Partition {
 }
 
 impl Keyspace {
-    /// Whether this node has seen everything that another copy has.
+    /// Whether this node has seen every write in `of`, the history of a peer's copy.
     ///
     /// `former` is the peer's floor for the time before its oldest version. It matters only if this node holds a
     /// version that old, which the peer may have deleted and collected. Returns true for a cold key, which is read
@@ -98,8 +99,8 @@ impl Locked<'_> {
         heard.unwrap_or_default().0
     }
 
-    /// The part of [`Self::heard`] that concerns the key: its clock, and the floor over its versions and the time
-    /// before them. Peers learn the rest of the floor much later.
+    /// The part of [`Self::heard`] that a sync must send: the key's own history, and the part of the floor that covers
+    /// its versions and the time before them. Peers learn the rest of the floor much later.
     pub fn news(&self, place: Place, key: &[u8]) -> History {
         let (ours, floor) = (self.cells(place, key), self.floor_at(place.partition));
         let mut news = ours.context(&floor);

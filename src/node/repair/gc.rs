@@ -1,6 +1,7 @@
 //! Tombstone garbage collection (GC): the watermarks of this node's partitions.
 //!
-//! This module raises, reports and drops the floors that `protocol::gc` computes.
+//! This module raises, reports and drops the floors that `protocol::gc` computes. A partition's *floor* maps each actor
+//! to the time up to which this node has seen all of that actor's writes. `repair/gc.rs` is the driver.
 //!
 //! Invariants:
 //!
@@ -57,7 +58,7 @@ impl Floors {
         }
     }
 
-    /// Other nodes have copies from now on.
+    /// Records that the node is no longer alone: other nodes have copies from now on.
     pub fn have_company(&self) {
         self.alone.store(false, Ordering::Release);
     }
@@ -66,7 +67,7 @@ impl Floors {
         self.alone.load(Ordering::Acquire)
     }
 
-    /// Whether every node has seen the older deletes. A node that has not may continue a deleted counter.
+    /// Whether every node has seen the older deletes. A node that has not may still increment a deleted counter.
     pub fn have_all_heard(&self) -> bool {
         self.is_alone() || self.all_there.load(Ordering::Relaxed)
     }
@@ -97,7 +98,8 @@ impl Floors {
         self.flushed.load_full().filter(|_| self.is_alone())
     }
 
-    /// How often floors were lost.
+    /// How often a partition has lost its floor. A caller reads this before it learns floors, and passes it to
+    /// `raise_floors`.
     pub fn lost(&self) -> u64 {
         self.lost.load(Ordering::Acquire)
     }

@@ -34,6 +34,7 @@ struct Machines {
     missed: MissedList,
     /// The missed lists have changed since they were last flushed.
     missed_changed: bool,
+    /// The number of the routing table that the machines last received, or 0 before the first step.
     view: u64,
 }
 
@@ -64,9 +65,9 @@ pub struct Kept {
     pub hint_bytes: u64,
     /// When the oldest hint was taken.
     pub oldest: Option<Hlc>,
-    /// Keys that it is known to lack.
+    /// The number of keys in the owner's missed list.
     pub missed_keys: u64,
-    /// Partitions that are to be exchanged with it.
+    /// The number of partitions that need a sync with the owner.
     pub missed_partitions: u64,
 }
 
@@ -177,7 +178,8 @@ impl Handoff {
         machines.missed_changed = true;
     }
 
-    /// Passes the time and the view to both machines, and returns their effects.
+    /// Passes the time, the routing table and the newly reachable peers (`up`) to both machines, and returns their
+    /// effects.
     pub fn step(&self, now: MonoMs, hlc: Hlc, view: &View, up: &[NodeIndex]) -> Due {
         let machines = &mut *self.0.lock();
         let mut due = Due::default();

@@ -27,6 +27,7 @@ const FILE: &str = "repairing";
 const TEXT: &str = "This node has lost data and is rebuilding from the other owners. dynamo removes this file \
     when it has finished.\n";
 
+/// The progress of a rebuild.
 #[derive(Debug, Default)]
 struct Lost {
     /// The partitions that have been rebuilt.

@@ -1,4 +1,7 @@
-//! The retired actors (`protocol::gc::retirement`), and what a round needs to know of this node.
+//! This node's shared state for retiring dead actors (`protocol::gc::retirement`).
+//!
+//! It holds the result of the last round, which lets counters fold the increments of retired actors together. It also
+//! answers the *census*, in which the node that runs a round asks every member which actors can still write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,21 +25,22 @@ pub(crate) struct Retired {
     /// The retired actors, each with the time of the first census.
     pub(crate) actors: Arc<Floor>,
     pub(crate) partitions: Partitions,
-    /// The result holds while the count of lost floors is this.
+    /// The value of `Floors::lost` at the start of the round. The result is invalid once that count changes.
     pub(crate) lost: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Retirement {
     pub(crate) retired: ArcSwapOption<Retired>,
-    /// The writes that keep a tombstone or a long history, because they are above their actor's floor.
+    /// For each actor, the latest write above its floor that forces a record to keep a tombstone or a long history.
     pub(crate) uncovered: Mutex<Floor>,
     /// The incoming connections, oldest first, each with the signal that closes it.
     connected: Mutex<Vec<(NodeId, Actor, Arc<Notify>)>>,
+    /// The number of records restored from backups. A change makes a running round fail.
     restored: AtomicU64,
 }
 
-/// Keeps an actor from being retired.
+/// The guard of one incoming connection. The peer's actor cannot be retired while the guard exists.
 pub(crate) struct Connected<'a>(&'a Retirement, Arc<Notify>);
 
 impl Connected<'_> {
@@ -62,7 +66,8 @@ impl Retirement {
         Connected(self, close)
     }
 
-    /// The connected actors. `None`: some have been replaced, and their connections are now closing.
+    /// The actors of the connected peers. If a restarted peer still has an old connection, signals it to close and
+    /// returns `None`.
     fn connected_actors(&self) -> Option<Vec<Actor>> {
         let connected = self.connected.lock();
         let (mut latest, mut are_current) = (BTreeMap::new(), true);
@@ -80,8 +85,8 @@ impl Retirement {
         self.restored.fetch_add(1, Relaxed);
     }
 
-    /// Asks for `floor` to be raised over `history`. An actor without an entry may be known only from a backup, so it
-    /// gets none.
+    /// Asks the next round to raise `floor` until it covers `history`. Skips an actor that has no entry in `floor`,
+    /// because that actor may be known only from a backup.
     pub(in crate::node) fn want_covered(&self, history: &History, floor: &Floor) {
         let mut uncovered = self.uncovered.lock();
         for (actor, interval) in history.iter() {
@@ -93,7 +98,8 @@ impl Retirement {
 }
 
 impl Node {
-    /// This node's answer to a census. `None`: it has lost writes, drops evicted copies, or is closing connections.
+    /// This node's answer to a census. Returns `None` if the node has lost writes, evicts keys, or is still closing old
+    /// connections.
     pub(crate) fn presence(&self) -> Option<Presence> {
         let keyspace = &self.keyspace;
         if keyspace.is_forgetful() || keyspace.eviction.is_on() {
@@ -113,12 +119,14 @@ impl Node {
 }
 
 impl Locked<'_> {
-    /// The writes whose counter runs may be folded in this partition.
+    /// The retired actors whose increments a counter in this partition may fold together, each up to a time. `None` if
+    /// folding is not safe now.
     pub(in crate::node) fn retired(&self, partition: PartitionId) -> Option<Arc<Floor>> {
         let (floors, view) = (&self.keyspace.floors, &self.stage.fanout.as_ref()?.view);
         let guard = floors.retirement.retired.load();
         let retired = guard.as_deref()?;
-        // An owner that is down or stopping may return with an older release, whose merge would prefer the unfolded carrier.
+        // An owner that is down or stopping may return with an older release, whose merge would prefer the unfolded
+        // form of the counter.
         let is_staying =
             |owner| view.is_reachable(owner) && view.node(owner).is_some_and(|it| !it.drained);
         let are_all_there = view.route(partition).keepers().all(is_staying);
