@@ -5,8 +5,8 @@ use crate::node::Node;
 use crate::tls::Expiry;
 
 impl Node {
-    /// Reads the certificates and the secret files again. Open connections are not affected. If any file is wrong, the
-    /// node keeps all that it has.
+    /// Reads the certificates and the secret files again. Open connections are not affected. If any file is invalid,
+    /// the node keeps all its previous certificates and secrets.
     pub(crate) fn reload_files(&self) {
         let _one_at_a_time = self.changing.lock();
         let mut config = self.config.load().as_ref().clone();

@@ -1,7 +1,10 @@
 //! The last contact with each peer, for the failure detector.
 //!
-//! Workers record the times of requests and replies here. That costs two atomic stores per group, instead of a message
-//! to the detector.
+//! Workers record the times of requests and replies here, and the control task polls them. That costs two atomic stores
+//! per commit group, instead of a message to the detector.
+//!
+//! The module also tracks each peer's incarnation (one run of its process, identified by its actor), and whether the
+//! control task has stalled.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,6 +16,7 @@ use crate::types::{Actor, Hlc};
 /// The number of slots, which exceeds the size of any cluster.
 const NODES: usize = 4_096;
 
+/// The contact times and incarnations of one peer.
 #[derive(Debug, Default)]
 struct Pulse {
     asked_us: AtomicU64,

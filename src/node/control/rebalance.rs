@@ -49,6 +49,7 @@ pub struct Held {
 /// The state of this node's partition transfers.
 #[derive(Debug, Default)]
 pub struct Transfers {
+    /// The results of finished transfers, until the control task takes them.
     ended: Mutex<Vec<Input>>,
     /// The current report, and when it last changed.
     report: Mutex<Option<(Report, u64)>>,
@@ -60,7 +61,7 @@ pub struct Transfers {
 }
 
 impl Transfers {
-    /// An exchange has begun.
+    /// Records the start of a transfer.
     pub fn began(&self, partition: PartitionId, with: NodeId, now_ms: u64) {
         let running = Running {
             began_ms: now_ms,
@@ -90,7 +91,7 @@ impl Transfers {
         }
     }
 
-    /// An exchange has ended.
+    /// Records the end of a transfer, and queues its result `how` for the rebalance state machine.
     pub fn ended(&self, (partition, with): (PartitionId, NodeId), how: Input) {
         let mut running = self.running.lock();
         running.remove(&(partition, with));

@@ -1,4 +1,4 @@
-//! Events from workers for the seat machine.
+//! Queues events from the workers for the seat state machine, which the control task runs.
 //!
 //! The events are promises in acknowledgements, writes coordinated by non-seats, and finished partition syncs. They are
 //! merged, so the queue's size is bounded by the numbers of partitions and nodes. Each event gets a ticket, with which
@@ -15,9 +15,13 @@ use crate::types::{Hlc, NodeId, PartitionId};
 
 #[derive(Debug, Default)]
 struct News {
+    /// The latest epoch that each peer has reported as its promise for a partition.
     promised: BTreeMap<(NodeId, PartitionId), Epoch>,
+    /// The nodes that coordinated a write without being the seat, with the latest epoch of those writes.
     foreign: BTreeMap<(NodeId, PartitionId), Option<Epoch>>,
+    /// The synced partitions, by claim and peer.
     exchanged: BTreeMap<(Hlc, NodeId), Partitions>,
+    /// The last ticket issued.
     given: u64,
 }
 
@@ -25,11 +29,13 @@ struct News {
 #[derive(Debug, Default)]
 pub struct SeatNews {
     news: Mutex<News>,
+    /// The last ticket that the published routing table reflects.
     taken: AtomicU64,
     wake: Notify,
 }
 
 impl SeatNews {
+    /// Adds an event with `put`, wakes the control task and returns the event's ticket.
     fn give(&self, put: impl FnOnce(&mut News)) -> u64 {
         let mut news = self.news.lock();
         put(&mut news);
@@ -61,7 +67,7 @@ impl SeatNews {
         })
     }
 
-    /// A partition was exchanged with a node, for a claim.
+    /// Reports that a partition's sync with a peer, which the seat claim `claim` needed, has finished.
     pub fn exchanged(&self, claim: Hlc, partition: PartitionId, with: NodeId) -> u64 {
         self.give(|news| {
             let partitions = news.exchanged.entry((claim, with)).or_default();

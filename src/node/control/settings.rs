@@ -38,7 +38,9 @@ pub type Said = (Bytes, Bytes);
 /// Changes of cluster settings that commands have queued for the control task.
 #[derive(Debug)]
 pub struct Facts {
+    /// The changes that the control task has not taken yet.
     said: Mutex<Queue>,
+    /// The last ticket that the control task has handled.
     kept: watch::Sender<u64>,
     wake: Notify,
     /// A control task consumes the queue.
@@ -58,6 +60,7 @@ pub struct Facts {
 #[derive(Debug, Default)]
 struct Queue {
     facts: Vec<Said>,
+    /// The last ticket issued.
     given: u64,
 }
 
@@ -104,12 +107,12 @@ impl Facts {
         (std::mem::take(&mut said.facts), said.given)
     }
 
-    /// Records that all changes up to this ticket are persisted.
+    /// Records that the control task has applied all changes up to this ticket, and has tried to save them.
     pub fn kept(&self, ticket: u64) {
         self.kept.send_replace(ticket);
     }
 
-    /// Waits until the ticket's changes are persisted.
+    /// Waits until the control task has tried to save the ticket's changes. `is_unsaved` reports a failure.
     pub async fn until_kept(&self, ticket: u64) {
         // The sender lives as long as `self`, so this cannot fail.
         let _ = self.kept.subscribe().wait_for(|kept| *kept >= ticket).await;

@@ -1,7 +1,7 @@
 //! Drops a partition that this node no longer owns.
 //!
-//! The memtable is emptied at once, and the LSM tree with the next ingestion. A log entry keeps recovery from restoring
-//! the data.
+//! The memtable is emptied at once, and the LSM tree at the next flush. A log entry keeps recovery from restoring the
+//! data.
 //!
 //! Invariant: a node releases a partition only if it owns it in no live layout, and has synced all its data to the
 //! owners (`protocol::rebalance`).
@@ -51,8 +51,8 @@ impl Partition {
             emptied.push(space);
         }
         free(emptied);
-        // A later write's history must not claim the dropped dots. If this incarnation wrote nothing here, none of them
-        // are its own.
+        // A later write's history must not cover the dropped dots, or it would supersede them. If this incarnation
+        // wrote nothing here, none of them are its own.
         if self.spaces().any(|(_, space)| space.newest > Hlc(0)) {
             self.last_dropped = Some(last);
         }
