@@ -3,6 +3,8 @@
 //! The interval may extend down to the actor's previous one only if this node has held the record continuously since
 //! then. Otherwise it could cover an earlier write by this actor that was acknowledged and now exists only on other
 //! nodes. That write would appear superseded (counterexamples F1b, F1c, G9).
+//!
+//! `docs/internals/counterexamples.md` describes each counterexample.
 
 use super::{Dot, History, Interval};
 use crate::types::{ActorIndex, Hlc};

@@ -1,7 +1,8 @@
-//! Names the old entries of a floor by a hash, so that they need not be sent to an owner that has the same.
+//! Summarizes the old entries of a floor (GC watermark) as one hash. A node sends the hash in their place, and an owner
+//! with the same entries restores them from its own floor.
 //!
-//! A floor has an entry for every actor that its partition has had. Those of dead actors stop changing, and become equal
-//! on all owners.
+//! A floor has an entry for every actor that its partition has had. Those of dead actors stop changing, and become
+//! equal on all owners.
 
 use std::hash::Hasher;
 
@@ -10,10 +11,11 @@ use siphasher::sip::SipHasher13;
 use super::{ActorTable, Floor};
 use crate::types::Hlc;
 
-/// The latest entries, which may still differ between owners: those of the running actors and their predecessors.
+/// A summary leaves out this many of the latest entries. They belong to the running actors and their predecessors, and
+/// may still differ between owners.
 const RECENT_ENTRIES: usize = 8;
 
-/// Stands for the entries of a floor that end at or before `until`.
+/// The hash of the entries of a floor that end at or before `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Summary {
     pub(crate) until: Hlc,
@@ -55,7 +57,8 @@ impl Summary {
         }
     }
 
-    /// Divides a floor into the summarized entries and the rest. `None`: its old entries are different ones.
+    /// Divides a floor into the summarized entries and the rest. Returns `None` if its old entries do not match the
+    /// hash.
     pub(crate) fn split(self, floor: &Floor, actors: &ActorTable) -> Option<(Floor, Floor)> {
         let part = |is_old: bool| -> Floor {
             floor
