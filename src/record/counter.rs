@@ -102,6 +102,7 @@ impl ActiveRun<'_> {
         self.to(kind).minus(from)
     }
 
+    /// The number that the run has reached: its starting number plus its increments.
     fn to(&self, kind: Kind) -> Number {
         let value = self.version.value.as_deref().unwrap_or_default();
         Number::read(kind, value).unwrap_or(Number::from_bits(kind, self.run.from))
@@ -121,7 +122,7 @@ impl ActiveRun<'_> {
     }
 }
 
-/// The latest version of each run, except for runs that a note or a mark covers entirely.
+/// The latest version of each run, except for runs that a note or a fold mark (`fold.rs`) covers entirely.
 fn active_runs(versions: &[Version]) -> SmallVec<[ActiveRun<'_>; 2]> {
     let seen = || {
         versions
@@ -207,8 +208,9 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
     read
 }
 
-/// The versions of a hash field without the values that HEXPIRE or HPERSIST wrote and that have lost to another. The
-/// increments in those sums count again. `None`: there is no such value.
+/// HEXPIRE and HPERSIST write a counter's sum as a new value. This returns a hash field's versions without the sums
+/// that have lost under `lww`, so that the increments in them count again. Returns `None` if those commands wrote none
+/// of the versions.
 fn without_hidden_sums(kind: Kind, versions: &[Version], actors: &ActorTable) -> Option<Versions> {
     let is_retimed = |version: &Version| version.stamp != version.dot.hlc;
     if kind != Kind::Hash || !versions.iter().any(is_retimed) {

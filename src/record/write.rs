@@ -179,7 +179,8 @@ impl Record {
         true
     }
 
-    /// Ranks a string version at `stamp`, if there is one. No other node and no log may have the version yet.
+    /// Sets the `lww` stamp of the string version `dot`, if `stamp` is given. The version must not yet have reached the
+    /// commit log or another node.
     pub(crate) fn backdate(&mut self, dot: Dot, stamp: Option<Hlc>) {
         if let Some(stamp) = stamp
             && let Some(cell) = self.cells.first_mut()
@@ -220,6 +221,7 @@ impl Record {
         counting.cloned().collect()
     }
 
+    /// Stores a new version. `gone` holds the counter versions that it supersedes, on whose runs it keeps notes.
     fn put(&mut self, mint: Mint, kind: Kind, element: Bytes, payload: Payload, gone: &Versions) {
         self.cover(mint);
         let mut version = payload.minted(mint.dot);

@@ -8,7 +8,7 @@ use crate::version::{Dot, History};
 /// A string with one version and no counter state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plain<'a> {
-    /// The key's clock.
+    /// The key's causal history.
     pub history: History,
     /// Its one version.
     pub version: Simple<'a>,

@@ -35,7 +35,7 @@ const COUNTING: u8 = 2;
 /// The changes that a write makes to a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
-    /// What it adds to the key's clock.
+    /// The dots that the write adds to the key's causal history.
     pub history: History,
     /// The cells it changes, sorted. One without versions was removed.
     pub cells: Vec<Cell>,
@@ -154,7 +154,7 @@ impl Delta {
 /// The most common delta, read in place: one element with one plain version, which the history covers.
 #[derive(Clone, Debug)]
 pub struct Put<'a> {
-    /// What it adds to the key's clock.
+    /// The dots that the write adds to the key's causal history.
     pub history: History,
     /// The element's kind and name.
     pub cell: (Kind, &'a [u8]),

@@ -51,7 +51,7 @@ pub fn is_excerpt(bytes: &[u8]) -> bool {
 }
 
 impl Lack {
-    /// How many cells it asks for, at most.
+    /// The maximum number of cells that this request asks for.
     pub fn cells(&self) -> usize {
         match self {
             Self::Cells(cells) => cells.len(),
@@ -151,6 +151,7 @@ impl Collection {
         }
     }
 
+    /// Appends the elements of a requested range of places, and then the bounds within which they are complete.
     fn put_stretch(&self, lacking: &Lacking, out: &mut Vec<u8>) {
         let kind = lacking.kind;
         let ranks = |places| self.ranks_between(kind, places);
@@ -164,6 +165,7 @@ impl Collection {
         out.extend([from, to].into_iter().flat_map(u64::to_le_bytes));
     }
 
+    /// Appends the members of a requested score range, and then the bounds within which they are complete.
     fn put_span(&self, span: &Span, out: &mut Vec<u8>) {
         let ranks = |from: &Mark, to: &Mark| self.before_mark(from)..self.before_mark(to.max(from));
         let last = last_of(ranks(&span.from, &span.to), span.is_back, span.most);
@@ -327,6 +329,7 @@ fn last_of(mut ranks: std::ops::Range<usize>, is_back: bool, count: usize) -> Op
     }
 }
 
+/// Checks the format bytes. Returns the collection's kind and a reader of the remaining bytes.
 fn begin(bytes: &[u8]) -> Result<(Kind, Reader<'_>), CodecError> {
     let mut reader = Reader::new(bytes.strip_prefix(&BEGINNING).ok_or(CodecError::Unknown)?);
     Ok((take_kind(&mut reader)?, reader))

@@ -1,4 +1,5 @@
-//! The reads of common commands. They use packed elements as they are, without building a tree.
+//! Lookups and range reads for common commands such as HGET, SMEMBERS, LRANGE and ZRANGE. They read a packed collection
+//! directly, without building a tree of its elements.
 
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ use crate::types::WallMs;
 /// A name and its value.
 type Pair<'a> = (&'a [u8], &'a [u8]);
 
-/// An iterator that a reply can measure and read from either end.
+/// An iterator that knows its length and runs in both directions, as commands need to write an array reply.
 pub(crate) trait Listing: DoubleEndedIterator + ExactSizeIterator + Clone {}
 
 impl<I: DoubleEndedIterator + ExactSizeIterator + Clone> Listing for I {}
@@ -35,7 +36,8 @@ impl Collection {
         }
     }
 
-    /// All fields of a hash with their values: in insertion order if it keeps that, or else by hash.
+    /// All loaded fields of a hash with their values. A small hash lists them in insertion order, and any other in the
+    /// order of the names' hashes.
     pub(crate) fn fields(&self) -> impl Listing<Item = Pair<'_>> {
         let (kind, all) = (Kind::Hash, 0..self.here(Kind::Hash));
         if let Some(packed) = self.packed(kind) {
@@ -48,7 +50,7 @@ impl Collection {
         Either::Collected(pairs.into_iter())
     }
 
-    /// Those of a listing's fields that have not expired.
+    /// Removes the expired fields from a listing.
     #[inline]
     pub(crate) fn unexpired<'a, I: Listing<Item = Pair<'a>>>(
         &self,
@@ -97,7 +99,7 @@ impl Collection {
         Some(if kind == Kind::Set { name } else { value })
     }
 
-    /// The place and the position of the list element at `rank`.
+    /// The list element at `rank`, as its place (the 64-bit sort key) and its full position.
     #[inline]
     pub(crate) fn position_at(&self, rank: usize) -> Option<(u64, Brief)> {
         if let Some(packed) = self.packed(Kind::List) {
@@ -140,6 +142,7 @@ fn collected<'a, I: Iterator>(
     Either::Collected(items.into_iter())
 }
 
+/// A listing that was either collected in advance or is read lazily.
 enum Either<I: Iterator> {
     Collected(std::vec::IntoIter<I::Item>),
     Tree(I),

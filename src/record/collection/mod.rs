@@ -54,7 +54,10 @@ pub use write::dirty::{Changed, Unkept};
 /// The cluster-wide key of the hash function that orders elements.
 pub type ElementKey = [u8; 16];
 
-/// A hash, set, list, sorted set or stream in memory, with its causal history.
+/// A hash, set, list, sorted set or stream in memory, with its causal history (`clock`).
+///
+/// `single` holds the singleton cells, and `notes` tracks changed elements for the next flush and for an incremental
+/// delete. `miscount` is zero unless the simulator injects a bug.
 #[derive(Clone, Debug)]
 pub struct Collection {
     clock: History,

@@ -1,4 +1,5 @@
-//! What readers see of a collection.
+//! What readers see of a collection: its visible type, expiry time and digest, and its elements by rank. The type and
+//! expiry time can also be read from a stored header, without loading any element.
 
 use std::ops::Range;
 

@@ -243,6 +243,7 @@ impl<'m> StoredDigest<'m> {
         Ok(())
     }
 
+    /// Adds the dots that the flush marker does not cover to the digest. Returns whether there were any.
     fn take(&mut self, versions: &[Version]) -> bool {
         let dots = versions.iter().map(|version| version.dot);
         let mut any = false;
@@ -253,7 +254,7 @@ impl<'m> StoredDigest<'m> {
         any
     }
 
-    /// See [`Collection::digest`]. `None` if no element is live.
+    /// See [`Collection::digest`]. `None` if no element is live, and `Some(None)` if an actor is unknown.
     pub fn value(&self, actors: &[Actor]) -> Option<Option<u64>> {
         self.lives.then(|| self.digest.value(actors))
     }

@@ -16,10 +16,11 @@ use crate::record::{Cell, Kind, Record, Version};
 use crate::types::Hlc;
 use crate::version::{Dot, Floor, History};
 
+/// The value of `began` that identifies a mark.
 const MARK: Hlc = Hlc(1 << 62);
 
-/// The latest retired runs and notes stay as they are. If all disks were rolled back, their actors may have continued
-/// them, and a later backup can still bring those increments.
+/// This many of the latest retired runs and notes are not folded. If all disks were rolled back, their actors may have
+/// continued those runs, and restoring a later backup can still bring in the increments.
 const SPARED: usize = 3;
 
 impl Seen {
@@ -62,7 +63,8 @@ pub(super) fn last_mark(versions: &[Version]) -> Option<Dot> {
         .max()
 }
 
-/// These entries with a new mark in the place of earlier ones.
+/// Returns `entries` with a new mark at `dot`, which replaces any earlier mark. `origin` is when the first folded run
+/// began.
 pub(super) fn marked(mut entries: Vec<Seen>, dot: Dot, origin: Option<Hlc>) -> Box<[Seen]> {
     let mark = Seen {
         dot,
@@ -102,7 +104,8 @@ pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired:
     versions.insert(place, carrier);
 }
 
-/// The first of the `kept` runs, with the `folded` ones added to it. `None`: the runs cannot be divided there.
+/// Builds the carrier: the first of the `kept` runs, with the `folded` ones added to it. Returns `None` if the runs
+/// cannot be split at that point.
 fn carrier_of(
     kind: Kind,
     versions: &[Version],
@@ -203,7 +206,8 @@ fn fold_notes(versions: &mut Versions, retired: &Floor) {
 }
 
 impl Cell {
-    /// Whether a mark among `ours` would hide a run of this cell that their replica has never seen.
+    /// Whether a mark in the local versions `ours` would hide a run of this cell that the local replica has never seen.
+    /// `history` and `floor` are those of the local replica.
     pub(crate) fn has_run_hidden_by(
         &self,
         ours: &[Version],

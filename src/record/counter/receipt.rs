@@ -25,7 +25,7 @@ use crate::version::Dot;
 const RECEIPT: u64 = 1 << 63;
 const PERMANENT: u64 = 1 << 62;
 
-/// Names an intent on every node.
+/// Identifies an intent (the prepared writes of a transaction). It is the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IntentId(u64);
 
@@ -49,7 +49,7 @@ pub(crate) struct Receipt {
 }
 
 impl Seen {
-    /// The receipt that this entry is, if it is not a note on a run.
+    /// Decodes this entry as a receipt. Returns `None` for a note or a mark.
     pub(crate) fn receipt(&self) -> Option<Receipt> {
         let bits = self.began.0;
         (bits & RECEIPT != 0).then_some(Receipt {
@@ -78,7 +78,7 @@ impl Seen {
 pub(crate) struct Receipts<'a> {
     /// The receipt of this increment.
     pub(crate) new: Option<Receipt>,
-    /// Could a later seat still apply this intent, which this node has applied?
+    /// Given an intent that this node has applied, returns whether a later seat could still apply it again.
     pub(crate) is_unconfirmed: &'a dyn Fn(IntentId) -> bool,
 }
 
@@ -117,6 +117,7 @@ impl Receipts<'_> {
     }
 }
 
+/// The notes, marks and receipts of all versions.
 fn entries(versions: &[Version]) -> impl Iterator<Item = &Seen> {
     versions.iter().flat_map(|one| one.counts.seen.iter())
 }

@@ -1,8 +1,9 @@
-//! What a consumer group delivers next, and how it records deliveries and acknowledgements.
+//! Decides what a consumer group delivers next (XREADGROUP), and records deliveries and acknowledgements.
 //!
-//! Redis needs only the last delivered ID. Here a merge can add an entry with a smaller ID, so a group also keeps the
-//! spans of each run that it has delivered. An entry's span reaches back to the previous entry of its run, so an entry
-//! that this copy lacks leaves a hole. A gapless copy knows that its holes are empty, and closes them.
+//! Redis needs only the last delivered ID. Here a merge can add an entry with a smaller ID. So a group also records the
+//! ID ranges (*spans*) that it has delivered from each *run*, a sequence of entries by one writer. An entry's span
+//! reaches back to the previous entry of its run, so an entry that this replica lacks leaves a hole. A *gapless*
+//! replica has every write that precedes one that it holds. It knows that its holes are empty, and closes them.
 
 use super::spans::Span;
 use super::{Entry, EntryKey, Group, Header, Read, Stream};
@@ -29,7 +30,7 @@ impl Group {
         }
     }
 
-    /// The same group at another position. It forgets what it has delivered.
+    /// Returns the group at a new position, with no record of deliveries or acknowledgements.
     pub(crate) fn moved(&self, start: Id, entries_read: Option<u64>) -> Self {
         Self {
             resets: self.resets.saturating_add(1),
@@ -107,7 +108,8 @@ impl Group {
         if !is_gapless || self.start == self.last_delivered {
             return Ok(());
         }
-        // No entry up to this ID is left. The count may have cut off one that has the same ID as the last.
+        // All entries up to `done` are delivered. If `count` was reached, another run may still have an entry with the
+        // last ID.
         let done = match entries.last() {
             Some(last) if entries.len() == count => last.key.id.previous().unwrap_or_default(),
             _ => self.last_delivered,
@@ -140,7 +142,7 @@ impl Group {
         let mut span = match self.delivered.around(key) {
             Some(span) => span,
             None if key.id <= self.start => up_to(self.start),
-            // This copy has a claim of the entry, and lacks its delivery.
+            // This replica has received a claim of the entry, but not its delivery.
             None if beside.is_none() && self.resets == 0 => up_to(key.id),
             // After XGROUP SETID or XCLAIM FORCE the entry is still to be delivered.
             None => return,
@@ -163,7 +165,7 @@ impl Group {
         self.acknowledged.remove(Span { run, first, last });
     }
 
-    /// How many entries it has not read, as XINFO shows it. `None`: deletions make that unknown.
+    /// The number of entries that the group has not read, as XINFO shows it. `None` if deletions make it unknown.
     pub(crate) fn lag(&self, stream: Stream<'_>) -> Read<Option<i64>> {
         let progress = Progress::of(stream)?;
         let added = progress.totals.added;

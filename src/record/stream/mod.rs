@@ -9,6 +9,8 @@
 //!
 //! An entry is written once and never changed, so a concurrent write cannot bring back one that was removed.
 //! `docs/internals/streams.md` has the design. The formats are frozen by `tests/fixtures/stream_v1.hex`.
+//!
+//! A *run* is a sequence of entries that one writer has appended. It is unrelated to the runs of a counter.
 
 mod delivery;
 pub(crate) mod name;
@@ -24,9 +26,9 @@ pub(crate) use view::{Read, Stream};
 /// What a node may assume when it writes a stream. The executor of a transaction gets it from the seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Writer {
-    /// The owner of the runs that it begins.
+    /// The owner ID that the node records in the runs that it begins.
     pub(crate) owner: u64,
-    /// The run that it may continue.
+    /// The number of the run that the node may continue.
     pub(crate) run: Option<u64>,
     /// The local replica has no gaps: it has every write that precedes one that it holds.
     pub(crate) is_gapless: bool,

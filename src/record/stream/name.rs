@@ -110,13 +110,13 @@ pub(crate) fn entry(key: EntryKey) -> Name {
     key.append_to(Name::from_slice(&[ENTRY]))
 }
 
-/// Does this element state which other elements exist? A write gives it a later dot than those, so a replica that has
-/// it without them sees a gap in its clock.
+/// Whether the element is a run or a group, whose value implies that certain other elements exist. A write gives it a
+/// later dot than those elements, so a replica that has it without them sees a gap in its causal history.
 pub(crate) fn is_summary(name: &[u8]) -> bool {
     matches!(name.first(), Some(&(RUN | GROUP)))
 }
 
-/// The place of an element. It never decreases in the order of names.
+/// The place (64-bit sort key) of an element. A greater name never has a smaller place.
 pub(crate) fn place(name: &[u8]) -> u64 {
     match name {
         [ENTRY, id @ ..] => {

@@ -27,7 +27,7 @@ const COUNTS: u8 = 1;
 const BY_NAME: u8 = 2;
 const BY_ENTRY: u8 = 3;
 
-/// Each new message checks this many others for expiry, which removes those of producers that have gone.
+/// Each new message checks this many stored ones for expiry. That removes the messages of inactive producers.
 const SWEPT: u64 = 4;
 
 fn name(tag: u8, numbers: &[u128]) -> Name {
@@ -35,6 +35,7 @@ fn name(tag: u8, numbers: &[u128]) -> Name {
     PREFIX.into_iter().chain([tag]).chain(numbers).collect()
 }
 
+/// The three numbers in the name of a `BY_NAME` or `BY_ENTRY` element.
 fn numbers(name: &[u8]) -> Option<[u128; 3]> {
     let [first, second, third] = name.get(PREFIX.len() + 1..)?.as_chunks::<16>().0 else {
         return None;
@@ -61,7 +62,7 @@ pub(crate) fn content_name(words: &[&[u8]]) -> [u8; 16] {
     fingerprint(pairs.into_iter().flatten().copied()).to_be_bytes()
 }
 
-/// A message of one producer.
+/// Identifies a message by the fingerprints of its producer's ID and of its own ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Message {
     pub(crate) producer: u128,
@@ -76,7 +77,7 @@ impl Message {
         }
     }
 
-    /// The elements which record that it has become this entry.
+    /// The names of the two elements which record that this message was added as the entry `id`.
     pub(crate) fn elements(self, id: Id) -> [Name; 2] {
         [
             name(BY_NAME, &[self.producer, self.name, id.0]),
@@ -85,7 +86,7 @@ impl Message {
     }
 }
 
-/// How long a stream remembers a message, and how many of each producer.
+/// How long a stream retains a message for deduplication, and how many messages it retains per producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Window {
     pub(crate) seconds: u64,
@@ -96,7 +97,7 @@ impl Window {
     /// Redis's defaults.
     const DEFAULT: (u64, u64) = (100, 100);
 
-    /// As in Redis, a message is as old as the ID of its entry.
+    /// Whether the message of the entry `id` is still within the window. As in Redis, the ID gives its age.
     pub(crate) fn covers(self, id: Id, now_ms: u64) -> bool {
         now_ms.saturating_sub(id.ms()) / 1_000 < self.seconds
     }
@@ -149,7 +150,7 @@ impl<'c> Producers<'c> {
         Counts { added, duplicates }
     }
 
-    /// The entry that a message has become within the window.
+    /// The ID of the entry that this message added, if that is still within the window.
     pub(crate) fn entry_of(self, message: Message, now_ms: u64) -> Option<Id> {
         let (first, window) = (
             name(BY_NAME, &[message.producer, message.name]),

@@ -1,4 +1,5 @@
-//! Sets of entries, as ranges of IDs in each run.
+//! Sets of stream entries, stored as ID ranges per run (a sequence of entries by one writer). A consumer group uses
+//! them to record its delivered and acknowledged entries.
 
 use smallvec::SmallVec;
 
@@ -13,7 +14,7 @@ pub(super) struct Span {
     pub(super) last: Id,
 }
 
-/// Spans in order. None is empty, and no two of a run touch.
+/// Spans sorted by run and ID. None is empty, and no two of one run overlap or are adjacent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spans(SmallVec<[Span; 2]>);
 

@@ -111,10 +111,11 @@ impl Header {
     }
 }
 
-/// The entries that one writer has appended without losing its own earlier ones. Their IDs increase.
+/// A sequence of entries that one writer has appended, with increasing IDs. The writer may continue a run only while it
+/// has not lost its own earlier entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Run {
-    /// The process that may continue it.
+    /// Identifies the node process that may append to the run.
     pub(crate) owner: u64,
     pub(crate) first: Id,
     pub(crate) last: Id,
@@ -153,9 +154,10 @@ impl Run {
 /// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Group {
-    /// How often its position was set. Of two concurrent versions, the one with more resets replaces the other.
+    /// How often the position was reset, for example by XGROUP SETID. Of two concurrent versions, the one with more
+    /// resets replaces the other.
     pub(super) resets: u64,
-    /// It delivers no entry up to this ID.
+    /// The group delivers only entries after this ID.
     pub(super) start: Id,
     pub(crate) last_delivered: Id,
     pub(crate) entries_read: Option<u64>,
@@ -197,7 +199,7 @@ impl Group {
             (self, other)
         };
         joined.last_delivered = joined.last_delivered.max(later.last_delivered);
-        // Both may have counted the same entries.
+        // Both versions may have counted the same entries, so counts that differ become unknown.
         joined.entries_read = joined
             .entries_read
             .filter(|_| joined.entries_read == later.entries_read);
@@ -265,10 +267,11 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    /// A count of deliveries stops here.
+    /// The delivery count saturates at this value.
     pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
-    /// Every real delivery is later than this. Below it, a released entry stores its turn instead of a time.
+    /// Every real delivery time is above this value. An entry that XNACK has released stores a smaller number in
+    /// `delivered_ms`: its position among the released entries.
     const TURNS: u64 = 1 << 39;
 
     /// Whether XNACK has released it. It then has no consumer, and is idle enough for any claim.

@@ -1,7 +1,7 @@
-//! Reads of a stream.
+//! Reads the entries, groups and consumers of a stream from its collection, for the stream commands.
 //!
-//! A read that needs elements which are only on disk, or missing from an excerpt, fails and names them. So a command
-//! finds out what to load by making its own reads before it runs.
+//! A read fails if it needs elements that are only on disk or missing from an excerpt, and the error names them. So a
+//! command finds out what to load by trying its reads before it runs.
 
 use std::hash::Hasher as _;
 use std::ops::Range;
@@ -21,13 +21,14 @@ pub(crate) type Read<T> = Result<T, Lack>;
 
 const KIND: Kind = Kind::Stream;
 
-/// The places of one step are always loaded together.
+/// The mask of the low bits of a place. Places that differ only in these bits are always loaded together.
 const STEP: u64 = (1 << STEP_BITS) - 1;
 
 /// A collection of kind [`Kind::Stream`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stream<'c>(pub(crate) &'c Collection);
 
+/// A request to load about `cells` elements, starting at `place`.
 fn stretch(place: u64, is_back: bool, cells: usize) -> Lack {
     Lack::Stretch(Lacking {
         kind: KIND,
@@ -62,7 +63,7 @@ impl<'c> Stream<'c> {
             .elements_before(KIND, |at, other| (at, other) < bound)
     }
 
-    /// The elements from `first` on whose names begin with its first `shared` bytes.
+    /// Iterates from the name `first`, for as long as names share its first `shared` bytes.
     pub(super) fn starting(
         self,
         first: name::Name,
@@ -80,7 +81,7 @@ impl<'c> Stream<'c> {
         Some(self.0.element(KIND, name)?.value().bytes())
     }
 
-    /// The header alone, without what the runs add.
+    /// The stored header. Unlike `totals`, it excludes the last IDs and counts of the runs.
     pub(crate) fn header(self) -> Read<Header> {
         self.require(HEADER)?;
         Ok(Header::decode(self.value(&[HEADER]).unwrap_or_default()))
@@ -124,8 +125,8 @@ impl<'c> Stream<'c> {
         Ok(self.0.count(KIND) - self.0.elements_before(KIND, |at, _| at < first))
     }
 
-    /// The ranks of the entries between two IDs that are in memory without a gap from the starting end, and the place
-    /// of the gap if there is one.
+    /// The ranks of the consecutive loaded entries between two IDs, starting at `first`, or at `last` if `is_back`.
+    /// Also returns the place at which loading must continue, if the range is incomplete.
     fn loaded(self, (first, last): (Id, Id), is_back: bool) -> (Range<usize>, Option<u64>) {
         let (low, high) = (name::place_of_entry(first), name::place_of_entry(last));
         let start = if is_back { high | STEP } else { low & !STEP };
@@ -218,7 +219,7 @@ impl<'c> Stream<'c> {
             .collect())
     }
 
-    /// A group. Once it is read, all consumers and pending entries are in memory.
+    /// Reads a group. Success guarantees that all consumers and pending entries are in memory too.
     pub(crate) fn group(self, group: &[u8]) -> Read<Option<Group>> {
         self.require(PENDING)?;
         Ok(self.value(&name::group(group)).map(Group::decode))

@@ -21,7 +21,8 @@ pub(crate) const FIELD_DEADLINE_MAX: WallMs = WallMs((1 << 46) - 1);
 /// Logical bytes of an entry.
 pub(in crate::record::collection) const ENTRY_BYTES: usize = size_of::<Entry>() * 4 / 3;
 
-/// The kind of the element that an entry of the index by score names.
+/// The kind of element that an entry of the score index refers to: a hash field if the score is a deadline, and
+/// otherwise a sorted set member.
 pub(crate) fn indexed_kind(score: u64) -> Kind {
     if score <= FIELD_DEADLINE_MAX.0 {
         Kind::Hash
@@ -41,7 +42,7 @@ impl Span {
         Self::between(Mark::FIRST, after(now))
     }
 
-    /// Is it a span of deadlines, rather than scores?
+    /// Whether the span selects hash fields by deadline, rather than sorted set members by score.
     pub(in crate::record::collection) fn is_of_deadlines(&self) -> bool {
         self.to <= after(FIELD_DEADLINE_MAX)
     }
@@ -76,7 +77,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Has every element expired, in a collection of this many?
+    /// Whether every element has expired, in a collection that has `elements` of them.
     pub(in crate::record::collection) fn covers(self, elements: u64, now: WallMs) -> bool {
         self.count == elements && self.last <= now
     }
@@ -132,7 +133,7 @@ pub(in crate::record::collection) struct FieldIndex {
     unread: Option<Unread>,
     /// Entries that were added or removed since the last flush, in that order.
     moves: Vec<Indexed>,
-    /// When active expiry looks at the hash next.
+    /// When active expiry will next check the hash.
     check: Option<WallMs>,
 }
 
@@ -194,7 +195,8 @@ impl FieldIndex {
 }
 
 impl Collection {
-    /// Updates the index after a field's deadline has changed. A missing field has no deadline.
+    /// Updates the index after a field's deadline has changed. `None` means that the field has no TTL or does not
+    /// exist.
     #[cold]
     pub(in crate::record::collection) fn move_deadline(
         &mut self,
@@ -236,7 +238,7 @@ impl Collection {
         }
         let mut moves = std::mem::take(&mut index.moves);
         moves.sort_by(|a, b| (a.score, &a.member).cmp(&(b.score, &b.member)));
-        // The moves of one entry alternate, so an even number changes nothing.
+        // Additions and removals of one entry alternate, so an even number of them changes nothing.
         let by_entry = moves.chunk_by(|a, b| (a.score, &a.member) == (b.score, &b.member));
         let changed = by_entry.filter(|moves| moves.len() % 2 == 1);
         changed.filter_map(|moves| moves.last().cloned()).collect()
@@ -256,7 +258,7 @@ impl Collection {
         loaded.into_iter().chain(unread).reduce(Summary::join)
     }
 
-    /// Is it a hash whose fields have all expired? Then the key does not exist.
+    /// Whether this is a hash whose fields have all expired. Such a key does not exist for clients.
     #[inline]
     pub(crate) fn has_only_expired_fields(&self, now: WallMs) -> bool {
         let summary = self.field_deadlines();
@@ -307,7 +309,8 @@ impl Collection {
         })
     }
 
-    /// What must be read to know whether the key exists: a field that has not expired, unless there is certainly one.
+    /// What must be loaded to know whether the key exists. That takes one unexpired field, unless the summary or the
+    /// loaded fields already prove that there is one.
     #[inline]
     pub(crate) fn lacking_live_field(&self, now: WallMs) -> Option<Lack> {
         let unread = self.field_index.as_deref()?.unread.as_ref()?.summary();
@@ -321,7 +324,8 @@ impl Collection {
         self.lacking_deadlines(&live.limited(true, 1))
     }
 
-    /// When active expiry looks at the hash next. `None`: no field has ever had a TTL.
+    /// The time at which active expiry will next check the hash, for the caller to update. `None` if the hash has no
+    /// deadline index.
     pub(crate) fn field_check(&mut self) -> Option<&mut Option<WallMs>> {
         Some(&mut self.field_index.as_mut()?.check)
     }

@@ -14,13 +14,15 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Mint};
 
-/// The deadline in the expiry field of a version, which may hold a creation time instead.
+/// Reads a version's `expiry` as a field deadline. Returns `None` if it holds a creation time instead (see
+/// `memory/order.rs`).
 #[inline]
 pub(in crate::record::collection) fn deadline(expiry: Option<WallMs>) -> Option<WallMs> {
     expiry.filter(|at| *at <= FIELD_DEADLINE_MAX)
 }
 
-/// The deadline of a counter: that of the value with the dot `shown`. Without a value, the latest of its runs.
+/// The deadline of a counter field: that of the value with the dot `shown`. If the field has only runs of increments,
+/// it expires with the last of them, or never if one has no deadline.
 pub(in crate::record::collection) fn deadline_of_counter(
     versions: &[Version],
     shown: Dot,
@@ -56,10 +58,11 @@ impl Collection {
         self.set_cell(Kind::Hash, field, versions, &ActorTable::default());
     }
 
-    /// Replaces the values of a field by one version with this deadline. `known` gets the dots that the field had.
+    /// HEXPIRE, HPERSIST: replaces the values of a field by one version with the deadline `at`. Calls `known` with each
+    /// dot that the field had.
     ///
-    /// The new value of a counter is its sum, but the runs stay. So two such writes on different nodes lose no
-    /// increment, and neither does one that meets the removal of the runs.
+    /// For a counter, the new value is the current sum, but the runs of increments stay. So no increment is lost if
+    /// another node concurrently makes the same kind of write, or removes the runs.
     pub(crate) fn retime_field(
         &mut self,
         (field, at): (&[u8], Option<WallMs>),

@@ -32,7 +32,7 @@ pub(in crate::record::collection) struct Unloaded {
     pub(in crate::record::collection) scores: LoadedScores,
     /// The number of unloaded cells before each landmark.
     pub(in crate::record::collection) landmarks: Landmarks,
-    /// Which elements are drawn next.
+    /// The state of random sampling.
     pub(super) deck: Deck,
     /// A random number that identifies this load of the collection into the memtable.
     serial: u64,

@@ -24,7 +24,7 @@ pub const MOST_CELLS: usize = 16_384;
 /// The part of a collection that a command needs, in addition to its type, size and expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// Nothing.
+    /// Only the header.
     Head,
     /// The number of fields of a hash, without those that have expired.
     Len,

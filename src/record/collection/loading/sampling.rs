@@ -11,8 +11,8 @@ use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 use crate::record::collection::Collection;
 
-/// Up to this many cards are turned over before the first draw. A cut is biased towards an element that follows a wide
-/// gap.
+/// The bound on the random number of cards that are turned over before the first draw. This offsets the bias of a cut,
+/// which favours an element that follows a wide gap between hashes.
 const PASSED_MAX: usize = 64;
 
 /// The sampling state of one collection.
@@ -35,6 +35,7 @@ impl Deck {
         }
     }
 
+    /// The place at which the cards that are not yet turned over begin.
     fn next(&self) -> u64 {
         self.cut.wrapping_add(self.turned)
     }

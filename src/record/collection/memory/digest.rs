@@ -84,7 +84,7 @@ impl Digest {
         self.sums.iter().map(|sum| sum.first).min()
     }
 
-    /// Has an actor written anything that is live?
+    /// Whether any live dot belongs to `actor`.
     pub(in crate::record::collection) fn has(&self, actor: ActorIndex) -> bool {
         let mut live = self.sums.iter().filter(|sum| sum.times != 0);
         live.any(|sum| sum.actor == actor)

@@ -20,13 +20,13 @@ use crate::version::{ActorTable, Dot};
 /// State that most elements do not need.
 #[derive(Clone, Debug)]
 enum Extra {
-    /// Its one version has overwritten a hash field that was created at this time.
+    /// The only version has overwritten a hash field that was created at this time.
     Created(Hlc),
     /// Its one version is a hash field with a TTL.
     Expiring { stamp: Hlc, at: WallMs },
-    /// Its one version is a run of increments, without notes.
+    /// The only version is a run of increments, with no notes on other runs (see `record/counter.rs`).
     Run(Run),
-    /// Siblings, or more about its one version.
+    /// There are concurrent versions, or one version with metadata that fits no other variant.
     Siblings(Box<Siblings>),
     /// The visible value is a sum. Holds all versions, sorted by dot.
     Counted(Box<[Version]>),
@@ -34,6 +34,7 @@ enum Extra {
     Joined(Box<[Version]>),
 }
 
+/// The metadata of the `lww` winner, whose dot and value are in the `Element`, and the versions that lost.
 #[derive(Clone, Debug, Default)]
 struct Siblings {
     /// The winner's stamp, if it is not its dot's.
@@ -46,7 +47,8 @@ struct Siblings {
     others: SmallVec<[Version; 1]>,
 }
 
-/// A cell in memory, with its visible value precomputed: the `lww` winner plus any increments.
+/// A cell in memory, with its visible value precomputed: the `lww` winner plus any increments. Elements are ordered by
+/// `prefix` (their place), then by `name`.
 #[derive(Clone, Debug)]
 pub struct Element {
     prefix: u64,
@@ -233,7 +235,7 @@ impl Element {
         }
     }
 
-    /// Calls `take` with what the packed form stores of an element of this kind.
+    /// Converts the element to the input of the packed form, and passes that to `take`.
     pub(in crate::record::collection) fn with_packed<T>(
         &self,
         kind: Kind,

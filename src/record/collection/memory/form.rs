@@ -26,7 +26,7 @@ const LIST_ELEMENTS_MAX: usize = 128;
 /// An upper bound on a listpack's header plus the overhead of one element.
 const LISTPACK_OVERHEAD: usize = 16;
 
-/// Packed elements, and the tree of them if a reader has needed one.
+/// The elements of a packed collection. `tree` caches them as a tree once a reader has needed one.
 #[derive(Clone, Debug)]
 pub(in crate::record::collection) struct Small {
     pub(in crate::record::collection) packed: Packed,
@@ -89,7 +89,7 @@ impl Collection {
         Ok(collection)
     }
 
-    /// Lets a collection without elements begin in the packed form. A stream is never packed.
+    /// Makes a collection that has no elements yet use the packed form. A stream is never packed.
     pub(crate) fn begin_packed(&mut self, kind: Kind) {
         if self.is_plain() && kind != Kind::Stream {
             self.small = Some(Packed::new(kind).into());
@@ -116,7 +116,8 @@ impl Collection {
         self.small.is_some()
     }
 
-    /// Prepares a write to elements of this kind. True: they are packed. False: all elements are in trees.
+    /// Prepares a write to elements of `kind`. Returns true if the write can use the packed form. Otherwise moves any
+    /// packed elements into a tree and returns false.
     #[inline]
     pub(in crate::record::collection) fn stays_packed(&mut self, kind: Kind) -> bool {
         let Some(small) = &self.small else {
@@ -129,7 +130,7 @@ impl Collection {
         stays
     }
 
-    /// The elements as trees, to read them.
+    /// The elements as trees, for reading. A packed collection builds and caches its tree on the first call.
     #[inline]
     pub(in crate::record::collection) fn trees(&self) -> &[Box<Part>] {
         match &self.small {
@@ -167,10 +168,10 @@ impl Collection {
         }
     }
 
-    /// Converts a small collection to the packed form. False: it is not packed.
+    /// Converts a small collection to the packed form. Returns false if it cannot be stored as a packed record.
     #[inline]
     pub(crate) fn pack(&mut self) -> bool {
-        // These hold state that a record has no room for.
+        // A packed record cannot store a partial load, an incremental delete, an injected miscount or field TTLs.
         let is_busy = self.rest.is_some() || self.has_sieve() || self.miscount.get() > 0;
         if is_busy || self.field_deadlines().is_some() || !self.is_small() {
             return false;
@@ -196,6 +197,7 @@ impl Collection {
     }
 }
 
+/// Whether the elements are within the limits of the packed form.
 fn fits(part: &Part) -> bool {
     let mut elements = part.elements.iter();
     let encoding = match part.kind {

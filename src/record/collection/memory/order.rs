@@ -12,20 +12,20 @@ use crate::record::collection::Collection;
 use crate::record::{Kind, Version};
 use crate::types::{Hlc, WallMs};
 
-/// Expiry times of hash fields from here on are creation times.
+/// In a hash field, an `expiry` at or above this value encodes a creation time.
 const CREATED: u64 = 1 << 62;
 
-/// When the element that a write puts was created.
+/// How a write chooses the creation time of its element.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::record::collection) enum Created {
-    /// The time of the element that it replaces, or that of the write if there is none.
+    /// The creation time of the replaced element, or the time of the write if the element is new.
     Inherited,
     /// At this time.
     At(Hlc),
 }
 
 impl Created {
-    /// The time for the write with timestamp `now` over an element that was created at `before`.
+    /// The creation time for a write at `now`. `before` is the creation time of the element that it replaces.
     #[inline]
     pub(in crate::record::collection) fn resolve(self, before: Option<Hlc>, now: Hlc) -> Hlc {
         match self {
@@ -35,7 +35,8 @@ impl Created {
     }
 }
 
-/// The `expiry` of the version with timestamp `written` of a field that was created at `created`.
+/// Encodes a field's creation time as the `expiry` of a version written at `written`. Returns `None` if the time is not
+/// earlier than the write, or is too large to encode.
 #[inline]
 pub(in crate::record::collection) fn to_expiry(created: Hlc, written: Hlc) -> Option<WallMs> {
     (created < written && created.0 < CREATED).then_some(WallMs(CREATED + created.0))
@@ -61,7 +62,7 @@ pub(in crate::record::collection) fn created(versions: &[Version]) -> Option<Hlc
         if let Some(began) = version.counts.origin() {
             return began;
         }
-        // A field with a TTL has no room for the time, and takes that of its value.
+        // A field with a TTL needs `expiry` for its deadline, so the stamp of its value serves as creation time.
         let written = version.dot.hlc;
         let valued = Some(version.stamp).filter(|stamp| *stamp > Hlc(0));
         let created = from_expiry(Kind::Hash, version.expiry, written);
@@ -71,7 +72,8 @@ pub(in crate::record::collection) fn created(versions: &[Version]) -> Option<Hlc
 }
 
 impl Version {
-    /// The creation time and the value of a version that holds nothing else.
+    /// The version's creation time and value. `None` if it is a tombstone, or has a TTL, counter state or a stamp that
+    /// differs from its dot.
     #[inline]
     pub(in crate::record::collection) fn as_put(&self, kind: Kind) -> Option<(Hlc, &[u8])> {
         let is_put = self.stamp == self.dot.hlc && self.counts.is_none();
@@ -79,7 +81,7 @@ impl Version {
         Some((from_expiry(kind, self.expiry, self.dot.hlc)?, value))
     }
 
-    /// When a version of this kind expires.
+    /// The real expiry time of this version in a cell of `kind`. An encoded creation time does not count.
     pub(crate) fn expires(&self, kind: Kind) -> Option<WallMs> {
         let is_real = from_expiry(kind, self.expiry, self.dot.hlc).is_none();
         self.expiry.filter(|_| is_real)

@@ -28,7 +28,7 @@ pub(in crate::record::collection) struct Packed {
     bytes: Vec<u8>,
 }
 
-/// An element on its way into the packed form.
+/// An element to be encoded in the packed form.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::record::collection) struct New<'a> {
     /// Field, member or position.
@@ -36,7 +36,7 @@ pub(in crate::record::collection) struct New<'a> {
     /// The value that is shown.
     pub(in crate::record::collection) value: &'a [u8],
     pub(in crate::record::collection) stamps: Stamps,
-    /// Its encoded versions. Empty if the other fields say everything.
+    /// The encoded versions. Empty if the element has one plain version, which the other fields describe fully.
     pub(in crate::record::collection) versions: &'a [u8],
 }
 
@@ -177,7 +177,7 @@ impl Packed {
         self.len += 1;
     }
 
-    /// Removes the element that takes these bytes.
+    /// Removes the element that occupies the byte range `at`.
     pub(in crate::record::collection) fn remove(&mut self, at: Range<usize>) {
         self.bytes.drain(at);
         self.len -= 1;
@@ -197,6 +197,7 @@ impl Packed {
         (rank, offset)
     }
 
+    /// The byte offset at which a new element belongs in the stored order.
     fn offset_for(&self, new: New<'_>, key: &ElementKey) -> usize {
         let (_, offset) = match self.kind() {
             Kind::List => self.partition_point(|item| *item.full_name() < *new.name),

@@ -1,4 +1,5 @@
-//! The cells of one kind.
+//! A *part*: the elements of one data type in a collection that is not packed. A collection has several parts only
+//! after concurrent writes of different types.
 
 use bytes::Bytes;
 
@@ -148,6 +149,7 @@ impl Part {
         self.elements.remove(prefix, &scored.member)
     }
 
+    /// Removes an element that has left `elements` from the score index too, and passes it on.
     fn unscore(&mut self, old: Option<Element>) -> Option<Element> {
         if self.kind == Kind::SortedSet
             && let Some(old) = &old

@@ -76,6 +76,7 @@ pub(in crate::record::collection) fn decode_single(
     Ok(cells)
 }
 
+/// The logical size of a singleton cell.
 pub(super) fn single_bytes(cell: &Cell) -> usize {
     let of = |version: &Version| 64 + version.value.as_ref().map_or(0, Bytes::len);
     48 + cell.versions.iter().map(of).sum::<usize>()

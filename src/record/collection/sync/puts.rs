@@ -1,5 +1,5 @@
-//! The most common delta, read in place: it only puts elements, each with one version. A replica merges it without
-//! decoding it into a copy.
+//! The fast path for the most common delta, which only writes (*puts*) elements with one version each. A replica merges
+//! such a delta straight from its encoded bytes.
 
 use smallvec::SmallVec;
 
@@ -16,7 +16,7 @@ use crate::version::{Dot, History};
 /// A delta that only puts elements. The history covers every dot.
 #[derive(Clone, Debug)]
 pub(crate) struct Puts<'a> {
-    /// What it adds to the key's clock.
+    /// The dots that the delta adds to the key's causal history.
     pub(crate) history: History,
     pub(crate) kind: Kind,
     /// Sorted by name, and never empty.
@@ -89,10 +89,11 @@ impl PutElement<'_> {
 }
 
 impl Collection {
-    /// [`Self::merge`] of a delta whose dots no floor and no flush marker covers.
+    /// Like [`Self::merge`], for a delta whose dots no floor and no flush marker covers.
     ///
-    /// False: it needs the general merge, for example because its sender had not seen what it replaces. A tree is then
-    /// unchanged. A packed collection may be changed in part, and the caller must drop that copy.
+    /// Returns false if the delta needs the general merge, for example because its sender had not seen the version that
+    /// it replaces. A collection in tree form is then unchanged. A packed one may be partly changed, and the caller
+    /// must drop that copy.
     #[inline]
     pub(crate) fn take_puts(&mut self, puts: &Puts<'_>) -> bool {
         if is_planted(Wrong::ClockComesAlone) || puts.elements.len() > 1 && !self.is_packed() {

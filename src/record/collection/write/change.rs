@@ -58,7 +58,8 @@ impl Collection {
         }
     }
 
-    /// Ranks the element or TTL that was just put at `stamp`. No other node and no log may have it yet.
+    /// Sets the `lww` stamp of an element or TTL that was just written. The write must not yet have reached the commit
+    /// log or another node.
     #[cold]
     pub(crate) fn backdate(&mut self, (kind, name): (Kind, &[u8]), stamp: Hlc) {
         let mut versions = self.versions(kind, name);
@@ -230,7 +231,7 @@ impl Collection {
 
     /// Like [`Self::take`], for the element at `rank`.
     pub fn take_at(&mut self, kind: Kind, rank: usize, gone: impl FnMut(Dot)) -> Option<Element> {
-        // Only these are packed in the order of their trees.
+        // Only lists and sets have the same order when packed as in a tree, so only their ranks carry over.
         if matches!(kind, Kind::List | Kind::Set) && self.stays_packed(kind) {
             return self.take_packed(|packed| packed.iter().nth(rank), gone);
         }
@@ -264,6 +265,7 @@ impl Collection {
         Some(old)
     }
 
+    /// Updates the indexes, size and digest after an element was removed from its tree.
     fn taken(&mut self, kind: Kind, old: Element, gone: impl FnMut(Dot)) -> Element {
         self.notes.note(kind, old.shared());
         if kind == Kind::SortedSet {
@@ -280,6 +282,7 @@ impl Collection {
         old
     }
 
+    /// Removes the dots of a replaced or removed element from the digest, and calls `gone` with each.
     fn forget(&mut self, old: Option<&Element>, mut gone: impl FnMut(Dot)) {
         for dot in old.into_iter().flat_map(Element::dots) {
             self.digest.toggle(dot);

@@ -78,6 +78,7 @@ impl Sieve {
         }
     }
 
+    /// Rechecks the elements that commands have changed since the last chunk.
     fn catch_up(&mut self, ours: &Collection, actors: &ActorTable) {
         for (kind, name) in std::mem::take(&mut self.changed) {
             if let ScanResult::Survivors(survivors) = &mut self.result {

@@ -1,4 +1,4 @@
-//! The ends of a list.
+//! Pushes elements onto either end of a list, and counts the elements that are loaded there.
 
 use crate::record::Kind;
 use crate::record::collection::memory::form::Small;

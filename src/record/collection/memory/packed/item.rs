@@ -37,7 +37,7 @@ const VERSIONS: u8 = 8;
 /// Spare capacity that lets a typical write proceed without another allocation.
 pub(super) const ROOM: usize = 256;
 
-/// What the elements of a collection are stored relative to: the first one that was packed.
+/// The reference values against which elements are encoded. They come from the first element that was packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Base {
     pub(super) kind: Kind,
@@ -164,7 +164,7 @@ impl<'a> Item<'a> {
         self.trailer().stamps
     }
 
-    /// Its stamps, if it has one version without increments.
+    /// The element's stamps, if it has only one plain version.
     #[inline(always)]
     #[allow(
         clippy::inline_always,
@@ -175,8 +175,8 @@ impl<'a> Item<'a> {
         trailer.versions.is_empty().then_some(trailer.stamps)
     }
 
-    /// The patch that turns this plain element, whose stamps are `old`, into one with another value and dot. `None`:
-    /// its length, its flags or its place in the order would change.
+    /// Plans an in-place overwrite of this plain element, whose stamps are `old`. Returns `None` if its actor, length,
+    /// flags or place in the order would change.
     #[inline]
     pub(in crate::record::collection) fn patch(
         &self,
@@ -432,6 +432,7 @@ pub(in crate::record::collection) fn is_position(name: &[u8]) -> bool {
     split_position(name).is_some()
 }
 
+/// Restores the zero bytes that the encoding of a score omits.
 fn score_bits(high: &[u8]) -> [u8; 8] {
     let bits = high
         .iter()
@@ -439,7 +440,7 @@ fn score_bits(high: &[u8]) -> [u8; 8] {
     bits.to_le_bytes()
 }
 
-/// The score whose bits end with these bytes.
+/// Decodes a stored score, which consists of the high bytes of a little-endian `f64`.
 #[inline]
 pub(super) fn score_of(high: &[u8]) -> f64 {
     Value::from_bytes(Kind::SortedSet, &score_bits(high)).score()

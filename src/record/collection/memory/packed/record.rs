@@ -23,10 +23,10 @@ const DEADLINE: u8 = 1;
 const CELLS: u8 = 2;
 const DIGEST: u8 = 4;
 
-/// The digest of up to this many elements is computed when it is needed. That saves 20 bytes per key.
+/// A record with up to this many elements stores no digest, and readers compute it. That saves 20 bytes per key.
 const UNDIGESTED_MAX: usize = 8;
 
-/// Everything but the elements.
+/// The fields of a packed record other than its elements.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::record::collection) struct Header<'a> {
     pub(in crate::record::collection) deadline: Option<WallMs>,
