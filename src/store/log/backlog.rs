@@ -1,8 +1,8 @@
-//! Bytes of the log that a full disk has refused.
+//! Buffers the commit log's writes while the disk is full. `Log` queues them here, and `Log::resume` writes them.
 //!
-//! Unlike a failed fsync, a write that finds no room leaves a known state: the file ends with a prefix of the bytes.
-//! The rest waits here, and every later append queues behind it. The files therefore always hold a prefix of the log,
-//! and a crash leaves an ordinary torn tail.
+//! Unlike a failed fsync, a write to a full disk leaves a known state: the file ends with a prefix of the bytes. The
+//! rest waits here, and every later append queues behind it. The files therefore always hold a prefix of the log, and a
+//! crash leaves an ordinary torn tail.
 
 use std::collections::VecDeque;
 use std::io;

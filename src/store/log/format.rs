@@ -53,7 +53,8 @@ pub(super) struct Group<'a> {
     pub(super) payload: &'a [u8],
 }
 
-/// The counts that a seal carries.
+/// The payload of a *seal*, the group that closes a segment. It holds the segment's totals and running checksum, which
+/// recovery compares with the groups that it has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seal {
     pub(super) groups: u64,

@@ -189,8 +189,8 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// The sequence of a group that waits for room. For callers that need the group's order in the log, and
-    /// acknowledge nothing.
+    /// Turns a `Full` error into the sequence number of the queued group. This is for callers that need only the
+    /// group's order in the log, and acknowledge nothing.
     pub(crate) fn queued(self) -> Result<u64, Self> {
         match self {
             Self::Full(sequence) => Ok(sequence),

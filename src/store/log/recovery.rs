@@ -143,6 +143,7 @@ impl Examination {
         self.headerless.is_some() && self.recovery.torn_bytes > 0
     }
 
+    /// Detects a log that ends too early: before the last flushed segment, or before the high-water mark.
     fn check_end(&mut self, config: &LogConfig, last: u64) {
         if last <= config.applied && !self.scans.contains_key(&config.applied) {
             // The current segment is never deleted, so a file after the applied segment must exist. The exception is an

@@ -21,13 +21,13 @@ pub struct Log<D: Disk> {
     config: LogConfig,
     failure: Failure,
     current: Current<D::File>,
-    /// What a full disk has refused. All other fields count it as appended.
+    /// The bytes that a full disk has refused. All other fields count them as appended.
     backlog: Option<Backlog<D::File>>,
     next_sequence: u64,
     last_time: WallMs,
     sealed: VecDeque<(u64, u64)>,
     extent: Arc<Extent>,
-    /// A rotation in progress holds a second reference.
+    /// A token that allows one rotation at a time: a rotation in progress holds a second reference.
     turn: Arc<()>,
     head: Vec<u8>,
 }
@@ -85,6 +85,7 @@ impl<D: Disk> Log<D> {
         Ok((log, recovery))
     }
 
+    /// Builds the writer for an examined log. Continues its open segment, or creates the next one.
     fn over(disk: D, config: LogConfig, found: Examination) -> Result<Self, LogError> {
         let next_sequence = found.recovery.last_sequence + 1;
         let mut sealed: VecDeque<(u64, u64)> = found.applied.into_iter().collect();

@@ -98,7 +98,7 @@ impl Directory {
         self.index.get(position).map_or(0, |page| *page as usize)
     }
 
-    /// Entries in the table, markers included.
+    /// The number of entries, including those that only mark a key as loading or absent.
     pub fn len(&self) -> usize {
         self.len
     }

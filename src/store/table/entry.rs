@@ -28,7 +28,8 @@ pub const ABSENT: u8 = 0x08;
 pub const COUNTED: u8 = 0x10;
 /// The record is a packed collection, or a reference to a collection in the slab.
 pub const COLLECTION: u8 = 0x20;
-/// The tree holds this packed collection as a head and cells. The cells are garbage once the record is flushed.
+/// The record is a packed collection, but the LSM tree still holds it as a header and separate cells. Those cells
+/// become garbage once the record is flushed.
 pub(crate) const HAS_CELLS: u8 = 0x40;
 
 const FIXED: usize = 7;

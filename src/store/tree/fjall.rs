@@ -96,7 +96,8 @@ impl FjallTree {
         }
     }
 
-    /// The result of a write. A full disk stops writes until [`Tree::resume`]; any other error fails the tree.
+    /// Classifies the result of a write. A full disk stops writes until [`Tree::resume`]; any other error fails the
+    /// tree.
     fn written<T>(&self, open: &Keyspaces, result: ::fjall::Result<T>) -> Result<T, TreeError> {
         result.map_err(|error| {
             if open.full.get().is_none() && !self.is_disk_full(&error) {

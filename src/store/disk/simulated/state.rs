@@ -5,6 +5,7 @@ use std::io;
 
 use super::{Fault, Operation};
 
+/// `names` maps file names to inodes. `incarnation` counts crashes, so that files opened before one are rejected.
 #[derive(Clone, Default)]
 pub(super) struct State {
     pub(super) names: BTreeMap<String, u64>,
@@ -26,6 +27,7 @@ pub(super) struct Inode {
     pub(super) unreadable: Option<usize>,
 }
 
+/// A scheduled fault. It occurs when `left`, which counts down with each matching call, reaches zero.
 #[derive(Clone, Copy)]
 pub(super) struct Scripted {
     pub(super) operation: Option<Operation>,

@@ -1,4 +1,5 @@
-//! One open fjall database. A full disk poisons it permanently, so the tree then replaces it.
+//! One open fjall database, with its three keyspaces and their periodic housekeeping (`tick`). A full disk poisons the
+//! database permanently, so `FjallTree` then opens a new one.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -10,8 +11,8 @@ use parking_lot::Mutex;
 
 use super::{FjallConfig, TABLE_BYTES};
 
-/// The number of ticks that rotate after the tables change. One truncates the journal, the next deletes the files that
-/// it pinned, and the third is a margin.
+/// The number of ticks that rotate fjall's memtable after the table files change. One rotation truncates the journal,
+/// the next deletes the files that it pinned, and the third is a margin.
 const TICKS_AFTER_CHANGE: u32 = 3;
 
 /// `meta` is rotated once in this many rotations, so that it does not pin a journal for ever.
@@ -97,6 +98,7 @@ impl Keyspaces {
         self.database.persist(PersistMode::Buffer)
     }
 
+    /// Statistics by which a tick detects changed table files: all tables, first-level tables and bytes on disk.
     pub(super) fn tables(&self) -> (usize, usize, u64) {
         (
             self.data.table_count(),
