@@ -147,7 +147,8 @@ impl Bootstrap {
         Next::Propose
     }
 
-    /// A node of the last vote that `roster` lacks. A new ID at a node's address is that node with an empty disk.
+    /// Finds a node that is in the roster of the last vote, but not in `roster`. A new ID at the same address counts as
+    /// the same node, which has lost its disk.
     fn missing_from(&self, roster: &[MemberEntry]) -> Option<&MemberEntry> {
         self.voted_for.iter().find(|old| {
             let is_same =

@@ -4,8 +4,8 @@
 //! bit per capability. A release without capabilities relays those bytes unchanged and leaves its own empty. Each start
 //! replaces the whole entry, so a downgraded node withdraws its announcement.
 //!
-//! Three texts follow the varint, each with its length: the addresses of the node's TLS port and cluster port, and its
-//! version. Release 0.2.0 omits the version, and empty addresses at the end.
+//! Length-prefixed texts follow the varint: the addresses of the node's TLS port and cluster port, its version, and its
+//! replica port if it has one. Release 0.2.0 omits the version, and empty addresses at the end.
 
 use std::fmt;
 
@@ -48,7 +48,7 @@ pub(crate) enum Capability {
     ConsumerTurns = 20,
     /// Receipts for forwarded writes, repeats of lost ones, and early replies.
     Replies = 21,
-    /// The census, folded counter runs, and floors that are sent in part.
+    /// Retirement of dead actors: the census, folded counter runs, and floors whose old entries are sent as a hash.
     Retirement = 25,
     /// Requests to shrink partitions of the disk engine.
     DiskEviction = 26,
@@ -193,7 +193,8 @@ impl MemberEntry {
         self.announced_text(1)
     }
 
-    /// The release that the node ran at its last start. Two releases announce none, and only 0.2.0 has capabilities.
+    /// The release that the node ran at its last start. Releases 0.1.0 and 0.2.0 announce no version, and of those only
+    /// 0.2.0 has extension bytes.
     pub(crate) fn version(&self) -> String {
         match self.announced_text(2) {
             version if !version.is_empty() => version,

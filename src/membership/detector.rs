@@ -169,7 +169,7 @@ impl Detector {
         down.map_or(0, |peer| peer.relapses)
     }
 
-    /// Lets a node be silent this much longer than one on a LAN.
+    /// Extends a peer's timeout by `grace_ms`, to allow for a link that is slower than a LAN.
     pub(crate) fn set_grace(&mut self, node: NodeId, grace_ms: u64) {
         self.with(node, |peer| peer.timeout_ms = DOWN_AFTER_MS + grace_ms);
     }

@@ -32,11 +32,11 @@ pub struct Digest {
 /// The reply to a [`Digest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta {
-    /// Its items that differ from the sender's, or that the sender lacks.
+    /// The responder's items that differ from the digest, or are missing from it.
     pub items: Vec<Item>,
-    /// Keys of the sender's items that differ from its own, or that it lacks.
+    /// The keys in the digest whose items the responder lacks, or holds in another version.
     pub wanted: Vec<Key>,
-    /// Where the sender's next digest begins; `None` when the end was reached.
+    /// The key at which the next digest must begin, or `None` if all keys have been compared.
     pub resume: Option<Key>,
 }
 

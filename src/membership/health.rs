@@ -19,17 +19,17 @@ const PERIOD_MS: u64 = 1_000;
 /// A period is bad if delays took this share of it.
 const BAD_PERCENT: u64 = 25;
 
-/// Periods that are remembered.
+/// The number of recent periods that are kept.
 const PERIODS: usize = 5;
 
-/// This many bad periods among them impair the node. One stall, however long, is one period.
+/// The node is impaired if this many of the recent periods are bad. One stall, however long, counts as one period.
 const BAD_PERIODS: usize = 3;
 
 /// A peer is much faster if this node's delays are this many times those of the peer's worst period.
 const SLOWER_TIMES: u64 = 4;
 
-/// A peer's report counts once it has marked this node down this often. Its count falls by one per
-/// minute of uptime.
+/// A peer's report of outages counts once that peer has marked this node down this many times. The peer's count falls
+/// by one per minute of uptime.
 const OUTAGES: u8 = 2;
 
 /// A peer's report counts for this long: more than the time between its probes.
@@ -53,7 +53,7 @@ pub(crate) enum Impairment {
     Links,
 }
 
-/// The fact that a member is impaired, or is not.
+/// The name and value of the gossiped fact that marks a member as impaired, or clears the mark.
 pub(crate) fn impaired_fact(of: NodeId, impairment: Option<Impairment>) -> (Bytes, Bytes) {
     let value = match impairment {
         None => "",
@@ -79,7 +79,7 @@ pub(crate) fn impaired(facts: &Facts) -> BTreeMap<NodeId, Impairment> {
 #[derive(Clone, Copy, Debug, Default)]
 struct Delays {
     sum_ms: u64,
-    /// Their share of each of the last periods, the newest first.
+    /// The percentage of each recent period that the delays took, newest first.
     percents: [u64; PERIODS],
 }
 
@@ -100,13 +100,14 @@ impl Delays {
 /// The health data in a peer's probe.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Report {
-    /// How often it has lately marked this node down. Zero while it considers this node up.
+    /// How often the sender has recently marked this node down. Zero while it considers this node up.
     pub(crate) outages: u8,
-    /// Its own [`Health::delay_percent`].
+    /// The sender's own [`Health::delay_percent`].
     pub(crate) delay_percent: u8,
 }
 
-/// This node's judgement of itself. Times count from its start.
+/// Collects this node's delays and its peers' reports, from which the control task judges the node's health. Times
+/// count from the start of the process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Health {
     period_began: MonoMs,
@@ -132,7 +133,7 @@ impl Health {
         self.cpu.sum_ms += ms;
     }
 
-    /// The share that delays took of this node's worst recent period.
+    /// The percentage of this node's worst recent period that was lost to delays.
     pub(crate) fn delay_percent(&self) -> u8 {
         let all = self.disk.percents.iter().chain(&self.cpu.percents);
         all.max().map_or(0, |percent| *percent as u8)
@@ -153,7 +154,7 @@ impl Health {
         faster.count() > self.peer_delays.len() / 2
     }
 
-    /// The verdict, in a cluster with this many other members.
+    /// Returns this node's current impairment, if any. `peers` is the number of other members.
     pub(crate) fn judge(&mut self, now: MonoMs, peers: usize) -> Option<Impairment> {
         let is_recent = |at: MonoMs| now.0 < at.0 + REPORT_MS;
         self.outages.retain(|_, at| is_recent(*at));

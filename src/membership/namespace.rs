@@ -1,4 +1,4 @@
-//! The table of namespaces in the gossiped map: settings, policies, users and functions.
+//! Divides facts (gossiped cluster settings) by name prefix into namespaces: users, functions, policies and settings.
 //!
 //! Each has its own merge rule, in a higher layer. `Control::learn` runs it when a fact of that namespace changes.
 
@@ -15,7 +15,7 @@ pub(crate) enum Namespace {
 pub(crate) struct NamespaceSpec {
     /// The start of each fact's name.
     pub(crate) prefix: &'static str,
-    /// The number of facts that the map has room for, including deleted ones.
+    /// The maximum number of facts in the namespace, including deleted ones.
     pub(crate) limit: usize,
     /// What every member must support before a client can add an entry.
     pub(crate) capability: Option<Capability>,

@@ -8,22 +8,23 @@ use std::collections::VecDeque;
 
 use crate::types::MonoMs;
 
-/// Samples for the jitter.
+/// The number of samples from which the jitter is estimated.
 const WINDOW: usize = 16;
 
-/// Samples for the round trip, and probes in a burst.
+/// The number of samples from which the round trip is estimated. Also the number of probes in a burst.
 const RECENT: usize = 8;
 
-/// The time between probes. It is longer than the failure detector's, whose probes of an idle peer are timed too.
+/// The time between probes. It exceeds the failure detector's interval for an idle peer, because the detector's probes
+/// yield samples too.
 const INTERVAL_MS: u64 = 1_100;
 
 /// A sample this far from the estimate starts a burst of probes, with this pause after each answer.
 const SURPRISE_MS: u64 = 50;
 
-/// Round trips below this count as none.
+/// A round trip below this is reported as zero.
 const ROUND_TRIP_MIN_MS: u64 = 5;
 
-/// Jitter below this counts as none. A busy machine has that much.
+/// Jitter below this is reported as zero, because a busy machine alone causes that much.
 const JITTER_MIN_MS: u64 = 40;
 
 /// The reported jitter falls only after it has been too high for this long.
@@ -50,7 +51,7 @@ impl LinkTiming {
 /// The estimator for one peer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RoundTrips {
-    /// The newest first.
+    /// Recent round trips in milliseconds, newest first.
     samples: VecDeque<u64>,
     timing: LinkTiming,
     /// Probes from before this time give no sample. All probes that wait behind one stall would otherwise count.
@@ -79,7 +80,7 @@ impl RoundTrips {
         self.counts_from = now;
     }
 
-    /// Takes the answer to a probe. Returns whether the timing has changed.
+    /// Records the reply to a probe that was sent at `sent`. Returns whether the reported timing has changed.
     pub(crate) fn answered(&mut self, sent: MonoMs, now: MonoMs) -> bool {
         if sent < self.counts_from || sent > now {
             return false;

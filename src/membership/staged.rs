@@ -42,7 +42,8 @@ fn node(text: &str) -> Option<NodeId> {
 }
 
 impl Staged {
-    /// The name and the value of its fact. A later change of the same kind takes its place.
+    /// The name and value of the fact that stages this change for the member `of`. A later change of the same kind
+    /// overwrites it.
     pub fn fact(&self, of: NodeId) -> (Bytes, Bytes) {
         let (kind, value) = match self {
             Self::Join => ("place", "join".to_owned()),
@@ -107,7 +108,7 @@ pub fn drained_fact(of: NodeId, drained: Drained) -> (Bytes, Bytes) {
     (Bytes::from(name), Bytes::from_static(value))
 }
 
-/// The members that facts of one prefix are about, with their values.
+/// The node ID and value of each fact whose name is `prefix` followed by a node ID.
 pub(super) fn about<'a>(
     facts: &'a Facts,
     prefix: &'a [u8],

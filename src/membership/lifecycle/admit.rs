@@ -193,8 +193,8 @@ enum Replacement {
     Of(NodeId),
 }
 
-/// Whether this node has bootstrapped the cluster with others, and none of them has started yet. If its disk were lost
-/// now, they would form a new cluster, and leave a node that it had admitted behind.
+/// Whether this node has the only copy of the cluster state: it bootstrapped the cluster with others, and none of them
+/// has started yet. If its disk were lost now, they would form a new cluster without any node that it had admitted.
 fn is_only_copy(view: View<'_>, me: NodeId) -> bool {
     let members = view.members.present();
     let mut others = members
