@@ -75,9 +75,9 @@ fn halves(cluster: &mut Cluster) {
 
 fn flapping(cluster: &mut Cluster) {
     let flap = |c: &mut Cluster| {
-        // TCP retransmits every 204 ms. With a steady period near a multiple of that, every retransmission can meet a
-        // cut. So every other heal outlasts that interval.
-        for healed_ms in [150, 300, 150, 300, 150] {
+        // A busy TCP connection retransmits after 0.2, 0.6, 1.4 and 3.1 s, and the first three can all meet a cut.
+        // Clients wait that long for a live seat, so the last heal covers the fourth.
+        for healed_ms in [150, 150, 150, 150, 2_200] {
             c.separate(&[0], &[1]);
             sleep(Duration::from_millis(250));
             c.heal();
