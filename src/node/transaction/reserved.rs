@@ -17,7 +17,10 @@ use parking_lot::Mutex;
 use crate::node::Locked;
 use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::ledger::Intent;
-use crate::types::Hlc;
+use crate::types::{Hlc, PartitionId};
+
+/// A transaction has one intent in each partition that it writes.
+type IntentKey = (PartitionId, TransactionId);
 
 /// The limit on reservations, above which the oldest are dropped. Only those of intents that another node has resolved
 /// accumulate.
@@ -28,7 +31,7 @@ const HOLD_SWEEPS: u64 = 2;
 
 #[derive(Debug)]
 struct Reservation {
-    id: TransactionId,
+    id: IntentKey,
     /// The time of the prepare, which precedes the range.
     prepared: Hlc,
     end: Hlc,
@@ -47,7 +50,7 @@ struct State {
 pub(crate) struct Reservations(Mutex<State>);
 
 impl Reservations {
-    fn insert(&self, id: TransactionId, prepared: Hlc, end: Hlc) {
+    fn insert(&self, id: IntentKey, prepared: Hlc, end: Hlc) {
         let unused = &mut self.0.lock().unused;
         unused.truncate(CAPACITY - 1);
         unused.push_front(Reservation {
@@ -58,7 +61,7 @@ impl Reservations {
         });
     }
 
-    pub(crate) fn release(&self, id: TransactionId) {
+    pub(crate) fn release(&self, id: IntentKey) {
         self.0.lock().unused.retain(|it| it.id != id);
     }
 
@@ -86,7 +89,7 @@ impl Reservations {
 
 impl Locked<'_> {
     /// Moves the clock past the range of a new intent. The partition has been locked since the intent got its time.
-    pub(crate) fn reserve_dots(&self, id: TransactionId, intent: &Intent) {
+    pub(crate) fn reserve_dots(&self, id: IntentKey, intent: &Intent) {
         let keyspace = self.keyspace();
         if let Some((_, end)) = intent.reserved() {
             keyspace.reservations.insert(id, intent.hlc, end);
@@ -117,6 +120,21 @@ mod tests {
     use crate::node::keyspace::fixture::Fixture;
     use crate::types::Actor;
 
+    #[test]
+    fn resolving_one_partition_keeps_the_range_of_another() {
+        let reservations = Reservations::default();
+        let id = TransactionId {
+            actor: Actor(1),
+            number: 1,
+        };
+        reservations.insert((PartitionId(0), id), Hlc(1), Hlc(2));
+        reservations.insert((PartitionId(1), id), Hlc(3), Hlc(4));
+        reservations.release((PartitionId(0), id));
+        assert!(!reservations.ends_at(Hlc(2)));
+        assert!(reservations.ends_at(Hlc(4)));
+        assert_eq!(reservations.seal(Hlc(9)), Hlc(3));
+    }
+
     /// After a crash, a floor that was logged before the apply would make the apply's elements look deleted.
     #[test]
     fn no_floor_covers_a_dot_that_can_still_be_assigned() {
@@ -127,7 +145,9 @@ mod tests {
             number: 1,
         };
         let (prepared, dot) = (keyspace.tick(fixture.now), keyspace.tick(fixture.now));
-        keyspace.reservations.insert(id, prepared, dot);
+        keyspace
+            .reservations
+            .insert((PartitionId(0), id), prepared, dot);
         for is_held in [true, true, false] {
             assert_eq!(keyspace.moment().at < dot, is_held);
             assert_eq!(fixture.run(|keys| keys.may_use_reserved(dot)), is_held);

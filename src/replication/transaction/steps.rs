@@ -339,7 +339,7 @@ impl<'a> Seat<'a> {
             needs_seat: is_seated(self.view, partition),
             effects,
         };
-        keys.reserve_dots(self.id(), &intent);
+        keys.reserve_dots((partition, self.id()), &intent);
         Ledger::new(keys, partition).put(Field::Intent { id: self.id() }, &intent)
     }
 
@@ -502,7 +502,10 @@ impl<'a> Seat<'a> {
     }
 
     fn drop_intent(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Result<(), Refusal> {
-        self.node.keyspace.reservations.release(self.id());
+        self.node
+            .keyspace
+            .reservations
+            .release((partition, self.id()));
         Ledger::new(keys, partition).remove(&[Field::Intent { id: self.id() }])
     }
 }
