@@ -101,8 +101,12 @@ impl Durable {
                 .fetch_add(1, Ordering::Relaxed);
             return false;
         }
+        // An interrupted scan may have ended inside a collection.
+        if !went_well || self.stopping.load(Ordering::Relaxed) {
+            return false;
+        }
         batch.end();
-        if !went_well || !self.install_warm(id, evictions, &mut batch) {
+        if !self.install_warm(id, evictions, &mut batch) {
             return false;
         }
         // Wait for keys that are still being loaded. Such reads are short.
