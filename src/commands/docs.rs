@@ -31,7 +31,7 @@ const INTRODUCTION: &str = "\
 <!-- Generated from src/commands/ by `BLESS=1 cargo test --test tidy`. -->
 
 [dynamo's own commands](#dynamo) come first, with syntax, reply and an example. The Redis commands follow, by group.
-They have the syntax and replies of Redis 7.2, except where a note says otherwise. [Limits](limits.md) lists the size
+They have the syntax and replies of Redis, except where a note says otherwise. [Limits](limits.md) lists the size
 limits, and [Compatibility](compatibility.md) the missing commands. [Data types](types.md) says how concurrent writes
 merge. The Since column has the version of Redis that added a command, or that of Valkey if it comes from there.
 
