@@ -140,8 +140,9 @@ impl Seats {
             let Some(state) = self.states.get_mut(id) else {
                 continue;
             };
-            // A claim is valid for one set of owners. Claim again if that set changes.
-            let before = if state.set_owners(&owners, n, w) {
+            // A claim is valid for one set of owners. Claim again if that set changes. A new claim also supersedes the
+            // deferred claim of a node that has lost its rank, which would otherwise take the seat once it is up.
+            let before = if state.set_owners(&owners, n, w) || state.outranks_deferred(self.me) {
                 state.claim.take()
             } else {
                 None

@@ -212,6 +212,12 @@ impl SeatState {
         reads.max().unwrap_or(1) + u8::from(self.lacks)
     }
 
+    /// Whether a claim is deferred whose node ranks behind this one.
+    pub(super) fn outranks_deferred(&self, me: NodeId) -> bool {
+        self.deferred
+            .is_some_and(|(epoch, _)| epoch > self.promise && self.bit(epoch.node) > self.bit(me))
+    }
+
     /// Whether this node is the first owner that it believes up.
     pub(super) fn is_first(&self, me: NodeId, up: u32) -> bool {
         let bit = self.bit(me);

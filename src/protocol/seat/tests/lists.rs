@@ -344,6 +344,24 @@ fn a_claimant_that_is_considered_down_gets_the_seat_once_it_is_up() {
 }
 
 #[test]
+fn a_deferred_claimant_that_loses_its_rank_does_not_get_the_seat() {
+    let mut seats = Seats::new(node(2));
+    step(&mut seats, 0, 5, layout(1, 3, 3, 2));
+    step(&mut seats, 0, 11, received(1, claim(10)));
+    step(&mut seats, 0, 20, Input::BelievedDown(node(1)));
+    step(&mut seats, 0, 31, received(1, claim(30)));
+    let live = vec![vec![vec![node(2), node(3), node(1)]]];
+    step(
+        &mut seats,
+        0,
+        32,
+        Input::LayoutsChanged { live, n: 3, w: 2 },
+    );
+    step(&mut seats, 100, 33, Input::BelievedUp(node(1)));
+    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
+}
+
+#[test]
 fn a_stalled_seat_forwards_while_no_owner_yields() {
     let mut seats = seat_of_three();
     step(&mut seats, 0, 20, Input::StoodStill);
