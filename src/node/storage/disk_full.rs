@@ -38,17 +38,18 @@ impl Stall {
     pub(super) fn holds_log(&self) -> bool {
         self.log.load(Ordering::Acquire)
     }
-
-    /// Records that the log has a backlog. The caller holds the log's lock.
-    #[cold]
-    pub(super) fn begin(&self) {
-        if !self.log.swap(true, Ordering::AcqRel) {
-            tracing::error!("the disk is full: writes are refused until there is room");
-        }
-    }
 }
 
 impl Durable {
+    /// Records that the log has a backlog. The caller holds the log's lock.
+    #[cold]
+    pub(super) fn begin_stall(&self) {
+        self.tree.note_free_space(0);
+        if !self.stall.log.swap(true, Ordering::AcqRel) {
+            tracing::error!("the disk is full: writes are refused until there is room");
+        }
+    }
+
     /// Is every group that was appended so far in the log's files?
     pub(crate) fn is_log_current(&self) -> bool {
         !self.stall.holds_log() && !self.failed.load(Ordering::Acquire)

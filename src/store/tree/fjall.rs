@@ -12,6 +12,7 @@ mod keyspaces;
 use std::io;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,6 +40,10 @@ const READERS_WAIT_MS: u32 = 20;
 /// The target size of a table file.
 const TABLE_BYTES: u64 = 64 << 20;
 
+/// For this many ticks after the disk was full, the death of fjall's worker is attributed to that. Ticks measure it
+/// rather than time, because a starved flusher notices the death late.
+const FULL_MEMORY_TICKS: u32 = 100;
+
 /// Options for opening the tree. Those that affect table files are fixed when the tree is created.
 #[derive(Clone, Copy, Debug)]
 pub struct FjallConfig {
@@ -65,6 +70,8 @@ pub struct FjallTree {
     /// `None` after a failed attempt to reopen. Every user holds the `Arc` for as long as it uses the files.
     open: RwLock<Option<Arc<Keyspaces>>>,
     failure: OnceLock<String>,
+    /// What is left of [`FULL_MEMORY_TICKS`].
+    recently_full: AtomicU32,
 }
 
 impl FjallTree {
@@ -76,6 +83,7 @@ impl FjallTree {
             config,
             open: RwLock::new(Some(Arc::new(open))),
             failure: OnceLock::new(),
+            recently_full: AtomicU32::new(0),
         })
     }
 
@@ -120,7 +128,8 @@ impl FjallTree {
         match error {
             Error::Io(error) | Error::Storage(LsmError::Io(error)) => is_out_of_room(error),
             // fjall does not report why its worker died. The unfinished tables of a merge stay, so a disk that was
-            // full then is still full.
+            // full then is still full, unless other files have been deleted since.
+            Error::Poisoned if self.recently_full.load(Relaxed) > 0 => true,
             Error::Poisoned => rustix::fs::statvfs(&self.directory)
                 .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < TABLE_BYTES),
             _ => false,
@@ -297,7 +306,17 @@ impl Tree for FjallTree {
 
     fn tick(&self) -> Result<(), TreeError> {
         let open = self.writable()?;
+        let count_down = |ticks: u32| ticks.checked_sub(1);
+        let _ = self
+            .recently_full
+            .fetch_update(Relaxed, Relaxed, count_down);
         self.written(&open, open.tick())
+    }
+
+    fn note_free_space(&self, bytes: u64) {
+        if bytes < TABLE_BYTES {
+            self.recently_full.store(FULL_MEMORY_TICKS, Relaxed);
+        }
     }
 
     fn is_ready(&self) -> bool {

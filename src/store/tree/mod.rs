@@ -82,6 +82,9 @@ pub trait Tree: Send + Sync + 'static {
         true
     }
 
+    /// Reports the disk's free space, so that the tree can attribute a later error to a disk that was full.
+    fn note_free_space(&self, _bytes: u64) {}
+
     /// Tries to accept writes again after [`TreeError::Full`].
     fn resume(&self) -> Result<(), TreeError> {
         Ok(())

@@ -110,7 +110,10 @@ fn fill_and_free(durability: &str) {
         assert!(matches!(&refused, Reply::Error(text) if text.starts_with("MISCONF")));
         assert!(wire.ask("GET first").unwrap().bytes().is_some());
         mount.free();
-        assert_eq!(info(&server, "log_failed"), "no", "{}", server.output());
+        until("writes resume", || {
+            assert_eq!(info(&server, "log_failed"), "no", "{}", server.output());
+            wire.ask("SET first v").unwrap() == Reply::ok()
+        });
         writers.progress(50);
         until("SAVE succeeds", || wire.ask("SAVE").unwrap() == Reply::ok());
         recoveries.iter().all(|line| server.output().contains(line))

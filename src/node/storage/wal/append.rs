@@ -96,7 +96,7 @@ impl Durable {
         let is_written = appended.is_ok();
         let sequence = appended.or_else(LogError::queued)?;
         if !is_written {
-            self.stall.begin();
+            self.begin_stall();
         }
         let flushed = self.keyspace.flushed.load();
         let counts = &mut writer.counts;
@@ -124,7 +124,7 @@ impl Durable {
         match appended {
             Ok(sequence) | Err(LogError::Full(sequence)) => {
                 if appended.is_err() {
-                    self.stall.begin();
+                    self.begin_stall();
                 }
                 change(&mut writer);
                 drop(writer);

@@ -227,7 +227,7 @@ impl Durable {
         let mut writer = self.writer.lock();
         let (sealed, next) = writer.log.rotate(prepared, now)?;
         if writer.log.has_backlog() {
-            self.stall.begin();
+            self.begin_stall();
         }
         let captured = capture(&writer);
         drop(writer);
@@ -274,6 +274,7 @@ impl Durable {
             return;
         };
         self.seen_free.store(free, Ordering::Relaxed);
+        self.tree.note_free_space(free);
         let reserve = self.reserve_bytes();
         let full = free < reserve;
         if self.disk_full.swap(full, Ordering::AcqRel) != full {

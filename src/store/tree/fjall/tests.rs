@@ -39,6 +39,20 @@ fn completed_writes_survive_a_kill() {
     }
 }
 
+#[test]
+fn a_worker_that_died_of_a_full_disk_is_replaced_although_there_is_room_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = open(directory.path());
+    let die = || tree.written::<()>(&tree.readable().unwrap(), Err(::fjall::Error::Poisoned));
+    tree.note_free_space(0);
+    assert!(matches!(die(), Err(TreeError::Full(_))));
+    assert!((0..1_000).any(|_| tree.resume().is_ok()));
+    for _ in 0..FULL_MEMORY_TICKS {
+        tree.tick().unwrap();
+    }
+    assert!(matches!(die(), Err(TreeError::Failed(_))));
+}
+
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
