@@ -138,7 +138,7 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::MergeMiscounts, 1, "a collection has as many"),
     (Wrong::ClockComesAlone, 4, LOST),
     (Wrong::TimesStayAtHome, 33, "a cluster forms"),
-    (Wrong::EvictsDuringFlush, 3, LOST),
+    (Wrong::EvictsDuringFlush, 3, COVERED),
     (Wrong::FilterMissesEvictions, 2, LOST),
     (Wrong::SegmentGoesEarly, 6, COVERED),
     // The dot oracle: counterexamples F1a, F1b, F2 and F3.
