@@ -60,7 +60,7 @@ fn piped(port: u16, words: &[&str], input: &[u8]) -> Output {
     child.wait_with_output().unwrap()
 }
 
-/// Backups and exports used to lose and double such jobs.
+/// A copy that is not of one instant loses or doubles jobs that move between lists.
 #[test]
 fn moving_jobs_are_saved_once_also_with_a_node_down() {
     let directory = tempfile::tempdir().unwrap();
