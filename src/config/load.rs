@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use super::encoding::{self, NOT_UTF8, has_escapes};
 use super::settings::{find, set};
 use super::{Config, PolicyConfig, redis_conf, rules, value};
-use crate::types::Reads;
+use crate::types::{Reads, Writes};
 
 /// Configuration errors, one per line.
 #[derive(Debug, thiserror::Error)]
@@ -224,9 +224,16 @@ fn policy(prefix: &str, found: &DeValue<'_>) -> Result<PolicyConfig, String> {
         let key = key.get_ref().as_ref();
         let (done, allowed) = match key {
             "conflict" => (
-                value::word(&text, &[("lww", false), ("siblings", true)])
-                    .map(|siblings| policy.siblings = siblings),
-                "lww or siblings",
+                value::word(
+                    &text,
+                    &[
+                        ("lww", (false, false)),
+                        ("siblings", (true, false)),
+                        ("strong", (false, true)),
+                    ],
+                )
+                .map(|mode| (policy.siblings, policy.strong) = mode),
+                "lww, siblings or strong",
             ),
             "r" | "w" => {
                 let quorum = value::number(&text, 1..=16);
@@ -254,9 +261,17 @@ fn policy(prefix: &str, found: &DeValue<'_>) -> Result<PolicyConfig, String> {
                 .map(|reads| policy.reads = Some(reads)),
                 "strict or available",
             ),
+            "writes" => (
+                value::word(
+                    &text,
+                    &[("global", Writes::Global), ("local", Writes::Local)],
+                )
+                .map(|writes| policy.writes = Some(writes)),
+                "global or local",
+            ),
             other => {
                 let reason = format!(
-                    ".{other}: unknown key; a policy has conflict, r, w, dw, ttl and reads"
+                    ".{other}: unknown key; a policy has conflict, r, w, dw, ttl, reads and writes"
                 );
                 return Err(named(&reason));
             }
@@ -338,8 +353,8 @@ mod tests {
                 "d.toml:1: port must be written as `port` under the [client] section",
                 "d.toml:3: client.port = x: must be a port from 1 to 65535, or 0 with client.tls_port or client.unix_socket",
                 "d.toml:6: unknown setting storage.durabilty; did you mean storage.durability?",
-                "d.toml:7: policy.\"a:\".conflict = maybe: must be lww or siblings",
-                "d.toml:9: policy.\"b:\".rr: unknown key; a policy has conflict, r, w, dw, ttl and reads",
+                "d.toml:7: policy.\"a:\".conflict = maybe: must be lww, siblings or strong",
+                "d.toml:9: policy.\"b:\".rr: unknown key; a policy has conflict, r, w, dw, ttl, reads and writes",
                 "d.toml:12: log.level: must be a plain value",
             ]
         );
@@ -360,7 +375,7 @@ mod tests {
     #[test]
     fn policies_and_lists_are_read() {
         let text = "[client]\nbind = ['::1', '127.0.0.1']\n[policy.'cart:']\nconflict = 'siblings'\n\
-                    w = 1\nttl = 60\nreads = 'available'\n[policy.a]\n";
+                    w = 1\nttl = 60\nreads = 'available'\nwrites = 'local'\n[policy.a]\nconflict = 'strong'\n";
         let config = loaded(text).expect("loads").config;
         assert_eq!(config.client.bind, ["::1", "127.0.0.1"]);
         let cart = PolicyConfig {
@@ -371,10 +386,13 @@ mod tests {
             dw: None,
             ttl_seconds: Some(60),
             reads: Some(Reads::Available),
+            writes: Some(Writes::Local),
+            strong: false,
         };
         let prefixes: Vec<_> = config.policies.iter().map(|p| p.prefix.as_str()).collect();
         assert_eq!(prefixes, ["a", "cart:"]);
         assert_eq!(config.policies.last(), Some(&cart));
+        assert!(config.policies.first().is_some_and(|it| it.strong));
     }
 
     #[test]

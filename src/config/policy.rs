@@ -1,6 +1,6 @@
 //! The `[policy."prefix"]` sections.
 
-use crate::types::Reads;
+use crate::types::{Reads, Writes};
 
 /// `[policy."prefix"]`: the initial policy for the keys under one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,4 +19,8 @@ pub struct PolicyConfig {
     pub ttl_seconds: Option<u64>,
     /// What a read does when it cannot reach R copies.
     pub(crate) reads: Option<Reads>,
+    /// Which node coordinates a write.
+    pub(crate) writes: Option<Writes>,
+    /// Commands on the keys are linearizable.
+    pub(crate) strong: bool,
 }

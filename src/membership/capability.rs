@@ -58,6 +58,10 @@ pub(crate) enum Capability {
     RevocablePops = 24,
     /// Snapshots of the cluster at one instant, and the options REPLACE, APPEND and DRYRUN of RING RESTORE.
     Snapshots = 29,
+    /// The policy `STRONG`.
+    Strong = 32,
+    /// `WRITES LOCAL` in policies and forwarded commands.
+    LocalWrites = 33,
 }
 
 impl Capability {
@@ -82,6 +86,8 @@ impl Capability {
         Self::Redis8Commands,
         Self::RevocablePops,
         Self::Snapshots,
+        Self::Strong,
+        Self::LocalWrites,
     ];
 
     /// The name that operators see.
@@ -106,6 +112,8 @@ impl Capability {
             Self::Redis8Commands => "redis-8-commands",
             Self::RevocablePops => "revocable-pops",
             Self::Snapshots => "snapshots",
+            Self::Strong => "strong",
+            Self::LocalWrites => "local-writes",
         }
     }
 

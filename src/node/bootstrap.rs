@@ -267,6 +267,8 @@ pub(super) fn policies_of(config: &Config) -> Policies {
             dw: asked.dw,
             ttl_seconds: asked.ttl_seconds,
             reads: asked.reads,
+            writes: asked.writes,
+            strong: asked.strong,
         };
         policies.set(asked.prefix.as_bytes(), policy);
     }

@@ -27,8 +27,8 @@ pub(crate) use tracker::{Tracker, TrackingMode};
 pub use turn::Turn;
 
 use crate::resp::{OwnedArgv, Protocol};
-pub(crate) use crate::types::Reads;
 use crate::types::{Database, NodeId};
+pub(crate) use crate::types::{Reads, Writes};
 
 /// Bytes of a client's name, library name or library version that CLIENT LIST and SLOWLOG show.
 pub(crate) const NAME_BYTES_SHOWN: usize = 1_024;
@@ -93,6 +93,7 @@ pub struct Quorum {
     /// Milliseconds.
     pub timeout_ms: Option<u64>,
     pub(crate) reads: Option<Reads>,
+    pub(crate) writes: Option<Writes>,
 }
 
 /// The options that a client has set with REPLCONF, for the snapshot that SYNC sends.

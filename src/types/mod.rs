@@ -13,6 +13,7 @@ pub mod planted;
 mod printable;
 mod reads;
 mod time;
+mod writes;
 
 pub use digits::hex;
 pub(crate) use event_classes::EventClasses;
@@ -22,3 +23,4 @@ pub use key::{MAX_BULK_BYTES, SLOTS, crc16, hash_tag, slot_of};
 pub(crate) use printable::Printable;
 pub(crate) use reads::Reads;
 pub use time::{Hlc, MonoMs, WallMs};
+pub(crate) use writes::Writes;

@@ -40,7 +40,11 @@ fn merge_function(node: &Node, name: &[u8]) -> Result<String, String> {
 pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 2);
     let prefix = args.bytes()?;
-    let (conflict, function) = if args.take("LWW") {
+    let strong = args.take("STRONG");
+    if strong {
+        context.node.view.load().require(Capability::Strong)?;
+    }
+    let (conflict, function) = if strong || args.take("LWW") {
         (Conflict::Lww, None)
     } else if args.take("SIBLINGS") {
         (Conflict::Siblings, None)
@@ -54,6 +58,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let mut policy = Policy {
         conflict,
+        strong,
         ..Policy::default()
     };
     while !args.is_done() {
@@ -66,6 +71,8 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             policy.dw = Some(n);
         } else if args.take("READS") {
             policy.reads = Some(super::quorum::reads(context.node, &mut args)?);
+        } else if args.take("WRITES") {
+            policy.writes = Some(super::quorum::writes(context.node, &mut args)?);
         } else if args.take("TTL") {
             let seconds = u64::try_from(args.integer()?).ok().filter(|s| *s > 0);
             policy.ttl_seconds = Some(seconds.ok_or(CommandError::NotInteger)?);
@@ -109,10 +116,11 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy, function: Option<&str>) {
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
-    reply
-        .map(1 + set.len() + usize::from(function.is_some()) + usize::from(policy.reads.is_some()));
+    let words = usize::from(policy.reads.is_some()) + usize::from(policy.writes.is_some());
+    reply.map(1 + set.len() + usize::from(function.is_some()) + words);
     reply.bulk(b"conflict");
     reply.bulk(match policy.conflict {
+        _ if policy.strong => b"strong",
         Conflict::Lww => b"lww",
         Conflict::Siblings if function.is_some() => b"merge",
         Conflict::Siblings => b"siblings",
@@ -128,6 +136,10 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy, function: Option<&str>) {
     if let Some(reads) = policy.reads {
         reply.bulk(b"reads");
         reply.bulk(reads.name().as_bytes());
+    }
+    if let Some(writes) = policy.writes {
+        reply.bulk(b"writes");
+        reply.bulk(writes.name().as_bytes());
     }
 }
 

@@ -6,13 +6,20 @@ use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::resp::Argv;
-use crate::session::{Quorum, Reads};
+use crate::session::{Quorum, Reads, Writes};
 
 /// The word after `READS`.
 pub(super) fn reads(node: &Node, args: &mut Args<'_>) -> Result<Reads, CommandError> {
     let reads = Reads::parse(args.bytes()?).ok_or(CommandError::Syntax)?;
     node.view.load().require(Capability::AvailableReads)?;
     Ok(reads)
+}
+
+/// The word after `WRITES`.
+pub(super) fn writes(node: &Node, args: &mut Args<'_>) -> Result<Writes, CommandError> {
+    let writes = Writes::parse(args.bytes()?).ok_or(CommandError::Syntax)?;
+    node.view.load().require(Capability::LocalWrites)?;
+    Ok(writes)
 }
 
 fn numbers(node: &Node, args: &mut Args<'_>, mut quorum: Quorum) -> Result<Quorum, CommandError> {
@@ -33,6 +40,8 @@ fn numbers(node: &Node, args: &mut Args<'_>, mut quorum: Quorum) -> Result<Quoru
             quorum.timeout_ms = Some(ms);
         } else if args.take("READS") {
             quorum.reads = Some(reads(node, args)?);
+        } else if args.take("WRITES") {
+            quorum.writes = Some(writes(node, args)?);
         } else {
             return Err(CommandError::Syntax);
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::session::Reads;
+use crate::session::{Reads, Writes};
 
 /// What a plain read does with concurrent versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,12 +33,17 @@ pub struct Policy {
     /// The read mode. Only the gossiped policy has it. The commit log omits it, so that older releases can read the
     /// log.
     pub(crate) reads: Option<Reads>,
+    /// Which node coordinates a write. The commit log omits it too.
+    pub(crate) writes: Option<Writes>,
+    /// Commands on the keys are linearizable. The commit log omits it too.
+    pub(crate) strong: bool,
 }
 
 /// The gossiped form: `siblings r=1 w=3 ttl=60`.
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.conflict {
+            _ if self.strong => "strong",
             Conflict::Lww => "lww",
             Conflict::Siblings => "siblings",
         })?;
@@ -52,6 +57,9 @@ impl fmt::Display for Policy {
             if let Some(number) = number {
                 write!(f, " {name}={number}")?;
             }
+        }
+        if let Some(writes) = self.writes {
+            write!(f, " writes={}", writes.name())?;
         }
         self.reads
             .map_or(Ok(()), |reads| write!(f, " reads={}", reads.name()))
@@ -70,6 +78,8 @@ impl Policy {
             match word.split_once('=').unwrap_or((word, "")) {
                 ("lww", _) => policy.conflict = Conflict::Lww,
                 ("siblings", _) => policy.conflict = Conflict::Siblings,
+                ("strong", _) => (policy.conflict, policy.strong) = (Conflict::Lww, true),
+                ("writes", word) => policy.writes = Writes::parse(word.as_bytes()),
                 ("r", number) => policy.r = number.parse().ok(),
                 ("w", number) => policy.w = number.parse().ok(),
                 ("dw", number) => policy.dw = number.parse().ok(),
@@ -89,6 +99,8 @@ pub struct Policies {
     /// The names of merge functions, by prefix. Their policies have [`Conflict::Siblings`], which is all that the
     /// commit log and older releases store. Without the function, a read of siblings then fails instead of hiding one.
     functions: BTreeMap<Vec<u8>, Arc<str>>,
+    has_strong: bool,
+    has_local: bool,
 }
 
 impl Policies {
@@ -100,6 +112,40 @@ impl Policies {
         }
         self.longest_match(key)
             .map_or_else(Policy::default, |(_, policy)| *policy)
+    }
+
+    /// Whether any prefix is strong.
+    #[inline]
+    pub(crate) fn has_strong(&self) -> bool {
+        self.has_strong
+    }
+
+    /// Whether commands on this key follow the rules for strong keys.
+    #[inline]
+    pub(crate) fn is_strong(&self, key: &[u8]) -> bool {
+        self.has_strong && self.of(key).strong
+    }
+
+    /// Whether any prefix has `WRITES LOCAL`.
+    #[inline]
+    pub(crate) fn has_local(&self) -> bool {
+        self.has_local
+    }
+
+    /// Whether an owner in the client's zone coordinates this key. The session's choice, `asked`, overrides the policy,
+    /// except on a strong key.
+    #[inline]
+    pub(crate) fn is_local(&self, key: &[u8], asked: Option<Writes>) -> bool {
+        match asked {
+            Some(writes) => writes == Writes::Local && !self.is_strong(key),
+            None => self.has_local && self.of(key).writes == Some(Writes::Local),
+        }
+    }
+
+    fn summarize(&mut self) {
+        let all = || self.by_prefix.values();
+        self.has_strong = all().any(|policy| policy.strong);
+        self.has_local = all().any(|policy| policy.writes == Some(Writes::Local));
     }
 
     #[inline]
@@ -160,12 +206,15 @@ impl Policies {
             Some(function) => self.functions.insert(prefix.to_vec(), function.into()),
             None => self.functions.remove(prefix),
         };
+        self.summarize();
     }
 
     /// Removes the policy of a prefix. Returns whether there was one.
     pub fn remove(&mut self, prefix: &[u8]) -> bool {
         self.functions.remove(prefix);
-        self.by_prefix.remove(prefix).is_some()
+        let existed = self.by_prefix.remove(prefix).is_some();
+        self.summarize();
+        existed
     }
 
     /// All prefixes with their policies, in order.
@@ -188,7 +237,7 @@ mod tests {
             w: Some(3),
             dw: None,
             ttl_seconds: Some(60),
-            reads: None,
+            ..Policy::default()
         };
         let available = Policy {
             reads: Some(Reads::Available),

@@ -136,6 +136,7 @@ pub(in crate::replication) fn commands(
             protocol: item.protocol,
             database: item.database,
             quorum: Quorum {
+                writes: None,
                 r: (item.r > 0).then_some(item.r),
                 w: (item.w > 0).then_some(item.w),
                 dw: item.dw.checked_sub(1),

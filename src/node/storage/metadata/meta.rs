@@ -270,7 +270,7 @@ pub(in crate::node::storage) fn decode_policies(bytes: &[u8]) -> Option<Policies
                 w: count(*w),
                 dw,
                 ttl_seconds,
-                reads: None,
+                ..Policy::default()
             },
         );
         rest = tail;
