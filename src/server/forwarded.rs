@@ -30,6 +30,7 @@ use crate::node::{Place, Stage, TOGETHER};
 use crate::repair::Repair;
 use crate::replication::{Ask, Consulted, Hook, Pass, Plane, Span, TOO_LATE, put_answers, rpc};
 use crate::resp::{OwnedArgv, Reply};
+use crate::server::watch;
 use crate::session::{ClientHandle, Session, Turn};
 use crate::types::{NodeId, WallMs};
 use crate::worker::Worker;
@@ -226,6 +227,15 @@ impl Forwarded {
                 }
                 Some(rpc::REACHED) => {
                     task::local("reached", Rc::clone(self).reached(ask));
+                    continue;
+                }
+                Some(rpc::PRINT)
+                    if watch::may_be_stale(
+                        &self.worker.node,
+                        ask.words.argv().get(1).unwrap_or_default(),
+                    ) =>
+                {
+                    task::local("fingerprint", Rc::clone(self).fingerprint(ask));
                     continue;
                 }
                 _ => {}

@@ -11,6 +11,7 @@
 //! - `eviction`, `disk_limit`: eviction at the memory limit in a cluster, and at the disk limit.
 //! - `snapshot`: snapshots of the cluster, for backups and exports.
 //! - `tracking`: client-side caching between nodes.
+//! - `watch`: WATCH at a node that is not yet seated.
 
 pub(crate) mod connection;
 mod dialler;
@@ -34,6 +35,7 @@ mod subrequests;
 mod suspend;
 mod tracking;
 mod transaction;
+mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -34,6 +34,42 @@ fn a_read_after_watch_sees_the_watched_version() {
     });
 }
 
+/// A returning seat coordinates before it has the writes that it missed. They precede the WATCH, so they are no change.
+#[test]
+fn writes_that_a_returning_seat_missed_do_not_fail_a_watch() {
+    script(3, |cluster| async move {
+        let tag = key_of(&cluster, |owners| owners[0] == 0);
+        let keys: Vec<_> = (0..200).map(|n| format!("{{{tag}}}{n}")).collect();
+        cluster.kill(0);
+        cluster.wait_ms(NOTICED_MS).await;
+        for node in [1, 2] {
+            cluster.slow(0, node, 30);
+            cluster.slow(node, 0, 30);
+        }
+        let set = format!("MSET {} 1", keys.join(" 1 "));
+        assert_eq!(cluster.ask(1, &set).await, "OK");
+        cluster.start(0);
+        let (cluster, mut clients) = (Rc::new(cluster), Vec::new());
+        for (key, node) in keys.into_iter().zip([1, 0].into_iter().cycle()) {
+            cluster.wait_ms(15).await;
+            let cluster = Rc::clone(&cluster);
+            clients.push(spawn_local(async move {
+                let (watch, increment) = (format!("WATCH {key}"), format!("INCR {key}"));
+                cluster
+                    .ask_all(node, &[&watch, "MULTI", &increment, "EXEC"])
+                    .await
+            }));
+        }
+        for (number, client) in clients.into_iter().enumerate() {
+            assert_eq!(
+                client.await.expect("it ends"),
+                ["OK", "OK", "QUEUED", "[2]"],
+                "client {number}"
+            );
+        }
+    });
+}
+
 #[test]
 fn a_blocked_command_enters_the_slow_log_when_it_is_served() {
     for nodes in [1, 3] {

@@ -195,11 +195,13 @@ impl Hook<'_> {
         self.plane.runs_here(command, partition)
     }
 
-    /// Routes WATCH, which fingerprints each key at its seat. Remote seats need a multi-node command.
+    /// Routes WATCH, which fingerprints each key at its seat. Unless this node is seated, that takes a multi-node
+    /// command.
     pub(super) fn route_watch(&self, command: &Command, argv: Argv<'_>) -> Routed {
         let here = |key| {
             let partition = self.plane.node.keyspace.partition_of(key);
             self.plane.view.route(partition).seat == Some(NodeIndex::ME)
+                && is_seated(&self.plane.view, partition)
         };
         if self.forwarded || command.keys(argv).all(here) {
             Routed::Here

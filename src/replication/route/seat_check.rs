@@ -178,6 +178,14 @@ impl Hook<'_> {
         Before::Run
     }
 
+    /// Starts reading a key from the other owners, to get its acknowledged writes.
+    pub(crate) fn read_for_watch(&mut self, keys: &mut Locked<'_>, key: &[u8]) {
+        let place = self.plane.node.keyspace.place(key);
+        let view = &self.plane.view;
+        let reads = view.widest.saturating_sub(view.w) + 1;
+        self.consult(keys, (place, key), reads, None);
+    }
+
     /// Whether this node's copy says nothing about a key: it is a fallback, or it has lost data and finds nothing.
     fn needs_owner(&self, keys: &Locked<'_>, (place, key): (Place, &[u8])) -> bool {
         let plane = &*self.plane;

@@ -9,12 +9,13 @@ use super::backpressure::Serving;
 use super::batch::Batch;
 use super::session::protocol_of;
 use crate::commands::context::Walk;
+use crate::commands::dispatch::Ended;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::repair::writers;
 use crate::replication::{Ask, put_answers};
 use crate::resp::Reply;
 use crate::server::suspend::walk_off_thread;
-use crate::server::{disk_limit, eviction, lost_writes, snapshot, transaction};
+use crate::server::{disk_limit, eviction, lost_writes, snapshot, transaction, watch};
 
 impl Forwarded {
     /// Serves one page of a partition sync. Answers once the peer has received the records that it lacks.
@@ -51,6 +52,19 @@ impl Forwarded {
         }
         self.send(ask.number, &out);
         drop(serving);
+    }
+
+    /// Returns a key's fingerprint for WATCH, after reading the key from the other owners.
+    pub(super) async fn fingerprint(self: Rc<Self>, ask: Ask) {
+        let key = ask.words.argv().get(1).unwrap_or_default();
+        watch::catch_up(&self.worker, ask.database, key).await;
+        let mut out = Vec::new();
+        while let Ended::Load(database, key) =
+            self.with_tools(|tools| self.inner(&ask, tools.stage, &mut out).ended)
+        {
+            self.worker.node.load(database, &key).await;
+        }
+        self.send(ask.number, &out);
     }
 
     /// Runs one step of a snapshot for its coordinator.

@@ -1,10 +1,12 @@
-//! WATCH of keys whose seats are other nodes.
+//! WATCH of keys for which this node is not seated.
 
 use super::{Subrequests, With, error};
 use crate::env::clock::sleep;
+use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::{Question, rpc};
 use crate::resp::{Argv, Value};
 use crate::server::retry::RETRY;
+use crate::server::watch::{catch_up, may_be_stale};
 use crate::session::Watched;
 use crate::types::Database;
 
@@ -29,6 +31,12 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
     let (database, _) = *keys.first()?;
     let deadline = sub.deadline();
     let mut prints: Vec<Option<u64>> = vec![None; keys.len()];
+    for (_, key) in keys {
+        let is_local = question(sub, key)?.to == NodeIndex::ME;
+        if is_local && may_be_stale(&sub.worker.node, key) && sub.now() < deadline {
+            catch_up(&sub.worker, database, key).await;
+        }
+    }
     loop {
         let missing = keys.iter().zip(&prints).filter(|(_, it)| it.is_none());
         let questions = missing.map(|((_, key), _)| question(sub, key));

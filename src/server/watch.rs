@@ -1,0 +1,43 @@
+//! Updates a key's local copy before WATCH takes its fingerprint.
+//!
+//! An unseated coordinator may lack acknowledged writes. EXEC reads them from the other owners, and would take them for
+//! a change since the WATCH.
+
+use std::time::Duration;
+
+use crate::node::{Locked, Node};
+use crate::replication::transaction::is_seated;
+use crate::replication::{Hook, Pass};
+use crate::types::Database;
+use crate::worker::Worker;
+
+/// Whether this node may lack acknowledged writes of the key.
+pub(super) fn may_be_stale(node: &Node, key: &[u8]) -> bool {
+    !is_seated(&node.view.load(), node.keyspace.partition_of(key))
+}
+
+/// Reads the key from other owners, as before a write. If they do not answer in time, the fingerprint may be stale. That
+/// can abort a transaction, but never lets one pass.
+pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
+    let node = &worker.node;
+    let timeout = Duration::from_millis(node.view.load().request_timeout_ms / 2);
+    let deadline = node.clock.now() + timeout;
+    if node.may_be_cold() {
+        node.load(database, key).await;
+    }
+    let mut pass = Pass::default();
+    {
+        let (stage, plane) = (
+            &mut *worker.stage.borrow_mut(),
+            &mut *worker.plane.borrow_mut(),
+        );
+        plane.refresh(stage);
+        let mut keys = Locked::new(&node.keyspace, database, node.clock.wall(), stage);
+        keys.lock_one(key);
+        Hook::new(plane, &mut pass).read_for_watch(&mut keys, key);
+    }
+    if !pass.is_empty() {
+        worker.want_fan_out();
+        worker.settle(&mut pass, deadline).await;
+    }
+}
