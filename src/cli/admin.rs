@@ -36,10 +36,10 @@ pub(super) use archive::verify;
 pub(super) use doctor::Diagnosis;
 
 /// The timeout for connecting and logging in. It is short, so that a dead machine or a hung process is found quickly.
-const GREETING: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for a command.
-const PATIENCE: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The exit code for a reply that reports a problem.
 const DEGRADED: u8 = 2;
@@ -136,7 +136,7 @@ impl Access {
     }
 
     fn connect(&self, address: &str) -> anyhow::Result<Client> {
-        let mut client = Client::connect(address, self.tls.as_ref(), GREETING)?;
+        let mut client = Client::connect(address, self.tls.as_ref(), CONNECT_TIMEOUT)?;
         let auth = match (self.user.as_deref(), self.password.as_deref()) {
             (Some(user), password) => vec!["AUTH", user, password.unwrap_or_default()],
             (None, Some(password)) => vec!["AUTH", password],
@@ -154,7 +154,7 @@ impl Access {
         if matches!(client.call(&["HELLO", "3"])?, Value::Error(text) if text == PLAIN_TEXT_ERROR) {
             bail!(Failure::new(PLAIN_TEXT_ERROR));
         }
-        client.set_patience(PATIENCE)?;
+        client.set_patience(COMMAND_TIMEOUT)?;
         Ok(client)
     }
 
@@ -280,12 +280,12 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Verb::Repair { what } => node.ring("REPAIR", what),
         Verb::Backup(it) => {
             let copied = backup::backup(access, address, it)?;
-            say_summarized(args, copied.answer(&it.dir), &copied.summary())?;
+            print_with_summary(args, copied.answer(&it.dir), &copied.summary())?;
             Ok(degraded(copied.is_degraded()))
         }
         Verb::Restore(it) => {
             let outcome = restore::restore(access, address, it)?;
-            say_summarized(args, outcome.answer(), &outcome.summary())?;
+            print_with_summary(args, outcome.answer(), &outcome.summary())?;
             Ok(degraded(outcome.is_incomplete()))
         }
         Verb::Import(it) => {
@@ -301,7 +301,7 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Prints figures, and the sentences that explain them.
-fn say_summarized(args: &AdminArgs, mut figures: Value, summary: &str) -> std::io::Result<()> {
+fn print_with_summary(args: &AdminArgs, mut figures: Value, summary: &str) -> std::io::Result<()> {
     let text = if args.json {
         if let Value::Map(fields) = &mut figures {
             fields.push((Value::Bulk("summary".into()), Value::Bulk(summary.into())));

@@ -180,7 +180,7 @@ mod tests {
         }
     }
 
-    fn taken_apart(line: &str) -> Vec<String> {
+    fn split_per_key(line: &str) -> Vec<String> {
         let words = OwnedArgv::from_words(line.split(' ').map(str::as_bytes));
         let command = Registry::get().find(words.argv().get(0).unwrap()).unwrap();
         let text = |words: Vec<&[u8]>| String::from_utf8(words.join(&b' ')).unwrap();
@@ -190,13 +190,13 @@ mod tests {
 
     #[test]
     fn a_multi_key_pop_splits_into_one_command_per_key() {
-        assert_eq!(taken_apart("BLPOP a b 0"), ["BLPOP a 0", "BLPOP b 0"]);
+        assert_eq!(split_per_key("BLPOP a b 0"), ["BLPOP a 0", "BLPOP b 0"]);
         assert_eq!(
-            taken_apart("BZMPOP 1 2 a b MIN COUNT 3"),
+            split_per_key("BZMPOP 1 2 a b MIN COUNT 3"),
             ["BZMPOP 1 1 a MIN COUNT 3", "BZMPOP 1 1 b MIN COUNT 3"]
         );
         assert_eq!(
-            taken_apart("LMPOP 2 a b LEFT"),
+            split_per_key("LMPOP 2 a b LEFT"),
             ["LMPOP 1 a LEFT", "LMPOP 1 b LEFT"]
         );
     }

@@ -81,7 +81,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     }
     let named = named(context.node, command, argv, context.keys.database);
     let mut keys: Vec<Key<'_>> = named
-        .map(|key| look_before(&mut context.keys, key))
+        .map(|key| inspect_before(&mut context.keys, key))
         .collect();
     let writes = context.keys.stage.writes;
     context.keys.stage.events = Some(Vec::new());
@@ -97,7 +97,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
         return outcome;
     }
     keys.iter_mut()
-        .for_each(|key| look_after(&mut context.keys, key));
+        .for_each(|key| inspect_after(&mut context.keys, key));
     let mut seen = BTreeSet::new();
     keys.retain(|key| seen.insert((key.database, key.name)));
     let of = |kind, applies: fn(&Key<'_>) -> bool| {
@@ -117,7 +117,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     outcome
 }
 
-fn look_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a [u8])) -> Key<'a> {
+fn inspect_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a [u8])) -> Key<'a> {
     let selected = std::mem::replace(&mut locked.database, database);
     let existed = locked.exists(name).unwrap_or(true);
     let was_unreaped = !existed && locked.is_unreaped(name);
@@ -133,7 +133,7 @@ fn look_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a [u8
     }
 }
 
-fn look_after(locked: &mut Locked<'_>, key: &mut Key<'_>) {
+fn inspect_after(locked: &mut Locked<'_>, key: &mut Key<'_>) {
     let selected = std::mem::replace(&mut locked.database, key.database);
     key.exists = locked.exists(key.name).unwrap_or(true);
     // If it still is, housekeeping announces it.

@@ -139,7 +139,7 @@ mod tests {
     use crate::replication::rpc::bulk;
 
     /// Each of two nodes restores `k` from what its commands have written to `k`, on a third node.
-    fn restored_apart(sources: [&[&str]; 2]) -> [Bench; 2] {
+    fn restored_concurrently(sources: [&[&str]; 2]) -> [Bench; 2] {
         let mut pair = Bench::apart();
         for (bench, lines) in pair.iter_mut().zip(sources) {
             let mut source = Bench::new();
@@ -157,7 +157,7 @@ mod tests {
     fn a_list_that_two_seats_restore_has_its_elements_once() {
         for repeats in [1, 300] {
             let push = format!("RPUSH k{}", " a b a".repeat(repeats));
-            let mut pair = restored_apart([&[&push], &[&push]]);
+            let mut pair = restored_concurrently([&[&push], &[&push]]);
             pair[1].run("LINSERT k AFTER b c");
             Bench::meet(&mut pair);
             for bench in &mut pair {
@@ -175,7 +175,7 @@ mod tests {
             "XGROUP CREATE k g 0",
             "XREADGROUP GROUP g c COUNT 1 STREAMS k >",
         ];
-        let mut pair = restored_apart([&source, &source]);
+        let mut pair = restored_concurrently([&source, &source]);
         // Later entries with one ID are still different entries.
         pair[0].run("XADD k 3 f c");
         pair[1].run("XADD k 3 f d");
@@ -196,7 +196,7 @@ mod tests {
             ("RPUSH k a", "RPUSH k b", "LLEN k"),
             ("XADD k 1 f a", "XADD k 1 f b", "XLEN k"),
         ] {
-            let mut pair = restored_apart([&[one], &[other]]);
+            let mut pair = restored_concurrently([&[one], &[other]]);
             Bench::meet(&mut pair);
             pair[0].check(&[(length, ":2")]);
         }

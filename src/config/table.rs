@@ -2,9 +2,9 @@
 
 mod buffers;
 mod data;
+mod logging;
 mod ports;
 mod reach;
-mod telling;
 mod tls;
 
 use super::settings::Setting;
@@ -32,7 +32,7 @@ const PARTS: &[&[Setting]] = &[
     ports::ROWS,
     tls::ROWS,
     data::ROWS,
-    telling::ROWS,
+    logging::ROWS,
 ];
 
 const COUNT: usize = {

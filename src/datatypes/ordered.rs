@@ -8,9 +8,9 @@
 //! its capacity is merged with a neighbour if both fit into one node.
 
 mod cow_box;
-mod glance;
 mod leaf;
 mod node;
+mod prefetch;
 mod range;
 mod search;
 mod separators;
@@ -86,7 +86,7 @@ impl<T: Item> Ordered<T> {
         is_going: bool,
         found: impl FnMut(&T),
     ) {
-        glance::glance(&self.root, prefixes, is_going, found);
+        prefetch::glance(&self.root, prefixes, is_going, found);
     }
 
     /// Inserts an item, and returns the one that it replaces.

@@ -21,13 +21,13 @@
 //!   greater one.
 
 mod apply;
-mod chance;
+mod step_rng;
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use self::chance::StepRng;
+use self::step_rng::StepRng;
 use super::facts::Layout;
 use super::member::{MemberEntry, Status};
 use super::message::Message;

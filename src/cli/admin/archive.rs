@@ -213,9 +213,11 @@ impl Found {
         }
         source.for_each(|frame| match frame {
             Frame::About { words } => {
-                self.see_words(&words.iter().map(|word| &**word).collect::<Vec<_>>())
+                self.inspect_words(&words.iter().map(|word| &**word).collect::<Vec<_>>())
             }
-            Frame::Pieces { pieces } => pieces.iter().try_for_each(|piece| self.see_piece(piece)),
+            Frame::Pieces { pieces } => pieces
+                .iter()
+                .try_for_each(|piece| self.inspect_piece(piece)),
         })?;
         ensure!(
             !self.of.is_empty(),
@@ -225,7 +227,7 @@ impl Found {
         Ok(())
     }
 
-    fn see_words(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
+    fn inspect_words(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
         match words {
             [BEGINS, b"1" | b"2", of @ ..] => self.of = of.iter().map(|word| text(word)).collect(),
             [INSTANT, id, time] => {
@@ -250,16 +252,16 @@ impl Found {
         Ok(())
     }
 
-    fn see_piece(&mut self, piece: &Piece) -> anyhow::Result<()> {
+    fn inspect_piece(&mut self, piece: &Piece) -> anyhow::Result<()> {
         self.records += u64::from(piece.is_last);
         if piece.record.len() > SMALL_BYTES {
             let element = SavedValue::of(&[&piece.record])?.largest_element();
-            self.see_length(element.unwrap_or(piece.record.len()), &piece.position.key);
+            self.note_length(element.unwrap_or(piece.record.len()), &piece.position.key);
         }
         Ok(())
     }
 
-    fn see_length(&mut self, bytes: usize, key: &[u8]) {
+    fn note_length(&mut self, bytes: usize, key: &[u8]) {
         if bytes > self.longest.0 && bytes <= MAX_BULK_BYTES {
             self.longest = (bytes, text(key));
         }
@@ -314,10 +316,10 @@ mod tests {
     fn a_record_above_the_hard_limit_does_not_count_as_the_longest() {
         let mut found = Found::default();
         for (bytes, key) in [(7, "a"), (MAX_BULK_BYTES + 24, "bitmap"), (5, "b")] {
-            found.see_length(bytes, key.as_bytes());
+            found.note_length(bytes, key.as_bytes());
         }
         assert_eq!(found.longest, (7, "a".to_owned()));
-        found.see_length(MAX_BULK_BYTES, b"c");
+        found.note_length(MAX_BULK_BYTES, b"c");
         assert_eq!(found.longest.1, "c");
     }
 }

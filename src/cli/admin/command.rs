@@ -116,7 +116,7 @@ impl Target<'_> {
                     say(format!("{name}: {line}").trim_end())?;
                 }
             }
-            nodes::say_unanswered(&replies.unanswered)?;
+            nodes::print_unanswered(&replies.unanswered)?;
         }
         let mut answers = replies.answered.iter().map(|(_, answer)| answer);
         if replies.answered.is_empty() || answers.clone().any(|it| it.code().is_some()) {

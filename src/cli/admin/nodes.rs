@@ -41,7 +41,7 @@ pub(super) fn on_each<T: Send>(
 }
 
 /// Prints a line for each node that did not answer.
-pub(super) fn say_unanswered(nodes: &[Unanswered]) -> std::io::Result<()> {
+pub(super) fn print_unanswered(nodes: &[Unanswered]) -> std::io::Result<()> {
     nodes
         .iter()
         .try_for_each(|it| super::say(&format!("{}: no answer: {}", it.name, it.why)))

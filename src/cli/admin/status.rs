@@ -34,7 +34,7 @@ pub(super) fn ask(client: &mut Client) -> anyhow::Result<Value> {
 
 /// INFO needs every partition, and the status of a stalled node must not wait long for it.
 fn infos(client: &mut Client, name: &str) -> anyhow::Result<Vec<(String, String)>> {
-    client.set_read_timeout(super::GREETING)?;
+    client.set_read_timeout(super::CONNECT_TIMEOUT)?;
     let own = client.call(&["INFO", "keyspace", "dynamo"])?;
     let others = client.call(&["RING", "OTHERS", "INFO", "keyspace", "dynamo"])?;
     Ok(Replies::<String>::read((name, &own), &others).answered)

@@ -102,7 +102,7 @@ pub(super) fn top(target: &Target<'_>, args: &TopArgs) -> anyhow::Result<ExitCod
                 (top.window_ms + 500) / 1_000,
                 show::table(&top.hottest.to_value())
             ))?;
-            nodes::say_unanswered(&top.unanswered)?;
+            nodes::print_unanswered(&top.unanswered)?;
         }
     }
     if !args.hot {

@@ -105,7 +105,7 @@ fn a_pause_ends_though_the_clock_was_set_back() {
 }
 
 #[test]
-fn reset_puts_everything_back() {
+fn reset_restores_the_connection_defaults() {
     let mut bench = Bench::new();
     bench.check(&[
         ("CLIENT SETNAME me", "+OK"),

@@ -96,7 +96,7 @@ pub(in crate::commands) fn first_cold<'a>(
     let mut all = command.keys(argv);
     let cold = match cells {
         Cells::None | Cells::Named { .. } => all.find(|key| keys.lacks_cells(key, cells.of(argv))),
-        Cells::All if is_of_strings(command.spec.group) => {
+        Cells::All if is_string_group(command.spec.group) => {
             all.find(|key| keys.lacks_cells(key, std::iter::empty()))
         }
         Cells::Own(first_cold) => first_cold(keys, argv),
@@ -116,7 +116,7 @@ pub(in crate::commands) fn first_cold<'a>(
     cold.map(|key| (here, key))
 }
 
-fn is_of_strings(group: Group) -> bool {
+fn is_string_group(group: Group) -> bool {
     matches!(group, Group::String | Group::Bitmap | Group::HyperLogLog)
 }
 
@@ -199,7 +199,11 @@ fn is_idle(node: &Node, keys: &mut Locked<'_>, command: &Command, argv: Argv<'_>
 }
 
 /// The key that COPY or MOVE writes in a database which it names.
-fn crossing<'a>(node: &Node, command: &Command, argv: Argv<'a>) -> Option<(Database, &'a [u8])> {
+fn cross_database_key<'a>(
+    node: &Node,
+    command: &Command,
+    argv: Argv<'a>,
+) -> Option<(Database, &'a [u8])> {
     if !command.crosses_databases {
         return None;
     }
@@ -215,7 +219,7 @@ pub(in crate::commands) fn named<'a>(
     database: Database,
 ) -> impl Iterator<Item = (Database, &'a [u8])> + use<'a> {
     let here = command.keys(argv).map(move |key| (database, key));
-    here.chain(crossing(node, command, argv))
+    here.chain(cross_database_key(node, command, argv))
 }
 
 #[cfg(test)]

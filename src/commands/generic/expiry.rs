@@ -125,25 +125,29 @@ pub(super) fn persist(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn ttl(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    tell(context, argv, |at, now| {
+    reply_with_expiry(context, argv, |at, now| {
         (at.saturating_sub(now) + 500) / 1_000
     })
 }
 
 pub(super) fn pttl(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    tell(context, argv, u64::saturating_sub)
+    reply_with_expiry(context, argv, u64::saturating_sub)
 }
 
 pub(super) fn expiretime(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    tell(context, argv, |at, _| at.saturating_add(500) / 1_000)
+    reply_with_expiry(context, argv, |at, _| at.saturating_add(500) / 1_000)
 }
 
 pub(super) fn pexpiretime(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    tell(context, argv, |at, _| at)
+    reply_with_expiry(context, argv, |at, _| at)
 }
 
 /// Replies with `of(expiry, now)`, −2 for a missing key, or −1 for a key without a TTL.
-fn tell(context: &mut Context<'_>, argv: Argv<'_>, of: impl FnOnce(u64, u64) -> u64) -> Outcome {
+fn reply_with_expiry(
+    context: &mut Context<'_>,
+    argv: Argv<'_>,
+    of: impl FnOnce(u64, u64) -> u64,
+) -> Outcome {
     let now = context.keys.now.0;
     let answer = match context.keys.expiry_of(argv.get(1).unwrap_or_default())? {
         None => -2,

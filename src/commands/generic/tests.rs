@@ -55,7 +55,7 @@ fn type_names_the_type() {
 }
 
 #[test]
-fn rename_takes_value_and_deadline_along() {
+fn rename_moves_the_value_and_the_ttl() {
     Bench::new().check(&[
         ("RENAME nosuch k", NO_KEY),
         ("RENAME nosuch nosuch", NO_KEY),

@@ -120,7 +120,7 @@ impl<'a> Fields<'a> {
                     "ERR FIELDS keyword specified multiple times",
                 ));
             }
-            if args.left() < syntax.least {
+            if args.left() < syntax.min_arguments {
                 return Err(syntax.too_few.map_or_else(
                     || CommandError::Arity(name(argv).into()),
                     CommandError::text,
@@ -146,21 +146,21 @@ struct Syntax {
     /// Arguments per field.
     step: usize,
     /// Arguments that must follow FIELDS, and the error otherwise if it is not that of the arity.
-    least: usize,
+    min_arguments: usize,
     too_few: Option<&'static str>,
     bad_count: &'static str,
 }
 
 const EXPIRE: Syntax = Syntax {
     step: 1,
-    least: 2,
+    min_arguments: 2,
     too_few: Some("ERR FIELDS requires at least numfields and one field argument"),
     bad_count: "ERR Parameter `numFields` should be greater than 0",
 };
 
 const GET: Syntax = Syntax {
     step: 1,
-    least: 1,
+    min_arguments: 1,
     too_few: None,
     bad_count: "ERR invalid number of fields",
 };

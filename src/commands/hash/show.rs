@@ -90,7 +90,7 @@ pub(super) fn hrandfield(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
     if args.is_done() {
-        return one_by_chance(context, key);
+        return one_random_field(context, key);
     }
     let mut draw = Draw::read(args.bytes()?)?;
     let with_values = !args.is_done();
@@ -154,7 +154,7 @@ fn draw_fields(
         .collect())
 }
 
-fn one_by_chance(context: &mut Context<'_>, key: &[u8]) -> Outcome {
+fn one_random_field(context: &mut Context<'_>, key: &[u8]) -> Outcome {
     let ranks = draw_fields(context, key, Draw::Distinct(1))?;
     let hash = context.keys.hash(key)?;
     let drawn = ranks.first().and_then(|rank| hash?.at(*rank));

@@ -7,7 +7,7 @@ use crate::commands::testing::Bench;
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 #[test]
-fn fields_come_and_go() {
+fn fields_are_added_and_removed() {
     Bench::new().check(&[
         ("HSET h a 1 b 2", ":2"),
         ("HSET h a 3 c 4", ":1"),

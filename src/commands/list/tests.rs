@@ -85,7 +85,7 @@ fn pops_take_from_an_end() {
 }
 
 #[test]
-fn the_first_list_that_has_elements_gives_them() {
+fn lmpop_pops_from_the_first_nonempty_list() {
     Bench::new().check(&[
         ("LMPOP 2 a b LEFT", "nil"),
         ("RPUSH b 1 2 3 4", ":4"),

@@ -35,7 +35,7 @@ impl<'a> Iterator for Keys<'a> {
             return self.argv.get(next);
         }
         self.named(|keys| &mut keys.stored)
-            .or_else(|| self.behind_word())
+            .or_else(|| self.next_after_keyword())
     }
 }
 
@@ -59,7 +59,7 @@ impl<'a> Keys<'a> {
         if at == 0 { None } else { self.argv.get(at) }
     }
 
-    fn behind_word(&mut self) -> Option<&'a [u8]> {
+    fn next_after_keyword(&mut self) -> Option<&'a [u8]> {
         loop {
             let ((word, others), (from, next)) = (self.words.split_first()?, self.looked);
             let mut said = self.argv.from(next).iter();

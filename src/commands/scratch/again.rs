@@ -21,7 +21,7 @@ const NAME_BYTES: usize = 256;
 
 /// The elements of one key that earlier runs needed.
 #[derive(Debug, Default)]
-struct Lacked {
+struct NeededElements {
     /// The requests in the format of DUMPPART.
     encoded: Vec<u8>,
     cells: usize,
@@ -41,7 +41,7 @@ pub struct Again {
     /// If any element is missing, copy all keys in full.
     takes_all: bool,
     pub(in crate::commands) chance: u64,
-    lacked: BTreeMap<(Database, Box<[u8]>), Lacked>,
+    lacked: BTreeMap<(Database, Box<[u8]>), NeededElements>,
 }
 
 impl Again {

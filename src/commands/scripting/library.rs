@@ -10,7 +10,7 @@ use sha1::{Digest, Sha1};
 
 use super::engine::{FUNCTION_CHUNK, Failure, OUT_OF_MEMORY, SCRIPT_CHUNK, in_memory};
 use super::watchdog::in_time;
-use super::{call, chance, guards, json_settings, msgpack, structs};
+use super::{call, guards, json_settings, msgpack, random, structs};
 use crate::node::REDIS_VERSION;
 use crate::node::clients::script_cache::Name;
 use crate::types::Printable;
@@ -170,7 +170,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     table.set("unpack", lua.create_function(unpack)?)?;
     bits(lua, &table)?;
     call::natives(lua, &table)?;
-    chance::natives(lua, &table)?;
+    random::natives(lua, &table)?;
     Ok(table)
 }
 

@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use super::engine::Engine;
 use super::header::Flags;
 use super::library::{first_line, uncaught};
-use super::{call, chance, json_settings, watchdog};
+use super::{call, json_settings, random, watchdog};
 use crate::node::Node;
 use crate::node::clients::functions::Callable;
 use crate::node::keyspace::merge_policy::MergeRunner;
@@ -129,7 +129,7 @@ fn execute(
     key: &[u8],
     versions: &[Option<Bytes>],
 ) -> mlua::Result<Merged> {
-    chance::seed(&engine.lua, 0);
+    random::seed(&engine.lua, 0);
     let function = match engine.fresh_function(callable)? {
         Ok(function) => function,
         Err(text) => return Ok(Err(failed(&text))),

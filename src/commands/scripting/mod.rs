@@ -5,7 +5,6 @@
 mod arguments;
 mod cache;
 mod call;
-mod chance;
 mod engine;
 mod functions;
 mod guards;
@@ -16,6 +15,7 @@ mod library;
 mod merge;
 mod msgpack;
 mod pattern;
+mod random;
 mod reach;
 mod strings;
 mod structs;
@@ -355,7 +355,7 @@ fn execute(
         Ok(compiled) => compiled,
         Err(error) => return Ok(Err(error)),
     };
-    chance::seed(&engine.lua, seed);
+    random::seed(&engine.lua, seed);
     json_settings::reset(&engine.lua);
     let (named, others) = engine.arguments(words, keys)?;
     let is_function = matches!(program, Program::Function(_));

@@ -1,13 +1,13 @@
 //! Sets.
 
-mod chance;
+mod combine;
 mod members;
-mod several;
+mod random;
 mod table;
-mod table_several;
+mod table_combine;
 
 pub(super) use table::COMMANDS;
-pub(super) use table_several::COMMANDS as SEVERAL;
+pub(super) use table_combine::COMMANDS as SEVERAL;
 
 #[cfg(test)]
 mod tests;

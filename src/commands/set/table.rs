@@ -1,6 +1,6 @@
 //! Command table for sets.
 
-use super::{chance, members};
+use super::{members, random};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
@@ -150,7 +150,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["nondeterministic_output"],
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::Reach(reach_of_draws),
-        run: chance::spop,
+        run: random::spop,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -171,7 +171,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::QuorumRead,
         divergence: Some("A negative count returns at most 1,048,576 elements."),
         cells: Cells::Reach(reach_of_draws),
-        run: chance::srandmember,
+        run: random::srandmember,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {

@@ -3,7 +3,7 @@
 use crate::commands::testing::{Bench, apart};
 
 #[test]
-fn members_come_and_go() {
+fn members_are_added_and_removed() {
     Bench::new().check(&[
         ("SADD s a", ":1"),
         ("SADD s a b", ":1"),

@@ -4,9 +4,9 @@ mod bounded;
 mod change;
 mod compare;
 mod expiry;
+mod multi_key;
 mod read;
 mod set;
-mod several;
 mod table;
 
 pub(super) use expiry::{Until, until};

@@ -1,6 +1,6 @@
 //! Command table for strings.
 
-use super::{bounded, change, compare, read, set, several};
+use super::{bounded, change, compare, multi_key, read, set};
 use crate::commands::args::has_word;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, Join, KeySpec, Plan, Semantics,
@@ -344,7 +344,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         plan: Plan::PerKey(Join::Ok),
         dependence: |_| Dependence::Blind,
         traits: &[Trait::Overwrites],
-        run: several::mset,
+        run: multi_key::mset,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -370,7 +370,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["request_policy:multi_shard", "response_policy:agg_min"],
         semantics: Semantics::ReadModifyWrite,
         dependence: |_| Dependence::Conditional,
-        run: several::msetnx,
+        run: multi_key::msetnx,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -410,7 +410,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::ReadModifyWrite,
         traits: &[Trait::Pairs],
         dependence: Dependence::of_msetex,
-        run: several::msetex,
+        run: multi_key::msetex,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {

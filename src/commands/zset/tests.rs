@@ -1,6 +1,6 @@
 //! Sorted sets through the dispatcher, as Redis 7.2 answers.
 
-mod apart;
 mod combine;
+mod concurrent;
 mod members;
 mod range;

@@ -230,7 +230,7 @@ fn a_merge_that_takes_the_last_writer_is_caught() {
 }
 
 #[test]
-fn halves_that_never_heard_of_each_other_meet_through_a_seed() {
+fn disjoint_halves_discover_each_other_through_a_seed() {
     // Two sides of three, of which only the second names a node of the first as its seed.
     let mut network = Network::new(6, 3, Options::default(), |index| {
         let mut state = State::default();

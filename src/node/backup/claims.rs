@@ -94,7 +94,7 @@ impl Claims {
         }
         let (mut entries, mut count) = (Vec::new(), 0);
         for ((database, key), names) in dead {
-            if let Some(record) = past_of(&names) {
+            if let Some(record) = record_covering(&names) {
                 append_saved(&mut entries, *database, key, &record);
                 count += 1;
             }
@@ -104,7 +104,7 @@ impl Claims {
 }
 
 /// A record whose history has exactly these dots. It must cover no others, which may still be live.
-fn past_of(names: &BTreeSet<&Name>) -> Option<Vec<u8>> {
+fn record_covering(names: &BTreeSet<&Name>) -> Option<Vec<u8>> {
     let (mut actors, mut past) = (ActorTable::default(), History::default());
     for (actor, hlc) in names {
         past.insert_dot(Dot::new(actors.intern(*actor).0, *hlc));

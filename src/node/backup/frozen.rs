@@ -225,7 +225,7 @@ impl FrozenSpace {
         let Some((position, (image, bytes))) = self.images.pop_first() else {
             return Ok(None);
         };
-        budget.give_back(bytes);
+        budget.refund(bytes);
         let image = match (image, self.stored.take_if(|it| it.0 == position)) {
             (Image::Stored, Some((_, bytes))) => Image::Record(bytes),
             (Image::Collection(it), None) if it.is_partial() => return Err(UNDECODABLE.to_owned()),

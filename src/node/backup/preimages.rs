@@ -63,7 +63,7 @@ impl Budget {
         }
     }
 
-    pub(super) fn give_back(&self, bytes: usize) {
+    pub(super) fn refund(&self, bytes: usize) {
         self.left.fetch_add(bytes as i64, SeqCst);
     }
 

@@ -17,14 +17,14 @@ const EVAL_SCRIPTS_MAX: usize = 500;
 /// The cached scripts of a node.
 #[derive(Debug, Default)]
 pub struct Scripts {
-    known: RwLock<Known>,
+    known: RwLock<CachedScripts>,
     flushes: AtomicU64,
     running: AtomicUsize,
     pub(crate) traits: TraitCache,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedScripts {
     texts: BTreeMap<Name, Arc<[u8]>>,
     /// The scripts cached by EVAL, oldest first.
     passing: VecDeque<Name>,
@@ -61,7 +61,7 @@ impl Scripts {
 
     /// SCRIPT FLUSH.
     pub fn flush(&self) {
-        *self.known.write() = Known::default();
+        *self.known.write() = CachedScripts::default();
         self.flushes.fetch_add(1, Relaxed);
     }
 

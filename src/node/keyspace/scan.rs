@@ -122,7 +122,7 @@ impl Locked<'_> {
         let partitions = self.keyspace().partition_count();
         let mut left = count
             .saturating_mul(LOOKED_PER_KEY)
-            .max(select.least_effort());
+            .max(select.min_examined());
         while id.0 < partitions {
             if !mine(id) {
                 return Scanned {

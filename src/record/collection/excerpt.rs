@@ -255,7 +255,9 @@ impl Collection {
         while !reader.is_empty() {
             match reader.byte()? {
                 NAME => self.learn((kind, take_bytes(reader)?), None, actors)?,
-                DEADLINES => self.field_index = Some(FieldIndex::unread(Summary::decode(reader)?)),
+                DEADLINES => {
+                    self.field_index = Some(FieldIndex::unloaded(Summary::decode(reader)?));
+                }
                 item @ (ELEMENT | EXPIRING) => {
                     let name = take_bytes(reader)?;
                     let expiry = (item == EXPIRING).then(|| reader.varint().map(WallMs));

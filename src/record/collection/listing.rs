@@ -39,7 +39,7 @@ impl Collection {
     /// All loaded fields of a hash with their values. A small hash lists them in insertion order, and any other in the
     /// order of the names' hashes.
     pub(crate) fn fields(&self) -> impl Listing<Item = Pair<'_>> {
-        let (kind, all) = (Kind::Hash, 0..self.here(Kind::Hash));
+        let (kind, all) = (Kind::Hash, 0..self.loaded_count(Kind::Hash));
         if let Some(packed) = self.packed(kind) {
             return collected(packed, all, |item| (item.name, item.value));
         }
@@ -108,7 +108,7 @@ impl Collection {
         }
         let element = match rank {
             0 => self.first_element(Kind::List),
-            _ if rank + 1 == self.here(Kind::List) => self.last_element(Kind::List),
+            _ if rank + 1 == self.loaded_count(Kind::List) => self.last_element(Kind::List),
             _ => self.element_at(Kind::List, rank),
         }?;
         Some((element.prefix(), element.shared_name()))
@@ -117,7 +117,7 @@ impl Collection {
     /// Like [`Self::position_at`], for the first or last element in memory.
     #[inline]
     pub(crate) fn end_position(&self, is_last: bool) -> Option<(u64, Brief)> {
-        let last = self.here(Kind::List).checked_sub(1)?;
+        let last = self.loaded_count(Kind::List).checked_sub(1)?;
         self.position_at(if is_last { last } else { 0 })
     }
 

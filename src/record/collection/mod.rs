@@ -208,7 +208,7 @@ impl Collection {
 
     /// How many cells of a kind there are.
     pub fn count(&self, kind: Kind) -> usize {
-        self.here(kind) + self.unloaded_count(kind)
+        self.loaded_count(kind) + self.unloaded_count(kind)
     }
 
     /// The count that clients see. It equals [`Self::count`] unless a bug is injected.
@@ -218,7 +218,7 @@ impl Collection {
 
     /// The number of cells of `kind` in memory.
     #[inline]
-    fn here(&self, kind: Kind) -> usize {
+    fn loaded_count(&self, kind: Kind) -> usize {
         match &self.small {
             Some(_) => self.packed(kind).map_or(0, memory::packed::Packed::len),
             None => self.part(kind).map_or(0, |part| part.elements.len()),

@@ -3,8 +3,8 @@
 
 mod excerpts;
 mod field_expiry;
+mod incremental_delete;
 mod packed;
-mod sieve;
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //! hash table (a *page*). Full pages split individually, so no command rehashes more than a few hundred keys, and SCAN
 //! sorts one page at a time.
 
-mod glance;
+mod prefetch;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as HashEntry;

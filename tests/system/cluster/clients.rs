@@ -18,7 +18,7 @@ pub(crate) const CLIENTS: usize = 3;
 const SHARED: u64 = 40;
 
 /// Timeout for a reply.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Delay between connection attempts.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -107,7 +107,7 @@ impl Client {
                     sleep(PAUSE);
                     continue;
                 };
-                wire.timeout(PATIENCE).unwrap();
+                wire.timeout(REPLY_TIMEOUT).unwrap();
                 self.wire = Some(wire);
             }
             let key = self.random(SHARED);

@@ -83,7 +83,7 @@ fn an_oversized_request_gets_its_error_before_the_close() {
 }
 
 #[test]
-fn lengths_are_checked_before_they_are_believed() {
+fn declared_lengths_are_validated() {
     let (mut server, _directory) = open_server();
     let resident = server.resident();
     let count = "-ERR Protocol error: invalid multibulk length\r\n";

@@ -12,7 +12,7 @@ use redis::aio::ConnectionManager;
 use redis::{AsyncTypedCommands, ErrorKind, PushKind, ServerErrorKind, TypedCommands};
 
 const PROTOCOLS: [&str; 2] = ["", "?protocol=resp3"];
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A memory-only node and its temporary directory.
 struct Node {
@@ -171,7 +171,7 @@ fn blocking_subscribers_hear_messages_and_leave() {
     let mut sender = client.get_connection().unwrap();
     {
         let mut subscription = listener.as_pubsub();
-        subscription.set_read_timeout(Some(PATIENCE)).unwrap();
+        subscription.set_read_timeout(Some(REPLY_TIMEOUT)).unwrap();
         subscription.subscribe("news").unwrap();
         subscription.psubscribe("n*").unwrap();
         assert_eq!(sender.publish("news", "first").unwrap(), 2);
@@ -280,7 +280,7 @@ async fn resp3_pushes_reach_an_ordinary_connection() {
     );
     let mut kinds: Vec<PushKind> = Vec::new();
     while kinds.len() < 4 {
-        kinds.push(received.recv_timeout(PATIENCE).unwrap().kind);
+        kinds.push(received.recv_timeout(REPLY_TIMEOUT).unwrap().kind);
     }
     for kind in [
         PushKind::Subscribe,

@@ -25,7 +25,7 @@ struct Node {
     address: String,
     client: Option<Client>,
     /// A connection attempt failed, so the node is not retried for every partition.
-    is_away: bool,
+    is_unreachable: bool,
 }
 
 struct Backup<'a, 'w> {
@@ -58,7 +58,7 @@ pub(super) fn copy(
             access.address_of(node)
         },
         client: None,
-        is_away: false,
+        is_unreachable: false,
     };
     let mut backup = Backup {
         out,
@@ -156,7 +156,9 @@ impl Backup<'_, '_> {
         self.hinted = hinted;
         self.copied.unread_hints = missed(unread, w);
         // The failure may have been brief, so try each node once more.
-        self.nodes.iter_mut().for_each(|node| node.is_away = false);
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.is_unreachable = false);
         Ok(())
     }
 
@@ -175,7 +177,7 @@ impl Backup<'_, '_> {
         let mut what = what;
         loop {
             let asked = match self.nodes.get_mut(place) {
-                Some(node) if !node.is_away => ask(node, self.access, what),
+                Some(node) if !node.is_unreachable => ask(node, self.access, what),
                 _ => return Ok(None),
             };
             let page = match asked {
@@ -243,7 +245,7 @@ fn ask(node: &mut Node, access: &Access, what: &str) -> anyhow::Result<Value> {
         Some(client) => client,
         none => {
             let connected = access.connect_to(&node.told, &node.address);
-            node.is_away = connected.is_err();
+            node.is_unreachable = connected.is_err();
             none.insert(connected?)
         }
     };

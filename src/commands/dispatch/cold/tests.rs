@@ -3,7 +3,7 @@
 
 mod excerpts;
 mod field_expiry;
-mod little;
+mod load_sizes;
 mod snapshots;
 mod streams;
 
@@ -20,7 +20,7 @@ use crate::node::Durable;
 
 const LARGE: usize = 6_000;
 
-/// A node that evicts its entire memtable in `cool`, and nothing otherwise.
+/// A node that evicts its entire memtable in `make_cold`, and nothing otherwise.
 struct OnDisk {
     bench: Bench,
     durable: Arc<Durable>,
@@ -46,7 +46,7 @@ impl OnDisk {
             hold: None,
             _directory: directory,
         };
-        opened.cool();
+        opened.make_cold();
         opened
     }
 
@@ -71,7 +71,7 @@ impl OnDisk {
         out
     }
 
-    fn cool(&mut self) {
+    fn make_cold(&mut self) {
         let drained = self.runtime.block_on(self.durable.drain());
         drained.expect("the tree takes it");
         loop {
@@ -121,7 +121,7 @@ impl Pair {
             let words: Vec<String> = words.collect();
             pair.run(&format!("{command} {key} {}", words.join(" ")));
             least = least.min(pair.0.bytes());
-            pair.0.cool();
+            pair.0.make_cold();
         }
         (pair, least)
     }
@@ -224,19 +224,19 @@ fn partly_loaded_collections_behave_like_full_ones() {
             }
             in_part += usize::from(pair.0.bytes() * 2 < whole);
             if step % 14 == 0 {
-                pair.0.cool();
+                pair.0.make_cold();
             }
         }
         assert!(in_part > 100, "{key} was here in part {in_part} times");
         // Read through the index only, to check that it agrees with the cells.
-        pair.0.cool();
+        pair.0.make_cold();
         for from in (0..LARGE).step_by(600).filter(|_| key != "l") {
             let (score, name) = (from / 3, member(from + 3));
             pair.run(&match key {
                 "z" => format!("ZRANGEBYSCORE z {score} +inf WITHSCORES LIMIT 0 700"),
                 _ => format!("ZRANGEBYLEX x [{name} + LIMIT 0 700"),
             });
-            pair.0.cool();
+            pair.0.make_cold();
         }
         let all = if key == "l" { "LRANGE" } else { "ZRANGE" };
         pair.run(&format!("{all} {key} 0 -1"));
@@ -260,7 +260,7 @@ fn each_member_is_popped_once() {
         assert_eq!(seen.len(), round / 2 * 100 + [1, 100][round % 2]);
         if round % 20 == 5 && round < 80 {
             assert!(cold.bytes() * 2 < whole, "round {round}");
-            cold.cool();
+            cold.make_cold();
         }
     }
     assert_eq!(seen.len(), LARGE);
@@ -292,6 +292,6 @@ fn sampling_from_disk_is_uniform() {
         let distinct = cold.run(&format!("{draw} 300"));
         assert_eq!(elements(&distinct).collect::<BTreeSet<_>>().len(), 300);
         assert!(cold.bytes() < whole, "{draw}");
-        cold.cool();
+        cold.make_cold();
     }
 }

@@ -70,7 +70,7 @@ fn a_deadline_in_the_past_deletes() {
 }
 
 #[test]
-fn persist_takes_the_deadline_off() {
+fn persist_removes_the_ttl() {
     let mut bench = Bench::new();
     bench.check(&[
         ("PERSIST nosuch", ":0"),

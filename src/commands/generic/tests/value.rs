@@ -31,7 +31,7 @@ fn encodings_are_those_that_redis_would_choose() {
 
 /// Encodings follow Redis's default limits, and depend only on the current content.
 #[test]
-fn encodings_of_collections_go_by_their_content() {
+fn collection_encodings_depend_on_the_content() {
     let mut bench = Bench::new();
     let long = "x".repeat(65);
     bench.check(&[

@@ -85,7 +85,7 @@ impl<'t> Script<'_, 't> {
                 _ => false,
             },
             Token::Name(b"KEYS") if self.at(at + 1) == Token::Sign(b'[') => {
-                !self.is_assigned(self.behind_group(at + 1))
+                !self.is_assigned(self.after_group(at + 1))
             }
             Token::Name(b"KEYS") => {
                 self.before(at, 1) == Token::Sign(b'#')
@@ -131,7 +131,7 @@ impl<'t> Script<'_, 't> {
             return false;
         };
         let (mut arguments, mut from, mut at) = (Vec::new(), open + 1, open + 1);
-        let close = self.behind_group(open) - 1;
+        let close = self.after_group(open) - 1;
         while at <= close {
             if at == close || self.at(at) == Token::Sign(b',') {
                 arguments.push(from..at);
@@ -140,7 +140,7 @@ impl<'t> Script<'_, 't> {
             at = if at == close {
                 at + 1
             } else {
-                self.behind_group(at)
+                self.after_group(at)
             };
         }
         let command = Registry::get().find(name);
@@ -184,14 +184,14 @@ impl<'t> Script<'_, 't> {
     fn is_key(self, from: usize, to: usize) -> bool {
         match self.at(from) {
             Token::Name(name) if to == from + 1 => self.is_alias(name),
-            _ => self.behind_key(from) == Some(to),
+            _ => self.after_key(from) == Some(to),
         }
     }
 
     /// The place behind `KEYS[...]`, if that begins here.
-    fn behind_key(self, at: usize) -> Option<usize> {
+    fn after_key(self, at: usize) -> Option<usize> {
         let begins = (self.at(at), self.at(at + 1)) == (Token::Name(b"KEYS"), Token::Sign(b'['));
-        begins.then(|| self.behind_group(at + 1))
+        begins.then(|| self.after_group(at + 1))
     }
 
     /// Is a declared key the only value that this name ever gets?
@@ -228,12 +228,12 @@ impl<'t> Script<'_, 't> {
             ) {
                 return false;
             }
-            sign = self.behind_group(sign + 2);
+            sign = self.after_group(sign + 2);
             if self.at(sign) != Token::Sign(b',') {
                 return false;
             }
         }
-        match self.behind_key(sign + 1).map(|next| self.at(next)) {
+        match self.after_key(sign + 1).map(|next| self.at(next)) {
             Some(Token::Name(word)) => word != b"and" && word != b"or",
             other => matches!(other, Some(Token::Sign(b';' | b',') | Token::End)),
         }
@@ -251,7 +251,7 @@ impl<'t> Script<'_, 't> {
                 | (_, Token::Text(_) | Token::Sign(b',' | b'.' | b':' | b'[' | b'(' | b'{')) => {}
                 _ => return false,
             }
-            at = self.behind_group(at);
+            at = self.after_group(at);
         }
     }
 
@@ -283,7 +283,7 @@ impl<'t> Script<'_, 't> {
     }
 
     /// The place behind the token here, or behind the brackets that open here.
-    fn behind_group(self, mut at: usize) -> usize {
+    fn after_group(self, mut at: usize) -> usize {
         let mut depth = 0;
         loop {
             match self.at(at) {

@@ -20,7 +20,7 @@ pub(super) fn tokens(mut text: &[u8]) -> Vec<Token<'_>> {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let mut tokens = Vec::new();
     if text.starts_with(b"#!") {
-        text = behind_line(text);
+        text = after_line(text);
     }
     loop {
         let token;
@@ -28,7 +28,7 @@ pub(super) fn tokens(mut text: &[u8]) -> Vec<Token<'_>> {
             [] => return tokens,
             [b'-', b'-', rest @ ..] => (
                 None,
-                long_text(rest).map_or_else(|| behind_line(rest), |(_, rest)| rest),
+                long_text(rest).map_or_else(|| after_line(rest), |(_, rest)| rest),
             ),
             [b'=' | b'~' | b'<' | b'>', b'=', rest @ ..] => (Some(Token::Comparison), rest),
             [quote @ (b'\'' | b'"'), rest @ ..] => {
@@ -52,7 +52,7 @@ pub(super) fn tokens(mut text: &[u8]) -> Vec<Token<'_>> {
     }
 }
 
-fn behind_line(text: &[u8]) -> &[u8] {
+fn after_line(text: &[u8]) -> &[u8] {
     let end = memchr::memchr2(b'\n', b'\r', text);
     text.split_at(end.unwrap_or(text.len())).1
 }

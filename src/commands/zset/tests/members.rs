@@ -110,7 +110,7 @@ fn increments_answer_the_score() {
 }
 
 #[test]
-fn the_last_member_takes_the_key_with_it() {
+fn removing_the_last_member_deletes_the_key() {
     Bench::new().check(&[
         ("ZADD z 1 a 2 b 3 c", ":3"),
         ("ZREM z a x a", ":1"),
@@ -164,7 +164,7 @@ fn pops_take_from_an_end() {
 }
 
 #[test]
-fn zmpop_takes_from_the_first_that_has_any() {
+fn zmpop_pops_from_the_first_nonempty_key() {
     Bench::new().check(&[
         ("ZADD z 1 a 2 b 3 c", ":3"),
         ("ZMPOP 2 nosuch z MIN", "[z, [[a, 1]]]"),

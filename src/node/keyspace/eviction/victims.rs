@@ -150,7 +150,7 @@ impl Use {
     #[inline]
     pub fn touch(self, entry: &mut Entry) {
         if self.frequency {
-            self.count(entry, chance());
+            self.count(entry, random_u32());
         } else if entry.used() != self.now {
             entry.set_used(self.now);
         }
@@ -181,7 +181,7 @@ impl Use {
 }
 
 /// A cheap per-thread xorshift generator for the LFU counters.
-fn chance() -> u32 {
+fn random_u32() -> u32 {
     thread_local! {
         static STATE: Cell<u32> = const { Cell::new(0x9E37_79B9) };
     }

@@ -19,7 +19,7 @@ pub(crate) enum Select<'a> {
 
 impl Select<'_> {
     /// The entries that one step may examine, however few keys it is asked for.
-    pub(super) fn least_effort(self) -> usize {
+    pub(super) fn min_examined(self) -> usize {
         match self {
             Self::Live => 1_000,
             // Most entries are rejected by their header.

@@ -29,7 +29,7 @@ type Named = (PartitionId, Database, Token);
 
 /// A version that this worker has staged.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct StagedVersion {
     of: Named,
     version: Dot,
     /// The number of the routing table under which it was sent to the other owners, if it was sent.
@@ -39,7 +39,7 @@ struct Known {
 /// The long strings that a worker has staged recently, and the range that the current write changes.
 #[derive(Debug, Default)]
 pub struct Parts {
-    known: SmallVec<[Known; 2]>,
+    known: SmallVec<[StagedVersion; 2]>,
     /// The index in `known` for the next new string. It wraps around, so the oldest is replaced.
     next: usize,
     /// The base version of the current write, and the byte range that it changes.
@@ -65,7 +65,7 @@ impl Parts {
         sent: Option<u64>,
     ) -> Option<Patched> {
         let version = record::plain(record).ok()??.version.dot;
-        let now = Known { of, version, sent };
+        let now = StagedVersion { of, version, sent };
         let Some(known) = self.known.iter_mut().find(|known| known.of == of) else {
             match self.known.get_mut(self.next) {
                 Some(oldest) => *oldest = now,

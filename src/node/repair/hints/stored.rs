@@ -10,7 +10,7 @@ use crate::protocol::missed_keys::Noted;
 use crate::store::log::EntryKind;
 
 /// Hints encoded per hold of the lock, which bounds the wait for a write.
-const TOGETHER: usize = 64;
+const HINTS_PER_LOCK: usize = 64;
 
 /// The log entries stored under one metadata key.
 type Entries = Vec<(EntryKind, Vec<u8>)>;
@@ -20,7 +20,7 @@ impl Handoff {
     /// a later log segment, and are visited next time.
     pub fn changed_hints(&self, mut each: impl FnMut(HintPlace, Entries)) {
         let changed = self.0.lock().book.take_changed();
-        for some in changed.chunks(TOGETHER) {
+        for some in changed.chunks(HINTS_PER_LOCK) {
             let machines = &mut *self.0.lock();
             for place in some {
                 let entries = machines.book.entries_at(*place);

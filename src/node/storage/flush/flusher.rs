@@ -221,7 +221,7 @@ impl Durable {
                     self.tend_tree();
                 } else if result.is_ok() {
                     self.settle();
-                    self.let_go();
+                    self.delete_replaced_files();
                 }
                 let has_failed = result.is_err();
                 applier.answer(&result.map(|_| ()));
@@ -262,7 +262,7 @@ impl Durable {
     }
 
     /// Runs the tree's housekeeping a few times, so that it deletes the files that a compaction has replaced.
-    fn let_go(&self) {
+    fn delete_replaced_files(&self) {
         const PAUSE: Duration = Duration::from_millis(20);
         for _ in 0..SETTLING_TICKS {
             self.tend_tree();

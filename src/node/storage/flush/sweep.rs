@@ -29,8 +29,8 @@ const STEP_BYTES: usize = 4 << 20;
 
 /// The pause between two scans is this multiple of a scan's duration, within the bounds below.
 const REST_FACTOR: u32 = 9;
-const LEAST_REST: Duration = Duration::from_secs(1);
-const MOST_REST: Duration = Duration::from_mins(1);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// The progress of one scan of the whole tree.
 #[derive(Default)]
@@ -64,7 +64,7 @@ impl Walk {
 
 /// The findings of one step.
 #[derive(Default)]
-struct Met {
+struct StepFindings {
     /// The floors stored in the tree's metadata.
     kept: Floors,
     records: usize,
@@ -79,7 +79,7 @@ struct Met {
     forgotten: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Met {
+impl StepFindings {
     fn is_full(&self) -> bool {
         self.records >= STEP_RECORDS || self.bytes >= STEP_BYTES
     }
@@ -106,9 +106,9 @@ impl Durable {
             walk.began.get_or_insert(now);
             (walk.from.clone(), walk.number)
         };
-        let mut met = Met {
+        let mut met = StepFindings {
             kept: self.stored_floors(),
-            ..Met::default()
+            ..StepFindings::default()
         };
         let mut heads = Heads::new(&*self.tree);
         let visited = self.tree.visit(&from, None, &mut |name, value| {
@@ -155,8 +155,8 @@ impl Durable {
         let took = walk
             .began
             .map_or(Duration::ZERO, |began| now.duration_since(began));
-        let least = if walk.has_gaps { MOST_REST } else { LEAST_REST };
-        let rest = (took * REST_FACTOR).clamp(least, MOST_REST);
+        let least = if walk.has_gaps { PAUSE_MAX } else { PAUSE_MIN };
+        let rest = (took * REST_FACTOR).clamp(least, PAUSE_MAX);
         walk.restart();
         walk.rests_until = Some(now + rest);
     }
@@ -184,7 +184,7 @@ impl Durable {
     }
 
     /// Decides what to do with one tree entry, and records that in `met`.
-    fn meet(&self, heads: &mut Heads<'_>, met: &mut Met, (name, value): (&[u8], &[u8])) {
+    fn meet(&self, heads: &mut Heads<'_>, met: &mut StepFindings, (name, value): (&[u8], &[u8])) {
         if parse_record_key(name).is_some_and(|parsed| !parsed.rest.is_empty()) {
             if !heads.has(name) {
                 met.dead.push((name.to_vec(), None));

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::load_batch::{LoadBatch, Need};
-use super::partial_load::Coming;
+use super::partial_load::PartialTarget;
 use super::point_read::{Reading, take_placeholder, unreadable};
 use crate::env::task;
 use crate::node::keyspace::collection::slab::serial;
@@ -69,7 +69,7 @@ pub(in crate::node::storage) struct Loads {
     pub(in crate::node::storage) waiting: Mutex<BTreeMap<(Database, Vec<u8>), Waiting>>,
     pub(in crate::node::storage) unreadable: Mutex<VecDeque<Unreadable>>,
     /// Partly loaded collections whose remaining cells are unreadable.
-    pub(super) flawed: Mutex<Vec<Flawed>>,
+    pub(super) flawed: Mutex<Vec<FailedPartial>>,
     /// Partitions whose filter of cold keys is due to be built.
     pub(super) scans: Mutex<VecDeque<PartitionId>>,
     /// Jobs run as tasks of a simulated machine.
@@ -78,7 +78,7 @@ pub(in crate::node::storage) struct Loads {
 }
 
 /// A partly loaded collection that must be evicted because of a read error.
-pub(in crate::node::storage) type Flawed = (Place, Database, Vec<u8>);
+pub(in crate::node::storage) type FailedPartial = (Place, Database, Vec<u8>);
 
 /// How much of a key to read.
 pub(in crate::node::storage) enum Extent {
@@ -87,7 +87,7 @@ pub(in crate::node::storage) enum Extent {
     /// Only these cells, if it is a large collection, and the serial number of this load.
     Cells(Cells, u64),
     /// More cells of a partly loaded collection.
-    More(Coming, Lack),
+    More(PartialTarget, Lack),
 }
 
 impl Extent {
@@ -105,7 +105,7 @@ impl Extent {
             _ => {}
         }
         Some(match (partition.look(database, place.token, key), wanted) {
-            (Known::Partly(part), wanted) => Self::More(Coming::of(part), wanted?),
+            (Known::Partly(part), wanted) => Self::More(PartialTarget::of(part), wanted?),
             (Known::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
             (Known::Cold, None | Some(Lack::All)) => Self::Whole,
             // It was evicted meanwhile. The command requests its range again once the header is loaded.
@@ -290,17 +290,22 @@ impl Loader {
         read.put(keyspace, partition.space_mut(database), of)
     }
 
-    pub(super) fn take_unreadable(&self) -> Vec<Flawed> {
+    pub(super) fn take_unreadable(&self) -> Vec<FailedPartial> {
         std::mem::take(&mut self.loads.flawed.lock())
     }
 
     /// Requeues collections that cannot be evicted yet.
-    pub(super) fn requeue_unreadable(&self, mut flawed: Vec<Flawed>) {
+    pub(super) fn requeue_unreadable(&self, mut flawed: Vec<FailedPartial>) {
         self.loads.flawed.lock().append(&mut flawed);
     }
 
     /// Marks a key as unreadable for a short time. The key must not be in the memtable.
-    pub(super) fn refuse(&self, keyspace: &Keyspace, space: &mut Space, (at, of, key): Flawed) {
+    pub(super) fn refuse(
+        &self,
+        keyspace: &Keyspace,
+        space: &mut Space,
+        (at, of, key): FailedPartial,
+    ) {
         let entry = unreadable(&key);
         keyspace.add_sums(entry.bytes() as isize, 0);
         space.table.insert(at.token, entry);

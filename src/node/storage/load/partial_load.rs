@@ -22,13 +22,13 @@ use crate::version::History;
 
 /// Identifies the partly loaded collection that a read is for.
 #[derive(Clone, Copy)]
-pub(in crate::node::storage) struct Coming {
+pub(in crate::node::storage) struct PartialTarget {
     /// Distinguishes separate loads of the same key.
     serial: Option<u64>,
     generation: u64,
 }
 
-impl Coming {
+impl PartialTarget {
     pub(in crate::node::storage) fn of(collection: &Collection) -> Self {
         Self {
             serial: collection.serial(),
@@ -50,7 +50,7 @@ impl More {
     pub(in crate::node::storage) fn read(
         (tree, name_key): (&dyn Tree, &[u8; 16]),
         (name, key): (&[u8], &[u8]),
-        coming: Coming,
+        coming: PartialTarget,
         lack: Lack,
         decoding: DecodeContext<'_>,
     ) -> Result<Self, TreeError> {
@@ -70,7 +70,7 @@ impl More {
         keyspace: &Keyspace,
         space: &mut Space,
         (database, token): (Database, Token),
-        (key, Coming { serial, .. }): (&[u8], Coming),
+        (key, PartialTarget { serial, .. }): (&[u8], PartialTarget),
     ) -> Result<(), CodecError> {
         match self {
             Self::Nothing => return Err(CodecError::Unreadable),

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use super::loader::{Extent, Loads, Named, READ_ERROR_PAUSE};
-use super::partial_load::{Coming, More};
+use super::partial_load::{More, PartialTarget};
 use crate::node::keyspace::collection::slab::pack;
 use crate::node::keyspace::partition::{Known, Space};
 use crate::node::keyspace::{Keyspace, Place};
@@ -44,7 +44,7 @@ impl Reading {
         let of = (self.place, self.database, self.key.as_slice());
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
         let read = self.loads.read(&keyspace, (tree, name_key), of, extent);
-        if matches!(read, Read::Flawed) {
+        if matches!(read, Read::FailedPartial) {
             std::thread::sleep(READ_ERROR_PAUSE);
             return 0;
         }
@@ -98,9 +98,9 @@ pub(in crate::node::storage) enum Read {
     /// Reading a cold key failed.
     Unreadable,
     /// More cells of a partly loaded collection.
-    More(Coming, More),
+    More(PartialTarget, More),
     /// Reading more cells failed.
-    Flawed,
+    FailedPartial,
 }
 
 impl Loads {
@@ -127,7 +127,7 @@ impl Loads {
                     |error| {
                         tracing::error!(%error, "failed to read collection elements from the LSM tree");
                         self.flawed.lock().push((place, database, key.to_vec()));
-                        Read::Flawed
+                        Read::FailedPartial
                     },
                     |more| Read::More(coming, more),
                 );
@@ -164,7 +164,7 @@ impl Read {
     ) -> Result<(), CodecError> {
         let at = (database, place.token);
         let entry = match self {
-            Self::Flawed => return Err(CodecError::Unreadable),
+            Self::FailedPartial => return Err(CodecError::Unreadable),
             Self::More(coming, more) => return more.put(keyspace, space, at, (key, coming)),
             Self::Unreadable => unreadable(key),
             Self::Key(found) => {

@@ -65,7 +65,7 @@ pub(in crate::node::storage) struct Replay {
     /// Holds the records that deltas and late entries are merged with.
     tree: Arc<dyn Tree>,
     /// The first read error. It invalidates the replay, because existing data would appear to be missing.
-    unread: OnceCell<TreeError>,
+    read_error: OnceCell<TreeError>,
     /// An entry has the format of a later release. It may be the only copy of an acknowledged write.
     pub(super) is_later: bool,
     name_key: [u8; 16],
@@ -106,7 +106,7 @@ impl Replay {
             given_up: BTreeSet::new(),
             last: Hlc(0),
             tree,
-            unread: OnceCell::new(),
+            read_error: OnceCell::new(),
             is_later: false,
             name_key: config.name_key,
             element_key: config.token_key,
@@ -133,7 +133,7 @@ impl Replay {
 
     /// Checks that the replay is complete enough for the node to start.
     pub(in crate::node::storage) fn check(&mut self, directory: &str) -> Result<(), OpenError> {
-        match self.unread.take() {
+        match self.read_error.take() {
             None if !self.is_later => Ok(()),
             None | Some(TreeError::Later(_)) => Err(OpenError::Later(directory.to_owned())),
             Some(error) => Err(OpenError::Tree(error, directory.to_owned())),
@@ -142,7 +142,7 @@ impl Replay {
 
     /// Replays one entry.
     pub(in crate::node::storage) fn entry(&mut self, entry: &EntryRef<'_>) {
-        if self.unread.get().is_some() || self.is_later {
+        if self.read_error.get().is_some() || self.is_later {
             return;
         }
         if entry.kind != EntryKind::HASHES {
@@ -250,7 +250,7 @@ impl Replay {
         let bytes = &*left;
         self.counts.change(partition, database, i64::from(change));
         let place = (partition, database, token);
-        self.recall(place, key, is_after(bytes, self.last));
+        self.load_before_replay(place, key, is_after(bytes, self.last));
         let space = space_of(&mut self.spaces, place);
         let found = space.table.get(token, key).map(Entry::record);
         let plain = match (found.map(record::peek), record::peek(bytes)) {
@@ -312,7 +312,7 @@ impl Replay {
     fn arrive(&mut self, place: Named, key: &[u8], mut arrival: Arrival) {
         // It was logged as received, without the FLUSHDB marker applied.
         arrival.strip(self.marker(place.1));
-        self.recall(place, key, false);
+        self.load_before_replay(place, key, false);
         let (number, mut collection) = self.lend(place, key);
         // A delta's history covers only the changed cells.
         let settled = if arrival.whole {

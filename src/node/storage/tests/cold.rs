@@ -34,7 +34,7 @@ impl Store {
         found.is_some_and(|found| found.is(entry::LOADING))
     }
 
-    fn is_here(&self, key: &str) -> bool {
+    fn is_resident(&self, key: &str) -> bool {
         let mut stage = self.keyspace.stage(true);
         let now = self.clock.wall();
         let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut stage);
@@ -111,7 +111,7 @@ fn a_cache_hold_suspends_eviction() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 50);
     let keys: Vec<String> = (0..50).map(|i| format!("{{tag}}{i}")).collect();
-    let here = || keys.iter().filter(|key| store.is_here(key)).count();
+    let here = || keys.iter().filter(|key| store.is_resident(key)).count();
     let durable = &store.durable;
     let hold = store
         .runtime
@@ -154,7 +154,7 @@ fn g6_a_loading_key_cannot_be_written_or_evicted() {
         loader.join_or_begin(&store.keyspace, Database(0), key.as_bytes())
     };
     let (_, job) = join().expect("it is not here");
-    assert!(!store.is_here(key), "a writer must wait");
+    assert!(!store.is_resident(key), "a writer must wait");
     assert!(
         join().expect("it is being read").1.is_none(),
         "and reads no other version"

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::unreadable::{Flawed, Halfway, Meanwhile};
+use super::unreadable::{FaultyTree, Halfway, Meanwhile};
 use super::*;
 use crate::store::disk::simulated::{Fault, Operation, SimDisk};
 
-pub(super) fn open_flawed(config: &DurableConfig) -> (Store, Arc<AtomicBool>, Meanwhile) {
+pub(super) fn open_faulty(config: &DurableConfig) -> (Store, Arc<AtomicBool>, Meanwhile) {
     let (is_damaged, meanwhile) = (Arc::new(AtomicBool::new(false)), Meanwhile::default());
     let store = Store::open_over(config, |tree| {
-        Arc::new(Flawed {
+        Arc::new(FaultyTree {
             tree,
             is_damaged: Arc::clone(&is_damaged),
             meanwhile: Arc::clone(&meanwhile),
@@ -23,7 +23,7 @@ pub(super) fn open_flawed(config: &DurableConfig) -> (Store, Arc<AtomicBool>, Me
 pub(super) fn open_halfway(config: &DurableConfig) -> (Store, Halfway) {
     let halfway = Halfway::default();
     let store = Store::open_over(config, |tree| {
-        Arc::new(Flawed {
+        Arc::new(FaultyTree {
             tree,
             is_damaged: Arc::default(),
             meanwhile: Meanwhile::default(),
@@ -38,7 +38,7 @@ pub(super) fn open_halfway(config: &DurableConfig) -> (Store, Halfway) {
 #[test]
 fn the_log_is_fsynced_before_an_ingestion_commits() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, _, meanwhile) = open_flawed(&config(directory.path()));
+    let (store, _, meanwhile) = open_faulty(&config(directory.path()));
     store.set("a", "v");
     let (keyspace, durable) = (Arc::clone(&store.keyspace), Arc::clone(&store.durable));
     let now = store.clock.wall();
@@ -68,7 +68,7 @@ fn the_log_is_fsynced_before_an_ingestion_commits() {
 fn a_read_error_in_a_released_partition_loses_no_new_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = config(directory.path());
-    let (store, is_damaged, _) = open_flawed(&config);
+    let (store, is_damaged, _) = open_faulty(&config);
     store.set("{bad}0", "old");
     store.drain();
     let id = store.keyspace.place(b"{bad}").partition;

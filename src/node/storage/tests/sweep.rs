@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::ingestion::open_flawed;
+use super::ingestion::open_faulty;
 use super::order::Worker;
 use super::*;
 use crate::node::keyspace::expiry::{Ended, reap_due};
@@ -51,7 +51,7 @@ fn flush(keyspace: &Keyspace, durable: &Durable, now: WallMs) {
 #[test]
 fn flushdb_during_an_ingestion_is_swept() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, _, meanwhile) = open_flawed(&config(directory.path()));
+    let (store, _, meanwhile) = open_faulty(&config(directory.path()));
     for i in 0..100 {
         store.set(&format!("k{i}"), "v");
     }
@@ -161,7 +161,7 @@ fn the_sweep_stops_when_no_record_can_expire() {
 #[test]
 fn flushdb_is_durable_before_the_sweep_deletes_records() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, _, meanwhile) = open_flawed(&config(directory.path()));
+    let (store, _, meanwhile) = open_faulty(&config(directory.path()));
     store.set("k", "v");
     store.drain();
     let (synced, durable) = (Arc::new(AtomicU64::new(0)), Arc::clone(&store.durable));
@@ -184,7 +184,7 @@ fn flushdb_is_durable_before_the_sweep_deletes_records() {
 #[test]
 fn the_sweep_skips_an_unreadable_partition() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, is_damaged, _) = open_flawed(&config(directory.path()));
+    let (store, is_damaged, _) = open_faulty(&config(directory.path()));
     let bad = store.keyspace.place(b"bad").partition;
     for i in 0..200 {
         store.set(&format!("k{i}"), "v");

@@ -12,7 +12,7 @@ use crate::record::{CodecError, Kind};
 use crate::store::tree::{Change, Pair, Pairs, Tree, TreeError, TreeSizes, Visit};
 
 /// A tree in which keys that contain "bad" are unreadable.
-pub(super) struct Flawed {
+pub(super) struct FaultyTree {
     pub(super) tree: Arc<dyn Tree>,
     pub(super) is_damaged: Arc<AtomicBool>,
     /// A hook that runs when the next ingestion begins.
@@ -24,7 +24,7 @@ pub(super) struct Flawed {
 pub(super) type Meanwhile = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
 pub(super) type Halfway = Arc<Mutex<Option<Box<dyn FnOnce() -> Result<(), TreeError> + Send>>>>;
 
-impl Flawed {
+impl FaultyTree {
     fn check(&self, key: &[u8]) -> Result<(), TreeError> {
         let is_bad = key.windows(3).any(|part| part == b"bad");
         if is_bad && self.is_damaged.load(Ordering::Relaxed) {
@@ -34,7 +34,7 @@ impl Flawed {
     }
 }
 
-impl Tree for Flawed {
+impl Tree for FaultyTree {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
         self.check(key).and_then(|()| self.tree.get(key))
     }
@@ -123,7 +123,7 @@ fn an_unreadable_key_is_refused_until_the_disk_recovers() {
     let is_damaged = Arc::new(AtomicBool::new(true));
     let store = Store::open_over(&config(directory.path()), |tree| {
         let is_damaged = Arc::clone(&is_damaged);
-        Arc::new(Flawed {
+        Arc::new(FaultyTree {
             tree,
             is_damaged,
             meanwhile: Meanwhile::default(),
@@ -193,7 +193,7 @@ fn an_unreadable_member_is_refused_until_the_disk_recovers() {
     cold.cache_bytes = 0;
     let store = Store::open_over(&cold, |tree| {
         let is_damaged = Arc::clone(&is_damaged);
-        Arc::new(Flawed {
+        Arc::new(FaultyTree {
             tree,
             is_damaged,
             meanwhile: Meanwhile::default(),
@@ -238,8 +238,8 @@ fn a_read_error_during_replay_fails_the_start() {
     store.drain();
     add(&store, b"in the log");
     store.stop();
-    let mut storage = renew::opened(directory.path());
-    storage.tree = Arc::new(Flawed {
+    let mut storage = rebuild_tree::opened(directory.path());
+    storage.tree = Arc::new(FaultyTree {
         tree: Arc::clone(&storage.tree),
         is_damaged: Arc::new(AtomicBool::new(true)),
         meanwhile: Meanwhile::default(),

@@ -12,7 +12,7 @@ use crate::ring::{Layout, LayoutId};
 use crate::types::{Actor, Hlc, NodeId};
 
 /// One member's machine and its view of the cluster.
-struct Known {
+struct MemberState {
     machine: Transition,
     me: NodeId,
     layouts: Vec<Arc<Layout>>,
@@ -21,7 +21,7 @@ struct Known {
     up: BTreeSet<NodeId>,
 }
 
-impl Known {
+impl MemberState {
     fn of(me: u128, layouts: &[&Arc<Layout>]) -> Self {
         Self {
             machine: Transition::new(NodeId(me)),
@@ -106,7 +106,7 @@ fn settle(ticket: u64) -> Effect {
 fn a_single_node_adds_a_second_step_by_step() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[1, 2]);
-    let mut known = Known::of(1, &[&one]);
+    let mut known = MemberState::of(1, &[&one]);
     let first = Progress::at(one.id());
     assert_eq!(known.step(Input::Looked), [Effect::Publish, settle(1)]);
     assert_eq!(known.step(Input::Settled(1)), [Effect::Say(first)]);
@@ -153,7 +153,7 @@ fn a_single_node_adds_a_second_step_by_step() {
 fn a_new_node_syncs_its_partitions_once_all_members_acknowledge() {
     let one = layout(None, &[1]);
     let three = layout(Some(&one), &[1, 2, 3]);
-    let mut known = Known::of(2, &[&three]);
+    let mut known = MemberState::of(2, &[&three]);
     assert_eq!(
         known.step(Input::Looked),
         [],
@@ -183,7 +183,7 @@ fn a_new_node_syncs_its_partitions_once_all_members_acknowledge() {
 fn an_unreachable_member_stalls_the_change_and_is_reported() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[1, 2]);
-    let mut known = Known::of(1, &[&one, &two]);
+    let mut known = MemberState::of(1, &[&one, &two]);
     known.progress.insert(NodeId(1), Progress::at(one.id()));
     known.step(Input::Looked);
     known.step(Input::Settled(1));
@@ -209,13 +209,13 @@ fn an_unreachable_member_stalls_the_change_and_is_reported() {
 fn a_non_owner_reports_the_start_and_end_of_a_change() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[1, 2]);
-    let mut known = Known::of(9, &[&one]);
+    let mut known = MemberState::of(9, &[&one]);
     assert_eq!(known.step(Input::Looked), [], "no progress is announced");
     assert_eq!(known.hear(1, Progress::at(one.id())), [Effect::Publish]);
     assert_eq!(known.report(), None);
     known.layouts.push(Arc::clone(&two));
     assert_eq!(known.step(Input::Looked), [], "it may never come up");
-    let waits = |known: &Known| known.report().map(|it| (it.step, it.waits_for));
+    let waits = |known: &MemberState| known.report().map(|it| (it.step, it.waits_for));
     let newcomer = (Step::Acknowledge, vec![NodeId(2)]);
     assert_eq!(waits(&known), Some(newcomer));
     let ready = Progress {
@@ -241,7 +241,7 @@ fn stale_progress_of_a_departed_node_is_ignored() {
     for members in [&[1, 3][..], &[1, 2], &[1, 2, 4], &[1, 2], &[1, 2, 4]] {
         all.push(layout(all.last(), members));
     }
-    let mut known = Known::of(9, &[&all[3], &all[4], &all[5]]);
+    let mut known = MemberState::of(9, &[&all[3], &all[4], &all[5]]);
     let newest = all[5].id();
     for (node, reads) in [(1, newest), (2, newest), (4, newest), (3, all[2].id())] {
         known.progress.insert(NodeId(node), Progress::at(reads));
@@ -273,7 +273,7 @@ fn lost(node: u128) -> MemberEntry {
 fn a_change_goes_on_without_an_old_owner_that_is_declared_lost() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
     let four = layout(Some(&three), &[1, 2, 3, 4]);
-    let mut known = Known::of(4, &[&three, &four]);
+    let mut known = MemberState::of(4, &[&three, &four]);
     known.up.remove(&NodeId(3));
     known.step(Input::Looked);
     known.step(Input::Settled(1));
@@ -303,7 +303,7 @@ fn a_change_goes_on_without_an_old_owner_that_is_declared_lost() {
 fn a_sync_with_a_lost_node_is_not_awaited() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
     let four = layout(Some(&three), &[1, 2, 3, 4]);
-    let mut known = Known::of(4, &[&three, &four]);
+    let mut known = MemberState::of(4, &[&three, &four]);
     known.step(Input::Looked);
     known.step(Input::Settled(1));
     let ready = Progress {
@@ -340,7 +340,7 @@ fn a_sync_with_a_lost_node_is_not_awaited() {
 fn a_layout_that_orphans_partitions_is_rolled_back() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[2]);
-    let mut known = Known::of(1, &[&one, &two]);
+    let mut known = MemberState::of(1, &[&one, &two]);
     let first = Progress::at(one.id());
     known.progress.insert(NodeId(1), first);
     known.step(Input::Looked);
@@ -372,7 +372,7 @@ fn a_layout_that_orphans_partitions_is_rolled_back() {
 fn a_leaving_node_sends_its_data_to_the_surviving_owners() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
     let next = layout(Some(&three), &[3, 4, 5]);
-    let mut known = Known::of(1, &[&three, &next]);
+    let mut known = MemberState::of(1, &[&three, &next]);
     let first = Progress::at(three.id());
     known.progress.insert(NodeId(1), first);
     known.members.merge_entry(lost(4));
@@ -411,7 +411,7 @@ fn a_leaving_node_sends_its_data_to_the_surviving_owners() {
 fn data_sent_to_a_lost_node_is_resent_to_the_surviving_owners() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
     let next = layout(Some(&three), &[3, 4, 5]);
-    let mut known = Known::of(1, &[&three, &next]);
+    let mut known = MemberState::of(1, &[&three, &next]);
     let first = Progress::at(three.id());
     let ready = Progress {
         acknowledged: next.id(),
@@ -444,7 +444,7 @@ fn data_sent_to_a_lost_node_is_resent_to_the_surviving_owners() {
 fn a_restart_during_a_change_withdraws_synced() {
     let one = layout(None, &[1]);
     let three = layout(Some(&one), &[1, 2, 3]);
-    let mut known = Known::of(2, &[&one, &three]);
+    let mut known = MemberState::of(2, &[&one, &three]);
     let synced = Progress {
         reads: one.id(),
         acknowledged: three.id(),

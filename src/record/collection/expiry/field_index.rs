@@ -139,7 +139,7 @@ pub(in crate::record::collection) struct FieldIndex {
 
 impl FieldIndex {
     /// The index of a hash that has no field in memory yet.
-    pub(in crate::record::collection) fn unread(summary: Summary) -> Box<Self> {
+    pub(in crate::record::collection) fn unloaded(summary: Summary) -> Box<Self> {
         let unread = Unread {
             count: summary.count,
             from: Mark::of_score(summary.first.0),

@@ -65,7 +65,7 @@ impl Unloaded {
     }
 
     /// Records that a name has a cell again. Returns the logical bytes freed.
-    pub(in crate::record::collection) fn came(&mut self, kind: Kind, name: &[u8]) -> usize {
+    pub(in crate::record::collection) fn note_present(&mut self, kind: Kind, name: &[u8]) -> usize {
         if !self.absent.is_empty() && self.absent.remove(&(kind, name.into())) {
             ABSENT_BYTES + name.len()
         } else {
@@ -91,7 +91,7 @@ impl Collection {
             return None;
         }
         let (counts, landmarks) = (head.counts.clone(), std::mem::take(&mut head.landmarks));
-        let field_index = head.field_deadlines.map(FieldIndex::unread);
+        let field_index = head.field_deadlines.map(FieldIndex::unloaded);
         let mut collection = Self::from_head(head, element_key);
         collection.field_index = field_index;
         collection.digest = digest;
@@ -117,7 +117,7 @@ impl Collection {
 
     /// The number of loaded elements.
     pub fn len_here(&self) -> usize {
-        self.kinds().map(|kind| self.here(kind)).sum()
+        self.kinds().map(|kind| self.loaded_count(kind)).sum()
     }
 
     /// Estimates the logical size of the entire collection from the loaded elements.

@@ -113,7 +113,7 @@ impl Sections<'_> {
     }
 
     /// The number of unloaded elements before a section.
-    fn unread(self, section: usize) -> usize {
+    fn unloaded_before(self, section: usize) -> usize {
         let all = self.of.unloaded_count(self.kind);
         let before = |number| self.landmarks.before.get(number).map(|n| *n as usize);
         let number = section.checked_sub(1);
@@ -121,9 +121,9 @@ impl Sections<'_> {
     }
 
     /// The number of loaded elements before a mark.
-    fn here(self, mark: &Mark) -> usize {
+    fn loaded_before(self, mark: &Mark) -> usize {
         match self.kind {
-            Kind::List if *mark == Mark::END => self.of.here(Kind::List),
+            Kind::List if *mark == Mark::END => self.of.loaded_count(Kind::List),
             Kind::List => self.of.elements_before(Kind::List, |at, _| at < mark.score),
             _ => self.of.before_mark(mark),
         }
@@ -131,7 +131,7 @@ impl Sections<'_> {
 
     /// The rank at which a section begins.
     fn rank(self, section: usize) -> usize {
-        self.here(&self.start(section)) + self.unread(section)
+        self.loaded_before(&self.start(section)) + self.unloaded_before(section)
     }
 
     /// Binary search for the last section that satisfies `holds`. Section 0 must satisfy it.
@@ -162,7 +162,7 @@ impl Sections<'_> {
             }
             _ => rest.scores.around(&start).map(|(_, to)| to.clone()),
         });
-        self.here(&known.unwrap_or(start))
+        self.loaded_before(&known.unwrap_or(start))
     }
 
     /// What must be loaded to have `cells` elements after the section's start, or before it if `is_back`.
@@ -208,16 +208,19 @@ impl Sections<'_> {
         let (mut known, last) = (Vec::new(), self.landmarks.marks.len());
         for section in 0..=last {
             let (start, end) = (self.start(section), self.start(section + 1));
-            let (here, unread) = (self.here(&start)..self.here(&end), self.unread(section));
+            let (here, unread) = (
+                self.loaded_before(&start)..self.loaded_before(&end),
+                self.unloaded_before(section),
+            );
             if section > 0 {
                 known.push((start.clone(), here.start + unread));
             }
-            if unread == self.unread(section + 1) && !here.is_empty() {
+            if unread == self.unloaded_before(section + 1) && !here.is_empty() {
                 let behind = (section == last).then_some(here.end);
                 let marks = here.step_by(step).chain(behind);
                 let marks = marks.filter_map(|rank| self.mark_at(rank));
                 for mark in marks.filter(|mark| start < *mark) {
-                    let rank = self.here(&mark) + unread;
+                    let rank = self.loaded_before(&mark) + unread;
                     known.push((mark, rank));
                 }
             }
@@ -308,20 +311,20 @@ impl Collection {
     /// The number of members in a span. The members that `Reach::Count` needs must be loaded.
     pub fn count_within(&self, span: &Span) -> usize {
         let sections = self.sections(Kind::SortedSet);
-        let here = sections.here(&span.to);
-        let here = here.saturating_sub(sections.here(&span.from));
+        let here = sections.loaded_before(&span.to);
+        let here = here.saturating_sub(sections.loaded_before(&span.from));
         let within = self.sections_within(span).unwrap_or_default();
-        here + sections.unread(within.end) - sections.unread(within.start)
+        here + sections.unloaded_before(within.end) - sections.unloaded_before(within.start)
     }
 
     /// An upper bound on the number of unloaded members in a span.
-    pub(super) fn unread_around(&self, span: &Span) -> usize {
+    pub(super) fn max_unloaded_in(&self, span: &Span) -> usize {
         let sections = self.sections(Kind::SortedSet);
         let [first, last] =
             [&span.from, &span.to].map(|mark| sections.landmarks.section_of(mark.parts()));
         sections
-            .unread(last + 1)
-            .saturating_sub(sections.unread(first))
+            .unloaded_before(last + 1)
+            .saturating_sub(sections.unloaded_before(first))
     }
 
     /// The sections between the first landmark of a span and its last.
@@ -341,9 +344,9 @@ impl Collection {
         }
         let sections = self.sections(kind);
         let section = sections.of_rank(rank);
-        match rank - sections.unread(section) {
+        match rank - sections.unloaded_before(section) {
             here if here < sections.gap(section) => here,
-            _ => rank.saturating_sub(sections.unread(section + 1)),
+            _ => rank.saturating_sub(sections.unloaded_before(section + 1)),
         }
     }
 
@@ -365,9 +368,10 @@ impl Collection {
         }
         let sections = self.sections(kind);
         let of_all = |rank: usize| {
-            let section = sections.last(|section| sections.here(&sections.start(section)) <= rank);
+            let section =
+                sections.last(|section| sections.loaded_before(&sections.start(section)) <= rank);
             let is_behind = rank >= sections.gap(section);
-            rank + sections.unread(section + usize::from(is_behind))
+            rank + sections.unloaded_before(section + usize::from(is_behind))
         };
         of_all(here.start)..of_all(here.end - 1) + 1
     }

@@ -48,7 +48,8 @@ impl Collection {
         let (next, cells) = (deck.next(), draws.saturating_add(deck.passed));
         self.lacking_from(kind, (next, false), cells).or_else(|| {
             // The deck wraps around after the last place.
-            let behind = self.here(kind) - self.elements_before(kind, |place, _| place < next);
+            let behind =
+                self.loaded_count(kind) - self.elements_before(kind, |place, _| place < next);
             self.lacking_from(kind, (0, false), cells.saturating_sub(behind))
         })
     }
@@ -63,7 +64,7 @@ impl Collection {
     }
 
     fn turn_over(&mut self, kind: Kind, ranks: &mut [usize]) {
-        let here = self.here(kind);
+        let here = self.loaded_count(kind);
         let Some(deck) = self.rest.as_ref().map(|rest| rest.deck.clone()) else {
             return;
         };

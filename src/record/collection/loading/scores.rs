@@ -241,7 +241,7 @@ impl Collection {
         }
         let span = Span::between(from, to);
         let most = more
-            .min(self.unread_around(&span))
+            .min(self.max_unloaded_in(&span))
             .clamp(LEAST_CELLS, MOST_CELLS);
         Some(Lack::Scores(span.limited(is_back, most)))
     }

@@ -195,7 +195,7 @@ impl Collection {
         self.bytes += element.bytes();
         self.notes.note(kind, element.shared());
         if let Some(rest) = &mut self.rest {
-            self.bytes -= rest.came(kind, element.element());
+            self.bytes -= rest.note_present(kind, element.element());
         }
         let is_indexed = kind == Kind::SortedSet && self.index.is_kept();
         let member = is_indexed.then(|| element.shared_name());

@@ -38,7 +38,7 @@ impl Collection {
 
     /// The number of consecutive elements that are loaded at the front or the back of a list.
     pub fn known_at_end(&self, is_back: bool) -> usize {
-        let (kind, here) = (Kind::List, self.here(Kind::List));
+        let (kind, here) = (Kind::List, self.loaded_count(Kind::List));
         let Some(rest) = self.rest.as_ref().filter(|rest| rest.count(kind) > 0) else {
             return here;
         };

@@ -65,7 +65,7 @@ fn scripts_on_partial_copies_behave_as_on_full_ones() {
             assert!(reply == hot, "{line}: {reply:.400} is not {hot:.400}");
             wholes += usize::from(is_whole);
             if step % 6 == 0 {
-                pair.0.cool();
+                pair.0.make_cold();
             }
         }
         assert!(wholes < 50, "all of {key} was read {wholes} times");

@@ -1,6 +1,6 @@
 //! Tests that a hash with field TTLs gives the same replies from disk as from memory, without being fully loaded.
 //!
-//! A `Pair` runs each command on both engines and compares the replies. `cool` flushes and evicts all keys, and `pass`
+//! A `Pair` runs each command on both engines and compares the replies. `make_cold` flushes and evicts all keys, and `pass`
 //! advances the clock.
 
 use super::*;
@@ -31,12 +31,12 @@ impl Pair {
 }
 
 #[test]
-fn whatever_is_done_to_a_part_of_a_hash_is_done_to_the_whole() {
+fn a_partly_loaded_hash_behaves_like_a_full_one() {
     let (mut pair, mut chance) = (filled(), Sampler::seeded(1));
     let (whole, mut in_part) = (pair.0.bytes(), 0);
     for step in 0..80 {
         if step % 4 == 0 {
-            pair.0.cool();
+            pair.0.make_cold();
         }
         pair.pass(4);
         let mut one = || by_chance(FIELDS, &mut chance);
@@ -54,7 +54,7 @@ fn whatever_is_done_to_a_part_of_a_hash_is_done_to_the_whole() {
         in_part += usize::from(pair.0.bytes() * 2 < whole);
     }
     assert!(in_part > 60, "it was in part after {in_part} steps");
-    pair.0.cool();
+    pair.0.make_cold();
     pair.run(&format!(
         "HLEN h;COPY h copy;HGETALL copy;{}",
         all_ttls("copy", FIELDS)
@@ -66,12 +66,12 @@ fn whatever_is_done_to_a_part_of_a_hash_is_done_to_the_whole() {
 fn a_hash_on_disk_ends_with_its_last_field_although_a_later_one_was_deleted() {
     let mut pair = filled();
     pair.run("HSETEX h PX 5000 FIELDS 1 last 1");
-    pair.0.cool();
+    pair.0.make_cold();
     pair.run("HDEL h last");
-    pair.0.cool();
+    pair.0.make_cold();
     pair.pass(999);
     pair.run("EXISTS h");
-    pair.0.cool();
+    pair.0.make_cold();
     pair.pass(1);
     assert_eq!(pair.0.run("EXISTS h"), ":0");
     pair.0.reclaim_fields();
@@ -81,7 +81,7 @@ fn a_hash_on_disk_ends_with_its_last_field_although_a_later_one_was_deleted() {
 #[test]
 fn the_gc_scan_finds_expired_fields_that_are_only_on_disk() {
     let mut pair = filled();
-    pair.0.cool();
+    pair.0.make_cold();
     pair.pass(100);
     let mut removed = 0;
     for _ in 0..12_000 {
@@ -92,7 +92,7 @@ fn the_gc_scan_finds_expired_fields_that_are_only_on_disk() {
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     assert_eq!(removed, FIELDS / 10);
-    pair.0.cool();
+    pair.0.make_cold();
     pair.run("HLEN h");
 }
 
@@ -100,9 +100,9 @@ fn the_gc_scan_finds_expired_fields_that_are_only_on_disk() {
 fn swapdb_moves_keys_that_are_only_on_disk() {
     let mut pair = filled();
     pair.run("SET s 1 PX 500;SELECT 1;RPUSH s a b");
-    pair.0.cool();
+    pair.0.make_cold();
     pair.run("SWAPDB 0 1");
-    pair.0.cool();
+    pair.0.make_cold();
     pair.run(&format!(
         "GET s;PTTL s;{};SELECT 0;LRANGE s 0 -1",
         all_ttls("h", FIELDS)

@@ -92,14 +92,14 @@ fn overlapping_snapshots_keep_their_content_on_both_engines() {
         expected.push(contents(|line| pair.1.run(line)));
         (0..20).for_each(|_| write(&mut pair, chance));
         if id == 1 {
-            pair.0.cool();
+            pair.0.make_cold();
             (0..20).for_each(|_| write(&mut pair, chance));
         }
     }
     for (id, expected) in (0..).zip(expected) {
         if id == 3 {
             pair.run("DEL h;FLUSHALL");
-            pair.0.cool();
+            pair.0.make_cold();
         }
         for (engine, node) in nodes.iter().enumerate() {
             let mut restored = Bench::new();
@@ -142,7 +142,7 @@ fn slices_restore_a_collection_without_loading_it() {
                 "{} of {whole_bytes}",
                 target.bytes()
             );
-            target.cool();
+            target.make_cold();
         }
         assert_eq!(
             sorted(&target.run("HGETALL h")),

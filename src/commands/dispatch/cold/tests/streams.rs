@@ -6,13 +6,13 @@ use crate::commands::stream::tests::{by_chance, filling};
 const LENGTH: usize = 3_000;
 
 #[test]
-fn whatever_is_done_to_a_part_of_a_stream_is_done_to_the_whole() {
+fn a_partly_loaded_stream_behaves_like_a_full_one() {
     let (mut pair, mut chance) = (Pair(OnDisk::new(), Bench::new()), Sampler::seeded(1));
     filling(LENGTH).for_each(|line| pair.run(&line));
     let (whole, mut in_part) = (pair.0.bytes(), 0);
     for step in 0..150 {
         if step % 3 == 0 {
-            pair.0.cool();
+            pair.0.make_cold();
         }
         let mut one = || by_chance(LENGTH, &mut chance);
         match step % 5 {
@@ -23,6 +23,6 @@ fn whatever_is_done_to_a_part_of_a_stream_is_done_to_the_whole() {
         in_part += usize::from(pair.0.bytes() * 2 < whole);
     }
     assert!(in_part > 100, "it was in part after {in_part} steps");
-    pair.0.cool();
+    pair.0.make_cold();
     pair.run("XSETID x 1800000000000;COPY x y;XINFO STREAM y FULL COUNT 0");
 }

@@ -25,7 +25,7 @@ impl Replay {
     /// `is_after` means that the entry is newer than everything in the tree. It then includes the key's earlier state,
     /// so no read is needed. The exception is a peer's record that was logged as received: local data may survive
     /// beside it.
-    pub(super) fn recall(&mut self, place: Named, key: &[u8], is_after: bool) {
+    pub(super) fn load_before_replay(&mut self, place: Named, key: &[u8], is_after: bool) {
         if is_after && !self.beside {
             return;
         }
@@ -105,7 +105,7 @@ impl Replay {
 
     fn give_up(&self, error: TreeError) {
         // Keep the first error.
-        let _ = self.unread.set(error);
+        let _ = self.read_error.set(error);
     }
 
     fn name_of(&self, place: Named, key: &[u8]) -> Vec<u8> {

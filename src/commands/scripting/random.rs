@@ -9,21 +9,21 @@ use super::arguments::int;
 use super::library::raised;
 
 /// 48 bits.
-struct Chance(Cell<u64>);
+struct Rand48(Cell<u64>);
 
 /// The exclusive upper bound of Redis's random integers.
 const BOUND: u64 = i32::MAX as u64;
 
 /// Sets the generator's state.
 pub(super) fn seed(lua: &Lua, state: u64) {
-    if let Some(chance) = lua.app_data_ref::<Chance>() {
+    if let Some(chance) = lua.app_data_ref::<Rand48>() {
         chance.0.set(state);
     }
 }
 
 /// Adds `random` and `randomseed` to the prelude's native functions.
 pub(super) fn natives(lua: &Lua, table: &Table) -> mlua::Result<()> {
-    lua.set_app_data(Chance(Cell::default()));
+    lua.set_app_data(Rand48(Cell::default()));
     table.set("randomseed", lua.create_function(random_seed)?)?;
     table.set("random", lua.create_function(random)?)
 }
@@ -35,7 +35,7 @@ fn random_seed(lua: &Lua, number: Value) -> mlua::Result<()> {
 }
 
 fn random(lua: &Lua, bounds: Variadic<Value>) -> mlua::Result<f64> {
-    let state = lua.app_data_ref::<Chance>().map_or(0, |chance| {
+    let state = lua.app_data_ref::<Rand48>().map_or(0, |chance| {
         let next = chance.0.get().wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB);
         chance.0.set(next & ((1 << 48) - 1));
         chance.0.get()

@@ -1,6 +1,6 @@
 //! Command table for operations on several sets.
 
-use super::several;
+use super::combine;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
 };
@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["nondeterministic_output_order"],
         semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
-        run: several::sinter,
+        run: combine::sinter,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -48,7 +48,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::common(true),
         traits: &[Trait::LooksUp, Trait::StoresFirst],
-        run: several::sinterstore,
+        run: combine::sinterstore,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -69,7 +69,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["nondeterministic_output_order"],
         semantics: Semantics::QuorumRead,
-        run: several::sunion,
+        run: combine::sunion,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -91,7 +91,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("destination"), Arg::key("key").many()],
         semantics: Semantics::ReadModifyWrite,
         traits: &[Trait::LooksUp, Trait::StoresFirst],
-        run: several::sunionstore,
+        run: combine::sunionstore,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -113,7 +113,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["nondeterministic_output_order"],
         semantics: Semantics::QuorumRead,
         cells: Cells::except(false),
-        run: several::sdiff,
+        run: combine::sdiff,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -136,7 +136,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::except(true),
         traits: &[Trait::LooksUp, Trait::StoresFirst],
-        run: several::sdiffstore,
+        run: combine::sdiffstore,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
@@ -161,7 +161,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
         traits: &[Trait::Limited],
-        run: several::sintercard,
+        run: combine::sintercard,
         ..CommandSpec::DEFAULT
     },
 ];

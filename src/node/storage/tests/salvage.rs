@@ -18,7 +18,7 @@ fn of_several(directory: &Path) -> DurableConfig {
 }
 
 /// Flips a bit in the first occurrence of these bytes in the log.
-fn harm(directory: &Path, bytes: &[u8]) {
+fn corrupt(directory: &Path, bytes: &[u8]) {
     let segments = fs::read_dir(directory.join("log")).expect("a log");
     for path in segments.map(|entry| entry.expect("readable").path()) {
         let mut all = fs::read(&path).expect("readable");
@@ -85,7 +85,7 @@ fn the_index_of_a_lost_actor_is_not_reused() {
             lives.push(life(&store));
             store.stop();
         }
-        harm(path, &lives[1].0.to_le_bytes());
+        corrupt(path, &lives[1].0.to_le_bytes());
         accept(path);
         for _ in 0..2 {
             let config = DurableConfig {

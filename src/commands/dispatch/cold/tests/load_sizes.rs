@@ -1,6 +1,6 @@
 //! Tests how much commands load from disk.
 
-use super::super::is_of_strings;
+use super::super::is_string_group;
 use super::*;
 use crate::commands::{Cells, Command, KeySpec, Registry};
 
@@ -41,12 +41,12 @@ fn commands_load_only_the_elements_that_they_need() {
     assert!(pair.0.bytes() * 5 < whole);
     pair.run("ZRANGE z 0 -1");
     assert_eq!(pair.0.run("GETVERSIONS z"), context);
-    pair.0.cool();
+    pair.0.make_cold();
     for lines in NEED_LITTLE.split('|') {
         pair.run(lines);
         let bytes = pair.0.bytes();
         assert!(bytes * 5 < whole, "{lines}: {bytes} of {whole} bytes");
-        pair.0.cool();
+        pair.0.make_cold();
     }
     pair.run("LRANGE l 0 -1;ZRANGE z 0 -1 WITHSCORES;TYPE s");
 }
@@ -63,7 +63,7 @@ fn the_rank_index_grows_with_a_partly_loaded_collection() {
             "ZADD z {words};{}PUSH l {words}",
             ["L", "R"][round % 2]
         ));
-        pair.0.cool();
+        pair.0.make_cold();
     }
     for line in [
         "ZRANK z n6000",
@@ -73,7 +73,7 @@ fn the_rank_index_grows_with_a_partly_loaded_collection() {
     ] {
         pair.run(line);
         assert!(pair.0.bytes() * 5 < whole, "{line}: {}", pair.0.bytes());
-        pair.0.cool();
+        pair.0.make_cold();
     }
 }
 
@@ -88,7 +88,7 @@ fn a_command_that_cannot_restart_loads_in_place() {
         "MULTI;RPUSH names a b;SORT names BY weight:* GET weight:*;EXEC",
     ] {
         pair.run("MSET weight:a 2 weight:b 1");
-        pair.0.cool();
+        pair.0.make_cold();
         pair.run(lines);
     }
 }
@@ -131,7 +131,7 @@ fn a_covering_context_overwrites_without_loading() {
     cold.run(&format!("PUTCTX h {of_h} new"));
     assert!(cold.bytes() * 5 < whole);
     cold.run(&format!("DELCTX z {of_z}"));
-    cold.cool();
+    cold.make_cold();
     let left = ["EXISTS s", "GET h", "ZRANGE z 0 -1"].map(|line| cold.run(line));
     assert_eq!(left, [":0", "new", "[unseen]"]);
 }
@@ -142,12 +142,12 @@ fn an_expired_collection_is_not_loaded() {
     for key in ["l", "s", "h", "z"] {
         pair.run(&format!("PEXPIRE {key} 1000"));
     }
-    pair.0.cool();
+    pair.0.make_cold();
     pair.0.bench.pass(1_001);
     pair.1.pass(1_001);
     pair.run("SMEMBERS s;DUMP z;GETDEL z;INCR s;APPEND l x;SETNX h v;PFADD z a");
     assert!(pair.0.bytes() * 5 < whole);
-    pair.0.cool();
+    pair.0.make_cold();
     pair.run("MGET l s h;PFCOUNT z");
 }
 
@@ -156,7 +156,7 @@ fn an_expired_collection_is_not_loaded() {
 fn sort_ro_does_not_load_a_destination() {
     let mut cold = OnDisk::new();
     cold.run("RPUSH l 1");
-    cold.cool();
+    cold.make_cold();
     for line in ["MULTI", "GET other", "SORT_RO l STORE x"] {
         cold.run(line);
     }
@@ -169,7 +169,7 @@ fn only_the_listed_commands_load_all_elements() {
     let reads_all = |command: &&Command| {
         matches!(command.spec.cells, Cells::All)
             && !matches!(command.spec.keys, KeySpec::None | KeySpec::All)
-            && !is_of_strings(command.spec.group)
+            && !is_string_group(command.spec.group)
     };
     let all = Registry::get().all().iter().filter(reads_all);
     let names: BTreeSet<&str> = all.map(|command| command.spec.name).collect();

@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::unreadable::{Flawed, Halfway, Meanwhile};
+use super::unreadable::{FaultyTree, Halfway, Meanwhile};
 use super::*;
 use crate::node::Wholeness;
 use crate::node::storage::{adopt, read_through, salvage};
@@ -27,7 +27,7 @@ pub(super) fn opened(directory: &Path) -> Storage {
 }
 
 /// Changes a byte in the middle of the records of a tree.
-fn harm(directory: &Path) {
+fn corrupt(directory: &Path) {
     drop(opened(directory));
     let tables = fs::read_dir(directory.join("tree/keyspaces/1/tables")).expect("it has records");
     let tables = tables.map(|entry| entry.expect("readable").path());
@@ -48,7 +48,7 @@ fn a_rebuild_keeps_the_readable_records() {
     (0..KEYS).for_each(|key| store.set(&format!("k{key}"), &value_of(key)));
     store.drain();
     store.stop();
-    harm(path);
+    corrupt(path);
     let storage = opened(path);
     assert!(salvage(path, &storage).expect("there is room"));
     assert!(path.join("tree.new").exists());
@@ -104,7 +104,7 @@ fn a_transient_read_error_causes_no_rebuild() {
     store.stop();
     let mut storage = opened(directory.path());
     let is_away = Arc::new(AtomicBool::new(true));
-    storage.tree = Arc::new(Flawed {
+    storage.tree = Arc::new(FaultyTree {
         tree: Arc::clone(&storage.tree),
         is_damaged: Arc::clone(&is_away),
         meanwhile: Meanwhile::default(),

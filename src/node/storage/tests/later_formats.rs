@@ -15,7 +15,7 @@ const LATER_HEAD: &[u8] = &[2, 0x80, 0];
 fn rewrite(store: Store, config: &DurableConfig, key: &str, value: &[u8]) {
     let Place { partition, token } = store.keyspace.place(key.as_bytes());
     store.stop();
-    let storage = renew::opened(&config.directory);
+    let storage = rebuild_tree::opened(&config.directory);
     let (mut name, named) = (Vec::new(), (partition, Database(0), token));
     append_record_key(&mut name, named, key.as_bytes(), &config.name_key);
     let change = (name, Some(value.to_vec()));
@@ -31,7 +31,7 @@ fn rewritten(store: Store, config: &DurableConfig, key: &str, value: &[u8]) -> S
 
 /// Why a store does not open.
 fn refusal(config: DurableConfig) -> OpenError {
-    let storage = renew::opened(&config.directory);
+    let storage = rebuild_tree::opened(&config.directory);
     let opened = crate::node::storage::open(config, Clock::System, storage);
     opened.map(drop).expect_err("it is not understood")
 }
