@@ -10,13 +10,19 @@ mod cache;
 mod jobs;
 mod outage;
 mod overwrites;
+mod schedule;
+mod sites;
 mod snapshots;
 mod streams;
+mod strong;
+mod tally;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use self::outage::Outage;
+pub use self::sites::simulate_sites;
+pub use self::strong::simulate_strong;
 use super::direct::{Outcome, formed};
 use super::history::Ended;
 use super::link::{Link, Silence, ended};
@@ -81,6 +87,27 @@ impl Workload {
     }
 }
 
+/// What a run of keys with a policy tests. Its checkers must pass the first variant, and be able to fail the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Variant {
+    /// The server as it is.
+    Correct,
+    /// The same workload on ordinary keys.
+    WithoutPolicy,
+    /// The server with an injected bug.
+    With(Wrong),
+}
+
+impl Variant {
+    /// The bug to inject.
+    pub fn bug(self) -> Option<Wrong> {
+        match self {
+            Self::With(wrong) => Some(wrong),
+            Self::Correct | Self::WithoutPolicy => None,
+        }
+    }
+}
+
 /// Runs the workload of a seed, with an injected bug if one is given.
 pub fn simulate_application(seed: u64, wrong: Option<Wrong>) -> Outcome {
     let (workload, mut random) = (Workload::of(seed), Sampler::seeded(seed ^ 0xa991));
@@ -101,25 +128,12 @@ pub fn simulate_application(seed: u64, wrong: Option<Wrong>) -> Outcome {
         least_ms: 1,
         more_ms: random.below(3) as u64,
     };
-    plant(wrong);
     conditions::override_settings(Some(match workload {
         Workload::Cache => cache::configure,
         _ => keep_tombstones,
     }));
-    let outcome = world::run(seed, shape, delay, move |machines| async move {
-        let run = Rc::new(Run {
-            cluster: Cluster {
-                machines,
-                count: nodes,
-            },
-            is_healthy: workload == Workload::Cache || random.below(5) == 0,
-            random: RefCell::new(random),
-            outcome: RefCell::new(Outcome {
-                seed,
-                ..Outcome::default()
-            }),
-            last_id: Cell::new(0),
-        });
+    let is_healthy = workload == Workload::Cache || random.below(5) == 0;
+    let body = async move |run: Rc<Run>| {
         run.log(&format!("{workload:?} on {nodes} nodes"));
         run.form().await;
         match workload {
@@ -131,10 +145,9 @@ pub fn simulate_application(seed: u64, wrong: Option<Wrong>) -> Outcome {
             Workload::Snapshots => snapshots::check(&run).await,
             Workload::Cache => cache::check(&run).await,
         }
-        run.finish()
-    });
+    };
+    let outcome = Run::simulate((seed, random), (shape, delay), wrong, is_healthy, body);
     conditions::override_settings(None);
-    plant(None);
     outcome
 }
 
@@ -194,6 +207,40 @@ struct Run {
 }
 
 impl Run {
+    /// Runs `body` on machines that have not started yet.
+    fn simulate(
+        (seed, random): (u64, Sampler),
+        (shape, delay): (Shape, Delay),
+        wrong: Option<Wrong>,
+        is_healthy: bool,
+        body: impl AsyncFnOnce(Rc<Self>) + 'static,
+    ) -> Outcome {
+        plant(wrong);
+        let outcome = world::run(seed, shape, delay, move |machines| async move {
+            let count = shape.machines;
+            let run = Rc::new(Self {
+                cluster: Cluster { machines, count },
+                is_healthy,
+                random: RefCell::new(random),
+                outcome: RefCell::new(Outcome {
+                    seed,
+                    ..Outcome::default()
+                }),
+                last_id: Cell::new(0),
+            });
+            body(Rc::clone(&run)).await;
+            run.finish()
+        });
+        plant(None);
+        outcome
+    }
+
+    fn pick<'a, T>(&self, choices: &'a [T]) -> &'a T {
+        choices
+            .get(self.below(choices.len()))
+            .expect("there is a choice")
+    }
+
     fn below(&self, limit: usize) -> usize {
         self.random.borrow_mut().below(limit)
     }
@@ -218,6 +265,50 @@ impl Run {
                 .borrow_mut()
                 .violations
                 .push(Violation { invariant, text });
+        }
+    }
+
+    /// Counts a fault or another event for the report.
+    fn count(&self, name: &'static str) {
+        *self.outcome.borrow_mut().faults.entry(name).or_default() += 1;
+    }
+
+    /// Repeats `check` until it passes. It gets twice the time that a cluster needs to recover.
+    async fn eventually(
+        &self,
+        invariant: &'static str,
+        check: impl AsyncFn() -> Result<(), String>,
+    ) {
+        let began_ms = simulated_ms();
+        while let Err(details) = check().await {
+            let waited_ms = simulated_ms() - began_ms;
+            let has_failed = !self.outcome.borrow().violations.is_empty();
+            if has_failed || u128::from(waited_ms) > 2 * DRAINED.as_millis() {
+                self.require(false, invariant, details);
+                return;
+            }
+            self.cluster.wait_ms(500 + waited_ms / 4).await;
+        }
+    }
+
+    async fn set_policy(&self, variant: Variant, command: &str) {
+        let node = self.any_node();
+        let set = async || {
+            let reply = self.cluster.ask(node, command).await;
+            self.log(&format!("{command}: {reply}"));
+            if reply == "OK" { Ok(()) } else { Err(reply) }
+        };
+        if variant != Variant::WithoutPolicy {
+            self.eventually("a healthy cluster accepts the policy", set)
+                .await;
+        }
+    }
+
+    fn skew_clocks(&self) {
+        for node in 0..self.cluster.count {
+            let limit_ms = *self.pick(&[0_usize, 2_000, 2_000, 600_000]);
+            self.cluster
+                .set_clock(node, self.below(2 * limit_ms) as i64 - limit_ms as i64);
         }
     }
 

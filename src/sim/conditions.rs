@@ -58,6 +58,11 @@ pub(super) fn override_settings(change: Option<fn(&mut Config)>) {
     OVERRIDE.set(change);
 }
 
+/// Spreads the nodes of the next runs on this thread over zones, as in a [`deployment`].
+pub(super) fn set_zones(zones: Option<u8>) {
+    ZONES.set(zones);
+}
+
 /// Completes the settings of a node that starts.
 pub(super) fn configure(host: Host, config: &mut Config) {
     config.peer.relay = RELAYS.get();

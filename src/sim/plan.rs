@@ -108,7 +108,7 @@ pub(super) const PARTITIONS: u16 = 64;
 pub(super) const LARGE_CACHE_BYTES: u64 = 1 << 30;
 
 /// Half of the runs have a small cache. The smallest has room for the filters of only some partitions.
-fn cache_bytes(seed: u64) -> u64 {
+pub(super) fn cache_bytes(seed: u64) -> u64 {
     match Sampler::seeded(seed ^ 0xc01d).below(4) {
         0 => 512,
         1 => 4_096,
@@ -193,7 +193,7 @@ impl Plan {
 }
 
 /// The membership changes, which half of the runs have. With N = 3, two members may leave while another loses its data.
-fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
+pub(super) fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
     let mut chance = Sampler::seeded(seed ^ 0x00c4_a26e);
     let one = chance.below(usize::from(machines)) as Host;
     let other = (one + 1 + chance.below(usize::from(machines) - 1) as Host) % machines;
@@ -226,7 +226,12 @@ fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
     changes.collect()
 }
 
-fn fault(chance: &mut Sampler, machines: u8, durability: Durability, losses: &mut u32) -> Fault {
+pub(super) fn fault(
+    chance: &mut Sampler,
+    machines: u8,
+    durability: Durability,
+    losses: &mut u32,
+) -> Fault {
     let host = chance.below(usize::from(machines)) as u8;
     let other = (host + 1 + chance.below(usize::from(machines) - 1) as u8) % machines;
     match chance.below(22) {

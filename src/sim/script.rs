@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::direct::formed;
 use super::link::Link;
 use super::machine::{Machine, Shape};
+use super::oracle::Violation;
 use super::plan::{Fault, LARGE_CACHE_BYTES, PARTITIONS};
 use super::reply::{Reply, versions};
 use super::strike::strike;
@@ -26,10 +27,25 @@ pub fn script<T: 'static, F>(nodes: u8, body: impl FnOnce(Cluster) -> F + 'stati
 where
     F: Future<Output = T> + 'static,
 {
+    let (outcome, violation) = seeded_script(1, nodes, Durability::Always, body);
+    assert_eq!(violation, None);
+    outcome
+}
+
+/// Like [`script`], with a choice of seed and durability. Also returns the dot oracle's violation, if it has found one.
+pub fn seeded_script<T: 'static, F>(
+    seed: u64,
+    nodes: u8,
+    durability: Durability,
+    body: impl FnOnce(Cluster) -> F + 'static,
+) -> (T, Option<Violation>)
+where
+    F: Future<Output = T> + 'static,
+{
     let shape = Shape {
         machines: nodes,
         spares: 2,
-        durability: Durability::Always,
+        durability,
         sloppy: true,
         partitions: PARTITIONS,
         cache_bytes: LARGE_CACHE_BYTES,
@@ -38,7 +54,7 @@ where
         least_ms: 1,
         more_ms: 1,
     };
-    run(1, shape, usual, move |machines| async move {
+    run(seed, shape, usual, move |machines| async move {
         for host in 0..usize::from(nodes) {
             if let Some(machine) = machines.borrow_mut().get_mut(host) {
                 machine.start();
@@ -52,8 +68,7 @@ where
         let count = nodes + shape.spares;
         let outcome = body(Cluster { machines, count }).await;
         assert_eq!(panics(), 0, "a node panicked");
-        assert_eq!(wrong_copy(), None);
-        outcome
+        (outcome, wrong_copy())
     })
 }
 

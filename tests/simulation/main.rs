@@ -27,6 +27,7 @@ mod oracle;
 mod partial_failures;
 mod pipeline_order;
 mod pipelined_scripts;
+mod policy_runs;
 mod quorums;
 mod report;
 mod retirement;
@@ -36,6 +37,7 @@ mod serializability;
 mod sessions;
 mod snapshots;
 mod streams;
+mod strong;
 mod tracking;
 mod transactions;
 mod unread_keys;
@@ -60,6 +62,17 @@ fn number(name: &str) -> Option<u64> {
 fn named(name: &str) -> Option<Wrong> {
     let mut all = Wrong::ALL.iter().copied();
     all.find(|wrong| format!("{wrong:?}") == name)
+}
+
+/// Prints the log lines that `SIM_LOG` selects.
+fn show_logs() {
+    if let Ok(filter) = std::env::var("SIM_LOG") {
+        // Another test may have installed the subscriber.
+        let _ = tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .without_time()
+            .try_init();
+    }
 }
 
 fn tell(outcome: &Outcome) {
@@ -235,12 +248,7 @@ fn wrong_rules_on_fresh_seeds() {
 #[test]
 fn promises_hold_on_fresh_seeds() {
     if let Some(seed) = number("SIM_SEED") {
-        if let Ok(level) = std::env::var("SIM_LOG") {
-            tracing_subscriber::fmt()
-                .with_env_filter(level)
-                .without_time()
-                .init();
-        }
+        show_logs();
         let wrong = std::env::var("SIM_WRONG").ok();
         let wrong = wrong.and_then(|name| named(&name));
         let outcome = simulate(seed, wrong);

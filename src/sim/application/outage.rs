@@ -44,11 +44,7 @@ impl Outage {
             minority.push((first + 1 + run.below(usize::from(count) - 1) as Host) % count);
         }
         run.log(&format!("{self:?} of {minority:?} for {lasts_ms} ms"));
-        *run.outcome
-            .borrow_mut()
-            .faults
-            .entry(self.name())
-            .or_default() += 1;
+        run.count(self.name());
         match self {
             Self::DelayingCut | Self::LosingCut => {
                 cluster.part(&minority);

@@ -1,0 +1,153 @@
+//! The forms in which a client can send commands, and what their replies mean.
+
+use std::fmt;
+
+use crate::sim::history::Ended;
+use crate::sim::link::{Silence, ended};
+use crate::sim::reply::{Reply, words};
+use crate::sim::script::shown;
+
+/// How a client sends its commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// One command.
+    Command,
+    /// Each command is an operation of its own.
+    Pipeline,
+    /// Between MULTI and EXEC.
+    Exec,
+    /// The first command reads a watched key, and an EXEC has the others.
+    Watch,
+    /// A script that declares the first key of each command.
+    Script,
+    /// A script that declares only the key of its first command.
+    UndeclaredScript,
+}
+
+/// The commands of one operation, and an array of their replies if they have run.
+pub(super) struct Answered {
+    pub(super) commands: Vec<String>,
+    reply: Result<Reply, Silence>,
+}
+
+impl Form {
+    pub(super) fn requests(self, commands: &[String]) -> Vec<Vec<String>> {
+        let mut requests: Vec<_> = commands.iter().map(|command| words(command)).collect();
+        match self {
+            Self::Command | Self::Pipeline => return requests,
+            Self::Script => return vec![script(&requests, requests.len())],
+            Self::UndeclaredScript => return vec![script(&requests, 1)],
+            Self::Exec => requests.insert(0, words("MULTI")),
+            Self::Watch => {
+                let key = requests.first().and_then(|read| read.get(1));
+                let watch = format!("WATCH {}", key.expect("a read has a key"));
+                requests.insert(1, words("MULTI"));
+                requests.insert(0, words(&watch));
+            }
+        }
+        requests.push(words("EXEC"));
+        requests
+    }
+
+    /// Takes the replies to `requests`, and returns the operations.
+    pub(super) fn results(
+        self,
+        commands: &[String],
+        replies: Result<Vec<Reply>, Silence>,
+    ) -> Vec<Answered> {
+        let nth = |index: usize| -> Result<Reply, Silence> {
+            replies.clone()?.get(index).cloned().ok_or(Silence::Broken)
+        };
+        if matches!(self, Self::Command | Self::Pipeline) {
+            let each = commands
+                .iter()
+                .enumerate()
+                .map(|(index, command)| Answered {
+                    commands: vec![command.clone()],
+                    reply: nth(index).map(|reply| match reply {
+                        Reply::Error(_) => reply,
+                        Reply::Nil if command.starts_with("BL") => reply,
+                        _ => Reply::Array(vec![reply]),
+                    }),
+                });
+            return each.collect();
+        }
+        let (watch, read) = (nth(0), nth(1));
+        let mut commands = commands.to_vec();
+        let mut reply = replies.and_then(|mut all| all.pop().ok_or(Silence::Broken));
+        if self == Self::Watch {
+            match (watch, read, &mut reply) {
+                (Ok(Reply::Simple(_)), Ok(read), Ok(Reply::Array(all)))
+                    if !matches!(read, Reply::Error(_)) =>
+                {
+                    all.insert(0, read);
+                }
+                _ => drop(commands.remove(0)),
+            }
+        }
+        vec![Answered { commands, reply }]
+    }
+}
+
+/// An EVAL that returns the replies of all commands. The first `declared` commands take their key from `KEYS`.
+fn script(commands: &[Vec<String>], declared: usize) -> Vec<String> {
+    let (mut calls, mut keys) = (Vec::new(), Vec::new());
+    for command in commands {
+        let mut arguments = Vec::new();
+        for word in command {
+            if arguments.len() == 1 && keys.len() < declared {
+                keys.push(word.clone());
+                arguments.push(format!("KEYS[{}]", keys.len()));
+            } else {
+                arguments.push(format!("'{word}'"));
+            }
+        }
+        calls.push(format!("redis.call({})", arguments.join(",")));
+    }
+    words(&format!(
+        "EVAL return{{{}}} {} {}",
+        calls.join(","),
+        keys.len(),
+        keys.join(" ")
+    ))
+}
+
+impl Answered {
+    fn has_error(&self, prefix: &str) -> bool {
+        matches!(&self.reply, Ok(Reply::Error(text)) if text.starts_with(prefix))
+    }
+
+    pub(super) fn ended(&self) -> Ended {
+        if self.reply == Ok(Reply::Nil) || self.has_error("NOQUORUM R") {
+            Ended::Refused
+        } else {
+            ended(&self.reply)
+        }
+    }
+
+    /// Whether the reply is one that no fault explains.
+    pub(super) fn is_invalid(&self) -> bool {
+        match self.ended() {
+            Ended::Acknowledged => self.replies().len() != self.commands.len(),
+            Ended::Unknown => self.reply.is_ok() && !self.has_error("NOQUORUM"),
+            Ended::Refused => false,
+        }
+    }
+
+    pub(super) fn replies(&self) -> Vec<String> {
+        match &self.reply {
+            Ok(Reply::Array(all)) => all.iter().map(shown).collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl fmt::Display for Answered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let commands = self.commands.join("; ");
+        match &self.reply {
+            Ok(reply) => write!(f, "{commands}: {}", shown(reply)),
+            Err(silence) => write!(f, "{commands}: {silence:?}"),
+        }
+    }
+}

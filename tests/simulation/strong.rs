@@ -1,0 +1,75 @@
+//! Runs the scenarios in `strong/*.txt`, which line up the faults that each rule of strong keys guards against.
+//! `docs/internals/simulator.md` lists their statements.
+//!
+//! `SIM_SCENARIO` selects scenarios by a part of their name. `SIM_RUNS` sets the number of seeds for each.
+
+mod player;
+
+use std::fs;
+use std::path::Path;
+
+use dynamo::sim::linearizability::{LINEARIZABLE, REFUSALS_WRITE_NOTHING};
+use dynamo::sim::{Variant, Violation};
+
+use self::player::{Scenario, play};
+use crate::{named, number, show_logs};
+
+fn scenarios() -> Vec<(String, Scenario)> {
+    show_logs();
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/strong");
+    let wanted = std::env::var("SIM_SCENARIO").unwrap_or_default();
+    let mut all = Vec::new();
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_string_lossy().into_owned();
+        if path.extension().is_some_and(|it| it == "txt")
+            && wanted.split(',').any(|part| name.contains(part))
+        {
+            all.push((name, Scenario::parse(&fs::read_to_string(path).unwrap())));
+        }
+    }
+    assert!(!all.is_empty(), "no scenario matches {wanted:?}");
+    all.sort_by(|one, other| one.0.cmp(&other.0));
+    all
+}
+
+#[test]
+fn scenarios_are_linearizable() {
+    let mut failed = Vec::new();
+    for (name, scenario) in scenarios() {
+        for seed in 0..number("SIM_RUNS").unwrap_or(1) {
+            let mut violations = play(&scenario, seed, Variant::Correct);
+            violations.dedup_by_key(|it| it.invariant);
+            for Violation { invariant, text } in violations {
+                println!("{name}, seed {seed}: {invariant}: {text}");
+                failed.push(name.clone());
+            }
+        }
+    }
+    assert!(failed.is_empty(), "replay with SIM_SCENARIO: {failed:?}");
+}
+
+/// The first seed normally catches a bug. The others allow for changes in the protocol's timing.
+#[test]
+fn scenarios_catch_their_injected_bugs() {
+    let mut missed = Vec::new();
+    for (name, scenario) in scenarios() {
+        for bug in scenario.arguments("catches").into_iter().flatten() {
+            let variant = match bug.as_str() {
+                "WithoutPolicy" => Variant::WithoutPolicy,
+                bug => Variant::With(named(bug).expect("the name of an injected bug")),
+            };
+            let seed = (0..number("SIM_RUNS").unwrap_or(12)).find(|seed| {
+                let violations = play(&scenario, *seed, variant);
+                violations
+                    .iter()
+                    .any(|it| [LINEARIZABLE, REFUSALS_WRITE_NOTHING].contains(&it.invariant))
+            });
+            match seed {
+                Some(seed) => println!("{name} catches {bug} with seed {seed}"),
+                None => missed.push(format!("{name} misses {bug}")),
+            }
+        }
+    }
+    assert!(missed.is_empty(), "{missed:#?}");
+}
