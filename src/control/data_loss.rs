@@ -53,6 +53,13 @@ impl Control {
         self.wholeness_told = wholeness.changes();
         let ids = self.node.keyspace.partition_ids();
         let lacking: Partitions = ids.filter(|id| wholeness.lacks(*id)).collect();
+        let is_rebuilt = !wholeness.is_partial() && !wholeness.may_vote();
         self.seat(Input::Lacks(lacking));
+        if is_rebuilt {
+            if self.node.keyspace.policies.load().has_strong() {
+                self.seat(Input::Rebuilt);
+            }
+            self.node.wholeness.promises_renewed();
+        }
     }
 }

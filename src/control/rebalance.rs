@@ -126,7 +126,7 @@ impl Control {
             members: self.gossip.state().members(),
             progress: &self.layouts.progress,
             up: &self.up,
-            w: self.node.config.load().cluster.w,
+            w: self.write_quorum(),
         };
         self.layouts.transition.step(&world, input, &mut effects);
         let report = self.layouts.transition.report(&world);

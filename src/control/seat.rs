@@ -17,6 +17,7 @@ use crate::membership::{DetectorInput, drained, refuses};
 use crate::peer::FrameKind;
 use crate::protocol::seat::{Input, Partitions};
 use crate::ring::Layout;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, Hlc, NodeId, PartitionId};
 use crate::worker::inbox::WorkerMessage;
 
@@ -78,8 +79,22 @@ impl Control {
         }
     }
 
-    fn write_quorum(&self) -> u8 {
-        self.node.config.load().cluster.w
+    /// The fewest owners that claims and partition moves assume to hold an acknowledged write. A strong write needs only
+    /// a majority, even if `cluster.w` is higher.
+    pub(super) fn write_quorum(&self) -> u8 {
+        let w = self.node.config.load().cluster.w;
+        if !self.node.transactions.needs_majorities(&self.node.keyspace)
+            || is_planted(Wrong::StrongClaimFollowsW)
+        {
+            return w;
+        }
+        // With one or two owners, a majority is all of them.
+        let sizes = self
+            .layouts
+            .live()
+            .iter()
+            .map(|layout| layout.replicas() as u8);
+        sizes.filter(|n| *n > 2).fold(w, |w, n| w.min(n / 2 + 1))
     }
 
     /// Handles a change of the live layouts, of W or of the owners' ranking.

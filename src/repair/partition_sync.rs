@@ -217,6 +217,9 @@ impl Exchanger {
                 task::local("exchanged", async move {
                     // Adopt the floor before this copy counts as synced.
                     this.adopt_floor(partition, peer_floor).await;
+                    if !this.make_durable(purpose).await {
+                        return;
+                    }
                     this.done(partition, with, purpose);
                     this.exchanged(partition, with);
                 });
@@ -300,6 +303,15 @@ impl Exchanger {
             Progress::Failed
         };
         self.gc.rounds.note(with, [partition], progress);
+    }
+
+    /// Fsyncs a moved or rebuilt partition if there are strong keys, because this copy replaces a fsynced one. Returns
+    /// false if the commit log has failed.
+    async fn make_durable(&self, purpose: Purpose) -> bool {
+        let node = &self.worker.node;
+        let is_new_copy = matches!(purpose, Purpose::Move { .. }) || node.wholeness.is_partial();
+        let is_needed = is_new_copy && node.keyspace.policies.load().has_strong();
+        !is_needed || self.worker.persist_all().await
     }
 
     fn is_urgent(&self, job: JobId) -> bool {

@@ -53,6 +53,10 @@ pub struct Plane {
     pub(super) early: EarlyReplies,
     /// Until then, a write that cannot run is rejected without retries.
     pub(super) fails_fast_until_us: u64,
+    /// This node is alone, and has found no intent left from its time in a cluster.
+    pub(super) is_free_of_intents: bool,
+    /// Some prefix was strong when the current pipeline batch began.
+    pub(crate) has_strong: bool,
 }
 
 impl Plane {
@@ -78,15 +82,19 @@ impl Plane {
             refusals: Refusals::default(),
             early: EarlyReplies::default(),
             fails_fast_until_us: 0,
+            is_free_of_intents: false,
+            has_strong: false,
         }
     }
 
     /// Adopts the latest routing table, and prepares the write batch to replicate its writes.
     pub fn refresh(&mut self, stage: &mut Stage) {
+        self.has_strong = self.node.keyspace.policies.load().has_strong();
         let newest = self.node.view.load();
         if !Arc::ptr_eq(&newest, &self.view) {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
             self.early.adopt(&newest);
+            self.is_free_of_intents = false;
             for (place, node) in newest.nodes.iter().enumerate().skip(1) {
                 let to = NodeIndex(place as u16);
                 // This marks every link as used, because the new table may require abandoning its operations.
@@ -383,6 +391,7 @@ impl Plane {
                     return Err(Malformed);
                 }
                 self.link(from).timer.acknowledged(ack.committed, now_us);
+                self.link(from).note_voter(ack.committed, frame);
                 self.acknowledged(from, ack);
             }
             FrameKind::ANSWER => {

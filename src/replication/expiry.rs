@@ -39,7 +39,8 @@ impl Plane {
             // As for a command, the routing table must be current under the lock. Otherwise a node that claims the seat
             // could miss the delete.
             let is_newest = Arc::ptr_eq(&node.view.load(), &self.view);
-            if !is_newest {
+            // A transaction deletes a strong key (`server/transaction/expiry.rs`).
+            if !is_newest || self.expires_by_transaction(&one.key) {
                 continue;
             }
             if !coordinates(&self.view, one.partition) {
@@ -72,6 +73,13 @@ impl Plane {
         let expired = &node.keyspace.sums.expired_keys;
         expired.fetch_add(ended, Ordering::Relaxed);
         ended + fields
+    }
+
+    /// Whether [`Self::end`] must leave this key alone.
+    pub(crate) fn expires_by_transaction(&self, key: &[u8]) -> bool {
+        !self.view.alone
+            && self.node.keyspace.policies.load().is_strong(key)
+            && !is_planted(Wrong::StrongExpiresInPlace)
     }
 
     /// Publishes the queued keyspace notifications for key misses, and for keys whose seat is this node. Discards the

@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::codec;
-use super::codec::epochs::Epochs;
+use super::codec::epochs::{ABSTAINS, DISKLESS, Epochs};
 use super::codec::framing::{encode_apply, operation, put_frame};
 use super::codec::operations::Acknowledged;
 use super::codec::watermarks::SentFloors;
@@ -21,7 +21,7 @@ use super::quorum::p99::Latency;
 use super::read_repair::Late;
 use super::read_repair::collections::Ahead;
 use crate::node::clients::script_cache::Name;
-use crate::peer::{FrameKind, Header};
+use crate::peer::{FrameKind, Header, Parsed};
 use crate::protocol::seat::Epoch;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex};
@@ -52,6 +52,13 @@ struct Writes {
     /// No operation up to this number counts any more, because its refusal may have been forgotten. Its request has
     /// long since ended.
     void: u64,
+    /// No operation up to this number counts towards a majority: the peer has abstained, or may have restarted between
+    /// its acknowledgement and its fsync.
+    abstained: u64,
+    /// The highest acknowledgement that has arrived, even if it is still held.
+    arrived: u64,
+    /// The peer has no disk. It notices every restart as a loss of data, so its copies need no fsync.
+    is_diskless: bool,
     /// Operations at or below `committed` that were refused or shadowed.
     refused: BTreeSet<u64>,
     /// Inclusive ranges of abandoned operations. The peer acknowledges later numbers without having received these.
@@ -170,6 +177,7 @@ impl Link {
         stamps: impl Fn(&[u8]) -> Epochs,
     ) {
         self.up = true;
+        (self.writes.abstained, self.writes.is_diskless) = (self.writes.arrived, false);
         self.scripts.clear();
         self.out.clear();
         self.announced = 0;
@@ -301,6 +309,29 @@ impl Link {
             && self.writes.refused.contains(&number)
             && !is_planted(Wrong::RefusedCounts);
         number <= upto && number > self.writes.void && !refused && !self.is_given_up(number)
+    }
+
+    /// Records what an acknowledgement up to `number` says about the peer as a voter.
+    pub(super) fn note_voter(&mut self, number: u64, frame: &Parsed<'_>) {
+        let writes = &mut self.writes;
+        writes.arrived = writes.arrived.max(number);
+        writes.is_diskless |= frame.extensions.get(DISKLESS).is_some();
+        if frame.extensions.get(ABSTAINS).is_some() {
+            writes.abstained = writes.arrived;
+        }
+    }
+
+    /// Whether the peer's copies of these operations can count towards a majority.
+    pub(super) fn may_vote_for(&self, first: u64, last: u64) -> bool {
+        first > self.writes.abstained && self.is_sound(first, last)
+    }
+
+    /// Whether the peer has this operation, and cannot lose it without noticing.
+    pub(super) fn has_durably(&self, number: u64) -> bool {
+        self.has(
+            number,
+            !self.writes.is_diskless && !is_planted(Wrong::StrongSkipsFsync),
+        )
     }
 
     /// Has everything up to this operation been acknowledged, or given up?

@@ -239,7 +239,11 @@ impl Pass {
     /// Whether a write waits for this node's fsync.
     pub fn wants_disk(&self) -> bool {
         let mut items = self.items.iter();
-        items.any(|item| matches!(&item.waits, Waits::Written { wanted, .. } if wanted.dw > 0 && !wanted.synced))
+        items.any(|item| match &item.waits {
+            Waits::Written { wanted, .. } => wanted.dw > 0 && !wanted.synced,
+            Waits::Majority(write) => !write.is_durable,
+            _ => false,
+        })
     }
 
     /// Whether exactly `writes` commands wait for a write quorum, and each has it without this node's copy.
@@ -262,8 +266,10 @@ impl Pass {
     /// Records that this node has fsynced all that it had written when the pass began to wait.
     pub fn own_synced(&mut self) {
         for item in &mut self.items {
-            if let Waits::Written { wanted, .. } = &mut item.waits {
-                wanted.synced = true;
+            match &mut item.waits {
+                Waits::Written { wanted, .. } => wanted.synced = true,
+                Waits::Majority(write) => write.is_durable = true,
+                _ => {}
             }
         }
     }
@@ -283,6 +289,8 @@ impl Pass {
                     super::quorum::check::written(plane, copies, *wanted, last)
                 }
                 Waits::Read(read) => read.advance(plane, last),
+                Waits::Majority(write) => write.advance(plane, last),
+                Waits::Votes(votes) => votes.advance(plane, last),
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
                 Waits::Lock(ticket) => ticket.ends(last).then_some(Settled::Stands),
                 Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),

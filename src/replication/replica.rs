@@ -20,7 +20,7 @@ use self::reads::Unread;
 use super::codec::Malformed;
 use super::codec::epochs::{self, Epochs};
 use super::codec::forwarded::{Ask, commands};
-use super::codec::operations::{Acknowledged, key_entry, name_actors, put_ack};
+use super::codec::operations::{Acknowledged, key_entry, name_actors, put_ack, put_flagged_ack};
 use super::data_plane::Plane;
 use crate::node::replication::outbox::PASSED_ON;
 use crate::node::storage::Searches;
@@ -58,6 +58,10 @@ pub struct Served {
     stamps: Epochs,
     /// The peer waits for this node's fsync.
     wants_disk: bool,
+    /// The peer has asked for an fsync on this connection, as every strong write does.
+    has_wanted_disk: bool,
+    /// An operation has changed nothing, so its log entry may still be in another worker's write batch.
+    pub(crate) has_duplicate: bool,
     /// The current frame was routed by a retired layout.
     is_late: bool,
     /// Operations that wait for keys to load. Later operations are not acknowledged before them.
@@ -99,6 +103,7 @@ impl Served {
             FrameKind::APPLY => {
                 self.stamps = stamps(frame)?;
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
+                self.has_wanted_disk |= self.wants_disk;
                 self.apply(&node, frame.body, stage, now)?;
             }
             // Under a retired layout, the reader could mistake this node's "not found" for an owner's. Without an
@@ -240,6 +245,15 @@ impl Served {
             return;
         }
         self.acknowledged = number;
+        // Checked before the notices, so that a node that votes has made them from its renewed promises.
+        let node = &plane.node;
+        let flags = self.has_wanted_disk.then(|| {
+            let abstains = !node.wholeness.may_vote() || node.view.load().seats.is_empty();
+            [
+                abstains.then_some(epochs::ABSTAINS),
+                (!node.is_logged()).then_some(epochs::DISKLESS),
+            ]
+        });
         let acknowledged = Acknowledged {
             committed: number,
             synced,
@@ -250,7 +264,8 @@ impl Served {
                 .notices(&plane.node, self.peer.unwrap_or(NodeId(0))),
         };
         self.acknowledge_receipts(plane, &acknowledged);
-        put_ack(&plane.header(), &mut self.out, &acknowledged);
+        let flags = flags.into_iter().flatten().flatten();
+        put_flagged_ack(&plane.header(), &mut self.out, &acknowledged, flags);
     }
 }
 

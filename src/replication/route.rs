@@ -16,6 +16,7 @@ pub(crate) mod reroute;
 mod retry;
 mod scripts;
 mod seat_check;
+mod strong;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -91,6 +92,8 @@ pub struct Hook<'a> {
     declines_repeat: bool,
     /// A write that cannot run now is retried.
     is_patient: bool,
+    /// The command reads one strong key in place.
+    reads_strong: bool,
 }
 
 impl<'a> Hook<'a> {
@@ -121,6 +124,7 @@ impl<'a> Hook<'a> {
             repeat: None,
             declines_repeat: false,
             is_patient: false,
+            reads_strong: false,
         }
     }
 
@@ -359,9 +363,11 @@ enum What<'a> {
 impl Elsewhere for Hook<'_> {
     fn route(&mut self, session: &Session, command: &'static Command, argv: Argv<'_>) -> Routed {
         self.local_only = false;
+        self.reads_strong = false;
         self.asks = (session.database, Some(quorum_of(session)));
         self.gate.covers_partition = false;
-        if self.gate.take_timeout() {
+        let is_strong = self.names_strong(command, argv);
+        if !is_strong && self.gate.take_timeout() {
             return Routed::Refused(CommandError::text(CONTENDED));
         }
         if self.anyway {
@@ -398,6 +404,9 @@ impl Elsewhere for Hook<'_> {
         if names_others(command, argv) || may_block(command, argv) && session.may_wait() {
             return Routed::Split;
         }
+        if is_strong {
+            return self.route_strong(session, command, argv);
+        }
         let places = match self.place_command(session, command, argv) {
             Ok(places) => places,
             Err(error) => return Routed::Refused(error),
@@ -411,6 +420,7 @@ impl Elsewhere for Hook<'_> {
 
     fn route_exec(&mut self, session: &Session) -> Routed {
         self.local_only = false;
+        self.reads_strong = false;
         self.asks = (session.database, Some(quorum_of(session)));
         self.gate.covers_partition = false;
         if self.gate.take_timeout() {
@@ -419,6 +429,9 @@ impl Elsewhere for Hook<'_> {
         let has_transactions = self.plane.view.has_transactions();
         if session.queue.as_ref().is_none_or(|queue| queue.aborted) {
             return Routed::Here;
+        }
+        if let Some(routed) = self.route_strong_exec(session) {
+            return routed;
         }
         let (mut write, mut of_session) = (false, false);
         let mut all = Places::default();
@@ -470,6 +483,18 @@ impl Elsewhere for Hook<'_> {
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
+        // Every write in place passes this point under its partition's lock, however it was routed.
+        let (all, mut checked);
+        let named: &mut dyn Iterator<Item = (Database, &[u8])> = if self.has_strong() {
+            all = named.collect::<SmallVec<[_; 4]>>();
+            if self.must_reroute(&all) {
+                return Before::Again;
+            }
+            checked = all.iter().copied();
+            &mut checked
+        } else {
+            named
+        };
         match self.repeat {
             None => self.may_write(keys, named),
             Some(repeat) => self.may_repeat(keys, named, repeat),
@@ -510,6 +535,9 @@ impl Elsewhere for Hook<'_> {
         read: &mut dyn Iterator<Item = &[u8]>,
         wrote: bool,
     ) {
+        if self.reads_strong {
+            return self.confirm_strong_read(keys, read);
+        }
         self.await_quorum(session, keys, read, wrote);
     }
 }

@@ -8,6 +8,7 @@
 //! `protocol::transaction` for the terms *intent*, *ledger* and *decision*.
 
 mod steps;
+mod strong;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use crate::protocol::transaction::message::{Answer, CONTENDED, Step, Terms, UNAN
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::counter::IntentId;
 use crate::resp::{Protocol, Reply};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, PartitionId};
 
 /// The answer of a node that is not, or not yet, the partition's seat.
@@ -104,6 +106,7 @@ pub(crate) struct Participant {
     /// Whether to release the transaction's locks in this partition once the answer is final.
     releases: bool,
     ticket: Option<Ticket>,
+    confirmation: strong::Confirmation,
     /// A one-phase commit from another node must begin by this time, because its client may get `NOQUORUM` afterwards.
     deadline_us: Option<u64>,
 }
@@ -130,6 +133,7 @@ impl Participant {
             unconfirmed: None,
             releases: false,
             ticket: None,
+            confirmation: strong::Confirmation::default(),
         }
     }
 
@@ -164,6 +168,7 @@ impl Participant {
         let (node, view) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
         let mut hook = Hook::new(plane, pass);
         hook.set_deadline(self.deadline_us);
+        self.confirmation.is_pending = false;
         stage.fan_out(true);
         let refusal = self.admit((&node, &view), &hook, stage, terms);
         let tried = refusal.unwrap_or_else(|| {
@@ -249,7 +254,7 @@ impl Participant {
             Step::Decide { .. } | Step::Revoke { .. } => hook
                 .refusal(self.partition, terms.w)
                 .map(|error| Answer::refused(&error)),
-            Step::Resolve { .. } | Step::Forget => None,
+            Step::Resolve { .. } | Step::Forget | Step::Conclude { .. } | Step::Seal => None,
         };
         refusal.map(Ok)
     }
@@ -308,6 +313,9 @@ impl Participant {
         }
         hook.set_consulted(self.consulted.clone());
         let mut named = named.iter().map(|key| (key.database, &*key.name));
+        if terms.is_strong && is_planted(Wrong::StrongRunsUnseated) {
+            return Ok(intent);
+        }
         if hook.may_run(keys, &mut named) == Before::Again {
             self.consulted = hook.take_consulted();
             return Err(Pending::Replicas);
@@ -327,6 +335,12 @@ impl Participant {
             let Some(one) = all.get_mut(index) else {
                 continue;
             };
+            if one.confirmation.is_pending {
+                if settled != Settled::Stands {
+                    one.answer = Some(Answer::retry(SEAT_MOVING));
+                }
+                continue;
+            }
             if one.is_confirmed
                 && !one.releases
                 && matches!(one.step, Step::Resolve { .. } | Step::Revoke { .. })
@@ -350,7 +364,9 @@ impl Participant {
         }
         let view = plane.node.view.load();
         for one in all.iter_mut().filter(|one| one.answer.is_some()) {
-            let has_kept = |tenure: Tenure| tenure.holds(&view, one.partition);
+            let has_kept = |tenure: Tenure| {
+                tenure.holds(&view, one.partition) || is_planted(Wrong::StrongIgnoresTenure)
+            };
             let writes = !matches!(one.step, Step::Lock { .. } | Step::Validate { .. });
             let has_written = writes && one.answer.as_ref().is_some_and(Answer::is_success);
             if !one.tenure.take().is_none_or(has_kept) || has_written && !is_logged {

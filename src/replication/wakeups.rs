@@ -51,6 +51,7 @@ impl Waiting {
             Some(Waits::Read(read)) if read.open().next().is_some() => {
                 Awaited::Word(read.open().collect())
             }
+            Some(Waits::Votes(votes)) => Awaited::Word(Sent::from_slice(&votes.open)),
             Some(Waits::Before(asked)) if !asked.sent.is_empty() => {
                 Awaited::Word(Sent::from_slice(&asked.sent))
             }

@@ -13,6 +13,7 @@ use crate::node::keyspace::eviction::Room;
 use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Moment, Node, Stage};
+use crate::protocol::transaction::Key;
 use crate::repair::gc::{PERIODS, period_ms};
 use crate::resp::OwnedArgv;
 use crate::types::{Hlc, NodeId, PartitionId, WallMs};
@@ -269,6 +270,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         // Always collect at the end of a period, so that all owners do it at the same moment.
         let looks = looks || before != until.0;
         forgets = tidy(&worker, now, forgets || looks).await;
+        super::transaction::expire_strong_keys(&worker);
     }
 }
 
@@ -323,6 +325,14 @@ fn reap(worker: &Worker, stage: &mut Stage, now: WallMs) -> usize {
             view.alone && view.number > 0 || keyspace.floors.all_there.load(Ordering::Relaxed);
         let grace = if all_there { 0 } else { keyspace.grace_ms() };
         ended = worker.plane.borrow_mut().end(stage, &overdue, grace);
+        let strong = overdue
+            .iter()
+            .filter(|one| worker.plane.borrow().expires_by_transaction(&one.key));
+        worker
+            .transactions
+            .expired
+            .borrow_mut()
+            .extend(strong.map(|one| Key::new(one.database, &one.key)));
         if ended > 0 {
             worker.want_fan_out();
         }

@@ -62,6 +62,8 @@ pub(super) struct Pipeline {
     /// The timeout that QUORUM ONCE gave the last commands, and whether it asked for an fsync.
     once_timeout_ms: Option<u64>,
     once_wants_disk: bool,
+    /// A single node has run a command that may use a strong key. Its reply waits until all that it saw is fsynced.
+    has_used_strong: bool,
 }
 
 /// What a command holds across its waits, and lends to its sub-requests.
@@ -121,6 +123,7 @@ impl Pipeline {
             consulted: Consulted::default(),
             once_timeout_ms: None,
             once_wants_disk: false,
+            has_used_strong: false,
         }
     }
 
@@ -181,9 +184,15 @@ impl Pipeline {
             instant,
         };
         let consulted = std::mem::take(&mut self.consulted);
-        if plane.view.alone || self.is_local {
-            return self.run_all(session, worker, dispatch);
+        let is_alone_with_strong = plane.view.alone && plane.has_strong;
+        let has_intents = is_alone_with_strong && plane.has_leftover_intents();
+        if plane.view.alone && !has_intents || self.is_local {
+            let from = self.executed;
+            let step = self.run_all(session, worker, dispatch);
+            self.has_used_strong |= is_alone_with_strong && self.may_have_used_strong(from);
+            return step;
         }
+        self.has_used_strong |= has_intents;
         let mut pass = std::mem::take(&mut self.pass);
         let mut hook = Hook::new(plane, &mut pass).patient();
         hook.set_consulted(consulted);

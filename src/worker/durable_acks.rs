@@ -3,9 +3,11 @@
 //! One fsync serves all peers that are waiting when it begins. Other acknowledgements do not wait for it.
 
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use super::Worker;
 use super::net::shared_writer::Wire;
+use crate::env::clock::sleep;
 use crate::env::task;
 use crate::replication::put_synced;
 
@@ -43,5 +45,27 @@ async fn tell(worker: Rc<Worker>) {
                 }
             }
         }
+    }
+}
+
+impl Worker {
+    /// Waits until everything in the memtable is fsynced, including the open write batches of other workers. Returns
+    /// false if the commit log has failed.
+    pub(crate) async fn persist_all(&self) -> bool {
+        let Some(durable) = &self.node.durable else {
+            return true;
+        };
+        let open = self.node.keyspace.open_groups();
+        let is_staged = !self.stage.borrow().is_empty();
+        if is_staged && !self.commit(self.group()).await {
+            return false;
+        }
+        while !open.is_settled() {
+            if durable.may_write().is_err() {
+                return false;
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        durable.is_fsynced() || durable.fsynced(None).await
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct Quorums {
     pub(crate) w: u8,
     pub(crate) dw: u8,
     pub(crate) patience_ms: u64,
+    /// The job declares a strong key, so it needs majorities too.
+    pub(crate) is_strong: bool,
 }
 
 /// Jobs share a batch only if their classes are equal.
@@ -76,4 +78,6 @@ pub(crate) struct TransactionQueue {
     pub(crate) ended_pops: RefCell<BTreeSet<(PartitionId, TransactionId)>>,
     /// Notified when a batch has finished.
     pub(crate) finished: Notify,
+    /// Strong keys that have expired, or have expired fields, and wait for their transaction.
+    pub(crate) expired: RefCell<BTreeSet<Key>>,
 }

@@ -1,10 +1,10 @@
-//! Decides which pipelined scripts may share the transaction of the script before them.
+//! Decides which pipelined scripts and commands on strong keys may share the transaction of the request before them.
 //!
-//! Such a script skips dispatch. So it joins only if dispatch would accept it, and would route it as a transaction too.
+//! Such a request skips dispatch. So it joins only if dispatch would accept it, and it can run as a transaction.
 //! Any other request ends the batch, and dispatch handles it as usual.
 
 use super::{guard, known};
-use crate::commands::{Placement, is_script, placement, resolve, scripting};
+use crate::commands::{Command, Group, Placement, Plan, is_script, placement, resolve, scripting};
 use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ReplyMode, Session};
@@ -18,7 +18,7 @@ pub(crate) fn may_batch(node: &Node, session: &Session, argv: Argv<'_>) -> bool 
         && !session.is_reported
         && !session.handle.is_cluster_client;
     is_plain
-        && resolve(argv).is_some_and(is_script)
+        && resolve(argv).is_some_and(|command| is_script(command) || is_strong(node, command, argv))
         && node.view.load().has_transactions()
         && !node.holds(true, true)
 }
@@ -30,12 +30,37 @@ pub(crate) fn admit_to_batch(
     argv: Argv<'_>,
     first: Argv<'_>,
 ) -> bool {
-    let Some(command) = resolve(argv).filter(|command| is_script(command)) else {
+    let (Some(command), Some(leader)) = (resolve(argv), resolve(first)) else {
         return false;
     };
+    if known::check(session, command, argv).is_err() {
+        return false;
+    }
+    let policies = node.keyspace.policies.load();
+    let names_strong = |command: &Command, argv: Argv<'_>| {
+        policies.has_strong() && command.keys(argv).any(|key| policies.is_strong(key))
+    };
+    // An ordinary key must not come to depend on a majority.
+    let fits = if names_strong(leader, first) {
+        is_strong(node, command, argv)
+    } else {
+        is_script(command)
+            && is_script(leader)
+            && !names_strong(command, argv)
+            && is_like(node, (command, argv), first)
+    };
+    // Dispatch has chosen this worker for the first request. Another script may need a script worker.
+    fits && (!is_script(command)
+        || argv.get(1) == first.get(1)
+        || scripting::is_quick(node, command, argv))
+        && (!node.users.need_checks() || guard::try_admit(node, session, (command, argv)))
+}
+
+/// Whether a script runs as a transaction, and with quorums like those of the script `first`.
+fn is_like(node: &Node, (command, argv): (&Command, Argv<'_>), first: Argv<'_>) -> bool {
     // A batch takes the strictest quorums of its declared keys. A script without keys needs the cluster's defaults.
     let has_keys = |argv: Argv<'_>| command.keys(argv).next().is_some();
-    if known::check(session, command, argv).is_err() || has_keys(argv) != has_keys(first) {
+    if has_keys(argv) != has_keys(first) {
         return false;
     }
     let mut partitions = command
@@ -44,8 +69,21 @@ pub(crate) fn admit_to_batch(
     let is_spread = partitions
         .next()
         .is_some_and(|one| partitions.any(|other| other != one));
-    // Dispatch has chosen this worker for the first script. Another one may need a script worker.
-    (argv.get(1) == first.get(1) || scripting::is_quick(node, command, argv))
-        && (is_spread || placement(node, command, argv) == Placement::Buffered)
-        && (!node.users.need_checks() || guard::try_admit(node, session, (command, argv)))
+    is_spread || placement(node, command, argv) == Placement::Buffered
+}
+
+/// Whether a command names keys, and all of them are strong.
+pub(crate) fn has_only_strong_keys(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+    let policies = node.keyspace.policies.load();
+    policies.has_strong()
+        && command.keys(argv).next().is_some()
+        && command.keys(argv).all(|key| policies.is_strong(key))
+}
+
+/// Whether a command on strong keys can share a commit. It must neither block nor show versions.
+fn is_strong(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+    matches!(command.spec.plan, Plan::Keyed | Plan::PerKey(_))
+        && !command.waits
+        && command.spec.group != Group::Dynamo
+        && has_only_strong_keys(node, command, argv)
 }

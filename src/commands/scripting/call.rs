@@ -385,10 +385,14 @@ impl Calls<'_, '_> {
     }
 }
 
-/// Whether this node coordinates the key, so that a script may access it without declaring it.
+/// Whether this node coordinates the key, so that a script may access it without declaring it. A strong key
+/// needs a transaction.
 fn is_coordinated_here(node: &Node, keys: &Locked<'_>, key: &[u8]) -> bool {
     let view = node.view.load();
     let place = node.keyspace.place(key);
     let is_unseated = view.is_unseated(place.partition);
-    keys.holds(place.partition) && !is_unseated && view.route(place.partition).mine
+    keys.holds(place.partition)
+        && !is_unseated
+        && view.route(place.partition).mine
+        && !node.keyspace.policies.load().is_strong(key)
 }

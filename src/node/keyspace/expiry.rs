@@ -25,6 +25,7 @@ use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
 use crate::version::Floor;
 
 pub use collections::{Ended, Overdue};
+pub(crate) use fields::Expired;
 
 /// Reaps up to `budget` expired keys, and returns their number. Expired collections and hashes with expired fields are
 /// added to `overdue` instead, and checked again later.

@@ -46,6 +46,8 @@ pub struct Wholeness {
     changes: AtomicU64,
     /// This incarnation knows about the loss, and its rebuild covers all earlier losses.
     noticed: AtomicBool,
+    /// The node may have lost seat promises with its data, and has not renewed them yet.
+    lacks_promises: AtomicBool,
 }
 
 impl Wholeness {
@@ -59,6 +61,7 @@ impl Wholeness {
             file,
             changes: AtomicU64::new(0),
             noticed: AtomicBool::new(marked),
+            lacks_promises: AtomicBool::new(marked),
         }
     }
 
@@ -81,6 +84,7 @@ impl Wholeness {
         self.noticed.store(true, Ordering::Release);
         *self.lost.lock() = Some(Lost::default());
         self.is_partial.store(true, Ordering::Release);
+        self.lacks_promises.store(true, Ordering::Release);
         self.changes.fetch_add(1, Ordering::Release);
         Ok(())
     }
@@ -94,6 +98,18 @@ impl Wholeness {
     #[inline]
     pub fn is_partial(&self) -> bool {
         self.is_partial.load(Ordering::Acquire)
+    }
+
+    /// Whether this node counts towards the majorities of strong keys.
+    #[inline]
+    pub(crate) fn may_vote(&self) -> bool {
+        let has_lost = self.is_partial() || self.lacks_promises.load(Ordering::Acquire);
+        !has_lost || is_planted(Wrong::StrongCountsRebuilding)
+    }
+
+    /// Records that the seat promises have been renewed after a rebuild.
+    pub(crate) fn promises_renewed(&self) {
+        self.lacks_promises.store(false, Ordering::Release);
     }
 
     /// Whether this partition lacks data.

@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 
 use crate::membership::{Capabilities, Capability, Impairment, LinkTiming};
 use crate::protocol::seat::{SeatMap, Standing};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 /// A node's index in [`View::nodes`]. It is stable for the life of the process.
@@ -311,6 +312,29 @@ impl View {
         self.routes
             .get(usize::from(partition.0))
             .expect("a view has a route for every partition of the ring")
+    }
+
+    /// Whether the owners among `nodes` are a majority in each live layout.
+    pub(crate) fn is_majority(
+        &self,
+        partition: PartitionId,
+        nodes: impl Iterator<Item = NodeIndex>,
+    ) -> bool {
+        let ids: SmallVec<[NodeId; 6]> = nodes
+            .filter_map(|index| Some(self.node(index)?.id))
+            .collect();
+        self.seats
+            .is_majority(partition, |owner| ids.contains(&owner))
+            || is_planted(Wrong::StrongCountsFallbacks) && ids.len() > usize::from(self.n / 2)
+    }
+
+    /// Whether a majority of a partition's owners is reachable.
+    pub(crate) fn reaches_majority(&self, partition: PartitionId) -> bool {
+        let reachable = self
+            .route(partition)
+            .keepers()
+            .filter(|owner| self.is_reachable(*owner));
+        self.is_majority(partition, reachable) || is_planted(Wrong::StrongCountsFallbacks)
     }
 
     /// The number of reachable owners.

@@ -85,6 +85,11 @@ impl<'p> LedgerView<'p> {
         all.filter_map(|one| Some((codec::decode(one.element()).ok()?, one.value().bytes())))
     }
 
+    /// Whether the ledger may hold an intent.
+    pub(crate) fn may_lock_keys(self) -> bool {
+        self.blocks(&Scope::Partition, &[])
+    }
+
     /// The encoded intent of a transaction.
     pub(crate) fn intent(self, id: TransactionId) -> Option<&'p [u8]> {
         let mut entries = self.entries();
@@ -167,6 +172,17 @@ impl<'l, 'a> Ledger<'l, 'a> {
         for field in old {
             change.remove(&codec::encode(field));
         }
+        Ok(())
+    }
+
+    /// Writes the whole ledger again, with the floor. A replica that merges it learns of all earlier removals.
+    pub(crate) fn rewrite(mut self) -> Result<(), Refusal> {
+        let name = self.select();
+        let (mut record, place) = (self.keys.record(name)?, self.keys.place(name));
+        let mint = self.keys.mint_for(place, name, record.history());
+        record.know(&self.keys.floor_at(self.partition));
+        record.cover(mint);
+        self.keys.put_record(place, name, &record, mint.dot.hlc);
         Ok(())
     }
 

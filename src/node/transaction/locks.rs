@@ -12,8 +12,10 @@ use parking_lot::Mutex;
 
 use super::ledger::LedgerView;
 use crate::node::{Locked, Node};
+use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::locks::{LockTable, Scope};
 use crate::protocol::transaction::{LockId, Owner, TransactionId};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
 
 /// Wakes the task that waits with a ticket, from any thread.
@@ -37,6 +39,19 @@ struct State {
     table: LockTable<Arc<Signal>>,
     /// Intents that no longer block their keys, because their decision is unreachable.
     opened: Vec<TransactionId>,
+    /// The seat's epoch at the last step of a strong transaction.
+    epoch: Option<Epoch>,
+}
+
+impl State {
+    /// The intents that do not block a request. For a strong one there are none.
+    fn opened_for(&self, is_strong: bool) -> &[TransactionId] {
+        if is_strong && !is_planted(Wrong::StrongKeysOpen) {
+            &[]
+        } else {
+            &self.opened
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -86,6 +101,35 @@ impl Locks {
         self.with(partition, |state| {
             state.table.is_locked(scope, now) || ledger.blocks(scope, &state.opened)
         })
+    }
+
+    /// Like [`Self::blocks`], for a strong key. An intent locks it even if recovery has opened the intent.
+    pub(crate) fn blocks_strong(
+        &self,
+        keys: &Locked<'_>,
+        (partition, lock): (PartitionId, LockId),
+        now: MonoMs,
+    ) -> bool {
+        self.may_block(keys) && {
+            let scope = Scope::Keys([lock].into());
+            let ledger = LedgerView::of(keys.keyspace(), partition, keys.partition(partition));
+            self.with(partition, |state| {
+                state.table.is_locked(&scope, now) || ledger.blocks(&scope, state.opened_for(true))
+            })
+        }
+    }
+
+    /// Drops the locks of an earlier epoch, because another seat may have used their keys since.
+    pub(crate) fn enter_epoch(&self, partition: PartitionId, epoch: Epoch) {
+        self.with(partition, |state| {
+            let has_changed = state
+                .epoch
+                .replace(epoch)
+                .is_some_and(|before| before != epoch);
+            if has_changed && !is_planted(Wrong::StrongLocksOutliveEpoch) {
+                state.table.clear();
+            }
+        });
     }
 
     /// See [`LockTable::pin`].
@@ -138,6 +182,8 @@ pub(crate) struct Ticket {
     since_us: u64,
     has_waited: AtomicBool,
     has_timed_out: AtomicBool,
+    /// The request also waits for opened intents.
+    pub(crate) is_strong: bool,
 }
 
 impl std::fmt::Debug for Ticket {
@@ -165,6 +211,7 @@ impl Ticket {
             since_us: node.mono_us(),
             has_waited: AtomicBool::new(false),
             has_timed_out: AtomicBool::new(false),
+            is_strong: false,
         }
     }
 
@@ -185,7 +232,7 @@ impl Ticket {
             let ledger = LedgerView::of(keys.keyspace(), *partition, keys.partition(*partition));
             let lease = (now, MonoMs(now.0.saturating_add(lease_ms)));
             let is_granted = self.node.transactions.locks.with(*partition, |state| {
-                if ledger.blocks(scope, &state.opened) {
+                if ledger.blocks(scope, state.opened_for(self.is_strong)) {
                     return self.wait(state, scope, &ledger, now);
                 }
                 state.table.acquire(self.owner, wanted, &self.signal, lease)
@@ -225,7 +272,7 @@ impl Ticket {
         if !state.table.wait(self.owner, scope, &self.signal, now) {
             return false;
         }
-        let is_orphaned = ledger.blocks(scope, &state.opened);
+        let is_orphaned = ledger.blocks(scope, state.opened_for(self.is_strong));
         if is_orphaned {
             self.node.transactions.orphaned.notify_one();
         }

@@ -23,7 +23,7 @@ mod snapshot;
 mod sources;
 mod unconfirmed;
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::Notify;
 
@@ -79,6 +79,8 @@ pub(crate) struct Transactions {
     pub(crate) rerouted_ms: AtomicU64,
     /// The number for the next `TransactionId`.
     numbers: AtomicU64,
+    /// This node has refused a strong step. Such steps can outlast the last strong prefix.
+    pub(crate) has_refused_strong: AtomicBool,
 }
 
 impl Transactions {
@@ -89,7 +91,13 @@ impl Transactions {
             orphaned: Notify::new(),
             rerouted_ms: AtomicU64::new(0),
             numbers: AtomicU64::new(0),
+            has_refused_strong: AtomicBool::new(false),
         }
+    }
+
+    /// Whether this node's claims must meet every majority.
+    pub(crate) fn needs_majorities(&self, keyspace: &Keyspace) -> bool {
+        keyspace.policies.load().has_strong() || self.has_refused_strong.load(Relaxed)
     }
 }
 

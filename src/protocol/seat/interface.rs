@@ -18,6 +18,9 @@ pub enum Input {
     /// The full set of partitions that this node is rebuilding. Its copies of them are not
     /// authoritative.
     Lacks(Partitions),
+    /// A rebuild has ended. The node lost its clock's lease with its disk, so its start time may have been below an
+    /// earlier promise. Now it has heard from every owner, and its hybrid time is above all those promises.
+    Rebuilt,
     /// The failure detector marked a node down. Also sent before [`BelievedUp`](Self::BelievedUp)
     /// when a handshake reveals a restart that the detector missed.
     BelievedDown(NodeId),

@@ -109,6 +109,7 @@ impl Seats {
                 epoch,
                 from,
             } => self.wrote_foreign(at, partition, epoch, from, &mut batch),
+            Input::Rebuilt => self.renew_promises(at, &mut batch),
             Input::StoodStill => self.reclaim_after_stall(at, &mut batch),
             Input::Ticked => self.ticked(at, &mut batch),
         }
@@ -152,6 +153,12 @@ impl Seats {
         let orders = self.states.iter().map(|state| state.order.clone());
         let mut map = SeatMap::clone(&self.map);
         map.orders = Arc::new(orders.collect());
+        map.quorums = Arc::new(
+            self.states
+                .iter()
+                .map(|state| state.quorums.clone())
+                .collect(),
+        );
         batch.publish |= *self.map != map;
         self.map = Arc::new(map);
     }
@@ -225,6 +232,24 @@ impl Seats {
         }
         for claim in self.states.iter_mut().filter_map(|it| it.claim.as_mut()) {
             claim.follows_stall = true;
+        }
+    }
+
+    /// Promises the current time to no node, as a start does, and tells each seat to claim again.
+    fn renew_promises(&mut self, at: StepTime, batch: &mut Batch) {
+        let renewed = Epoch::forgotten(at.hlc);
+        for partition in partition_ids(self.states.len()) {
+            let state = self.states.get_mut(usize::from(partition.0));
+            let Some(state) = state.filter(|it| it.bit(self.me) != 0 && it.promise < renewed)
+            else {
+                continue;
+            };
+            let before = std::mem::replace(&mut state.promise, renewed);
+            if let Some(seat) = before.seat().filter(|seat| *seat != self.me) {
+                batch.refuse(seat, renewed, partition);
+            }
+            let claim = state.claim.take();
+            self.evaluate(at, partition, claim, batch);
         }
     }
 
@@ -335,6 +360,7 @@ impl Seats {
             self.map = Arc::new(SeatMap {
                 me,
                 orders,
+                quorums: Arc::clone(&self.map.quorums),
                 entries,
             });
             batch.publish = true;

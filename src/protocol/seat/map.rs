@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
+use super::place::LayoutQuorum;
 use super::{Epoch, Notice};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 /// This node's role in one partition.
@@ -46,6 +48,8 @@ pub(super) type Orders = Arc<Vec<Vec<NodeId>>>;
 pub struct SeatMap {
     pub(super) me: NodeId,
     pub(super) orders: Orders,
+    /// The live layouts of each partition.
+    pub(super) quorums: Arc<Vec<Vec<LayoutQuorum>>>,
     pub(super) entries: Vec<Entry>,
 }
 
@@ -62,6 +66,7 @@ impl SeatMap {
         Self {
             me,
             orders: Arc::default(),
+            quorums: Arc::default(),
             entries: Vec::new(),
         }
     }
@@ -78,6 +83,42 @@ impl SeatMap {
     fn order(&self, partition: PartitionId) -> &[NodeId] {
         let order = self.orders.get(usize::from(partition.0));
         order.map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn quorums(&self, partition: PartitionId) -> &[LayoutQuorum] {
+        let quorums = self.quorums.get(usize::from(partition.0));
+        quorums.map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Whether the owners for which `counts` is true are a majority in each live layout.
+    pub(crate) fn is_majority(
+        &self,
+        partition: PartitionId,
+        counts: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let owners = self.order(partition).iter().enumerate();
+        let bits = owners.fold(0, |bits, (index, owner)| {
+            bits | (u32::from(counts(*owner)) << index)
+        });
+        let quorums = self.quorums(partition);
+        !quorums.is_empty()
+            && quorums
+                .iter()
+                .all(|quorum| quorum.count(bits) > quorum.n / 2)
+    }
+
+    /// The epoch under which this node may serve strong keys: it is seated, and its claim has met every majority.
+    pub(crate) fn strong_epoch(&self, partition: PartitionId) -> Option<Epoch> {
+        let mut quorums = self.quorums(partition).iter();
+        let meets_majorities = quorums.all(|quorum| quorum.w <= quorum.n / 2 + 1)
+            || is_planted(Wrong::StrongClaimFollowsW);
+        match self.standing(partition) {
+            Standing::Seated { epoch } if meets_majorities => Some(epoch),
+            Standing::Unseated { .. } if is_planted(Wrong::StrongRunsUnseated) => {
+                Some(self.promised(partition))
+            }
+            _ => None,
+        }
     }
 
     /// This node's role in a write to `partition`. Call it under the partition lock, and again

@@ -35,7 +35,7 @@ impl LayoutQuorum {
         self.n - self.w + 1
     }
 
-    fn count(self, bits: u32) -> u32 {
+    pub(super) fn count(self, bits: u32) -> u32 {
         (self.members & bits).count_ones()
     }
 }

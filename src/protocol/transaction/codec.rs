@@ -49,6 +49,25 @@ pub(super) fn open(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
 }
 
 macro_rules! wire_struct {
+    // The last byte is the transaction's mode: 0 ordinary, 1 sloppy or 2 strong.
+    ($name:ident { $($field:ident),* } with mode) => {
+        impl $crate::protocol::transaction::codec::Wire for $name {
+            fn put(&self, out: &mut Vec<u8>) {
+                $($crate::protocol::transaction::codec::Wire::put(&self.$field, out);)*
+                out.push(if self.is_strong { 2 } else { u8::from(self.is_sloppy) });
+            }
+
+            fn take(
+                reader: &mut $crate::version::wire::Reader<'_>,
+            ) -> Result<Self, $crate::protocol::transaction::codec::Malformed> {
+                $(let $field = $crate::protocol::transaction::codec::Wire::take(reader)?;)*
+                match reader.byte()? {
+                    mode @ 0..=2 => Ok(Self { $($field,)* is_sloppy: mode == 1, is_strong: mode == 2 }),
+                    _ => Err($crate::protocol::transaction::codec::Malformed),
+                }
+            }
+        }
+    };
     ($name:ident { $($field:tt),* }) => {
         impl $crate::protocol::transaction::codec::Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {

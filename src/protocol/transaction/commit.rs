@@ -9,13 +9,14 @@
 //! ```
 //!
 //! A Commit that gets no answer has an unknown outcome. So if other partitions need a round anyway, a single remote
-//! partition is prepared too.
+//! partition is prepared too. A strong transaction prepares every write.
 //!
 //! Invariants:
 //! - The executor proposes "commit" only after every written partition has stored its intent with W.
 //! - It aborts on its own only while no seat can have stored that proposal.
 //! - It reports a commit only after every written partition has applied its effects with W. The exception is a
-//!   decided blocking pop, whose elements would otherwise be lost.
+//!   decided blocking pop, whose elements would otherwise be lost, and a decided strong transaction, whose intents
+//!   lock their keys until they are applied.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ use super::Verdict;
 use super::effect::Effect;
 use super::ledger::{Decision, Participants};
 use super::message::{Answer, Answers, CONTENDED, Reads, Replies, Step, Steps, UNANSWERED, Writes};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, WallMs};
 
 /// A single written partition with more bytes of effects than this commits in one phase, because an intent would copy
@@ -38,6 +40,7 @@ pub(crate) struct Plan {
     pub(crate) denyoom: bool,
     /// Unseated coordinators may prepare the transaction.
     pub(crate) is_sloppy: bool,
+    pub(crate) is_strong: bool,
     /// All members know [`Step::Pop`].
     pub(crate) may_revoke: bool,
     /// The batch consists of blocking pops.
@@ -92,7 +95,8 @@ enum Phase {
 pub(crate) struct Commit {
     phase: Phase,
     participants: Participants,
-    is_blocking_pop: bool,
+    /// The client gets its reply once the commit is decided, even if a seat then fails to apply it.
+    decision_suffices: bool,
 }
 
 impl Commit {
@@ -105,7 +109,10 @@ impl Commit {
             home,
             all,
             is_sloppy: plan.is_sloppy,
+            is_strong: plan.is_strong,
         };
+        let decision_suffices = plan.is_blocking_pop
+            || plan.is_strong && !plan.effects.values().flatten().any(Effect::replays);
         let only_pops = plan.effects.values().flatten().all(Effect::pops);
         let is_revocable = only_pops && plan.may_revoke && !is_local(home);
         let bytes = || {
@@ -117,6 +124,7 @@ impl Commit {
         };
         let needs_intents = match plan.effects.len() {
             0 => false,
+            1 if plan.is_strong => !is_planted(Wrong::StrongCommitsInOnePhase),
             1 if is_revocable || plan.is_sloppy || is_local(home) => false,
             1 => plan.reads.len() > 1 && bytes() <= OPTIONAL_INTENT_BYTES_MAX,
             _ => true,
@@ -131,7 +139,8 @@ impl Commit {
             (at, writes)
         });
         let mut writes: Vec<(PartitionId, Writes)> = writes.collect();
-        let confirms = writes.is_empty();
+        // The seats of a strong transaction confirm their epochs instead.
+        let confirms = writes.is_empty() && !plan.is_strong;
         let reads = plan.reads.into_iter();
         let mut steps: Steps = reads
             .map(|(at, reads)| (at, Step::Validate { reads, confirms }))
@@ -161,7 +170,7 @@ impl Commit {
         let mut commit = Self {
             phase,
             participants,
-            is_blocking_pop: plan.is_blocking_pop,
+            decision_suffices,
         };
         let next = if steps.is_empty() {
             commit.answered(Answers::new())
@@ -174,7 +183,9 @@ impl Commit {
     /// Is the executor asking for the decision? An answer counts only within half of
     /// [`DECISION_KEPT_MS`](super::recovery::DECISION_KEPT_MS).
     pub(crate) fn is_deciding(&self) -> bool {
+        // The home of a strong transaction says itself when its answer may not count.
         matches!(self.phase, Phase::Decide { .. } | Phase::Revoke(_))
+            && !self.participants.is_strong
     }
 
     /// May the next steps store a decision? Its age counts from the first of them.
@@ -222,6 +233,7 @@ impl Commit {
             } => {
                 match answers.pop().map(|(_, answer)| answer) {
                     Some(Answer::Decided { verdict }) => return self.decided(verdict),
+                    Some(Answer::Presumed { .. }) => return end(Outcome::InDoubt),
                     Some(Answer::Retry { error: why } | Answer::Refused { error: why }) => {
                         *error = why;
                     }
@@ -262,8 +274,8 @@ impl Commit {
                 let error = std::mem::take(error);
                 self.abort(Outcome::Restart(error))
             }
-            // The commit is decided, so recovery will remove the popped elements. The client must get them.
-            Phase::Resolve(_) if self.is_blocking_pop => end(Outcome::Committed(Replies::new())),
+            // The commit is decided, so recovery will apply it.
+            Phase::Resolve(_) if self.decision_suffices => end(Outcome::Committed(Replies::new())),
             _ => end(Outcome::InDoubt),
         }
     }

@@ -28,6 +28,14 @@ pub(crate) enum Field {
     },
 }
 
+impl Field {
+    /// The field of a verdict that is known to be final. Its epoch is above that of every seat.
+    pub(crate) fn conclusion(id: TransactionId) -> Self {
+        let epoch = Epoch::forgotten(Hlc(u64::MAX));
+        Self::Decision { id, epoch }
+    }
+}
+
 wire_enum!(Field {
     0 => Intent { id },
     1 => Decision { id, epoch },
@@ -41,13 +49,10 @@ pub(crate) struct Participants {
     pub(crate) all: Vec<PartitionId>,
     /// See [`Terms::is_sloppy`](super::message::Terms::is_sloppy).
     pub(crate) is_sloppy: bool,
+    pub(crate) is_strong: bool,
 }
 
-wire_struct!(Participants {
-    home,
-    all,
-    is_sloppy
-});
+wire_struct!(Participants { home, all } with mode);
 
 /// An effect, and the state of its key when it was prepared.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,6 +134,7 @@ impl Decision {
             home,
             all: vec![home],
             is_sloppy: false,
+            is_strong: false,
         };
         Self {
             verdict,

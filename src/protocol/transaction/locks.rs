@@ -197,6 +197,11 @@ impl<W: Clone> LockTable<W> {
         self.evict(|holder| holder.until <= cutoff);
     }
 
+    /// Drops all locks. Intents still lock their keys.
+    pub(crate) fn clear(&mut self) {
+        self.holders.clear();
+    }
+
     fn holder(&mut self, id: TransactionId) -> Option<&mut Holder> {
         self.holders.iter_mut().find(|holder| holder.owner.id == id)
     }

@@ -24,6 +24,8 @@ pub(crate) struct Terms {
     pub(crate) hops: u8,
     /// Unseated coordinators may prepare the transaction. A seat may then never have seen its intent or its decision.
     pub(crate) is_sloppy: bool,
+    /// The transaction follows the rules for strong keys, and is never sloppy. Needs the capability `strong`.
+    pub(crate) is_strong: bool,
 }
 
 wire_struct!(Terms {
@@ -33,9 +35,15 @@ wire_struct!(Terms {
     dw,
     lease_ms,
     wait_ms,
-    hops,
-    is_sloppy
-});
+    hops
+} with mode);
+
+impl Terms {
+    /// Whether recovery sends the steps. It takes no locks, so it has no age.
+    pub(crate) fn is_recovery(&self) -> bool {
+        self.owner.since.0 == 0
+    }
+}
 
 pub(crate) type Steps = Vec<(PartitionId, Step)>;
 pub(crate) type Answers = Vec<(PartitionId, Answer)>;
@@ -212,6 +220,11 @@ pub(crate) enum Step {
     /// Get the verdict on a `Pop` that was not acknowledged. If no reachable owner has the pop, give its elements new
     /// versions. It then removes nothing, whenever it arrives.
     Revoke { effects: Vec<Effect> },
+    /// Store a verdict that is known to be final, so that the executor can trust it once the intents are gone. This step
+    /// and the next need the capability `strong`.
+    Conclude { decision: Decision },
+    /// Write the whole ledger to a majority, so that no later seat finds the transaction's removed intent.
+    Seal,
 }
 
 wire_enum!(Step {
@@ -225,6 +238,8 @@ wire_enum!(Step {
     7 => Forget {},
     8 => Pop { writes, forgets },
     9 => Revoke { effects },
+    20 => Conclude { decision },
+    21 => Seal {},
 });
 
 /// The replies of replayed commands, by their numbers.
@@ -257,6 +272,11 @@ pub(crate) enum Answer {
     Unreplicated,
     /// No answer came. The step may have been carried out.
     Lost,
+    /// The verdict on a strong transaction whose decision may have been deleted. It is right for every intent that a
+    /// current seat still has to apply, but tells the executor nothing.
+    Presumed {
+        verdict: Verdict,
+    },
 }
 
 wire_enum!(Answer {
@@ -268,6 +288,7 @@ wire_enum!(Answer {
     5 => Refused { error },
     6 => Unreplicated {},
     7 => Lost {},
+    20 => Presumed { verdict },
 });
 
 /// The client's error when a transaction or a command could not get its locks in time.
@@ -287,7 +308,7 @@ impl Answer {
         use Answer::{Decided, Done, Locked, Prepared};
         matches!(
             self,
-            Locked { .. } | Prepared { .. } | Decided { .. } | Done { .. }
+            Locked { .. } | Prepared { .. } | Decided { .. } | Self::Presumed { .. } | Done { .. }
         )
     }
 
@@ -306,3 +327,10 @@ impl Answer {
 /// with `Terms::is_sloppy`.
 pub(crate) const UNSEATED: &str =
     "TRYAGAIN a partition of the transaction has no seat; nothing was written";
+
+/// A seat's answer to an ordinary transaction that uses a strong key. The executor restarts it with `Terms::is_strong`.
+pub(crate) const STRONG_KEY: &str =
+    "TRYAGAIN a key of the transaction is strong; nothing was written";
+
+pub(crate) const NO_MAJORITY: &str =
+    "CLUSTERDOWN a majority of this strong key's owners cannot be reached; nothing was written";

@@ -287,6 +287,54 @@ fn pop() -> Effect {
 }
 
 /// A transaction that pops in these partitions. B's seat is local.
+#[test]
+fn a_strong_write_is_always_prepared_and_trusts_only_a_certain_verdict() {
+    let proposed = || {
+        let plan = Plan {
+            effects: [(B, vec![pop()])].into(),
+            may_revoke: true,
+            is_strong: true,
+            ..Plan::default()
+        };
+        let (mut commit, next) = Commit::begin(plan, |at| at == B);
+        assert_eq!(show(&next), "Prepare 2");
+        assert_eq!(answer(&mut commit, &[(B, PREPARED)]), "DecideStrictly 2");
+        commit
+    };
+    for verdict in [Verdict::Abort, Verdict::Commit] {
+        assert_eq!(
+            answer(&mut proposed(), &[(B, Answer::Presumed { verdict })]),
+            "InDoubt: "
+        );
+    }
+    let mut commit = proposed();
+    assert_eq!(answer(&mut commit, &[(B, COMMITTED)]), "Commit! 2");
+    assert_eq!(show(&commit.give_up()), "Committed: ");
+}
+
+#[test]
+fn the_encoding_of_strong_transactions_is_frozen() {
+    let participants = Participants {
+        is_strong: true,
+        ..participants()
+    };
+    let verdict = Verdict::Commit;
+    let steps = vec![
+        Step::Conclude {
+            decision: Decision {
+                verdict,
+                participants,
+            },
+        },
+        Step::Seal,
+    ];
+    let value = (steps, Answer::Presumed { verdict });
+    let bytes = [1, 2, 20, 1, 2, 2, 1, 2, 2, 21, 20, 1];
+    assert_eq!(encode(&value), bytes);
+    assert_eq!(decode(&bytes), Ok(value));
+    assert_eq!(decode::<Participants>(&[1, 2, 0, 3]), Err(Malformed));
+}
+
 fn begin_pop(written: &[PartitionId], may_revoke: bool) -> (Commit, Next) {
     let plan = Plan {
         effects: written.iter().map(|at| (*at, vec![pop()])).collect(),
@@ -366,6 +414,7 @@ fn participants() -> Participants {
         home: B,
         all: vec![A, B],
         is_sloppy: false,
+        is_strong: false,
     }
 }
 
@@ -530,6 +579,7 @@ fn request() -> (Terms, Steps) {
         wait_ms: 1_000,
         hops: 1,
         is_sloppy: true,
+        is_strong: false,
     };
     (terms, steps.map(|step| (A, step)).into())
 }

@@ -9,6 +9,8 @@
 //!                          2    empty: requests an acknowledgement after the receiver's fsync
 //!   ack                    1    notices: entries, the sender's promised epochs for the written partitions
 //!                          2    hidden: count, numbers of shadowed operations
+//!                          3    empty: the sender may have lost data or promises
+//!                          4    empty: the sender has no disk
 //!   read                   1    empty: requests the promised epochs
 //!   read-answer            1    promises: for each item in order, hlc (varint), node (16 bytes)
 //!                          2    unheard: count, numbers of items that the sender lacks, and may have lost
@@ -30,6 +32,10 @@ pub(in crate::replication) const DISK: u64 = 2;
 pub(super) const NOTICES: u64 = 1;
 /// On acknowledgements: the operations that a sibling shadows.
 pub(super) const HIDDEN: u64 = 2;
+/// On acknowledgements to a peer that has asked for an fsync: the replica must not count towards a majority.
+pub(in crate::replication) const ABSTAINS: u64 = 3;
+/// Likewise: the replica has no disk, and will acknowledge no fsync.
+pub(in crate::replication) const DISKLESS: u64 = 4;
 /// On reads: requests the replica's promised epochs. On their answers: holds those epochs.
 pub(in crate::replication) const PROMISES: u64 = 1;
 /// On answers to reads: the answers that do not count towards R.

@@ -118,6 +118,16 @@ pub(crate) struct Acknowledged {
 }
 
 pub(in crate::replication) fn put_ack(header: &Header, out: &mut Vec<u8>, ack: &Acknowledged) {
+    put_flagged_ack(header, out, ack, std::iter::empty());
+}
+
+/// Like [`put_ack`], with an empty extension for each of the ascending tags in `flags`.
+pub(in crate::replication) fn put_flagged_ack(
+    header: &Header,
+    out: &mut Vec<u8>,
+    ack: &Acknowledged,
+    flags: impl Iterator<Item = u64>,
+) {
     let (notices, hidden) = (put_epochs(&ack.notices), put_hidden(&ack.hidden));
     let mut extensions: SmallVec<[(u64, &[u8]); 2]> = SmallVec::new();
     if !ack.notices.is_empty() {
@@ -125,6 +135,9 @@ pub(in crate::replication) fn put_ack(header: &Header, out: &mut Vec<u8>, ack: &
     }
     if !ack.hidden.is_empty() {
         extensions.push((HIDDEN, &hidden));
+    }
+    for tag in flags {
+        extensions.push((tag, &[]));
     }
     put_extended(header, FrameKind::ACK, &extensions, out, |out| {
         let refused = &ack.refused;

@@ -91,6 +91,15 @@ impl Waits {
                 let mut sent = copies.iter().flat_map(|one| &one.sent);
                 sent.any(|(to, number)| live(*to).is_some_and(|link| !link.has_ended(*number)))
             }
+            Self::Votes(votes) => votes
+                .open
+                .iter()
+                .any(|(to, number)| live(*to).is_some_and(|link| link.reads.is_waiting(*number))),
+            Self::Majority(write) => write
+                .copies
+                .sent
+                .iter()
+                .any(|(to, number)| live(*to).is_some_and(|link| !link.has_ended(*number))),
             Self::Before(_)
             | Self::Anew { .. }
             | Self::Unable { .. }

@@ -8,8 +8,10 @@ use super::lost::Tracer;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
 use crate::replication::data_plane::Plane;
+use crate::replication::quorum::majority::Majority;
 use crate::replication::quorum::read::Read;
 use crate::replication::quorum::read_before_write::{self, Consulted};
+use crate::replication::quorum::votes::Votes;
 use crate::replication::quorum::write::{Copies, Wanted};
 use crate::types::PartitionId;
 
@@ -23,6 +25,10 @@ pub(crate) enum Waits {
     },
     /// Confirmation that other owners hold the same data.
     Read(Read),
+    /// A majority of fsynced copies of a strong write.
+    Majority(Majority),
+    /// Confirmation that the seat of a strong key has not been replaced.
+    Votes(Votes),
     /// The quorum read before a write. This item has no reply.
     Before(read_before_write::Asked),
     /// Nothing: the request is retried once the reads before it have finished.
@@ -61,7 +67,9 @@ impl Waits {
             Self::Before(asked) => plane.forget_reads(&mut asked.sent),
             Self::Sent { to, number, .. } => plane.link(*to).commands.forget(*number),
             Self::Written { copies, .. } => copies.iter().for_each(|one| plane.again.give_up(one)),
-            Self::Anew { .. }
+            Self::Votes(votes) => plane.forget_reads(&mut votes.open),
+            Self::Majority(_)
+            | Self::Anew { .. }
             | Self::Unable { .. }
             | Self::Lock(_)
             | Self::Replied(_)

@@ -5,13 +5,16 @@
 //! - `write`, `acks`: count acknowledgements.
 //! - `hedge`, `p99`: hedged reads.
 //! - `read_before_write`: the quorum read when there is no seat.
+//! - `majority`, `votes`: the write and read quorums of strong keys.
 //! - `restamp`: waits for a restamped write.
 
 pub(crate) mod acks;
 pub(crate) mod check;
 pub(crate) mod hedge;
+pub(crate) mod majority;
 pub(crate) mod p99;
 pub(crate) mod read;
 pub(crate) mod read_before_write;
 pub(crate) mod restamp;
+pub(crate) mod votes;
 pub(crate) mod write;

@@ -162,7 +162,8 @@ impl Plane {
         let mut locked = Locked::new(&node.keyspace, named.database, now, stage);
         locked.lock_at(place.partition);
         locked.pin_timestamps();
-        if node.mono_us() > until_us {
+        // A restamp is a write that no transaction has decided.
+        if node.mono_us() > until_us || node.keyspace.policies.load().is_strong(named.key) {
             return Err(CannotRestamp);
         }
         self.again.limit(until_us);

@@ -214,6 +214,7 @@ impl Served {
 
     /// Records an operation's result for the next acknowledgement.
     pub(super) fn note(&mut self, node: &Node, one: &Operation<'_>, (absorbed, is_hidden): Merged) {
+        self.has_duplicate |= matches!(absorbed, Ok(Absorbed::Known)) && one.flags & PASSED_ON == 0;
         if is_hidden {
             self.hidden.push(one.number);
         }

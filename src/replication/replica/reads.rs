@@ -24,6 +24,7 @@ use crate::replication::codec::framing::{put_extended, put_frame};
 use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
 use crate::replication::codec::{self, Malformed, ReadItem, Said};
 use crate::replication::data_plane::Plane;
+use crate::replication::quorum::votes;
 use crate::store::log::append_record;
 use crate::types::{Database, MonoMs, WallMs};
 use crate::version::Floor;
@@ -76,6 +77,22 @@ enum HintMatch {
     Equal,
     /// The hint is a different record or a delta. Holds a log entry with its causal history.
     Heard(Vec<u8>),
+}
+
+impl HintMatch {
+    fn put(self, number: u64, answers: &mut Vec<u8>, unheard: &mut Vec<u64>) {
+        match self {
+            Self::Nothing => {
+                unheard.push(number);
+                codec::put_said(answers, number, Said::Equal);
+            }
+            Self::Equal => codec::put_said(answers, number, Said::Equal),
+            Self::Heard(entry) => {
+                codec::put_said(answers, number, Said::Heard);
+                codec::put_bytes(answers, &entry);
+            }
+        }
+    }
 }
 
 /// Compares a digest with the hints stored for unreachable owners.
@@ -180,7 +197,7 @@ impl Served {
         let node = Arc::clone(&plane.node);
         // Read the promises before the records. Then any write from a non-seat that this answer misses gets a notice.
         let seats = Arc::clone(&node.view.load().seats);
-        let mut promises = Vec::new();
+        let (mut promises, deferred_before) = (Vec::new(), self.unread.len());
         let mut reader = Reader::new(body);
         let (first, count) = (reader.varint()?, reader.varint()?);
         let partitions = node.keyspace.partition_count();
@@ -194,6 +211,14 @@ impl Served {
                 node.keyspace.glance(keys);
             }
             let item = codec::take_read(&mut reader, partitions)?;
+            if votes::is_request(&item) {
+                // The promises are in the order of the answers.
+                let deferred = self.unread.len() - deferred_before;
+                promises.resize((number - first) as usize - deferred, Epoch::NONE);
+                promises.push(votes::answer(plane, &item, stage, now).unwrap_or(Epoch::NONE));
+                codec::put_said(&mut answers, number, Said::Equal);
+                continue;
+            }
             let lacks = node.wholeness.lacks(item.place.partition);
             let promised = seats.promised(item.place.partition);
             let mut locked = Locked::new(&node.keyspace, item.database, now, stage);
@@ -229,17 +254,7 @@ impl Served {
             }
             if digest == Some(0) && !plane.view.route(item.place.partition).kept() {
                 drop(locked);
-                match stood_in(plane, &item) {
-                    HintMatch::Nothing => {
-                        unheard.push(number);
-                        codec::put_said(&mut answers, number, Said::Equal);
-                    }
-                    HintMatch::Equal => codec::put_said(&mut answers, number, Said::Equal),
-                    HintMatch::Heard(entry) => {
-                        codec::put_said(&mut answers, number, Said::Heard);
-                        codec::put_bytes(&mut answers, &entry);
-                    }
-                }
+                stood_in(plane, &item).put(number, &mut answers, &mut unheard);
                 continue;
             }
             if lacks && digest == Some(0) {
@@ -267,7 +282,7 @@ impl Served {
         let known = put_floors(&floors);
         let locks = epochs::put_hidden(&blocked);
         let extensions = [
-            consulting.then_some((epochs::PROMISES, &field[..])),
+            (!promises.is_empty()).then_some((epochs::PROMISES, &field[..])),
             (!unheard.is_empty()).then_some((epochs::UNHEARD, &missing[..])),
             (!floors.is_empty()).then_some((FLOORS, &known[..])),
             (!blocked.is_empty()).then_some((epochs::LOCKED, &locks[..])),

@@ -167,7 +167,7 @@ impl Hook<'_> {
     }
 
     /// Finds the node for each key. With `at_seat`, a read goes to the seat if the seat is responsive.
-    fn place_all<'k>(
+    pub(super) fn place_all<'k>(
         &self,
         at_seat: bool,
         command: &Command,

@@ -29,7 +29,7 @@ pub(super) const OVERLOAD: CommandError = CommandError::text(
 );
 
 /// The copies of all that a command has written.
-fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
+pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
     let Fanout { view, touched, .. } = fanout;
     let mut copies = SmallVec::new();
     // For each node, the number of operations queued after the current partition's.

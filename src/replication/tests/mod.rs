@@ -16,6 +16,7 @@ mod quorums;
 mod scripts;
 mod seats;
 mod slow_peers;
+mod strong;
 mod units;
 mod waiting;
 
@@ -276,7 +277,7 @@ impl World {
             up: &|id| up.contains(&place(id)),
             seats: &seats,
         };
-        let made = view(peer.published, &mut peer.indexes, &sources);
+        let mut made = view(peer.published, &mut peer.indexes, &sources);
         let is_like = before.nodes.len() == made.nodes.len()
             && (before.nodes.iter().zip(&made.nodes)).all(|(a, b)| a.reachable == b.reachable);
         if is_like {
@@ -289,6 +290,9 @@ impl World {
                 again, made,
                 "routes are taken over only where they are the same"
             );
+        }
+        if peer.node.keyspace.policies.load().has_strong() {
+            made.capabilities = crate::membership::Capabilities::all();
         }
         peer.node.view.store(Arc::new(made));
     }

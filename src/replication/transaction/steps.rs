@@ -57,8 +57,12 @@ impl<'a> Seat<'a> {
         hook: &mut Hook<'_>,
         intent: Option<Intent>,
     ) -> Tried {
+        if let Some(tried) = self.check_strong(one, hook, intent.is_some()) {
+            return tried;
+        }
         let partition = one.partition;
-        let is_seated = is_seated(self.view, partition);
+        // `check_strong` has applied a stricter test.
+        let is_seated = self.terms.is_strong || is_seated(self.view, partition);
         let tenure = Some(Tenure::of(self.view, partition));
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
@@ -142,6 +146,8 @@ impl<'a> Seat<'a> {
                     .map(|()| Answer::DONE)
             }
             Step::Release => Ok(Answer::DONE),
+            Step::Conclude { decision } => self.conclude(&mut keys, partition, decision),
+            Step::Seal => self.seal(&mut keys, partition),
         };
         self.replicate(&mut keys, hook);
         Ok(written.unwrap_or_else(|refusal| Answer::refused(&refusal)))
@@ -165,6 +171,9 @@ impl<'a> Seat<'a> {
     }
 
     fn replicate(&self, keys: &mut Locked<'_>, hook: &mut Hook<'_>) {
+        if self.terms.is_strong && !self.view.alone {
+            return hook.wrote_strong(keys, self.terms.w, self.terms.dw);
+        }
         hook.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
     }
 
@@ -178,6 +187,7 @@ impl<'a> Seat<'a> {
             let scope = Scope::Keys(wanted.map(|key| self.lock_id(key)).collect());
             Ticket::new(self.node, self.terms.owner, vec![(partition, scope)])
         });
+        ticket.is_strong = self.terms.is_strong;
         let is_granted = ticket.acquire(keys, self.terms.lease_ms);
         is_granted.then_some(()).ok_or(Pending::Lock)
     }
@@ -357,13 +367,18 @@ impl<'a> Seat<'a> {
             }
             _ => None,
         });
+        let is_certain = self.knows_verdict(ledger);
         let verdict = decide(stored, proposal.verdict, ledger.intent(id).is_some());
         let decision = Decision {
             verdict,
             participants: proposal.participants.clone(),
         };
         Ledger::new(keys, partition).put(self.decision_field(partition), &decision)?;
-        Ok(Answer::Decided { verdict })
+        Ok(if is_certain {
+            Answer::Decided { verdict }
+        } else {
+            Answer::Presumed { verdict }
+        })
     }
 
     fn decision_field(&self, partition: PartitionId) -> Field {

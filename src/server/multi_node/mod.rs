@@ -20,6 +20,7 @@ use std::rc::Rc;
 
 use self::listing::Listing;
 use super::subrequests::{Subrequests, With, unexpected};
+use crate::commands::dispatch::has_only_strong_keys;
 use crate::commands::{
     Plan, SWAPDB_ON_CLUSTER, Scan, end_caching, report_end, report_start, resolve, show,
     track_request,
@@ -88,6 +89,13 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     }
     let view = &sub.worker.node.view;
     let value = match command.spec.plan {
+        // One commit serves all keys. This also runs the strong parts of a command that has been split.
+        Plan::PerKey(_)
+            if view.load().has_transactions()
+                && has_only_strong_keys(&sub.worker.node, command, argv) =>
+        {
+            return transaction::run(sub, argv).await;
+        }
         Plan::PerKey(join) => return per_key::run(sub, command, argv, join).await,
         Plan::Scan(Scan::Page) => scan::page(sub, Listing::Keys, argv).await,
         Plan::Scan(Scan::Conflicts) => match view.load_full().require(Capability::Conflicts) {

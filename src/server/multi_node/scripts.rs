@@ -1,4 +1,5 @@
 //! Runs consecutive scripts of a pipeline as one transaction, so that they share its locks and its commit.
+//! Commands on strong keys are batched in the same way.
 //!
 //! Redis too may run a pipeline without another client's command in between. But here, blocked clients are served only
 //! after the commit.

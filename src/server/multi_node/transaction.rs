@@ -16,6 +16,7 @@ use crate::commands::{
     report_calls, resolve, show,
 };
 use crate::env::clock::sleep;
+use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
 use crate::server::transaction::execute;
@@ -196,6 +197,7 @@ fn is_passing(error: &str) -> bool {
         ErrorCode::of(error),
         ErrorCode::ClusterDown | ErrorCode::TryAgain
     ) && error != NO_OWNER
+        && error != NO_MAJORITY
 }
 
 /// Reports a command that has committed, and publishes its messages. Returns its reply.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{Pipeline, Step, first_request};
 use crate::commands::dispatch::{Dispatch, Ended};
+use crate::commands::{Plan, is_script, resolve};
 use crate::replication::{Anew, Asked, Hook, Pass, Span, travel_ms};
 use crate::resp::{OwnedArgv, Protocol, Reply};
 use crate::server::multi_node;
@@ -27,6 +28,8 @@ pub(super) struct Deferred {
 impl Pipeline {
     /// Commits the writes. If that fails, errors replace their replies, because their outcome is unknown.
     pub(crate) async fn commit(&mut self, session: &mut Session) {
+        let is_durable =
+            !std::mem::take(&mut self.has_used_strong) || Box::pin(self.worker.persist_all()).await;
         if self.uncommitted.is_empty() {
             if !self.pass.is_empty() || self.worker.has_operations() {
                 self.worker.want_fan_out();
@@ -39,7 +42,7 @@ impl Pipeline {
             .await;
         session.unanswered.nanos += worker.commit_us.get() * 1_000;
         let is_synced = self.sync_alone(session).await;
-        if !is_committed || !is_synced {
+        if !is_committed || !is_synced || !is_durable {
             let plane = &mut self.worker.plane.borrow_mut();
             self.pass.unlogged(plane, &self.uncommitted);
         }
@@ -62,6 +65,25 @@ impl Pipeline {
         );
         let runs_again = matches!(step, Step::Wait(Ended::Again));
         self.timings.finish(client, &self.input, waited, runs_again);
+    }
+
+    /// Whether a request that has run since this position of the input may have used a strong key.
+    pub(super) fn may_have_used_strong(&self, mut from: usize) -> bool {
+        let policies = self.worker.node.keyspace.policies.load();
+        while let Some((request, length)) =
+            self.input.get(from..self.executed).and_then(first_request)
+        {
+            let argv = request.argv();
+            if resolve(argv).is_some_and(|command| {
+                is_script(command)
+                    || command.spec.plan == Plan::Exec
+                    || command.keys(argv).any(|key| policies.is_strong(key))
+            }) {
+                return true;
+            }
+            from += length;
+        }
+        from < self.executed
     }
 
     /// Waits for the fsync that DW asks of a single node. In a cluster, `Worker::settle` does that.

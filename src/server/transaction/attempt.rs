@@ -17,7 +17,7 @@ use crate::protocol::transaction::codec;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
 use crate::protocol::transaction::effect::{Effect, Text};
 use crate::protocol::transaction::message::{
-    Answer, Answers, CONTENDED, Snapshot, Step, Steps, Terms, Want,
+    Answer, Answers, CONTENDED, Parts, Snapshot, Step, Steps, Terms, Want,
 };
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
 use crate::replication::{Pass, rpc, travel_ms};
@@ -82,8 +82,7 @@ impl Attempt {
         let (workspace, complete) = match self.draft(jobs).await {
             Ok(drafted) => drafted,
             Err(outcome) => {
-                let locked = self.locked.iter();
-                self.clean_up(locked.map(|at| (*at, Step::Release)).collect());
+                self.release();
                 return outcome;
             }
         };
@@ -186,7 +185,7 @@ impl Attempt {
         (denyoom, is_blocking_pop): (bool, bool),
     ) -> Outcome {
         let worker = Rc::clone(&self.worker);
-        let (keyspace, clock) = (&worker.node.keyspace, &worker.node.clock);
+        let keyspace = &worker.node.keyspace;
         let extra_ms = travel_ms(effects.iter().map(Effect::bytes).sum());
         self.terms.wait_ms = self.patience_ms + extra_ms;
         self.terms.lease_ms += extra_ms;
@@ -195,6 +194,7 @@ impl Attempt {
             denyoom,
             is_blocking_pop,
             is_sloppy: self.terms.is_sloppy,
+            is_strong: self.terms.is_strong,
             may_revoke: worker.node.view.load().supports(Capability::RevocablePops),
             ..Plan::default()
         };
@@ -211,6 +211,31 @@ impl Attempt {
                 .or_default()
                 .push(effect);
         }
+        self.drive(plan).await
+    }
+
+    /// Locks the keys of a finished plan, and commits it if they still have its fingerprints.
+    pub(super) async fn run_plan(&mut self, plan: Plan) -> Outcome {
+        let reads = plan.reads.values().flatten();
+        let wanted = reads.map(|(key, _)| Want {
+            key: key.clone(),
+            parts: Parts::Digest,
+        });
+        if let Err(outcome) = self.lock(wanted.collect()).await {
+            self.release();
+            return outcome;
+        }
+        self.drive(plan).await
+    }
+
+    fn release(&self) {
+        self.clean_up(self.locked.iter().map(|at| (*at, Step::Release)).collect());
+    }
+
+    /// Sends the steps of a commit until it ends.
+    async fn drive(&mut self, plan: Plan) -> Outcome {
+        let worker = Rc::clone(&self.worker);
+        let clock = &worker.node.clock;
         let is_local = |at| worker.plane.borrow().seat(at) == Some(NodeIndex::ME);
         worker.transactions.committing.notify_waiters();
         let (mut commit, mut next) = Commit::begin(plan, is_local);
@@ -270,6 +295,8 @@ impl Attempt {
     fn clean_up(&self, mut steps: Steps) {
         let terms = Terms {
             wait_ms: self.patience_ms,
+            // A decision that returns does no harm, so its deletion needs no fsync.
+            is_strong: self.terms.is_strong && !matches!(*steps, [(_, Step::Forget)]),
             ..self.terms
         };
         if !steps.is_empty() {

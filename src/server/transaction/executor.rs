@@ -15,7 +15,7 @@ use crate::env::task;
 use crate::node::Node;
 use crate::node::transaction::{age, lock_id, new_owner};
 use crate::protocol::transaction::commit::Outcome;
-use crate::protocol::transaction::message::{CONTENDED, Terms, UNSEATED};
+use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, STRONG_KEY, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
 use crate::resp::ErrorCode;
 use crate::server::retry::RETRY;
@@ -62,7 +62,9 @@ pub(in crate::server) async fn execute(
         .iter()
         .map(|key| lock_id(&node.keyspace, key.database, &key.name))
         .collect();
-    let popped = keys.first().filter(|_| job.is_blocking_pop());
+    let popped = keys
+        .first()
+        .filter(|_| job.is_blocking_pop() && !quorums.is_strong);
     let pops_at = popped.map(|key| node.keyspace.partition_of(&key.name));
     let class = (!job.must_run_alone()).then_some(Class { quorums, pops_at });
     let (done, finished) = oneshot::channel();
@@ -102,6 +104,15 @@ fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
         worker.node.view.load(),
         worker.node.keyspace.policies.load(),
     );
+    let is_strong = keys.iter().any(|key| policies.is_strong(&key.name));
+    // A strong key needs a majority instead of `cluster.w`.
+    let default_w = |key: &Key| {
+        if policies.is_strong(&key.name) {
+            1
+        } else {
+            view.w
+        }
+    };
     let policies = || keys.iter().map(|key| policies.of(&key.name));
     let r = keys.iter().zip(policies()).map(|(key, policy)| {
         let r = asked.r.or(policy.r).unwrap_or(view.r);
@@ -112,13 +123,18 @@ fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
         )
     });
     let r = read_quorum(worker, r);
-    let w = policies().map(|policy| policy.w.unwrap_or(view.w)).max();
+    let w = keys
+        .iter()
+        .zip(policies())
+        .map(|(key, policy)| policy.w.unwrap_or_else(|| default_w(key)))
+        .max();
     let dw = policies().map(|policy| policy.dw.unwrap_or(view.dw)).max();
     Quorums {
         r: r.or(asked.r).unwrap_or(view.r),
         w: asked.w.or(w).unwrap_or(view.w),
         dw: asked.dw.or(dw).unwrap_or(view.dw),
         patience_ms: asked.timeout_ms.unwrap_or(view.request_timeout_ms),
+        is_strong,
     }
 }
 
@@ -195,9 +211,13 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
         u64::MAX
     };
     let mut pause = RETRY;
+    let mut is_strong = jobs.iter().any(|queued| queued.quorums.is_strong);
     loop {
         let began = node.clock.now();
         extend_in_failover(node, &mut jobs);
+        if is_strong {
+            admit_strong(node, &mut jobs);
+        }
         for late in jobs.extract_if(.., |queued| queued.deadline <= began) {
             late.finish(Finish::Failed(error.clone()));
         }
@@ -209,6 +229,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
             w,
             dw,
             patience_ms,
+            ..
         } = first.quorums;
         let left_ms = (first.deadline - began).as_millis() as u64 + 1;
         let wait_ms = left_ms.min(std::mem::replace(&mut wait_max_ms, u64::MAX));
@@ -220,12 +241,27 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
             lease_ms,
             wait_ms,
             hops: 0,
-            is_sloppy,
+            is_sloppy: is_sloppy && !is_strong,
+            is_strong,
         };
         let mut attempt = Attempt::new(Rc::clone(worker), terms, patience_ms);
         error = match attempt.run(&mut jobs).await {
             Outcome::Committed(_) => return,
+            Outcome::Refused(_) | Outcome::Restart(_)
+                if is_strong
+                    && !attempt
+                        .troubled
+                        .iter()
+                        .all(|at| node.view.load().reaches_majority(*at)) =>
+            {
+                return refuse(running, jobs, NO_MAJORITY);
+            }
             Outcome::InDoubt => {
+                let w = if is_strong {
+                    w.max(node.view.load().n / 2 + 1)
+                } else {
+                    w
+                };
                 let error =
                     format!("NOQUORUM W={w} not met (acked 0); the write may still become visible");
                 return jobs
@@ -246,12 +282,30 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
         jobs.iter_mut()
             .for_each(|queued| queued.deadline += attempt.running);
         split(running, &mut jobs, &attempt.troubled);
-        if error == UNSEATED {
+        if error == STRONG_KEY {
+            is_strong = true;
+        } else if error == UNSEATED {
             is_sloppy = true;
         } else if error != CONTENDED {
             sleep(pause).await;
             pause = PAUSE_MAX.min(2 * pause);
         }
+    }
+}
+
+/// Fails the jobs whose strong keys have no reachable majority. The others get their grace, because they cannot run
+/// while a partition has no seat.
+fn admit_strong(node: &Node, jobs: &mut Vec<Queued>) {
+    let view = node.view.load();
+    let is_cut_off = |key: &Key| !view.reaches_majority(node.keyspace.partition_of(&key.name));
+    for queued in jobs.extract_if(.., |it| {
+        it.quorums.is_strong && it.keys.iter().any(is_cut_off)
+    }) {
+        node.stats.peers.unreachable.fetch_add(1, Relaxed);
+        queued.finish(Finish::Failed(NO_MAJORITY.to_owned()));
+    }
+    for queued in jobs {
+        queued.deadline += std::mem::take(&mut queued.grace);
     }
 }
 

@@ -6,14 +6,17 @@
 //! | `attempt` | one attempt of a batch: lock, run, commit |
 //! | `transport` | takes steps to their seats |
 //! | `seat` | carries out steps at this node |
+//! | `expiry` | deletes expired strong keys |
 //! | `recovery` | resolves what executors have left behind |
 
 mod attempt;
 mod executor;
+mod expiry;
 mod recovery;
 mod seat;
 mod transport;
 
 pub(super) use executor::execute;
+pub(super) use expiry::expire_strong_keys;
 pub(super) use recovery::recover;
 pub(super) use transport::serve;

@@ -13,7 +13,7 @@ use crate::node::keyspace::long_scripts::Busy;
 use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::codec;
-use crate::protocol::transaction::ledger::{Decision, Field, Intent};
+use crate::protocol::transaction::ledger::{Decision, Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Step, Terms};
 use crate::protocol::transaction::recovery::{Action, Entry, EntryId, Recovery};
 use crate::protocol::transaction::{Owner, TransactionId, Verdict};
@@ -145,7 +145,7 @@ fn orphan(view: &View, partition: PartitionId, intent: &[u8]) -> Option<Entry> {
 /// partitions and deletes the decision.
 async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
     let view = worker.node.view.load_full();
-    let terms = Terms {
+    let mut terms = Terms {
         owner: Owner { since: Hlc(0), id },
         r: view.r,
         w: view.w,
@@ -154,6 +154,7 @@ async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
         wait_ms: view.request_timeout_ms,
         hops: 0,
         is_sloppy: false,
+        is_strong: false,
     };
     // A stored verdict may lack W or have lost to a later epoch, so a delivery also asks the home first.
     let (participants, is_delivery) = match action {
@@ -162,23 +163,16 @@ async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
         Action::Open => return,
     };
     let home = participants.home;
+    if participants.is_strong {
+        // A majority is enough, whatever `cluster.w` is.
+        (terms.is_strong, terms.w, terms.dw) = (true, 1, 0);
+    }
     let targets = if is_delivery {
         participants.all.clone()
     } else {
         vec![partition]
     };
-    let proposal = Decision {
-        verdict: Verdict::Abort,
-        participants,
-    };
-    let decide = vec![(
-        home,
-        Step::Decide {
-            proposal,
-            is_strict: true,
-        },
-    )];
-    let Some((_, Answer::Decided { verdict })) = send(worker, terms, decide).await.pop() else {
+    let Some(verdict) = learn_verdict(worker, terms, participants).await else {
         return;
     };
     let verdict = if is_planted(Wrong::RecoveryAborts) {
@@ -186,14 +180,13 @@ async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
     } else {
         verdict
     };
-    let resolve = targets
-        .into_iter()
-        .map(|at| (at, Step::Resolve { verdict }));
-    let answers = send(worker, terms, resolve.collect()).await;
-    if !answers.iter().all(|(_, answer)| answer.is_success()) {
+    if !succeeds(worker, terms, &targets, Step::Resolve { verdict }).await {
         return;
     }
     if is_delivery {
+        if terms.is_strong && !succeeds(worker, terms, &targets, Step::Seal).await {
+            return;
+        }
         send(worker, terms, vec![(home, Step::Forget)]).await;
     } else {
         tracing::info!(
@@ -208,4 +201,40 @@ async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
             .recovered
             .fetch_add(1, Relaxed);
     }
+}
+
+/// Proposes "abort" at the home, and returns the verdict.
+async fn learn_verdict(
+    worker: &Worker,
+    terms: Terms,
+    participants: Participants,
+) -> Option<Verdict> {
+    let home = participants.home;
+    let decision = |verdict| Decision {
+        verdict,
+        participants: participants.clone(),
+    };
+    let decide = Step::Decide {
+        proposal: decision(Verdict::Abort),
+        is_strict: true,
+    };
+    match send(worker, terms, vec![(home, decide)]).await.pop()?.1 {
+        Answer::Decided { verdict } if terms.is_strong => {
+            let conclude = Step::Conclude {
+                decision: decision(verdict),
+            };
+            succeeds(worker, terms, &[home], conclude)
+                .await
+                .then_some(verdict)
+        }
+        Answer::Decided { verdict } | Answer::Presumed { verdict } => Some(verdict),
+        _ => None,
+    }
+}
+
+/// Sends a step to these partitions, and returns whether all have carried it out.
+async fn succeeds(worker: &Worker, terms: Terms, partitions: &[PartitionId], step: Step) -> bool {
+    let steps = partitions.iter().map(|at| (*at, step.clone())).collect();
+    let answers = send(worker, terms, steps).await;
+    answers.iter().all(|(_, answer)| answer.is_success())
 }

@@ -74,6 +74,9 @@ pub(super) async fn carry_out(
         } else if wrote || !pass.is_empty() {
             worker.want_fan_out();
         }
+        if pass.wants_disk() && all.iter().any(Participant::may_merge_again) {
+            is_logged &= Box::pin(worker.persist_all()).await;
+        }
         if !pass.is_empty() {
             worker.settle(&mut pass, deadline).await;
         }

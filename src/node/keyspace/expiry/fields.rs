@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use crate::node::keyspace::events::{DELETED, FIELD_EXPIRED};
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
+use crate::node::transaction::Operation;
 use crate::record::collection::{Brief, Lack, Reach, Span};
 use crate::record::{Collection, Kind};
 use crate::types::{Token, WallMs};
@@ -98,7 +99,51 @@ impl Space {
     }
 }
 
+/// What has expired of a collection.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Expired {
+    Key,
+    AllFields,
+    /// The operation that removes some fields.
+    Fields(Operation),
+    /// The caller must load the key first.
+    Cold,
+}
+
 impl Locked<'_> {
+    /// Finds what active expiry would remove from a collection, with at most `limit` fields, and changes nothing.
+    pub(crate) fn expired_part(&mut self, key: &[u8], limit: usize) -> Option<Expired> {
+        let (place, now) = (self.place(key), self.now);
+        let deadline = self
+            .collection_at(place, key)?
+            .deadline(|| self.keyspace.actors.lock().clone());
+        if deadline.is_some_and(|at| at <= now) {
+            if self.lacks_cells(key, std::iter::empty()) {
+                return Some(Expired::Cold);
+            }
+            return (!self.exists(key).ok()?).then_some(Expired::Key);
+        }
+        self.tree_at(place, key)?
+            .field_deadlines()
+            .filter(|it| it.first <= now)?;
+        if self.lacks_reach(key, |hash| reach_of_reclaim(hash, now)) {
+            return Some(Expired::Cold);
+        }
+        let hash = self.tree_at(place, key)?;
+        if hash.has_only_expired_fields(now) {
+            return Some(Expired::AllFields);
+        }
+        let fields: Vec<Box<[u8]>> = hash
+            .expired_fields(now)
+            .take(limit)
+            .map(|field| field.to_vec().into())
+            .collect();
+        (!fields.is_empty()).then_some(Expired::Fields(Operation::Remove {
+            kind: Kind::Hash,
+            names: fields,
+        }))
+    }
+
     /// Removes up to `limit` expired fields of a hash, and returns their number. A hash without live fields is deleted,
     /// which counts as one. Returns `None` if the key must be loaded first. The caller coordinates the partition and
     /// holds its lock.

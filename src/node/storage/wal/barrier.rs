@@ -128,6 +128,11 @@ impl Keyspace {
         is_free.then(|| self.moment_at(at))
     }
 
+    /// The groups that are open now. They include every change that the caller has seen.
+    pub(crate) fn open_groups(&self) -> Moment {
+        self.moment_at(Hlc(0))
+    }
+
     fn moment_at(&self, at: Hlc) -> Moment {
         let (groups, under_way) = self.staged.under_way();
         Moment {

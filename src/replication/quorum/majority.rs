@@ -1,0 +1,47 @@
+//! The write quorum of strong keys: a majority of the owners has fsynced the write within its seat's epoch.
+
+use super::write::Copies;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::seat::Epoch;
+use crate::replication::data_plane::Plane;
+use crate::replication::pipeline::Settled;
+use crate::types::PartitionId;
+use crate::types::planted::{Wrong, is_planted};
+
+const UNMET: &str = "NOQUORUM W=majority not met; the write may still become visible";
+
+/// A step's writes in one partition, while they wait for their majority.
+#[derive(Debug)]
+pub(crate) struct Majority {
+    pub(in crate::replication) partition: PartitionId,
+    /// The epoch under which this node has written.
+    pub(in crate::replication) epoch: Epoch,
+    pub(in crate::replication) copies: Copies,
+    /// This node's copy is fsynced, or it has no disk.
+    pub(in crate::replication) is_durable: bool,
+}
+
+impl Majority {
+    /// Settles the write once it has its majority, or can no longer get one. `last` means that the time is up.
+    pub(in crate::replication) fn advance(&self, plane: &Plane, last: bool) -> Option<Settled> {
+        // An acknowledgement with a notice counts only once the newest routing table reflects it (see `acks`).
+        let view = plane.node.view.load();
+        let is_seat = view.seats.strong_epoch(self.partition) == Some(self.epoch)
+            || is_planted(Wrong::StrongIgnoresTenure);
+        let own = (self.is_durable && plane.node.wholeness.may_vote()).then_some(NodeIndex::ME);
+        let is_met = |counts_pending: bool| {
+            let others = self.copies.sent.iter().filter(|(to, newest)| {
+                let oldest = newest + 1 - u64::from(self.copies.count);
+                plane.link_of(*to).is_some_and(|link| {
+                    link.may_vote_for(oldest, *newest)
+                        && (link.has_durably(*newest) || counts_pending && view.is_reachable(*to))
+                })
+            });
+            view.is_majority(self.partition, others.map(|(to, _)| *to).chain(own))
+        };
+        if is_seat && is_met(false) {
+            return Some(Settled::Stands);
+        }
+        (last || !is_seat || !is_met(true)).then(|| Settled::Error(UNMET.to_owned()))
+    }
+}

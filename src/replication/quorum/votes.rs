@@ -1,0 +1,204 @@
+//! The read quorum of strong keys: after a seat has read, a majority of the owners has promised no later epoch.
+//!
+//! A seat asks the other owners for their promises. Another owner instead asks the seat whether its copy is current,
+//! and adds its own vote to the seat's. Both kinds of request travel as digest reads, marked in the database's byte.
+
+use smallvec::SmallVec;
+
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::{Locked, Place, Stage};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::LockId;
+use crate::replication::codec::ReadItem;
+use crate::replication::data_plane::Plane;
+use crate::replication::link::in_flight::Standing;
+use crate::replication::pipeline::Settled;
+use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
+
+/// Set in the database's byte of a request for a vote.
+const VOTE: u8 = 0x80;
+
+/// The database of a request that has no key, and asks only for the promise.
+const PROMISE: Database = Database(u8::MAX);
+
+/// The votes that one read waits for.
+#[derive(Debug)]
+pub(crate) struct Votes {
+    partition: PartitionId,
+    /// The seat's epoch. Another owner learns it from the seat's answer.
+    epoch: Option<Epoch>,
+    /// Open requests: the owner, and the number on its link.
+    pub(in crate::replication) open: SmallVec<[(NodeIndex, u64); 2]>,
+    granted: SmallVec<[NodeIndex; 4]>,
+}
+
+impl Votes {
+    fn new(partition: PartitionId, epoch: Option<Epoch>) -> Self {
+        Self {
+            partition,
+            epoch,
+            open: SmallVec::new(),
+            granted: SmallVec::new(),
+        }
+    }
+
+    fn ask(&mut self, plane: &mut Plane, to: NodeIndex, item: &ReadItem<'_>) {
+        if to != NodeIndex::ME && plane.is_up(to) {
+            self.open.push((to, plane.link(to).compare(item)));
+        }
+    }
+
+    /// Asks the other owners to confirm this seat's epoch.
+    pub(in crate::replication) fn for_epoch(
+        plane: &mut Plane,
+        partition: PartitionId,
+        epoch: Epoch,
+    ) -> Self {
+        let mut votes = Self::new(partition, Some(epoch));
+        let place = Place {
+            partition,
+            token: Token(0),
+        };
+        let item = ReadItem {
+            place,
+            database: PROMISE,
+            key: &[],
+            digest: 0,
+        };
+        let owners: SmallVec<[NodeIndex; 8]> = plane.view.route(partition).keepers().collect();
+        for to in owners {
+            votes.ask(plane, to, &item);
+        }
+        votes
+    }
+
+    /// Asks for the votes that show this node's copy of a key to be current. `keys` still holds the read's lock.
+    pub(in crate::replication) fn for_key(
+        plane: &mut Plane,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+    ) -> Self {
+        let place = keys.place(key);
+        if let Some(epoch) = epoch_if_unlocked(plane, keys, place) {
+            return Self::for_epoch(plane, place.partition, epoch);
+        }
+        let mut votes = Self::new(place.partition, None);
+        if let Some(seat) = plane.seat(place.partition)
+            && let Some(digest) = keys.digest_at(place, key, &plane.actors)
+        {
+            let database = Database(keys.database.0 | VOTE);
+            votes.ask(
+                plane,
+                seat,
+                &ReadItem {
+                    place,
+                    database,
+                    key,
+                    digest,
+                },
+            );
+        }
+        votes
+    }
+
+    /// Counts the answers so far. Without a majority the read must run again. `last` means that the time is up.
+    pub(in crate::replication) fn advance(
+        &mut self,
+        plane: &mut Plane,
+        last: bool,
+    ) -> Option<Settled> {
+        for (to, number) in std::mem::take(&mut self.open) {
+            match plane.take_compared(to, number, last) {
+                Standing::Waiting => self.open.push((to, number)),
+                Standing::Answered(told) => self.count(plane, to, told.promised),
+                Standing::Lost | Standing::Unsent => {}
+            }
+        }
+        if self.is_majority(plane) {
+            plane.forget_reads(&mut self.open);
+            return Some(Settled::Stands);
+        }
+        self.open.is_empty().then_some(Settled::Again)
+    }
+
+    fn count(&mut self, plane: &Plane, from: NodeIndex, promised: Option<Epoch>) {
+        let Some(promised) = promised.filter(|it| *it != Epoch::NONE) else {
+            return;
+        };
+        if promised <= *self.epoch.get_or_insert(promised) {
+            self.granted.push(from);
+        } else if let Some(known) = plane.view.node(from) {
+            // A replaced seat that only reads would otherwise never find out.
+            plane
+                .node
+                .seats
+                .promised(known.id, &[(self.partition, promised)]);
+        }
+    }
+
+    fn is_majority(&self, plane: &Plane) -> bool {
+        self.epoch.is_some_and(|epoch| {
+            let own = promise(plane, self.partition)
+                .filter(|it| *it <= epoch)
+                .map(|_| NodeIndex::ME);
+            plane
+                .node
+                .view
+                .load()
+                .is_majority(self.partition, self.granted.iter().copied().chain(own))
+        })
+    }
+}
+
+/// This node's newest promise, unless it may have forgotten a later one.
+fn promise(plane: &Plane, partition: PartitionId) -> Option<Epoch> {
+    let node = &plane.node;
+    node.wholeness
+        .may_vote()
+        .then(|| node.view.load().seats.promised(partition))
+}
+
+/// This node's epoch, if it is the key's seat and no transaction has locked the key.
+fn epoch_if_unlocked(plane: &Plane, keys: &Locked<'_>, place: Place) -> Option<Epoch> {
+    let epoch = plane.node.view.load().seats.strong_epoch(place.partition)?;
+    let lock = LockId {
+        database: keys.database,
+        token: place.token,
+    };
+    let (locks, now) = (
+        &plane.node.transactions.locks,
+        MonoMs(plane.pass_us / 1_000),
+    );
+    (!locks.blocks_strong(keys, (place.partition, lock), now)).then_some(epoch)
+}
+
+/// Whether a digest read asks for a vote.
+#[inline]
+pub(in crate::replication) fn is_request(item: &ReadItem<'_>) -> bool {
+    item.database.0 & VOTE != 0
+}
+
+/// Answers a request for a vote. `None` denies it.
+pub(in crate::replication) fn answer(
+    plane: &Plane,
+    item: &ReadItem<'_>,
+    stage: &mut Stage,
+    now: WallMs,
+) -> Option<Epoch> {
+    let (node, place) = (&plane.node, item.place);
+    if item.database == PROMISE {
+        return promise(plane, place.partition);
+    }
+    let database = Database(item.database.0 & !VOTE);
+    if database >= Database::INTERNAL || !node.wholeness.may_vote() {
+        return None;
+    }
+    let mut keys = Locked::new(&node.keyspace, database, now, stage);
+    keys.lock_at(place.partition);
+    keys.note_remote_read(place, item.key);
+    let is_cold = item.digest == 0
+        && node.may_be_cold()
+        && keys.lacks_cells_at((place, item.key), [].into_iter());
+    let is_equal = !is_cold && keys.digest_at(place, item.key, &plane.actors) == Some(item.digest);
+    epoch_if_unlocked(plane, &keys, place).filter(|_| is_equal)
+}

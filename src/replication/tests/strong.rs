@@ -1,0 +1,428 @@
+//! The rules for strong keys, step by step. Each scenario is safe, and fails with the injected bug that drops its rule.
+
+use super::*;
+use crate::node::{Conflict, Policies};
+use crate::protocol::transaction::effect::{Effect, Operation};
+use crate::protocol::transaction::ledger::{Decision, Participants};
+use crate::protocol::transaction::message::{
+    Answer, NO_MAJORITY, Parts, STRONG_KEY, Step, Terms, Want, Writes,
+};
+use crate::protocol::transaction::{Key, Owner, TransactionId, Verdict};
+use crate::replication::transaction::{Bench, Participant};
+use crate::types::Actor;
+use crate::types::planted::{Wrong, plant};
+
+const COMMIT: Step = Step::Resolve {
+    verdict: Verdict::Commit,
+};
+const ABORT: Step = Step::Resolve {
+    verdict: Verdict::Abort,
+};
+const MISSING: &str = "$-1\r\n";
+const VALUE: &str = "$1\r\nv\r\n";
+
+fn executor(number: u64) -> Terms {
+    let id = TransactionId {
+        actor: Actor(7),
+        number,
+    };
+    Terms {
+        owner: Owner {
+            since: Hlc(number),
+            id,
+        },
+        r: 1,
+        w: 1,
+        dw: 0,
+        lease_ms: 3_600_000,
+        wait_ms: 1_000,
+        hops: 0,
+        is_sloppy: false,
+        is_strong: true,
+    }
+}
+
+fn recovery(number: u64) -> Terms {
+    let mut terms = executor(number);
+    terms.owner.since = Hlc(0);
+    terms
+}
+
+/// Three nodes, and one strong key that is missing at first.
+struct Cluster {
+    world: World,
+    name: String,
+    partition: PartitionId,
+}
+
+impl Cluster {
+    /// Also returns the key's owners. The first is its seat.
+    fn new() -> (Self, [usize; 3]) {
+        let mut world = World::seated();
+        for me in 0..3 {
+            let mut policies = Policies::default();
+            policies.set_text(b"key", "strong", Conflict::Lww);
+            world.peers[me]
+                .node
+                .keyspace
+                .policies
+                .store(Arc::new(policies));
+            world.publish(me);
+        }
+        let name = world.key_of(0);
+        let partition = world.peers[0].node.keyspace.partition_of(name.as_bytes());
+        let owners = world.owners(&name);
+        (
+            Self {
+                world,
+                name,
+                partition,
+            },
+            owners,
+        )
+    }
+
+    fn step(&mut self, at: usize, terms: Terms, step: Step) -> Answer {
+        let mut all = [Participant::new(self.partition, step, None)];
+        for _ in 0..4 {
+            let (peer, mut pass) = (&mut self.world.peers[at], Pass::default());
+            peer.plane.refresh(&mut peer.stage);
+            all[0].attempt(
+                Bench {
+                    plane: &mut peer.plane,
+                    stage: &mut peer.stage,
+                    stats: &peer.stats,
+                    pass: &mut pass,
+                },
+                &terms,
+                0,
+            );
+            for last in [false, false, true] {
+                self.world.pump();
+                pass.advance(&mut self.world.peers[at].plane, last);
+            }
+            Participant::settle(
+                &mut all,
+                &mut pass,
+                &self.world.peers[at].plane,
+                (&terms, true),
+            );
+            if all[0].is_answered() {
+                break;
+            }
+        }
+        let [one] = all;
+        one.into_answer().1
+    }
+
+    #[track_caller]
+    fn must(&mut self, at: usize, terms: Terms, step: Step) {
+        let answer = self.step(at, terms, step);
+        assert!(answer.is_success(), "{answer:?}");
+    }
+
+    fn key(&self) -> Key {
+        Key::new(Database(0), self.name.as_bytes())
+    }
+
+    fn lock(&self) -> Step {
+        Step::Lock {
+            keys: vec![Want {
+                key: self.key(),
+                parts: Parts::All,
+            }],
+        }
+    }
+
+    fn decision(&self, verdict: Verdict) -> Decision {
+        let participants = Participants {
+            home: self.partition,
+            all: vec![self.partition],
+            is_sloppy: false,
+            is_strong: true,
+        };
+        Decision {
+            verdict,
+            participants,
+        }
+    }
+
+    fn decide(&self, verdict: Verdict) -> Step {
+        Step::Decide {
+            proposal: self.decision(verdict),
+            is_strict: true,
+        }
+    }
+
+    /// The prepare of `SET key v NX`.
+    fn prepare(&self) -> Step {
+        let operations = vec![Operation::Set {
+            value: b"v"[..].into(),
+            expiry: None,
+        }];
+        let effects = vec![Effect {
+            key: self.key(),
+            existed: false,
+            operations,
+        }];
+        let writes = Writes {
+            reads: vec![(self.key(), 0)],
+            effects,
+            now: WallMs(1),
+            denyoom: false,
+        };
+        Step::Prepare {
+            writes,
+            participants: self.decision(Verdict::Commit).participants,
+        }
+    }
+
+    fn begin(&mut self, at: usize, number: u64) {
+        for step in [self.lock(), self.prepare()] {
+            self.must(at, executor(number), step);
+        }
+    }
+
+    fn set(&mut self, at: usize, number: u64) {
+        self.begin(at, number);
+        for step in [self.decide(Verdict::Commit), COMMIT, Step::Forget] {
+            self.must(at, executor(number), step);
+        }
+    }
+
+    /// The reply is empty if the read has to become a transaction.
+    fn get(&mut self, at: usize) -> String {
+        self.world.run(at, &["GET", &self.name])
+    }
+
+    /// Cuts a node off. The others notice, but the node itself does not.
+    fn replace(&mut self, seat: usize) {
+        self.world.isolate(seat);
+        for other in (0..3).filter(|other| *other != seat) {
+            self.world.believe(other, seat, false);
+        }
+        self.world.pass_time(100);
+    }
+}
+
+#[track_caller]
+fn needs_rule(bug: Wrong, is_safe: impl Fn(&mut Cluster, [usize; 3]) -> bool) {
+    for planted in [None, Some(bug)] {
+        let (mut cluster, owners) = Cluster::new();
+        plant(planted);
+        let was_safe = is_safe(&mut cluster, owners);
+        plant(None);
+        assert_eq!(was_safe, planted.is_none(), "with {planted:?}");
+    }
+}
+
+#[test]
+fn every_owner_reads_without_a_transaction_while_a_majority_is_up() {
+    let (mut cluster, [a, b, c]) = Cluster::new();
+    cluster.set(a, 1);
+    assert_eq!([a, b, c].map(|at| cluster.get(at)), [VALUE; 3]);
+    cluster.world.isolate(c);
+    cluster.world.detect(c, false);
+    assert_eq!([a, b].map(|at| cluster.get(at)), [VALUE; 2]);
+    assert_eq!(cluster.get(c), format!("-{NO_MAJORITY}\r\n"));
+}
+
+#[test]
+fn a_seat_refuses_the_writes_of_a_node_that_lacks_the_policy() {
+    needs_rule(Wrong::StrongWriteRunsInPlace, |it, [a, b, _]| {
+        it.world.peers[b]
+            .node
+            .keyspace
+            .policies
+            .store(Arc::default());
+        let ordinary = Terms {
+            is_strong: false,
+            ..executor(1)
+        };
+        assert_eq!(it.step(a, ordinary, it.lock()), Answer::retry(STRONG_KEY));
+        it.world.run(b, &["SET", &it.name, "v"]);
+        it.get(a) == MISSING
+    });
+}
+
+#[test]
+fn a_replaced_seat_answers_no_read() {
+    needs_rule(Wrong::StrongReadIsUnconfirmed, |it, [a, b, _]| {
+        it.replace(a);
+        it.set(b, 1);
+        it.world.heal();
+        it.get(a) != MISSING
+    });
+}
+
+#[test]
+fn a_replaced_seat_validates_nothing() {
+    needs_rule(Wrong::StrongValidateIsUnconfirmed, |it, [a, b, _]| {
+        it.replace(a);
+        it.set(b, 1);
+        it.must(a, executor(2), it.lock());
+        let reads = vec![(it.key(), 0)];
+        !it.step(
+            a,
+            executor(2),
+            Step::Validate {
+                reads,
+                confirms: false,
+            },
+        )
+        .is_success()
+    });
+}
+
+#[test]
+fn a_replaced_seat_prepares_nothing() {
+    needs_rule(Wrong::StrongIgnoresTenure, |it, [a, ..]| {
+        it.replace(a);
+        it.must(a, executor(1), it.lock());
+        it.world.heal();
+        !it.step(a, executor(1), it.prepare()).is_success()
+    });
+}
+
+#[test]
+fn a_claimant_serves_nothing_before_it_has_synced() {
+    needs_rule(Wrong::StrongRunsUnseated, |it, [a, b, _]| {
+        it.world.isolate(b);
+        it.set(a, 1);
+        it.world.believe(b, a, false);
+        !it.step(b, executor(2), it.lock()).is_success()
+    });
+}
+
+#[test]
+fn a_claim_that_misses_a_majority_does_not_count() {
+    needs_rule(Wrong::StrongClaimFollowsW, |it, owners| {
+        let live = vec![vec![owners.map(id).to_vec(); usize::from(PARTITIONS)]];
+        it.world
+            .seat(owners[0], Input::LayoutsChanged { live, n: 3, w: 3 });
+        assert!(it.world.is_seated(owners[0], &it.name));
+        !it.step(owners[0], executor(1), it.lock()).is_success()
+    });
+}
+
+#[test]
+fn an_owner_that_has_lost_its_data_does_not_vote() {
+    needs_rule(Wrong::StrongCountsRebuilding, |it, [a, b, c]| {
+        it.world.isolate(c);
+        it.world.peers[b].node.wholeness.lose().expect("no file");
+        let has_read = it.get(a) == MISSING;
+        it.must(a, executor(1), it.lock());
+        assert_eq!(it.step(a, executor(1), it.prepare()).is_success(), has_read);
+        !has_read
+    });
+}
+
+#[test]
+fn a_rebuilt_owner_makes_the_seat_claim_again() {
+    let (mut cluster, [a, b, _]) = Cluster::new();
+    for rebuilt in [a, b] {
+        let before = cluster.world.standing(a, &cluster.name);
+        cluster.world.seat(rebuilt, Input::Rebuilt);
+        cluster.world.pass_time(100);
+        assert!(cluster.world.is_seated(a, &cluster.name));
+        assert_ne!(cluster.world.standing(a, &cluster.name), before);
+    }
+}
+
+#[test]
+fn an_opened_intent_still_locks_its_strong_keys() {
+    needs_rule(Wrong::StrongKeysOpen, |it, [a, ..]| {
+        it.begin(a, 1);
+        it.world.peers[a]
+            .node
+            .transactions
+            .locks
+            .open((it.partition, executor(1).owner.id));
+        let has_read = it.get(a) == MISSING;
+        assert_eq!(it.step(a, executor(2), it.lock()).is_success(), has_read);
+        !has_read
+    });
+}
+
+#[test]
+fn a_lock_does_not_outlive_its_epoch() {
+    needs_rule(Wrong::StrongLocksOutliveEpoch, |it, [a, b, _]| {
+        it.must(a, executor(1), it.lock());
+        it.replace(a);
+        it.world.detect(a, false);
+        it.begin(b, 2);
+        it.world.heal();
+        it.world.detect(a, true);
+        it.world.pass_time(2_000);
+        assert!(it.world.is_seated(a, &it.name));
+        !it.step(a, executor(1), it.prepare()).is_success()
+    });
+}
+
+#[test]
+fn a_replaced_seat_does_not_apply_an_aborted_intent() {
+    needs_rule(Wrong::StrongApplyIsUnconfirmed, |it, [a, b, _]| {
+        it.begin(a, 1);
+        it.replace(a);
+        assert!(
+            !it.step(a, executor(1), it.decide(Verdict::Commit))
+                .is_success()
+        );
+        for step in [it.decide(Verdict::Abort), ABORT, Step::Seal, Step::Forget] {
+            it.must(b, recovery(1), step);
+        }
+        // The only decision that is left is the "commit" that never had a majority.
+        it.step(a, recovery(1), COMMIT);
+        it.world.peers[a].own(&it.name) == it.world.peers[b].own(&it.name)
+    });
+}
+
+#[test]
+fn a_slow_executor_learns_the_verdict_or_that_it_is_gone() {
+    needs_rule(Wrong::StrongTrustsDeletedDecision, |it, [a, ..]| {
+        let verdict = Verdict::Commit;
+        it.begin(a, 1);
+        it.must(a, executor(1), it.decide(verdict));
+        for step in [
+            Step::Conclude {
+                decision: it.decision(verdict),
+            },
+            COMMIT,
+            Step::Seal,
+        ] {
+            it.must(a, recovery(1), step);
+        }
+        assert_eq!(
+            it.step(a, executor(1), it.decide(verdict)),
+            Answer::Decided { verdict }
+        );
+        it.must(a, recovery(1), Step::Forget);
+        matches!(
+            it.step(a, executor(1), it.decide(verdict)),
+            Answer::Presumed { .. }
+        )
+    });
+}
+
+#[test]
+fn a_sealed_intent_does_not_return_with_the_next_seat() {
+    needs_rule(Wrong::StrongLedgerIsUnsealed, |it, [a, b, c]| {
+        it.begin(a, 1);
+        it.must(a, recovery(1), it.decide(Verdict::Abort));
+        // The intent's removal reaches no other owner.
+        it.world.isolate(a);
+        it.step(a, recovery(1), ABORT);
+        for other in [b, c] {
+            it.world.peers[a].plane.link(index(a, other)).give_up();
+        }
+        it.world.heal();
+        for step in [ABORT, Step::Seal, Step::Forget] {
+            it.must(a, recovery(1), step);
+        }
+        it.replace(a);
+        matches!(
+            it.step(b, executor(1), it.decide(Verdict::Commit)),
+            Answer::Presumed { .. }
+        )
+    });
+}

@@ -1,0 +1,150 @@
+//! What a seat adds to the steps of a strong transaction. `docs/internals/strong.md` has the safety argument.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::steps::Seat;
+use super::{Participant, Pending, SEAT_MOVING};
+use crate::node::transaction::{Ledger, LedgerView};
+use crate::node::{Locked, Refusal};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::ledger::{Decision, Field};
+use crate::protocol::transaction::message::{Answer, NO_MAJORITY, STRONG_KEY, Step};
+use crate::protocol::transaction::{Key, Verdict};
+use crate::replication::route::Hook;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{MonoMs, PartitionId};
+
+/// A step's request that a majority confirm the seat's epoch. If the request fails, the step answers with a retry.
+#[derive(Debug, Default)]
+pub(super) struct Confirmation {
+    epoch: Option<Epoch>,
+    /// The current attempt waits for it.
+    pub(super) is_pending: bool,
+    /// The step merges an intent whose transaction no longer holds its locks here.
+    is_late_merge: bool,
+}
+
+impl Participant {
+    /// Whether the step may have found its deltas merged already. Another worker may then still have to log them.
+    pub(crate) fn may_merge_again(&self) -> bool {
+        self.confirmation.is_late_merge
+    }
+}
+
+impl Confirmation {
+    fn ask(&mut self, hook: &mut Hook<'_>, partition: PartitionId, epoch: Epoch) {
+        (self.epoch, self.is_pending) = (Some(epoch), true);
+        hook.confirm_epoch(partition, epoch);
+    }
+}
+
+impl Seat<'_> {
+    /// Applies the rules for strong keys under the partition's lock. Returns the step's result if it cannot run now.
+    pub(super) fn check_strong(
+        &self,
+        one: &mut Participant,
+        hook: &mut Hook<'_>,
+        has_intent: bool,
+    ) -> Option<Result<Answer, Pending>> {
+        let (partition, retry) = (one.partition, |error: &str| Some(Ok(Answer::retry(error))));
+        if !self.terms.is_strong {
+            return if self.uses_strong_key(&one.step) {
+                retry(STRONG_KEY)
+            } else {
+                None
+            };
+        }
+        if self.view.alone {
+            // The commands of a single node wait only for the intents that exist already.
+            return matches!(one.step, Step::Prepare { .. })
+                .then(|| Ok(Answer::refused(SEAT_MOVING)));
+        }
+        if !self.view.reaches_majority(partition) {
+            return retry(NO_MAJORITY);
+        }
+        let transactions = &self.node.transactions;
+        let Some(epoch) = self.view.seats.strong_epoch(partition) else {
+            transactions.has_refused_strong.store(true, Relaxed);
+            return retry(SEAT_MOVING);
+        };
+        transactions.locks.enter_epoch(partition, epoch);
+        one.confirmation.is_late_merge = has_intent
+            && !transactions.locks.is_active(
+                (partition, self.terms.owner.id),
+                MonoMs(self.node.mono_ms()),
+            );
+        match one.step {
+            Step::Validate { .. } if !is_planted(Wrong::StrongValidateIsUnconfirmed) => {
+                one.confirmation.ask(hook, partition, epoch)
+            }
+            Step::Resolve {
+                verdict: Verdict::Commit,
+            } if !is_planted(Wrong::StrongApplyIsUnconfirmed) => {
+                if !has_intent {
+                    // Only the current seat may conclude that a missing intent has been applied.
+                    one.confirmation.ask(hook, partition, epoch);
+                } else if self.terms.is_recovery() && one.confirmation.epoch != Some(epoch) {
+                    // The verdict may be presumed, and this intent long aborted at another seat.
+                    one.confirmation.ask(hook, partition, epoch);
+                    return Some(Err(Pending::Replicas));
+                }
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn uses_strong_key(&self, step: &Step) -> bool {
+        let policies = self.node.keyspace.policies.load();
+        let is_strong = |key: &Key| policies.is_strong(&key.name);
+        policies.has_strong()
+            && match step {
+                Step::Lock { keys } => keys.iter().any(|want| is_strong(&want.key)),
+                Step::Commit { writes }
+                | Step::Pop { writes, .. }
+                | Step::Prepare { writes, .. } => {
+                    writes.effects.iter().any(|effect| is_strong(&effect.key))
+                }
+                Step::Revoke { effects } => effects.iter().any(|effect| is_strong(&effect.key)),
+                _ => false,
+            }
+    }
+
+    /// Whether the home's ledger proves that the transaction's decision has not been deleted. An ordinary transaction
+    /// relies on a timer instead.
+    pub(super) fn knows_verdict(&self, ledger: LedgerView<'_>) -> bool {
+        let id = self.terms.owner.id;
+        let is_proof = |field| field == Field::Intent { id } || field == Field::conclusion(id);
+        !self.terms.is_strong
+            || ledger.entries().any(|(field, _)| is_proof(field))
+            || is_planted(Wrong::StrongTrustsDeletedDecision)
+    }
+
+    /// See [`Step::Conclude`].
+    pub(super) fn conclude(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+        decision: &Decision,
+    ) -> Result<Answer, Refusal> {
+        Ledger::new(keys, partition).put(Field::conclusion(self.terms.owner.id), decision)?;
+        Ok(Answer::DONE)
+    }
+
+    /// See [`Step::Seal`]. It also releases the locks, so that a delayed prepare fails.
+    pub(super) fn seal(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+    ) -> Result<Answer, Refusal> {
+        let id = self.terms.owner.id;
+        if Ledger::new(keys, partition).view().intent(id).is_some() {
+            return Ok(Answer::retry(SEAT_MOVING));
+        }
+        self.node.transactions.locks.release((partition, id));
+        if !is_planted(Wrong::StrongLedgerIsUnsealed) {
+            Ledger::new(keys, partition).rewrite()?;
+        }
+        Ok(Answer::DONE)
+    }
+}

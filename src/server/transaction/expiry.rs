@@ -1,0 +1,121 @@
+//! Deletes expired strong collections and hash fields in transactions.
+//!
+//! A plain delete would be wrong at a replaced seat, which may have missed an extension of the TTL. If a transaction
+//! fails, active expiry reports its keys again later.
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::attempt::Attempt;
+use crate::env::task;
+use crate::node::Locked;
+use crate::node::keyspace::events::{DELETED, EXPIRED, FIELD_EXPIRED};
+use crate::node::keyspace::expiry::Expired;
+use crate::node::transaction::{Effect, Key, Operation, age, new_owner};
+use crate::protocol::transaction::commit::{Outcome, Plan};
+use crate::protocol::transaction::message::Terms;
+use crate::worker::Worker;
+
+/// The most keys in one transaction.
+const KEYS_MAX: usize = 64;
+
+/// The most fields that one transaction removes, shared among its keys.
+const FIELDS_MAX: usize = 2_048;
+
+/// Starts the transactions for the keys that active expiry has queued.
+pub(in crate::server) fn expire_strong_keys(worker: &Rc<Worker>) {
+    let keys = Vec::from_iter(worker.transactions.expired.take());
+    if keys.is_empty() {
+        return;
+    }
+    let worker = Rc::clone(worker);
+    task::local("strong expiry", async move {
+        for keys in keys.chunks(KEYS_MAX) {
+            expire(&worker, keys).await;
+        }
+    });
+}
+
+async fn expire(worker: &Rc<Worker>, keys: &[Key]) {
+    let (node, keyspace) = (&worker.node, &worker.node.keyspace);
+    // The plan's time stays zero, so that its effects find the expired data.
+    let (mut plan, mut events) = (
+        Plan {
+            is_strong: true,
+            ..Plan::default()
+        },
+        Vec::new(),
+    );
+    for key in keys {
+        let Some((fingerprint, expired)) = inspect(worker, key, FIELDS_MAX / keys.len()) else {
+            continue;
+        };
+        let operation = match expired {
+            Expired::Key => {
+                events.push((EXPIRED, key));
+                Operation::Delete
+            }
+            Expired::AllFields => {
+                events.extend([(FIELD_EXPIRED, key), (DELETED, key)]);
+                Operation::Delete
+            }
+            Expired::Fields(removal) => {
+                events.push((FIELD_EXPIRED, key));
+                removal
+            }
+            Expired::Cold => {
+                node.load_soon(key.database, &key.name);
+                continue;
+            }
+        };
+        let partition = keyspace.partition_of(&key.name);
+        plan.reads
+            .entry(partition)
+            .or_default()
+            .push((key.clone(), fingerprint));
+        plan.effects.entry(partition).or_default().push(Effect {
+            key: key.clone(),
+            existed: true,
+            operations: vec![operation],
+        });
+    }
+    let timeout_ms = node.view.load().request_timeout_ms;
+    let terms = Terms {
+        owner: new_owner(node, age(node)),
+        r: 1,
+        w: 1,
+        dw: 0,
+        lease_ms: timeout_ms,
+        wait_ms: timeout_ms,
+        hops: 0,
+        is_sloppy: false,
+        is_strong: true,
+    };
+    let outcome = Attempt::new(Rc::clone(worker), terms, timeout_ms)
+        .run_plan(plan)
+        .await;
+    if let Outcome::Committed(_) = outcome {
+        for (event, key) in events {
+            keyspace
+                .sums
+                .expired_keys
+                .fetch_add(u64::from(event == EXPIRED), Relaxed);
+            keyspace.events.note(event, key.database, &key.name);
+        }
+    }
+}
+
+/// The fingerprint of a key whose seat is this node, and what has expired of it.
+fn inspect(worker: &Worker, key: &Key, fields_max: usize) -> Option<(u64, Expired)> {
+    let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
+    node.view
+        .load()
+        .seats
+        .strong_epoch(node.keyspace.partition_of(&key.name))?;
+    let mut keys = Locked::new(&node.keyspace, key.database, node.clock.wall(), stage);
+    keys.try_lock_one(&key.name, None).ok()?;
+    match keys.expired_part(&key.name, fields_max)? {
+        Expired::Cold => Some((0, Expired::Cold)),
+        expired => Some((keys.fingerprint(&key.name), expired)),
+    }
+}
