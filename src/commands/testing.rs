@@ -1,5 +1,7 @@
 //! A test harness with one node and one connection. It dispatches a command line and renders the reply as text.
 
+pub(super) mod intents;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -54,8 +54,10 @@ pub(crate) enum Capability {
     DiskEviction = 26,
     /// The commands on keys that Redis 8.2 to 8.8 added, such as DELEX and XACKDEL.
     Redis8Commands = 27,
-    /// Pops that the next seat can confirm or revoke, and intents that reserve the dots of their elements.
+    /// Pops that the next seat can confirm or revoke.
     RevocablePops = 24,
+    /// Intents that hold finished deltas.
+    DeltaIntents = 31,
     /// Snapshots of the cluster at one instant, and the options REPLACE, APPEND and DRYRUN of RING RESTORE.
     Snapshots = 29,
     /// The policy `STRONG`.
@@ -85,6 +87,7 @@ impl Capability {
         Self::DiskEviction,
         Self::Redis8Commands,
         Self::RevocablePops,
+        Self::DeltaIntents,
         Self::Snapshots,
         Self::Strong,
         Self::LocalWrites,
@@ -111,6 +114,7 @@ impl Capability {
             Self::DiskEviction => "disk-eviction",
             Self::Redis8Commands => "redis-8-commands",
             Self::RevocablePops => "revocable-pops",
+            Self::DeltaIntents => "delta-intents",
             Self::Snapshots => "snapshots",
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",

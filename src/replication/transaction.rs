@@ -100,8 +100,12 @@ pub(crate) struct Participant {
     is_confirmed: bool,
     /// If the node has lost this tenure when the replicas have replied, the answer becomes `Unreplicated`.
     tenure: Option<Tenure>,
-    /// An intent with increments that the step has applied, the time of its prepare, and the tenure at the apply. W
-    /// acknowledgements within that tenure confirm that no other node will apply it.
+    /// What a `Resolve` step has written, and continues with after the replies of the replicas.
+    awaited: Option<steps::intent::Awaited>,
+    /// The answer of a `Resolve` step whose deltas have W. Only the removal of the intent is left.
+    merged: Option<Answer>,
+    /// A legacy intent with increments that the step has applied, the time of its prepare, and the tenure at the apply.
+    /// W acknowledgements within that tenure confirm that no other node will apply it.
     unconfirmed: Option<(IntentId, Hlc, Tenure)>,
     /// Whether to release the transaction's locks in this partition once the answer is final.
     releases: bool,
@@ -130,6 +134,8 @@ impl Participant {
             consulted_keys: 0,
             is_confirmed: false,
             tenure: None,
+            awaited: None,
+            merged: None,
             unconfirmed: None,
             releases: false,
             ticket: None,
@@ -277,7 +283,7 @@ impl Participant {
         let intent: Option<Intent> = match self.step {
             Step::Resolve {
                 verdict: Verdict::Commit,
-            } => {
+            } if self.merged.is_none() => {
                 let encoded = Ledger::new(keys, self.partition)
                     .view()
                     .intent(terms.owner.id);
@@ -384,6 +390,7 @@ impl Participant {
             {
                 unconfirmed.confirm(intent);
             }
+            one.settle_awaited(&plane.node, terms);
             if std::mem::take(&mut one.releases) {
                 plane
                     .node
@@ -403,7 +410,9 @@ impl Participant {
         };
         (
             self.partition,
-            self.answer.unwrap_or_else(|| Answer::retry(error)),
+            self.merged
+                .or(self.answer)
+                .unwrap_or_else(|| Answer::retry(error)),
         )
     }
 }

@@ -140,7 +140,12 @@ impl Own {
             && moment.is_logged()
             && node.view.load().alone
         {
-            node.keyspace.raise_own_floor(moment.at);
+            if moment.complete_until() < moment.at {
+                // No other member is left that could have merged an intent.
+                node.keyspace
+                    .end_reservations(&node.abandoned_reservations());
+            }
+            node.keyspace.raise_own_floor(moment.complete_until());
             if !node.view.load().alone {
                 // Another node has just joined.
                 node.keyspace.floors.have_company();

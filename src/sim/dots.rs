@@ -4,9 +4,9 @@
 //! merge with that copy deletes the write, which clients may notice much later or never.
 //!
 //! The oracle tracks writes itself and does not trust their causal histories. A write supersedes what its context names
-//! or, without a context, what it replaced on its node. Expiry and flushes also end values. The second apply of an
-//! intent supersedes the elements of the first. The oracle also checks each collection's element count, and that no dot
-//! is assigned twice.
+//! or, without a context, what it replaced on its node. Expiry and flushes also end values. The write of an intent
+//! counts from its first merge, and supersedes only what it had seen at the prepare. The oracle also checks each
+//! collection's element count, and that no dot is assigned twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -16,7 +16,9 @@ use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
-use crate::node::sim_hooks::observer::{self, Change, Happened, KeyCopy, Name, Stretch};
+use crate::node::sim_hooks::observer::{
+    self, Change, Happened, KeyCopy, Name, PreparedWrite, Stretch,
+};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 
 type Key = (Database, Box<[u8]>);
@@ -30,8 +32,8 @@ struct Book {
     held: Vec<Name>,
     /// What the context of that write names, if it has one.
     seen: Option<Vec<Stretch>>,
-    /// The dots that were reserved for intents which another node has applied.
-    reapplied: Vec<Stretch>,
+    /// The writes of the intents that no seat has merged yet, each with its contexts.
+    prepared: BTreeMap<(Actor, u64), (PreparedWrite, Vec<Stretch>)>,
 }
 
 /// The state of the dot oracle.
@@ -98,42 +100,76 @@ impl Dots {
         let names = |copy: &KeyCopy| copy.live.iter().map(|(name, _)| *name).collect();
         match change {
             Change::Writing(copy) => book.held = names(&copy),
-            Change::Seen(seen) => book.seen = Some(seen),
-            Change::Reapplied(dots) => book.reapplied.push(dots),
+            Change::Seen(seen) => book.seen.get_or_insert_default().extend(seen),
+            Change::Prepared(id, write) => {
+                let contexts = book.seen.take().unwrap_or_default();
+                book.prepared.insert(id, (write, contexts));
+            }
+            Change::Committed(id) => {
+                let Some((write, contexts)) = book.prepared.remove(&id) else {
+                    return false;
+                };
+                let kept: Vec<Name> = names(&write.deltas);
+                let is_superseded = |name: Name| {
+                    (write.held.contains(&name) || covers(&contexts, name))
+                        && covers(&write.deltas.covered, name)
+                        && !kept.contains(&name)
+                };
+                let new = write
+                    .deltas
+                    .live
+                    .iter()
+                    .filter(|(name, _)| name.1 > write.began && !write.held.contains(name));
+                self.record_write(node, key, is_superseded, new);
+                return true;
+            }
             Change::Merged => {}
             Change::Written(copy) => {
-                let partition = node.keyspace.partition_of(&key.1);
-                let held = std::mem::replace(&mut book.held, names(&copy));
+                let kept: Vec<Name> = names(&copy);
+                let held = std::mem::replace(&mut book.held, kept.clone());
                 let seen = book.seen.take();
-                book.owed.retain(|name, _| {
+                let is_superseded = |name: Name| {
                     let was_seen = match &seen {
-                        Some(context) => covers(context, *name),
-                        None => held.contains(name),
+                        Some(context) => covers(context, name),
+                        None => held.contains(&name),
                     };
-                    let is_superseded = was_seen && !book.held.contains(name);
-                    if is_superseded {
-                        self.keys.remove(&(partition, *name));
-                    }
-                    !is_superseded
-                });
-                for (name, deadline) in copy.live.iter().filter(|(name, _)| !held.contains(name)) {
-                    book.owed.insert(*name, *deadline);
-                    self.keys.insert((partition, *name), key.clone());
-                    if !self.minted.insert(*name) {
-                        self.broken.get_or_insert_with(|| Violation {
-                            invariant: "no dot is minted twice",
-                            text: format!(
-                                "{} ms, {}: {name:?}",
-                                simulated_ms(),
-                                key.1.escape_ascii()
-                            ),
-                        });
-                    }
-                }
+                    was_seen && !kept.contains(&name)
+                };
+                let new = copy.live.iter().filter(|(name, _)| !held.contains(name));
+                self.record_write(node, key, is_superseded, new);
                 return true;
             }
         }
         false
+    }
+
+    /// Ends the values that a write supersedes, and adds its `new` ones.
+    fn record_write<'v>(
+        &mut self,
+        node: &Node,
+        key: &Key,
+        is_superseded: impl Fn(Name) -> bool,
+        new: impl Iterator<Item = &'v (Name, Option<WallMs>)>,
+    ) {
+        let partition = node.keyspace.partition_of(&key.1);
+        let book = self.books.entry(key.clone()).or_default();
+        book.owed.retain(|name, _| {
+            let stays = !is_superseded(*name);
+            if !stays {
+                self.keys.remove(&(partition, *name));
+            }
+            stays
+        });
+        for (name, deadline) in new {
+            book.owed.insert(*name, *deadline);
+            self.keys.insert((partition, *name), key.clone());
+            if !self.minted.insert(*name) {
+                self.broken.get_or_insert_with(|| Violation {
+                    invariant: "no dot is minted twice",
+                    text: format!("{} ms, {}: {name:?}", simulated_ms(), key.1.escape_ascii()),
+                });
+            }
+        }
     }
 
     /// Ends a retired actor's values that faults have erased everywhere. While a member is down, it may hold any of
@@ -205,11 +241,7 @@ impl Dots {
         };
         let is_live = |name: Name| copy.live.iter().any(|(live, _)| *live == name);
         let book = self.books.get(key)?;
-        let mut owed = book
-            .owed
-            .iter()
-            .filter(|(name, _)| !covers(&book.reapplied, **name));
-        let lost = owed.find(|(name, deadline)| {
+        let lost = book.owed.iter().find(|(name, deadline)| {
             covers(&copy.covered, **name) && !is_live(**name) && !has_ended(**name, **deadline)
         });
         lost.map(|(name, _)| *name)

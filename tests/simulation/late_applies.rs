@@ -1,6 +1,9 @@
 //! However late and however often a transaction is applied, it does not undo a write that followed it.
 
-use dynamo::sim::{Cluster, Wrong, script};
+use std::rc::Rc;
+
+use dynamo::config::Durability;
+use dynamo::sim::{Cluster, Wrong, script, seeded_script};
 use dynamo::types::planted::plant;
 
 use super::scenarios::key_of;
@@ -23,13 +26,15 @@ const OVERWRITES: &[Case] = &[
     ["SADD @ m", "EXPIRE @ 900", "EXPIREAT @ 1900000000", "EXPIRETIME @", "1900000000"],
 ];
 
-/// These hold if only one seat applies the transaction.
+/// These hold if the later write has seen the transaction, however many seats apply it.
 #[rustfmt::skip]
 const REMOVALS: &[Case] = &[
     ["DEL @", "RPUSH @ job", "LPOP @", "LLEN @", "0"],
     ["DEL @", "SADD @ m", "SREM @ m", "SCARD @", "0"],
     ["DEL @", "HSET @ f old", "DEL @", "HLEN @", "0"],
     ["SET @ first", "EXPIRE @ 900", "PERSIST @", "TTL @", "-1"],
+    ["DEL @", "XADD @ 1-1 f v", "XDEL @ 1-1", "XLEN @", "0"],
+    ["SET @ 1", "INCRBY @ 5", "SET @ 100", "GET @", "100"],
 ];
 
 /// Node 0 is the seat of every case.
@@ -68,6 +73,8 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
     let writes = async {
         send([begin, column(1), vec!["EXEC".to_owned()]].concat()).await;
         cluster.wait_ms(1_500).await;
+        let has_seen = matches!(fault, Fault::SeatIsCutOff)
+            || cluster.versions(0, &format!("{{{tag}}}0"), true).await.0 == ["old"];
         let replies = send(column(2)).await;
         assert!(
             !replies[..OVERWRITES.len()]
@@ -75,6 +82,7 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
                 .any(|it| it.starts_with('-')),
             "{after_ms} ms: {replies:?}"
         );
+        has_seen
     };
     let cut = async {
         cluster.wait_ms(after_ms).await;
@@ -84,13 +92,12 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
             cluster.wait_ms(3_000).await;
         }
     };
-    tokio::join!(writes, cut);
-    let is_applied_once = matches!(fault, Fault::SeatIsCutOff)
-        && cluster.versions(0, &format!("{{{tag}}}0"), true).await.0 == ["first"];
+    let (has_seen, ()) = tokio::join!(writes, cut);
     cluster.heal();
     cluster.wait_ms(8_000).await;
     let mut replies = send(column(3)).await;
-    if !is_applied_once {
+    // The client's side has had no verdict, so its later writes are concurrent with the transaction.
+    if !has_seen {
         replies.truncate(OVERWRITES.len());
     }
     let wrong = cases
@@ -109,11 +116,15 @@ fn check(nodes: u8, fault: Fault, witness: Case) {
         assert!(undone.is_empty(), "cut after {after_ms} ms: {undone:?}");
     }
     plant(Some(Wrong::LateApplyIsANewWrite));
-    let is_caught = times_ms
+    let caught_ms = times_ms
         .rev()
-        .any(|after_ms| run(after_ms).contains(&witness));
+        .find(|after_ms| run(*after_ms).contains(&witness));
+    // Without that bug, the intents of a cluster with an older member undo no overwrite either.
+    plant(Some(Wrong::IntentsHoldEffects));
+    let legacy = caught_ms.map(run);
     plant(None);
-    assert!(is_caught);
+    let legacy = legacy.expect("the bug is caught");
+    assert!(legacy.iter().all(|it| REMOVALS.contains(it)), "{legacy:?}");
 }
 
 #[test]
@@ -124,4 +135,126 @@ fn a_step_that_reaches_a_replaced_seat_undoes_nothing() {
 #[test]
 fn a_successor_ranks_its_apply_below_writes_that_it_cannot_see() {
     check(4, Fault::SuccessorIsLate, OVERWRITES[4]);
+}
+
+/// Node 0 fails in each millisecond of a commit, and stays away for several periods of tombstone GC. Returns how many
+/// transactions have lost their write, and how many tombstones remain after all keys are deleted.
+async fn outlast_gc(cluster: Cluster, is_killed: bool) -> (usize, usize) {
+    const COMMITS: u64 = 24;
+    let cluster = Rc::new(cluster);
+    let [tag, other] = [0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+    let keys: Vec<String> = (0..COMMITS).map(|n| format!("{{{tag}}}{n}")).collect();
+    cluster.wait_ms(3_000).await;
+    // Floors rise only while a tombstone waits.
+    cluster.ask_all(0, &["SET dead v", "DEL dead"]).await;
+    let client = |(n, key): (u64, &String)| {
+        let (cluster, add, set) = (
+            Rc::clone(&cluster),
+            format!("SADD {key} m"),
+            format!("SET {{{other}}}{n} v"),
+        );
+        tokio::task::spawn_local(async move {
+            cluster.wait_ms(n).await;
+            cluster
+                .ask_all(2, &["MULTI", &add, &set, "EXEC"])
+                .await
+                .pop()
+                .unwrap()
+        })
+    };
+    let clients: Vec<_> = (0..).zip(&keys).map(client).collect();
+    cluster.wait_ms(COMMITS).await;
+    if is_killed {
+        cluster.kill(0);
+    } else {
+        cluster.part(&[0]);
+    }
+    for client in clients {
+        let reply = client.await.unwrap();
+        assert!(reply.starts_with("[1"), "{reply}");
+    }
+    cluster.wait_ms(8_000).await;
+    cluster.heal();
+    cluster.start(0);
+    cluster.wait_ms(8_000).await;
+    let mut lost = 0;
+    for key in &keys {
+        lost += usize::from(cluster.ask(0, &format!("DEL {key}")).await != "1");
+    }
+    cluster.wait_ms(30_000).await;
+    let is_kept = |key: &&String| (0..3).any(|node| cluster.record_bytes(node, key) > 0);
+    (lost, keys.iter().filter(is_kept).count())
+}
+
+#[test]
+fn floors_wait_for_the_dots_of_an_intent_and_then_pass_them() {
+    let run = |is_killed| script(3, move |cluster| outlast_gc(cluster, is_killed));
+    assert_eq!([false, true].map(run), [(0, 0); 2]);
+    plant(Some(Wrong::DotsAreNotReserved));
+    let ((lost, _), violation) = seeded_script(1, 3, Durability::Always, |cluster| {
+        outlast_gc(cluster, false)
+    });
+    plant(None);
+    assert!(lost > 0 && violation.is_some(), "{lost}, {violation:?}");
+}
+
+/// Runs a transaction from node 2, and calls `fault` as soon as node 0 has merged its part. Returns the key there.
+async fn fail_at_merge(cluster: &Cluster, fault: impl FnOnce()) -> String {
+    let keys = [
+        key_of(cluster, |owners| owners[0] == 0),
+        key_of(cluster, |owners| !owners.contains(&0)),
+    ];
+    let [one, other] = keys.each_ref().map(|key| format!("INCR {key}"));
+    let commands = ["MULTI", &one, &other, "EXEC"];
+    cluster.wait_ms(3_000).await;
+    let fail = async {
+        while cluster.record_bytes(0, &keys[0]) == 0 {
+            cluster.wait_ms(1).await;
+        }
+        fault();
+    };
+    tokio::join!(cluster.ask_all(2, &commands), fail);
+    keys[0].clone()
+}
+
+#[test]
+fn an_intent_stays_until_its_deltas_are_replicated() {
+    script(4, |cluster| async move {
+        let key = fail_at_merge(&cluster, || cluster.part(&[0])).await;
+        for intents in ["transaction_intents:1", "transaction_intents:0"] {
+            cluster.wait_ms(8_000).await;
+            let info = cluster.ask(0, "INFO everything").await;
+            assert!(info.contains(intents), "{intents}: {info}");
+            cluster.heal();
+        }
+        assert_eq!(cluster.ask(0, &format!("GET {key}")).await, "1");
+    });
+}
+
+#[test]
+fn the_intents_of_a_dead_executor_do_not_stop_tombstone_gc() {
+    script(3, |cluster| async move {
+        let cluster = Rc::new(cluster);
+        let tags = [0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+        cluster.wait_ms(3_000).await;
+        for n in 0..24 {
+            let client = Rc::clone(&cluster);
+            let [one, other] = tags.each_ref().map(|tag| format!("INCR {{{tag}}}{n}"));
+            tokio::task::spawn_local(async move {
+                client.ask_all(2, &["MULTI", &one, &other, "EXEC"]).await
+            });
+            cluster.wait_ms(1).await;
+        }
+        cluster.kill(2);
+        cluster.wait_ms(5_000).await;
+        let info = cluster.ask(0, "INFO everything").await;
+        assert!(
+            info.contains("intents_recovered:") && !info.contains("intents_recovered:0"),
+            "{info}"
+        );
+        let (set, delete) = (format!("SET {} v", tags[0]), format!("DEL {}", tags[0]));
+        assert_eq!(cluster.ask_all(0, &[&set, &delete]).await, ["OK", "1"]);
+        cluster.wait_ms(15_000).await;
+        assert_eq!(cluster.record_bytes(0, &tags[0]), 0);
+    });
 }

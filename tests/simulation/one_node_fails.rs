@@ -378,7 +378,7 @@ async fn stranded_moves(run: &Rc<Run>, (outage, _): (Outage, u64)) {
 #[test]
 fn a_seat_that_returns_with_a_stranded_apply_adds_nothing() {
     check(&[Outage::Kill, Outage::Pause, Outage::Mute], stranded_moves);
-    plant(Some(Wrong::AppliesAreConcurrent));
+    plant(Some(Wrong::IntentsHoldEffects));
     let found = problems(&[Outage::Mute], stranded_moves);
     plant(None);
     assert!(

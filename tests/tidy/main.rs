@@ -295,6 +295,7 @@ fn is_test_file(path: &Path) -> bool {
         "/tests/",
         "/tests.rs",
         "/testing.rs",
+        "/testing/",
         "/contract.rs",
         "/laws.rs",
     ]

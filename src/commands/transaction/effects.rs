@@ -19,15 +19,15 @@ pub(crate) struct ReplayRoom {
     out: Vec<u8>,
 }
 
-/// Applies effects whose keys are locked and loaded, and returns the replies of the replayed commands. `then` is the
-/// transaction's clock reading. `finish` runs afterwards, under the same lock.
-pub(crate) fn apply_effects<'e, 'a>(
+/// Applies effects whose keys are locked and loaded. `then` is the transaction's clock reading. `finish` runs afterwards,
+/// under the same lock, and gets the replies of the replayed commands.
+pub(crate) fn apply_effects<'e, 'a, T>(
     (node, stats): (&'a Node, &'a WorkerStats),
     (keys, room): (Locked<'a>, &'a mut ReplayRoom),
     effects: impl Iterator<Item = (&'e Effect, Applier)>,
     then: WallMs,
-    finish: impl FnOnce(&mut Locked<'_>),
-) -> Replies {
+    finish: impl FnOnce(&mut Locked<'_>, Replies) -> T,
+) -> T {
     let now = keys.now;
     let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let handle = Arc::new(ClientHandle::new(0, nowhere, nowhere, -1, now.0));
@@ -41,10 +41,8 @@ pub(crate) fn apply_effects<'e, 'a>(
         node,
         stats,
     };
-    let mut earlier_dots = 0;
     for (effect, applier) in effects {
-        // The key must look as it did to the transaction: still there, or already expired.
-        context.keys.now = if effect.existed { then } else { now.max(then) };
+        context.keys.now = effect.time(then, now);
         for operation in &effect.operations {
             let name = select(&mut context.keys, &effect.key);
             context.keys.backdated = applier.rank(operation);
@@ -55,17 +53,13 @@ pub(crate) fn apply_effects<'e, 'a>(
             } = operation
             {
                 replies.push((*number, replay(&mut context, *protocol, words)));
-            } else if let Err(refusal) =
-                applier.apply(&mut context.keys, name, operation, earlier_dots)
-            {
+            } else if let Err(refusal) = applier.apply(&mut context.keys, name, operation) {
                 tracing::warn!(%refusal, "skipped an effect of a transaction: a concurrent write changed its key");
             }
-            earlier_dots += operation.reserved_dots();
         }
     }
     (context.keys.now, context.keys.backdated) = (now, None);
-    finish(&mut context.keys);
-    replies
+    finish(&mut context.keys, replies)
 }
 
 fn replay(context: &mut Context<'_>, protocol: u8, words: &[Text]) -> Text {

@@ -64,7 +64,7 @@ pub(in crate::node) fn encode_past(past: History, actors: &ActorTable) -> Option
 }
 
 /// Every actor that a record names, once, in order.
-fn named(record: &Record) -> Vec<ActorIndex> {
+pub(in crate::node) fn named(record: &Record) -> Vec<ActorIndex> {
     let versions = || record.cells().iter().flat_map(|cell| &cell.versions);
     let seen = versions().flat_map(|version| version.counts.seen.iter());
     let mut all: Vec<ActorIndex> = record.history().iter().map(|(actor, _)| actor).collect();

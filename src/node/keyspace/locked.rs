@@ -299,7 +299,7 @@ impl<'a> Locked<'a> {
 
     /// A locked partition, to change it.
     #[inline]
-    pub(super) fn partition_mut(&mut self, id: PartitionId) -> &mut Partition {
+    pub(in crate::node) fn partition_mut(&mut self, id: PartitionId) -> &mut Partition {
         let index = self.guard_index(id);
         #[allow(clippy::indexing_slicing, reason = "found just above")]
         &mut self.guards[index].1

@@ -280,7 +280,10 @@ impl Locked<'_> {
             || self.partition(place.partition).last_dropped.is_some()
             || self.floor_covers(place, dot)
             || self.is_flushed_dot(dot)
-            || self.keyspace.reservations.ends_at(theirs);
+            || self
+                .partition(place.partition)
+                .reservations
+                .may_have_issued(theirs);
         if !is_expected && self.keyspace.has_forgotten() {
             tracing::error!(
                 partition = place.partition.0,

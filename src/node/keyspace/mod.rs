@@ -50,7 +50,7 @@ use super::clients::tracking::Tracking;
 use super::repair::gc::Floors;
 use super::repair::hints::Handoff;
 use super::storage::wal::barrier::Staged;
-use super::transaction::{LedgerKeys, Reservations, Unconfirmed};
+use super::transaction::{LedgerKeys, Unconfirmed};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 use collection::incremental_delete::Sieves;
@@ -147,10 +147,8 @@ pub struct Keyspace {
     pub(super) sieves: Sieves,
     /// The key under which each partition stores its transaction ledger: the intents and decisions.
     pub(in crate::node) ledgers: LedgerKeys,
-    /// Intents that a later seat could apply again.
+    /// Legacy intents that a later seat could apply again.
     pub(crate) unconfirmed: Unconfirmed,
-    /// The dots that prepared intents have reserved.
-    pub(crate) reservations: Reservations,
     /// How often the keys of an undecided intent were unlocked.
     pub(crate) opened_intents: AtomicU64,
     /// Scripts that may hold their partitions for long.
@@ -193,7 +191,6 @@ impl Keyspace {
             sieves: Sieves::default(),
             ledgers: LedgerKeys::default(),
             unconfirmed: Unconfirmed::default(),
-            reservations: Reservations::default(),
             opened_intents: AtomicU64::new(0),
             long_scripts: LongScripts::default(),
             events: Events::default(),

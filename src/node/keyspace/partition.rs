@@ -18,6 +18,7 @@ use super::rewrites::Watches;
 use crate::node::backup::Snapshots;
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::repair::gc::tombstones::Dead;
+use crate::node::transaction::Reservations;
 use crate::record::collection::Lack;
 use crate::record::{self, Collection, Kind, Peek};
 use crate::store::table::{Directory, Entry, entry};
@@ -115,6 +116,8 @@ pub struct Partition {
     /// The latest timestamp of a record that was dropped other than by GC or FLUSHDB. A later write of an absent key
     /// must not extend its interval below it.
     pub last_dropped: Option<Hlc>,
+    /// The dots that this node has assigned in intents, and has not merged.
+    pub(in crate::node) reservations: Reservations,
     /// The memtable holds every record of the partition, so a lookup never needs the LSM tree.
     pub complete: bool,
     /// The filter of keys that may be only in the LSM tree. It applies while `complete` is false.
@@ -137,6 +140,7 @@ impl Partition {
             used_spaces: 0,
             floor,
             last_dropped: None,
+            reservations: Reservations::default(),
             complete,
             cold: ColdFilter::default(),
             hashed: false,

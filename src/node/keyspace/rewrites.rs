@@ -86,6 +86,9 @@ impl Locked<'_> {
     /// Hides the write since `before` from WATCH and tracking clients, because it has changed nothing visible.
     #[inline]
     pub(crate) fn changed_nothing(&mut self, key: &[u8], before: BeforeWrite) {
+        if let Some(captured) = &mut self.stage.captured {
+            captured.silence_last();
+        }
         self.stage.notices.withdraw(before.notices);
         if let Some(shown) = before.fingerprint {
             self.set_alias(key, shown);

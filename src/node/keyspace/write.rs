@@ -92,7 +92,10 @@ impl Locked<'_> {
         if after > before && after > 1 {
             sums.siblings_created
                 .fetch_add((after - before.max(1)) as u64, Relaxed);
-            self.keyspace.events.note(SIBLINGS, self.database, key);
+            // The merge of an intent sends the event, and its dry run does not.
+            if self.stage.captured.is_none() {
+                self.keyspace.events.note(SIBLINGS, self.database, key);
+            }
             sums.siblings_max.fetch_max(after as u64, Relaxed);
             if after == SIBLINGS_WARN {
                 tracing::warn!(
@@ -107,10 +110,16 @@ impl Locked<'_> {
     }
 
     /// Whether a new dot's interval may extend back to this actor's previous dot. That claims all its writes of the key
-    /// in between, which is unsafe if the node has dropped or lost one. `mine` means that this node has written the
+    /// in between, which is unsafe if the node has dropped or lost one, or if one is still in an intent.
+    #[inline]
+    pub(super) fn may_extend(&self, place: Place, key: &[u8], mine: bool) -> bool {
+        self.has_kept_own_writes(place.partition, mine) && !self.is_behind_reserved(place, key)
+    }
+
+    /// Whether this node has neither dropped nor lost one of its writes of a key. `mine` means that it has written the
     /// key, and has not dropped it since.
     #[inline]
-    pub(super) fn may_extend(&self, partition: PartitionId, mine: bool) -> bool {
+    pub(super) fn has_kept_own_writes(&self, partition: PartitionId, mine: bool) -> bool {
         if self.keyspace.is_forgetful() {
             return false;
         }
@@ -134,7 +143,7 @@ impl Locked<'_> {
             .space(self.database)
             .and_then(|space| space.table.get(place.token, key))
             .is_some_and(|found| found.is(entry::MINE));
-        let extend = self.may_extend(place.partition, mine);
+        let extend = self.may_extend(place, key, mine);
         mint(history, self.keyspace.actor(), self.tick(), extend)
     }
 
@@ -236,13 +245,13 @@ impl Locked<'_> {
         let space = self.partition(place.partition).space(self.database);
         let found = space.and_then(|space| space.table.get(place.token, key));
         let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
-            return Ok(self.may_extend(place.partition, false));
+            return Ok(self.may_extend(place, key, false));
         };
         let Peek::Simple(Simple { dot, .. }) = record::peek(found.record())? else {
             return Ok(false);
         };
         let is_ours = dot.actor == keyspace.actor();
-        Ok(is_ours && self.may_extend(place.partition, found.is(entry::MINE)))
+        Ok(is_ours && self.may_extend(place, key, found.is(entry::MINE)))
     }
 
     /// A collection's clock and string cell, without its elements. A write that supersedes them all needs no more.

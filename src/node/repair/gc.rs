@@ -7,6 +7,7 @@
 //!
 //! - A floor is durable in the log, and so is every write that it covers. Only a [`Moment`] proves that a write is
 //!   logged. Its age does not.
+//! - A node's own entry stays below the dots that it has reserved for intents.
 //! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold.
 
 pub(crate) mod retirement;
@@ -16,10 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::locked::Locked;
-use crate::node::storage::wal::barrier::Moment;
+use crate::node::storage::wal::barrier::{FloorLimits, Moment};
 use crate::protocol::gc;
 use crate::types::{ActorIndex, Hlc, PartitionId, WallMs};
 use crate::version::Floor;
@@ -31,6 +33,8 @@ pub struct Floors {
     settled: AtomicU64,
     /// The start of the current period. It becomes `settled` when the next period begins.
     period_start: AtomicU64,
+    /// The exceptions to `settled` and to `period_start`. A new period changes all of them under this lock.
+    limits: Mutex<(FloorLimits, FloorLimits)>,
     /// No other node has copies, so the counter increments of all incarnations can be combined.
     alone: AtomicBool,
     /// Incremented when a partition loses its floor, which invalidates floors that were learned earlier.
@@ -118,7 +122,14 @@ impl Floors {
 impl Keyspace {
     /// The floor to report to peers. It includes this node's own logged writes, unless some were dropped.
     pub fn known(&self, id: PartitionId) -> Floor {
-        let settled = Hlc(self.floors.settled.load(Ordering::Acquire));
+        let settled = {
+            let limits = self.floors.limits.lock();
+            limited(
+                Hlc(self.floors.settled.load(Ordering::Acquire)),
+                &limits.0,
+                id,
+            )
+        };
         let partition = self.lock(id);
         let mut floor = partition.floor.as_ref().clone();
         if partition.last_dropped.is_none() && !self.is_forgetful() && settled > Hlc(0) {
@@ -147,23 +158,27 @@ impl Keyspace {
         moment: &Moment,
         ids: impl Iterator<Item = PartitionId>,
     ) -> gc::Floors {
+        let mut limits = self.floors.limits.lock();
+        limits.0 = std::mem::replace(&mut limits.1, moment.limits.clone());
         let settled = self.floors.period_start.swap(moment.at.0, Ordering::AcqRel);
         self.floors.settled.fetch_max(settled, Ordering::AcqRel);
-        self.own_floors(moment.at, ids)
+        drop(limits);
+        self.own_floors(moment, ids)
     }
 
-    /// Floors for this node's own writes up to `until`, in the partitions where it has dropped none.
+    /// Floors for this node's own writes up to `moment`, in the partitions where it has dropped none.
     pub(in crate::node) fn own_floors(
         &self,
-        until: Hlc,
+        moment: &Moment,
         ids: impl Iterator<Item = PartitionId>,
     ) -> gc::Floors {
         if self.is_forgetful() {
             return gc::Floors::new();
         }
-        let own: Floor = [(self.actor(), until)].into_iter().collect();
+        let actor = self.actor();
+        let own = |id| Floor::from_iter([(actor, limited(moment.at, &moment.limits, id))]);
         let is_known = |id: &PartitionId| self.lock(*id).last_dropped.is_none();
-        ids.filter(is_known).map(|id| (id, own.clone())).collect()
+        ids.filter(is_known).map(|id| (id, own(id))).collect()
     }
 
     /// Raises floors, unless one was lost since `lost` was read.
@@ -200,6 +215,11 @@ impl Keyspace {
             self.floors.lose();
         }
     }
+}
+
+/// `until`, or an earlier time if the partition has reserved dots.
+fn limited(until: Hlc, limits: &FloorLimits, id: PartitionId) -> Hlc {
+    limits.get(&id).map_or(until, |limit| until.min(*limit))
 }
 
 impl Locked<'_> {

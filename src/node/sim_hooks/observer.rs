@@ -5,15 +5,19 @@
 //! Invariant: observing changes nothing. Events use actor IDs, which are the same on every node.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::{Known, Partition};
 use crate::node::keyspace::{Keyspace, Place};
+use crate::node::transaction::record_of;
+use crate::protocol::transaction::deltas::Write;
+use crate::protocol::transaction::{Key, TransactionId};
 use crate::record::collection::is_single;
 use crate::record::{self, Peek, Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
-use crate::version::{ActorTable, Floor, History, Mint};
+use crate::version::{ActorTable, Floor, History};
 
 /// A dot in its cluster-wide form.
 pub type Name = (Actor, Hlc);
@@ -34,6 +38,17 @@ pub struct KeyCopy {
     pub elements: (usize, usize),
 }
 
+/// What an intent holds for one key.
+#[derive(Clone, Debug)]
+pub struct PreparedWrite {
+    /// The values that the seat held at the prepare.
+    pub held: Vec<Name>,
+    /// A time before the intent's dots, and after all others.
+    pub began: Hlc,
+    /// What the deltas leave on an empty replica.
+    pub deltas: KeyCopy,
+}
+
 /// What has happened to a key.
 #[derive(Clone, Debug)]
 pub enum Change {
@@ -41,8 +56,10 @@ pub enum Change {
     Writing(KeyCopy),
     /// The write's context.
     Seen(Vec<Stretch>),
-    /// The write applies an intent, and supersedes these dots of another node's apply.
-    Reapplied(Stretch),
+    /// The transaction with this executor and number has prepared a write, which has changed nothing yet.
+    Prepared((Actor, u64), PreparedWrite),
+    /// A seat is about to merge that write, perhaps not for the first time.
+    Committed((Actor, u64)),
     /// The key's state after a write.
     Written(KeyCopy),
     /// The key was merged with a remote record, or loaded from disk.
@@ -89,6 +106,18 @@ pub(in crate::node) fn tell(what: impl FnOnce() -> Happened) {
     }
 }
 
+/// A seat is about to merge a transaction's deltas for this key.
+#[inline]
+pub(in crate::node) fn committed(id: TransactionId, key: &Key) {
+    tell(|| {
+        Happened::To(
+            key.database,
+            key.name.clone(),
+            Change::Committed((id.actor, id.number)),
+        )
+    });
+}
+
 impl Locked<'_> {
     /// A key is about to change.
     #[inline]
@@ -116,16 +145,28 @@ impl Locked<'_> {
         }
     }
 
-    /// The current write covers the dots that an intent has reserved.
-    pub(in crate::node) fn reapplies(&self, key: &[u8], range: Mint) {
-        if is_heard()
-            && range.dot.actor != self.keyspace.actor()
-            && let Some(actor) = self.keyspace.actors.lock().actor(range.dot.actor)
-        {
-            self.tell(
-                key,
-                Change::Reapplied((actor, range.interval_from..=range.dot.hlc)),
-            );
+    /// A dry run that began at this time has produced these writes.
+    pub(in crate::node) fn prepared(&mut self, id: TransactionId, began: Hlc, writes: &[Write]) {
+        if !is_heard() {
+            return;
+        }
+        let mut joined: BTreeMap<&Key, Record> = BTreeMap::new();
+        for write in writes {
+            let record = record_of(write).unwrap_or_default();
+            joined
+                .entry(&write.key)
+                .or_default()
+                .merge_into(Floor::NONE, record, Floor::NONE);
+        }
+        for (key, record) in joined {
+            self.database = key.database;
+            let held = self.copy_at(self.keyspace.place(&key.name), &key.name).live;
+            let write = PreparedWrite {
+                held: held.into_iter().map(|(name, _)| name).collect(),
+                began,
+                deltas: self.keyspace.copy_of(&record, Floor::NONE, 0),
+            };
+            self.tell(&key.name, Change::Prepared((id.actor, id.number), write));
         }
     }
 
@@ -194,6 +235,10 @@ impl Keyspace {
             },
             Known::Partly(_) | Known::Cold | Known::Loading => return None,
         };
+        Some(self.copy_of(&record, &partition.floor, counted))
+    }
+
+    fn copy_of(&self, record: &Record, floor: &Floor, counted: usize) -> KeyCopy {
         let actors = self.actors.lock();
         let cells = record.cells().iter();
         let listed = cells.filter(|cell| !is_single(cell.kind)).count();
@@ -202,12 +247,12 @@ impl Keyspace {
             let name = (actors.actor(version.dot.actor)?, version.dot.hlc);
             version.value.is_some().then_some((name, version.expiry))
         };
-        Some(KeyCopy {
+        KeyCopy {
             live: versions.filter_map(named).collect(),
             has_value: record.has_value(),
-            covered: stretches(record.history(), &partition.floor, &actors),
+            covered: stretches(record.history(), floor, &actors),
             elements: (counted, listed),
-        })
+        }
     }
 }
 

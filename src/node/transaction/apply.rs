@@ -1,13 +1,14 @@
 //! Applies a transaction's effects at the seat, which gives them their versions.
 //!
+//! A commit in one phase and a dry run use [`Applier::DIRECT`]. All other rules here serve legacy intents, which hold
+//! effects instead of deltas.
+//!
 //! Normally the key is as it was when the transaction validated it. An apply is *late* if it is not: a repair has
 //! merged a concurrent write, the key was opened, or an earlier seat has applied the effect already. A late effect
 //! acts like a concurrent write. It supersedes only what the transaction had seen.
 //!
 //! An apply cannot see the writes on the other side of a network partition. So its versions get new dots, but rank at
 //! the time of the prepare, below every write that followed the transaction.
-
-use std::ops::Range;
 
 use super::{select, snapshot};
 use crate::datatypes::string::parse_integer;
@@ -19,9 +20,9 @@ use crate::record::counter::Receipt;
 use crate::record::{Kind, Version, stream};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
-use crate::version::{History, Mint};
+use crate::version::History;
 
-/// One apply of an intent, which another seat may have applied too.
+/// One apply of a legacy intent, which another seat may have applied too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resolution {
     /// Identifies the intent. Increments carry this receipt, so that two applies count only once.
@@ -32,10 +33,6 @@ pub(crate) struct Resolution {
     pub(crate) began: Hlc,
     /// The seat that prepared the intent applies it, sooner than another node could replace that seat.
     pub(crate) is_prompt: bool,
-    /// The dots that the preparing seat has [reserved](super::reserved).
-    pub(crate) reserved: Option<Mint>,
-    /// This node is the preparing seat, and assigns the reserved dots to elements.
-    pub(crate) uses_reserved: bool,
 }
 
 /// Applies the operations of one effect.
@@ -49,7 +46,7 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// For a commit in one phase.
+    /// For a commit in one phase, and for a dry run.
     pub(crate) const DIRECT: Self = Self {
         resolution: None,
         late: None,
@@ -87,33 +84,15 @@ impl Applier {
         self.resolution.map(|resolution| resolution.receipt)
     }
 
-    /// The reserved timestamps of an operation, given how many the intent's earlier operations have.
-    fn reserved_for(&self, operation: &Operation, earlier: u64) -> Range<u64> {
-        let resolution = self
-            .resolution
-            .filter(|it| it.uses_reserved && self.late.is_none());
-        resolution.and_then(|it| it.reserved).map_or(0..0, |all| {
-            let first = all.interval_from.0 + earlier;
-            first..first + operation.reserved_dots()
-        })
-    }
-
-    /// Applies one operation, except `Operation::Replay`, which the caller must run. `earlier_dots` is the number of
-    /// dots reserved for the intent's earlier operations.
+    /// Applies one operation, except `Operation::Replay`, which the caller must run.
     pub(crate) fn apply(
         &self,
         keys: &mut Locked<'_>,
         key: &[u8],
         operation: &Operation,
-        earlier_dots: u64,
     ) -> Result<(), Refusal> {
         keys.stage.exact(self.resolution.is_some());
-        let applied = self.perform(
-            keys,
-            key,
-            operation,
-            self.reserved_for(operation, earlier_dots),
-        );
+        let applied = self.perform(keys, key, operation);
         keys.stage.exact(false);
         applied
     }
@@ -123,14 +102,12 @@ impl Applier {
         keys: &mut Locked<'_>,
         key: &[u8],
         operation: &Operation,
-        reserved: Range<u64>,
     ) -> Result<(), Refusal> {
         match operation {
             Operation::Delete => self.replace(keys, key, None, None),
             Operation::Set { value, expiry } => self.replace(keys, key, Some(value), *expiry),
             Operation::Remove { kind, names } => {
                 if let Some(mut change) = keys.change_there(key, *kind)? {
-                    change.use_reserved(reserved);
                     for name in names {
                         if !self.is_newer(change.collection().element(*kind, name)) {
                             change.remove(name);
@@ -139,7 +116,7 @@ impl Applier {
                 }
                 Ok(())
             }
-            Operation::Put { kind, elements } => self.put(keys, key, *kind, elements, reserved),
+            Operation::Put { kind, elements } => self.put(keys, key, *kind, elements),
             Operation::Increment {
                 kind: Kind::String,
                 from,
@@ -227,11 +204,9 @@ impl Applier {
         key: &[u8],
         kind: Kind,
         elements: &[(Text, Text)],
-        reserved: Range<u64>,
     ) -> Result<(), Refusal> {
         let before = keys.before_write(key);
         let mut change = keys.change(key, kind)?;
-        change.use_reserved(reserved);
         let is_there = |(name, value): &(Text, Text)| {
             let element = change.collection().element(kind, name);
             element.is_some_and(|it| *it.value() == Value::from_bytes(kind, value))
@@ -244,9 +219,6 @@ impl Applier {
             {
                 change.put(name, Value::from_bytes(kind, value));
             }
-        }
-        if let Some(all) = self.resolution.and_then(|it| it.reserved) {
-            change.cover_reserved(all);
         }
         drop(change);
         if is_same {
@@ -376,8 +348,6 @@ mod tests {
             prepared,
             began: fixture.keyspace.clock.last(),
             is_prompt: false,
-            reserved: None,
-            uses_reserved: false,
         };
         Applier {
             resolution: Some(resolution),

@@ -10,15 +10,19 @@
 //! | `sources` | chooses between those two for each key of a run |
 //! | `draft` | records what commands do to such copies, and turns it into effects |
 //! | `apply` | applies effects at the seat |
-//! | `reserved` | the dots that a seat reserves for the elements of an intent |
-//! | `unconfirmed` | the applied intents that a later seat could apply again |
+//! | `dry_run` | turns effects into the finished deltas of an intent |
+//! | `reservations` | protects the dots that exist only in an intent |
+//! | `merge` | merges the deltas of a committed intent |
+//! | `unconfirmed` | the applied legacy intents that a later seat could apply again |
 
 mod apply;
 mod draft;
+mod dry_run;
 mod ledger;
 mod locks;
+mod merge;
 mod replica;
-mod reserved;
+mod reservations;
 mod snapshot;
 mod sources;
 mod unconfirmed;
@@ -29,11 +33,14 @@ use tokio::sync::Notify;
 
 pub(crate) use self::apply::{Applier, Resolution, renew};
 pub(crate) use self::draft::{Call, Copies, Draft, Query};
+pub(crate) use self::dry_run::DryRun;
+pub(in crate::node) use self::dry_run::{Captured, record_of};
 pub(in crate::node) use self::ledger::LedgerKeys;
 pub(crate) use self::ledger::{Ledger, LedgerView};
 pub(crate) use self::locks::{Locks, Ticket};
+pub(crate) use self::merge::{Unmerged, merge_deltas};
 pub(crate) use self::replica::Replica;
-pub(crate) use self::reserved::Reservations;
+pub(in crate::node) use self::reservations::Reservations;
 pub(crate) use self::snapshot::{history_of, snapshot};
 pub(crate) use self::sources::Sources;
 pub(crate) use self::unconfirmed::Unconfirmed;

@@ -1,4 +1,4 @@
-//! The intents that this node has applied, and that a later seat could apply again.
+//! The legacy intents that this node has applied, and that a later seat could apply again.
 //!
 //! While an intent is listed, later increments keep its receipt (`record/counter/receipt.rs`). It is listed from
 //! the apply until that write has W under the seat's epoch. If the write fails, it stays. It also stays if a

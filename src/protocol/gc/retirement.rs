@@ -17,12 +17,13 @@ const PASSES: u8 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Presence {
     pub(crate) actor: Actor,
-    /// The actors that have a connection to the member. A dead actor's writes may still arrive on such a connection.
+    /// The actors that have a connection to the member, or an intent in its ledgers. A dead actor's writes may still
+    /// arrive from there.
     pub(crate) connected: Vec<Actor>,
     /// The member's hybrid time. All of its future writes are later.
     pub(crate) clock: Hlc,
     pub(crate) layout: u64,
-    /// The number of records that the member has restored from backups.
+    /// The number of records that the member has restored from backups, and of intents that it has merged for others.
     pub(crate) restored: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The encoding of transaction messages and ledger entries, version 1.
+//! The encoding of transaction messages and ledger entries. All have version 1, except intents with deltas.
 //!
 //! Fields follow each other in the order in which `wire_struct!` and `wire_enum!` list them. Numbers are varints.
 //! Lists and byte strings begin with their length, and enums and options with a tag.
@@ -23,6 +23,14 @@ impl From<WireError> for Malformed {
 
 /// A value with an encoding.
 pub(crate) trait Wire: Sized {
+    /// The latest version of the encoding.
+    const LATEST: u8 = VERSION;
+
+    /// The version that this value needs.
+    fn version(&self) -> u8 {
+        VERSION
+    }
+
     fn put(&self, out: &mut Vec<u8>);
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
@@ -30,22 +38,25 @@ pub(crate) trait Wire: Sized {
 /// Encodes the version byte, followed by the value.
 pub(crate) fn encode(value: &impl Wire) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
-    out.push(VERSION);
+    out.push(value.version());
     value.put(&mut out);
     out
 }
 
 /// The reverse of [`encode`].
 pub(crate) fn decode<T: Wire>(bytes: &[u8]) -> Result<T, Malformed> {
-    let reader = &mut open(bytes)?;
+    let reader = &mut open::<T>(bytes)?;
     let value = T::take(reader)?;
-    reader.is_empty().then_some(value).ok_or(Malformed)
+    let is_whole = reader.is_empty() && bytes.first() == Some(&value.version());
+    is_whole.then_some(value).ok_or(Malformed)
 }
 
 /// Checks the version byte, and returns a reader of the remaining bytes.
-pub(super) fn open(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
-    let rest = bytes.strip_prefix(&[VERSION]).ok_or(Malformed)?;
-    Ok(Reader::new(rest))
+pub(super) fn open<T: Wire>(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
+    match bytes.split_first() {
+        Some((version, rest)) if (VERSION..=T::LATEST).contains(version) => Ok(Reader::new(rest)),
+        _ => Err(Malformed),
+    }
 }
 
 macro_rules! wire_struct {

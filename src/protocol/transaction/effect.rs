@@ -67,18 +67,6 @@ wire_enum!(Operation {
     7 => ExpireField { name, value, at },
 });
 
-impl Operation {
-    /// The number of timestamps that an intent reserves for this operation: one for each element that it puts, and one
-    /// that no version carries. See `node/transaction/reserved.rs`.
-    pub(crate) fn reserved_dots(&self) -> u64 {
-        match self {
-            Self::Put { elements, .. } => elements.len() as u64 + 1,
-            Self::Remove { .. } => 1,
-            _ => 0,
-        }
-    }
-}
-
 /// All that a transaction did to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Effect {
@@ -96,6 +84,12 @@ wire_struct!(Effect {
 });
 
 impl Effect {
+    /// The time at which a seat runs the operations. `then` is the transaction's clock reading. The key must look as it
+    /// did to the transaction: still there, or already expired.
+    pub(crate) fn time(&self, then: WallMs, now: WallMs) -> WallMs {
+        if self.existed { then } else { now.max(then) }
+    }
+
     /// Does it replace the whole key?
     pub(crate) fn replaces(&self) -> bool {
         let mut operations = self.operations.iter();

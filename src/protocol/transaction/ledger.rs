@@ -4,16 +4,19 @@
 //!
 //! ```text
 //!   field    tag: 0 intent, 1 decision | transaction ID | for a decision: the seat's epoch
-//!   value    version 1 | Intent or Decision
+//!   value    version 1 | Decision, or Intent with effects
+//!            version 2 | Intent without effects | Deltas
 //! ```
 //!
-//! Frozen by `tests/fixtures/transaction_v1.hex`.
+//! Frozen by `tests/fixtures/transaction_v1.hex` and `tests/fixtures/intent_v2.hex`.
 
-use super::codec::{self, Wire, wire_enum, wire_struct};
-use super::effect::{Effect, Operation, Text};
+use super::codec::{self, Malformed, Wire, wire_enum, wire_struct};
+use super::deltas::Deltas;
+use super::effect::{Effect, Text};
 use super::{LockId, TransactionId, Verdict};
 use crate::protocol::seat::Epoch;
 use crate::types::{Actor, Hlc, PartitionId, WallMs};
+use crate::version::wire::Reader;
 
 /// The name of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +57,7 @@ pub(crate) struct Participants {
 
 wire_struct!(Participants { home, all } with mode);
 
-/// An effect, and the state of its key when it was prepared.
+/// In an intent of version 1: an effect, and the state of its key when it was prepared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Prepared {
     pub(crate) effect: Effect,
@@ -69,7 +72,7 @@ wire_struct!(Prepared {
     history
 });
 
-/// The effects of a prepared transaction in one partition.
+/// The writes of a prepared transaction in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Intent {
     /// The locks of the written keys. They come first in the encoding, so that a command can check them without
@@ -84,34 +87,57 @@ pub(crate) struct Intent {
     /// A seated node has prepared it. An unseated node must not apply it: that node could have missed an earlier
     /// apply, and the writes that followed. Release 0.2.0 sets this only for increments.
     pub(crate) needs_seat: bool,
+    /// The writes in version 1.
     pub(crate) effects: Vec<Prepared>,
+    /// The writes in version 2, which needs the capability `delta-intents`.
+    pub(crate) deltas: Option<Deltas>,
 }
 
-wire_struct!(Intent {
-    locks,
-    participants,
-    now,
-    actor,
-    hlc,
-    needs_seat,
-    effects
-});
+impl Wire for Intent {
+    const LATEST: u8 = 2;
 
-impl Intent {
-    /// The first and the last of the timestamps that its seat has reserved for elements. Every release must compute the
-    /// same range.
-    pub(crate) fn reserved(&self) -> Option<(Hlc, Hlc)> {
-        let operations = self.effects.iter().flat_map(|one| &one.effect.operations);
-        let count: u64 = operations.map(Operation::reserved_dots).sum();
-        (count > 0).then(|| (self.hlc.next(), Hlc(self.hlc.0.saturating_add(count))))
+    fn version(&self) -> u8 {
+        1 + u8::from(self.deltas.is_some())
     }
 
+    fn put(&self, out: &mut Vec<u8>) {
+        self.locks.put(out);
+        self.participants.put(out);
+        self.now.put(out);
+        self.actor.put(out);
+        self.hlc.put(out);
+        self.needs_seat.put(out);
+        self.effects.put(out);
+        if let Some(deltas) = &self.deltas {
+            deltas.put(out);
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            locks: Wire::take(reader)?,
+            participants: Wire::take(reader)?,
+            now: Wire::take(reader)?,
+            actor: Wire::take(reader)?,
+            hlc: Wire::take(reader)?,
+            needs_seat: Wire::take(reader)?,
+            effects: Wire::take(reader)?,
+            deltas: (!reader.is_empty())
+                .then(|| Deltas::take(reader))
+                .transpose()?,
+        })
+    }
+}
+
+impl Intent {
     /// The locks of an encoded intent. One that does not decode has none.
     pub(crate) fn locks(encoded: &[u8]) -> impl Iterator<Item = LockId> {
-        codec::open(encoded).into_iter().flat_map(|mut reader| {
-            let count = u64::take(&mut reader).unwrap_or(0);
-            (0..count).map_while(move |_| LockId::take(&mut reader).ok())
-        })
+        codec::open::<Self>(encoded)
+            .into_iter()
+            .flat_map(|mut reader| {
+                let count = u64::take(&mut reader).unwrap_or(0);
+                (0..count).map_while(move |_| LockId::take(&mut reader).ok())
+            })
     }
 }
 

@@ -17,6 +17,7 @@
 pub(crate) mod batches;
 pub(crate) mod codec;
 pub(crate) mod commit;
+pub(crate) mod deltas;
 pub(crate) mod effect;
 pub(crate) mod ledger;
 pub(crate) mod locks;

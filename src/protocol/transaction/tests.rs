@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::batches::Batches;
 use super::codec::{Malformed, decode, encode};
 use super::commit::{Commit, Next, Outcome, Plan};
+use super::deltas::{Deltas, Write};
 use super::effect::{Effect, Operation};
 use super::ledger::{Decision, Field, Intent, Participants, Prepared, decide};
 use super::locks::{LockTable, Scope};
@@ -637,6 +638,7 @@ fn the_encoding_is_frozen() {
             fingerprint: 99,
             history: bytes,
         }],
+        deltas: None,
     };
     let encoded = [
         encode(&request()),
@@ -652,6 +654,44 @@ fn the_encoding_is_frozen() {
     assert_eq!(decode(&encoded[2]), Ok(fields));
     assert_eq!(Intent::locks(&encoded[3]).collect::<Vec<_>>(), intent.locks);
     assert_eq!(decode(&encoded[3]), Ok(intent));
+}
+
+#[test]
+fn an_intent_with_deltas_keeps_its_encoding() {
+    let write = |is_delta: bool| Write {
+        key: Key::new(Database(3), b"k"),
+        is_delta,
+        is_silent: !is_delta,
+        bytes: [7, 8].into(),
+    };
+    let intent = Intent {
+        locks: vec![lock(1)],
+        participants: participants(),
+        now: WallMs(200),
+        actor: Actor(6),
+        hlc: Hlc(77),
+        needs_seat: true,
+        effects: Vec::new(),
+        deltas: Some(Deltas {
+            actors: vec![(0, Actor(6)), (4, Actor(9))],
+            writes: vec![write(true), write(false)],
+            replies: vec![(1, [5].into())],
+        }),
+    };
+    let mut encoded = encode(&intent);
+    assert_eq!(
+        hex(&encoded),
+        include_str!("../../../tests/fixtures/intent_v2.hex").trim()
+    );
+    assert_eq!(Intent::locks(&encoded).collect::<Vec<_>>(), intent.locks);
+    assert_eq!(decode(&encoded), Ok(intent));
+    for length in 0..encoded.len() {
+        assert!(decode::<Intent>(&encoded[..length]).is_err(), "{length}");
+    }
+    for version in [1, 3] {
+        encoded[0] = version;
+        assert!(decode::<Intent>(&encoded).is_err(), "{version}");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Receipts let an increment count once although two nodes have made it.
+//! Receipts let an increment count once although two nodes have made it. Only legacy intents need them.
 //!
 //! A transaction's seat can apply an intent and lose its seat before a replica has that write. Its successor then
 //! applies the intent too. Each adds the amount to its own run, and attaches a receipt that names the intent. A reader

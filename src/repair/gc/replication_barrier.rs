@@ -63,12 +63,13 @@ async fn run_barrier(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
     let within = Duration::from_millis(node.view.load().request_timeout_ms);
     // A restarted node reports no hints only because it has lost them. A node that has not released
     // a moved partition has old values, and may own it again. `WHOLE` rules out both.
-    let barrier = Barrier(worker);
+    let (barrier, abandoned) = (Barrier(worker), node.abandoned_reservations());
     let is_everywhere =
         barrier.is_everywhere(within).await && barrier.all_reached(rpc::WHOLE, within).await;
     if !is_everywhere || !all_there() {
         return None;
     }
+    keyspace.end_reservations(&abandoned);
     if let Some(before) = before {
         keyspace.floors.raise_everywhere(before);
     }
@@ -125,10 +126,13 @@ impl Barrier<'_> {
     }
 
     /// Whether this node has complete data for the partitions that it owns, and no data for any other partition.
+    /// An orphaned intent holds writes that the data may still lack.
     fn is_whole(&self) -> bool {
         let (node, view) = (&self.0.node, self.0.node.view.load());
         let is_left = |id| !view.route(id).kept() && node.keyspace.lock(id).is_used();
-        node.wholeness.lacking(&view).is_empty() && !node.keyspace.partition_ids().any(is_left)
+        node.transactions.stats.orphans.load(Relaxed) == 0
+            && node.wholeness.lacking(&view).is_empty()
+            && !node.keyspace.partition_ids().any(is_left)
     }
 }
 

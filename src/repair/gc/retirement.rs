@@ -61,7 +61,8 @@ impl Rounds {
 }
 
 impl Exchanger {
-    /// Starts a round if an actor may have died, or a record waits for the floor of a dead one.
+    /// Starts a round if an actor may have died, if a record waits for the floor of a dead one, or if this node has
+    /// abandoned reservations. A round brings it every write that another seat has merged from their intents.
     pub(in crate::repair) fn retirement_step(self: &Rc<Self>, view: &Arc<View>) {
         let (node, rounds) = (&self.worker.node, &self.gc.rounds);
         let (keyspace, now) = (&node.keyspace, node.mono_ms());
@@ -93,7 +94,9 @@ impl Exchanger {
             .iter()
             .any(|(actor, _)| is_dead(actor));
         let members = view.nodes.iter().filter(|known| !known.gone).count();
-        if state.0 <= members || state == rounds.done_for.get() && !is_awaited {
+        let is_done = state.0 <= members || state == rounds.done_for.get() && !is_awaited;
+        let abandoned = node.abandoned_reservations();
+        if is_done && abandoned.is_empty() {
             return;
         }
         let (mut partitions, mut pairs) = (Partitions::new(), Vec::new());
@@ -106,6 +109,7 @@ impl Exchanger {
         let (this, view) = (Rc::clone(self), Arc::clone(view));
         task::local("retirement", async move {
             if let Some(actors) = this.run_round(&view).await {
+                this.worker.node.keyspace.end_reservations(&abandoned);
                 this.retire(Retired {
                     actors: Arc::new(actors),
                     partitions,

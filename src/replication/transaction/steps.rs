@@ -1,43 +1,33 @@
 //! What each step of a transaction does under its partition's lock.
 //!
-//! `Participant::attempt` calls `Seat::carry_out`. An *intent* holds the effects that a seat has prepared. Each
-//! partition stores its intents and decisions in its *ledger*, an internal key. An effect is *late* if its key has
-//! changed between the prepare and the apply.
+//! `Participant::attempt` calls `Seat::carry_out`. An *intent* holds the writes that a seat has prepared. Each
+//! partition stores its intents and decisions in its *ledger*, an internal key.
+
+pub(super) mod intent;
+mod legacy;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{ColdKeys, Participant, Pending, SEAT_MOVING, Tenure, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
-use crate::membership::Capability;
 use crate::node::replication::routing_table::View;
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{
-    Applier, Ledger, Resolution, Ticket, history_of, lock_id, own_actor, renew, select, snapshot,
-};
+use crate::node::transaction::{Applier, Ledger, Ticket, lock_id, renew, select, snapshot};
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::protocol::transaction::codec;
-use crate::protocol::transaction::effect::{Effect, Text};
-use crate::protocol::transaction::ledger::{
-    Decision, Field, Intent, Participants, Prepared, decide,
-};
+use crate::protocol::transaction::effect::Effect;
+use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
     Answer, CONTENDED, Content, Parts, Reads, Step, Terms, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
-use crate::record::counter::{IntentId, Receipt};
 use crate::replication::route::Hook;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
-use crate::version::{Dot, Mint};
 
 type Tried = Result<Answer, Pending>;
-
-/// An apply counts as *prompt* if it follows its prepare within this much hybrid time, plus three round trips. The
-/// failure detector takes longer than that to replace a seat. If hybrid time is ahead of the wall clocks, the successor
-/// also advances its hybrid clock by more than this constant (`control/silent_clocks.rs`).
-const PROMPT_MS: u64 = 200;
 
 /// The node that carries a step out.
 pub(super) struct Seat<'a> {
@@ -57,7 +47,9 @@ impl<'a> Seat<'a> {
         hook: &mut Hook<'_>,
         intent: Option<Intent>,
     ) -> Tried {
-        if let Some(tried) = self.check_strong(one, hook, intent.is_some()) {
+        if one.merged.is_none()
+            && let Some(tried) = self.check_strong(one, hook, intent.is_some())
+        {
             return tried;
         }
         let partition = one.partition;
@@ -110,8 +102,7 @@ impl<'a> Seat<'a> {
                     return Ok(Answer::retry(CONTENDED));
                 }
                 one.tenure = tenure;
-                let stored = self.prepare(&mut keys, partition, writes, participants);
-                stored.map(|()| Answer::Prepared { is_seated })
+                return self.prepare((keys, room), hook, (partition, writes), participants);
             }
             Step::Decide {
                 is_strict: true, ..
@@ -125,18 +116,7 @@ impl<'a> Seat<'a> {
             } => return self.apply(one, (keys, room), hook, intent),
             Step::Resolve {
                 verdict: Verdict::Abort,
-            } => {
-                one.releases = true;
-                let is_here = Ledger::new(&mut keys, partition)
-                    .view()
-                    .intent(self.id())
-                    .is_some();
-                if !is_here && !is_seated {
-                    return Ok(Answer::retry(SEAT_MOVING));
-                }
-                self.drop_intent(&mut keys, partition)
-                    .map(|()| Answer::DONE)
-            }
+            } => return Ok(self.abort(one, &mut keys, hook)),
             Step::Forget => {
                 let fields = Ledger::new(&mut keys, partition)
                     .view()
@@ -262,7 +242,10 @@ impl<'a> Seat<'a> {
             }
         }
         let effects = writes.effects.iter().map(|it| (it, Applier::DIRECT));
-        let finish = |keys: &mut Locked<'_>| self.replicate(keys, hook);
+        let finish = |keys: &mut Locked<'_>, replies| {
+            self.replicate(keys, hook);
+            replies
+        };
         let replies = apply_effects(
             (self.node, self.stats),
             (keys, room),
@@ -313,46 +296,6 @@ impl<'a> Seat<'a> {
         Ok(answer.unwrap_or_else(|refusal| Answer::refused(&refusal)))
     }
 
-    /// Stores the effects in the ledger as an intent. Each key's fingerprint lets `apply` detect a later change.
-    fn prepare(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-        writes: &mut Writes,
-        participants: &Participants,
-    ) -> Result<(), Refusal> {
-        let mut effects = Vec::with_capacity(writes.effects.len());
-        for effect in std::mem::take(&mut writes.effects) {
-            let history = if effect.replaces() {
-                history_of(keys, &effect.key)?
-            } else {
-                Text::default()
-            };
-            let name = select(keys, &effect.key);
-            let fingerprint = keys.exact_fingerprint(name);
-            effects.push(Prepared {
-                effect,
-                fingerprint,
-                history,
-            });
-        }
-        let keyspace = &self.node.keyspace;
-        let intent = Intent {
-            locks: effects
-                .iter()
-                .map(|one| self.lock_id(&one.effect.key))
-                .collect(),
-            participants: participants.clone(),
-            now: writes.now,
-            actor: own_actor(keyspace),
-            hlc: keyspace.tick(keys.now),
-            needs_seat: is_seated(self.view, partition),
-            effects,
-        };
-        keys.reserve_dots((partition, self.id()), &intent);
-        Ledger::new(keys, partition).put(Field::Intent { id: self.id() }, &intent)
-    }
-
     /// Stores the verdict under this seat's epoch, even if an earlier seat has stored it: that write may lack W.
     fn decide(
         &self,
@@ -384,144 +327,6 @@ impl<'a> Seat<'a> {
     fn decision_field(&self, partition: PartitionId) -> Field {
         let (id, epoch) = (self.id(), self.view.seats.promised(partition));
         Field::Decision { id, epoch }
-    }
-
-    /// Applies the effects and removes the intent under one lock, so that replicas merge both together.
-    fn apply(
-        &self,
-        one: &mut Participant,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Hook<'_>,
-        intent: Option<Intent>,
-    ) -> Tried {
-        let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
-        let (locks, now) = (&self.node.transactions.locks, MonoMs(self.node.mono_ms()));
-        let has_lease = locks.is_active((partition, self.id()), now);
-        let is_unchecked = is_planted(Wrong::LateApplyIsANewWrite);
-        let intent = match intent {
-            Some(intent) if is_seated || !intent.needs_seat || is_unchecked => intent,
-            Some(_) => return Ok(Answer::retry(SEAT_MOVING)),
-            None => {
-                // A missing intent has been applied, unless this node may have missed it or still waits for the
-                // replicas.
-                let is_done = is_seated && !self.terms.is_sloppy && !has_lease;
-                return Ok(if is_done {
-                    Answer::DONE
-                } else {
-                    Answer::retry(SEAT_MOVING)
-                });
-            }
-        };
-        if is_seated && !has_lease && !one.is_confirmed && !is_unchecked {
-            one.is_confirmed = true;
-            self.read_replicas(&mut keys, hook, partition, &intent);
-            return Err(Pending::Replicas);
-        }
-        let is_late = |prepared: &Prepared| {
-            let name = select(&mut keys, &prepared.effect.key);
-            // Expiry changes only bit 0 of a fingerprint. It does not make an effect late, because effects are applied
-            // at the transaction's time.
-            let now = keys.exact_fingerprint(name);
-            !is_as_it_was(prepared.fingerprint, now) && prepared.fingerprint ^ now != 1
-        };
-        let late: Vec<bool> = intent.effects.iter().map(is_late).collect();
-        let effects = || intent.effects.iter().zip(late.iter().copied());
-        load(
-            &mut keys,
-            effects().map(|(prepared, is_late)| (&prepared.effect, is_late)),
-        )?;
-        let receipt = self.receipt(one, &intent);
-        // A pause after this check must not give a prompt apply late timestamps.
-        keys.pin_timestamps();
-        let began = keys.tick();
-        let age_ms = began.wall().0.saturating_sub(intent.hlc.wall().0);
-        let is_recent = age_ms <= PROMPT_MS + 3 * self.view.round_trip_ms();
-        let is_first = is_seated && has_lease && !receipt.is_permanent;
-        let reserved = self.reserved(&intent);
-        let resolution = Resolution {
-            receipt,
-            prepared: intent.hlc,
-            began,
-            is_prompt: is_first && is_recent,
-            reserved,
-            uses_reserved: is_first && keys.may_use_reserved(intent.hlc.next()),
-        };
-        self.pin(partition, std::iter::empty());
-        one.releases = true;
-        let effects = effects().map(|(prepared, is_late)| {
-            let applier = if is_late {
-                Applier::late(self.node, &prepared.history, resolution)
-            } else {
-                Applier::unchanged(resolution)
-            };
-            (&prepared.effect, applier)
-        });
-        let replies = apply_effects(
-            (self.node, self.stats),
-            (keys, room),
-            effects,
-            intent.now,
-            |keys| {
-                if let Err(refusal) = self.drop_intent(keys, partition) {
-                    tracing::error!(%refusal, "failed to remove the intent of a transaction");
-                }
-                self.replicate(keys, hook);
-            },
-        );
-        Ok(Answer::Done { replies })
-    }
-
-    /// The dots that an intent has reserved. A seat of an older release reserves none.
-    fn reserved(&self, intent: &Intent) -> Option<Mint> {
-        let is_reserved = self.view.supports(Capability::RevocablePops)
-            && !is_planted(Wrong::AppliesAreConcurrent)
-            && !is_planted(Wrong::LateApplyIsANewWrite);
-        let (interval_from, last) = intent.reserved().filter(|_| is_reserved)?;
-        let dot = Dot::new(self.node.intern_actor(intent.actor).ok()?, last);
-        Some(Mint { dot, interval_from })
-    }
-
-    /// Reads the ledger and the keys of an intent whose locks have no lease any more. Asks N − W + 1 owners, or all
-    /// reachable ones if they are fewer. This node may have lost its seat without knowing it. It then learns that its
-    /// successor has applied the intent.
-    fn read_replicas(
-        &self,
-        keys: &mut Locked<'_>,
-        hook: &mut Hook<'_>,
-        partition: PartitionId,
-        intent: &Intent,
-    ) {
-        let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
-        let written = intent.effects.iter().map(|one| &one.effect.key);
-        // A seated node reaches W owners. So this lowers the quorum only if 2W ≤ N, where availability comes first.
-        let reachable = self.view.owners_up(self.view.route(partition)) as u8;
-        let quorum = (self.view.n.saturating_sub(self.view.w) + 1).min(reachable);
-        hook.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
-    }
-
-    /// Creates the receipt that keeps an intent's increments from counting twice. It is permanent if another node can
-    /// have applied the intent: this process did not prepare it, or the seat has been claimed since. Otherwise it is
-    /// needed only until this write is confirmed, after which no other node will apply the intent.
-    fn receipt(&self, one: &mut Participant, intent: &Intent) -> Receipt {
-        let tenure = Tenure::of(self.view, one.partition);
-        let receipt = Receipt {
-            intent: IntentId::new(intent.actor, intent.hlc),
-            is_permanent: intent.actor != own_actor(&self.node.keyspace)
-                || tenure.epoch.hlc > intent.hlc,
-        };
-        if !receipt.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
-            self.node.keyspace.unconfirmed.insert(receipt.intent);
-            one.unconfirmed = Some((receipt.intent, intent.hlc, tenure));
-        }
-        receipt
-    }
-
-    fn drop_intent(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Result<(), Refusal> {
-        self.node
-            .keyspace
-            .reservations
-            .release((partition, self.id()));
-        Ledger::new(keys, partition).remove(&[Field::Intent { id: self.id() }])
     }
 }
 

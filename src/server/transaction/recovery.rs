@@ -44,7 +44,6 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
         if !recovery.borrow().is_urgent() {
             let _ = tokio::time::timeout(SWEEP, transactions.orphaned.notified()).await;
         }
-        node.keyspace.reservations.note_sweep();
         let now = MonoMs(node.mono_ms());
         if node
             .view

@@ -3,6 +3,7 @@
 
 mod excerpts;
 mod field_expiry;
+mod intents;
 mod load_sizes;
 mod snapshots;
 mod streams;

@@ -1,5 +1,6 @@
 //! Commands on copies, with their effects applied, must do what they do in place.
 
+mod deltas;
 mod field_expiry;
 mod replica;
 mod streams;
@@ -83,7 +84,7 @@ fn apply(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usize) -> Appli
         (keys, &mut room),
         effects,
         now,
-        |_| {},
+        |_, _| {},
     );
 }
 
@@ -100,11 +101,10 @@ fn resolution(bench: &Bench, is_permanent: bool) -> Resolution {
         prepared,
         began: keyspace.tick(bench.node.clock.wall()),
         is_prompt: !is_permanent,
-        reserved: None,
-        uses_reserved: false,
     }
 }
 
+/// Commits through a legacy intent.
 fn transact(bench: &mut Bench, commands: &[Vec<&str>], is_permanent: bool) -> Vec<String> {
     let resolution = resolution(bench, is_permanent);
     let jobs = [job(bench, commands)];
@@ -373,8 +373,6 @@ fn prepare(
             receipt,
             began: node.keyspace.clock.last(),
             is_prompt: false,
-            reserved: None,
-            uses_reserved: false,
             ..first
         };
         apply(bench, &effects, |at| {

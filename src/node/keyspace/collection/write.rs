@@ -13,10 +13,7 @@ mod begin;
 mod deadline;
 mod delta;
 mod fields;
-mod reserved;
 mod stream;
-
-use std::ops::Range;
 
 use smallvec::SmallVec;
 
@@ -70,8 +67,6 @@ pub struct Change<'c, 'a> {
     last: Hlc,
     /// The timestamp of this write's first dot.
     first: Option<Hlc>,
-    /// Timestamps that a transaction's intent has reserved. New dots use them up before they use the clock.
-    reserved: Range<u64>,
 }
 
 impl Change<'_, '_> {
@@ -118,8 +113,6 @@ impl Change<'_, '_> {
         }
         let hlc = if is_planted(Wrong::CellsShareADot) && self.last > Hlc(0) {
             self.last
-        } else if let Some(reserved) = self.reserved.next() {
-            Hlc(reserved)
         } else {
             self.locked.tick()
         };

@@ -131,7 +131,7 @@ impl Locked<'_> {
         let space = self.partition(place.partition).space(self.database);
         let found = space.and_then(|space| space.table.get(place.token, key));
         let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
-            let begins = self.may_extend(place.partition, false);
+            let begins = self.may_extend(place, key, false);
             let is_plain = begins && self.policy_expiry(key).is_none();
             return Ok(if is_plain {
                 Found::Nothing
@@ -143,7 +143,7 @@ impl Locked<'_> {
             Peek::Simple(simple)
                 if simple.value.is_some()
                     && simple.expiry.is_none_or(|at| self.now < at)
-                    && self.may_extend(place.partition, found.is(entry::MINE))
+                    && self.may_extend(place, key, found.is(entry::MINE))
                     && simple.dot.actor == self.keyspace.actor() =>
             {
                 Found::Ours(simple)

@@ -36,7 +36,7 @@ pub(crate) struct Retirement {
     pub(crate) uncovered: Mutex<Floor>,
     /// The incoming connections, oldest first, each with the signal that closes it.
     connected: Mutex<Vec<(NodeId, Actor, Arc<Notify>)>>,
-    /// The number of records restored from backups. A change makes a running round fail.
+    /// The number of restored records and of intents merged for other actors. A change makes a running round fail.
     restored: AtomicU64,
 }
 
@@ -80,7 +80,8 @@ impl Retirement {
         are_current.then(|| latest.into_values().collect())
     }
 
-    /// Counts a record from a backup. More writes of its actors may follow.
+    /// Counts old dots that enter the records: from a backup, or from another actor's intent.
+    /// More writes of its actors may follow.
     pub(in crate::node) fn note_restored(&self) {
         self.restored.fetch_add(1, Relaxed);
     }
@@ -98,15 +99,16 @@ impl Retirement {
 }
 
 impl Node {
-    /// This node's answer to a census. Returns `None` if the node has lost writes, evicts keys, or is still closing old
-    /// connections.
+    /// This node's answer to a census. Returns `None` if the node has lost writes, evicts keys, is still closing old
+    /// connections, or cannot read a ledger now.
     pub(crate) fn presence(&self) -> Option<Presence> {
         let keyspace = &self.keyspace;
         if keyspace.is_forgetful() || keyspace.eviction.is_on() {
             return None;
         }
         let retirement = &keyspace.floors.retirement;
-        let connected = retirement.connected_actors()?;
+        let mut connected = retirement.connected_actors()?;
+        connected.extend(self.actors_with_intents()?);
         let actor = keyspace.actors.lock().actor(keyspace.actor())?;
         Some(Presence {
             actor,

@@ -105,7 +105,7 @@ impl Durable {
         }
         let own = self
             .keyspace
-            .own_floors(moment.at, self.keyspace.partition_ids());
+            .own_floors(moment, self.keyspace.partition_ids());
         if !own.is_empty() {
             self.log_floors(&own)?;
         }

@@ -7,6 +7,7 @@
 //! Invariant: a change is added to the batch under the same lock as it is applied to the memtable. From then until its
 //! group is logged, the batch's counter is odd.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use super::batch::Stage;
 use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::Keyspace;
-use crate::types::Hlc;
+use crate::types::{Hlc, PartitionId};
 
 /// The group counter of one write batch. It is odd while a group is open.
 #[derive(Clone, Debug, Default)]
@@ -71,17 +72,26 @@ impl Staged {
     }
 }
 
+/// For each partition with reserved dots, a time that precedes them.
+pub(in crate::node) type FloorLimits = BTreeMap<PartitionId, Hlc>;
+
 /// A point in time, with the groups that were still open then.
 #[derive(Debug, Default)]
 pub struct Moment {
-    /// All of this node's writes up to this timestamp were in the memtable.
+    /// All of this node's writes up to this timestamp were in the memtable, except for those in intents.
     pub at: Hlc,
+    pub(in crate::node) limits: FloorLimits,
     /// The number of groups opened so far.
     pub groups: u64,
     under_way: Vec<(Groups, u64)>,
 }
 
 impl Moment {
+    /// The time up to which the memtable had all of this node's writes, in every partition.
+    pub(crate) fn complete_until(&self) -> Hlc {
+        self.limits.values().copied().fold(self.at, Hlc::min)
+    }
+
     /// Whether all groups that were open have been logged.
     pub fn is_logged(&self) -> bool {
         let is_over =
@@ -113,30 +123,33 @@ impl Keyspace {
 
     /// The current moment. The caller must hold no partition lock.
     pub fn moment(&self) -> Moment {
-        let at = self.reservations.seal(self.clock.last());
+        let at = self.clock.last();
         // A write with an earlier timestamp is in its batch by the time its lock is released.
-        self.partition_ids().for_each(|id| drop(self.lock(id)));
-        self.moment_at(at)
+        let limit = |id| Some((id, self.lock(id).reservations.floor_limit()?));
+        self.moment_at(at, self.partition_ids().filter_map(limit).collect())
     }
 
     /// Like [`Self::moment`], but returns `None` instead of waiting for a long script.
     pub(crate) fn moment_unless_busy(&self) -> Option<Moment> {
-        let at = self.reservations.seal(self.clock.last());
-        let is_free = self
-            .partition_ids()
-            .all(|id| self.lock_unless_busy(id).is_ok());
-        is_free.then(|| self.moment_at(at))
+        let at = self.clock.last();
+        let mut limits = FloorLimits::new();
+        for id in self.partition_ids() {
+            let limit = self.lock_unless_busy(id).ok()?.reservations.floor_limit();
+            limits.extend(limit.map(|limit| (id, limit)));
+        }
+        Some(self.moment_at(at, limits))
     }
 
     /// The groups that are open now. They include every change that the caller has seen.
     pub(crate) fn open_groups(&self) -> Moment {
-        self.moment_at(Hlc(0))
+        self.moment_at(Hlc(0), FloorLimits::new())
     }
 
-    fn moment_at(&self, at: Hlc) -> Moment {
+    fn moment_at(&self, at: Hlc, limits: FloorLimits) -> Moment {
         let (groups, under_way) = self.staged.under_way();
         Moment {
             at,
+            limits,
             groups,
             under_way,
         }

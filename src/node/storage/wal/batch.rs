@@ -13,7 +13,7 @@ use crate::node::keyspace::events::Event;
 use crate::node::keyspace::large_values::{Ahead, LeftOut};
 use crate::node::keyspace::write::patch::{LONG_BYTES, Parts, Patched};
 use crate::node::replication::outbox::{Fanout, Named};
-use crate::node::transaction::Draft;
+use crate::node::transaction::{Captured, Draft};
 use crate::resp::OwnedArgv;
 use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
@@ -93,6 +93,8 @@ pub struct Stage {
     pub fanout: Option<Box<Fanout>>,
     /// Set while commands run on a transaction's copies.
     pub(crate) draft: Option<Box<Draft>>,
+    /// Set during the dry run of an intent. It gets the writes in place of the log and the replicas.
+    pub(in crate::node) captured: Option<Box<Captured>>,
 }
 
 impl Stage {
@@ -127,6 +129,7 @@ impl Stage {
             minted_by: None,
             fanout: None,
             draft: None,
+            captured: None,
         }
     }
 
@@ -176,6 +179,9 @@ impl Stage {
             token,
             key,
         };
+        if let Some(captured) = &mut self.captured {
+            return captured.push((database, token, key), Shape::Record(record), at);
+        }
         self.notices.written(database, key, at);
         if record.len() >= LONG_BYTES && self.patched(named, record, change, at) {
             return;
@@ -208,6 +214,9 @@ impl Stage {
             token,
             key,
         };
+        if let Some(captured) = &mut self.captured {
+            return captured.push((database, token, key), Shape::Record(record), at);
+        }
         self.notices.written(database, key, at);
         if self.patched(named, record, change, at) {
             return;
@@ -270,6 +279,9 @@ impl Stage {
             }
             Shape::Delta(delta) => delta,
         };
+        if let Some(captured) = &mut self.captured {
+            return captured.push((database, token, key), shape, at);
+        }
         self.notices.written(database, key, at);
         self.writes += 1;
         if let Some(fanout) = &mut self.fanout {
@@ -312,6 +324,12 @@ impl Stage {
         }
     }
 
+    /// Like [`Self::fan_out`], in the middle of a command. Returns the previous setting.
+    pub(in crate::node) fn set_replicating(&mut self, on: bool) -> bool {
+        let fanout = self.fanout.as_mut();
+        fanout.is_some_and(|fanout| std::mem::replace(&mut fanout.on, on))
+    }
+
     /// Sets whether the following writes have an explicit context, so that they must not be restamped.
     pub(in crate::node) fn exact(&mut self, exact: bool) {
         if let Some(fanout) = &mut self.fanout {
@@ -321,6 +339,9 @@ impl Stage {
 
     /// Adds an entry that is not a local record, such as a hint or a missed key.
     pub fn own(&mut self, kind: EntryKind, bytes: &[u8]) {
+        if self.captured.is_some() {
+            return;
+        }
         self.writes += 1;
         if self.logged {
             append_opaque(&mut self.log, kind, bytes);
@@ -328,10 +349,10 @@ impl Stage {
         }
     }
 
-    /// Whether changes have a consumer: the log, other nodes or a transaction's draft.
+    /// Whether changes have a consumer: the log, other nodes, or a transaction's draft or dry run.
     #[inline]
     pub(in crate::node) fn is_heard(&self) -> bool {
-        self.logged || self.is_writing() || self.draft.is_some()
+        self.logged || self.is_writing() || self.draft.is_some() || self.captured.is_some()
     }
 
     /// Whether changes are currently replicated.

@@ -39,12 +39,28 @@ pub(in crate::record::collection) struct Unloaded {
     /// A flush marker covers some unloaded cells, or some fail to decode. The collection must be fully loaded before
     /// use.
     is_doubtful: bool,
+    /// False in an [extract](Collection::extract) of a fully loaded collection.
+    is_on_disk: bool,
 }
 
 /// The logical size of an entry of `absent`, excluding the name.
 const ABSENT_BYTES: usize = 64;
 
 impl Unloaded {
+    fn new(counts: SmallVec<[(Kind, u64); 1]>, landmarks: Landmarks, serial: u64) -> Self {
+        Self {
+            counts,
+            absent: BTreeSet::new(),
+            known: LoadedRanges::default(),
+            scores: LoadedScores::default(),
+            landmarks,
+            deck: Deck::new(serial),
+            serial,
+            is_doubtful: false,
+            is_on_disk: true,
+        }
+    }
+
     pub(in crate::record::collection) fn count(&self, kind: Kind) -> u64 {
         let found = self.counts.iter().find(|(of, _)| *of == kind);
         found.map_or(0, |(_, count)| *count)
@@ -96,17 +112,38 @@ impl Collection {
         collection.field_index = field_index;
         collection.digest = digest;
         collection.bytes += landmarks.bytes();
-        collection.rest = Some(Box::new(Unloaded {
-            counts,
-            absent: BTreeSet::new(),
-            known: LoadedRanges::default(),
-            scores: LoadedScores::default(),
-            landmarks,
-            deck: Deck::new(serial),
-            serial,
-            is_doubtful: false,
-        }));
+        collection.rest = Some(Box::new(Unloaded::new(counts, landmarks, serial)));
         Some(collection)
+    }
+
+    /// A partly loaded copy that has the header and the named elements, with their versions. Writes to those elements
+    /// give the same deltas as on the collection itself. The elements must be loaded, or known to be missing.
+    pub(crate) fn extract(&self, names: &[(Kind, &[u8])]) -> Self {
+        let mut copy = Self::new(self.clock.clone(), self.generation, self.element_key);
+        for cell in &self.single {
+            copy.set_single(cell.kind, cell.versions.clone());
+        }
+        for (kind, name) in names {
+            if let Some(element) = self.element(*kind, name) {
+                copy.place((*kind, false), element.clone(), |_| {});
+            }
+        }
+        let left_out = |kind| (kind, (self.count(kind) - copy.count(kind)) as u64);
+        let mut rest = Unloaded::new(
+            self.kinds().map(left_out).collect(),
+            Landmarks::default(),
+            0,
+        );
+        rest.is_on_disk = self.is_partial();
+        copy.rest = Some(Box::new(rest));
+        copy.digest.clone_from(&self.digest);
+        copy
+    }
+
+    /// Like [`Self::is_partial`], but an extract answers for the collection that it was taken from.
+    #[inline]
+    pub(in crate::record::collection) fn has_cells_on_disk(&self) -> bool {
+        self.rest.as_ref().is_some_and(|rest| rest.is_on_disk) && self.is_partial()
     }
 
     /// Whether some cells are only on disk.

@@ -92,6 +92,6 @@ impl Collection {
     /// Whether its elements of this kind keep their insertion order.
     #[inline]
     pub(crate) fn keeps_order(&self, kind: Kind) -> bool {
-        kind == Kind::Hash && self.count(kind) <= PACKED_FIELDS_MAX && !self.is_partial()
+        kind == Kind::Hash && self.count(kind) <= PACKED_FIELDS_MAX && !self.has_cells_on_disk()
     }
 }

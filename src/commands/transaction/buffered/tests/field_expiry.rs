@@ -19,7 +19,7 @@ fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
             let lines = [(); 4].map(|()| by_chance(among, &mut chance));
             let lines = lines.each_ref().map(String::as_str);
             assert_eq!(
-                transact(&mut seat, &split(&lines), false),
+                deltas::commit(&mut seat, &split(&lines)),
                 lines.map(|line| model.run(line)),
                 "{lines:?}"
             );
@@ -27,7 +27,7 @@ fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
             model.pass(30);
             seat.reclaim_fields();
         }
-        transact(&mut seat, &split(&["COPY h copy"]), false);
+        deltas::commit(&mut seat, &split(&["COPY h copy"]));
         let expected = model.run(&all_ttls("h", fields));
         seat.check(&[
             (&all_ttls("h", fields), &expected),

@@ -19,7 +19,7 @@ fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
             let lines = [(); 3].map(|()| by_chance(length, &mut chance));
             let lines = lines.each_ref().map(String::as_str);
             assert_eq!(
-                transact(&mut seat, &split(&lines), false),
+                deltas::commit(&mut seat, &split(&lines)),
                 lines.map(|line| model.run(line)),
                 "{lines:?}"
             );
@@ -36,7 +36,7 @@ fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
 fn transactions_continue_the_run_of_the_seat() {
     let mut seat = filled(100);
     for _ in 0..3 {
-        transact(&mut seat, &split(&["XADD x * f v", "XADD x * f v"]), false);
+        deltas::commit(&mut seat, &split(&["XADD x * f v", "XADD x * f v"]));
         seat.run("XADD x * f v");
     }
     let mut keys = lock(&seat.node.keyspace, seat.node.clock.wall(), &mut seat.stage);

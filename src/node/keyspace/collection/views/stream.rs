@@ -30,7 +30,7 @@ impl Locked<'_> {
             .filter(|it| it.count(Kind::Stream) > 0)?;
         let space = self.partition(place.partition).space(self.database)?;
         let mine = space.table.get(place.token, key)?.is(entry::MINE);
-        let extend = self.may_extend(place.partition, mine);
+        let extend = self.may_extend(place, key, mine);
         Some(self.writer_of((place, stream), owner, extend))
     }
 
@@ -64,7 +64,8 @@ impl Locked<'_> {
             };
             is_alone
                 || self.keyspace.is_forgetful()
-                || self.may_extend(place.partition, false)
+                || self.has_kept_own_writes(place.partition, false)
+                    && self.last_reserved(place).is_none()
                 || extend && is_unbroken()
         };
         let runs = Stream(stream).runs().into_iter().flatten();

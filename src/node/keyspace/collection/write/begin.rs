@@ -47,6 +47,7 @@ impl<'a> Locked<'a> {
         let (used, logged) = (self.used, self.stage.logged);
         let place = self.place(key);
         self.changing(place, key);
+        let is_behind = self.is_behind_reserved(place, key);
         let (database, now, keyspace) = (self.database, self.now, self.keyspace);
         let space = self.partition_mut(place.partition).space_mut(database);
         space.preserve(place.token, key);
@@ -74,7 +75,7 @@ impl<'a> Locked<'a> {
             expired: is_there && live.is_none(),
             is_noted: is_noted && live.is_some(),
             live,
-            extend: self.may_extend(place.partition, mine),
+            extend: !is_behind && self.has_kept_own_writes(place.partition, mine),
         })
     }
 
@@ -118,7 +119,6 @@ impl<'c, 'a> Change<'c, 'a> {
             owes_mint: false,
             last: Hlc(0),
             first: None,
-            reserved: 0..0,
             locked,
         }
     }

@@ -1,0 +1,83 @@
+//! Prepares and merges the intents of a transaction on test nodes, without a ledger.
+
+use std::collections::BTreeMap;
+
+use super::Bench;
+use crate::commands::{ReplayRoom, apply_effects};
+use crate::node::Locked;
+use crate::node::transaction::{Applier, DryRun, Effect, Unmerged, merge_deltas, new_owner};
+use crate::protocol::transaction::TransactionId;
+use crate::protocol::transaction::deltas::Deltas;
+use crate::types::{Database, Hlc, PartitionId};
+
+/// A prepared transaction.
+pub(in crate::commands) struct Intents {
+    pub(in crate::commands) id: TransactionId,
+    pub(in crate::commands) all: Vec<(PartitionId, Deltas)>,
+    pub(in crate::commands) replies: Vec<String>,
+}
+
+impl Intents {
+    pub(in crate::commands) fn of(bench: &mut Bench, effects: Vec<Effect>) -> Self {
+        let (node, mut grouped) = (&*bench.node, BTreeMap::<PartitionId, Vec<Effect>>::new());
+        for effect in effects {
+            let at = node.keyspace.partition_of(&effect.key.name);
+            grouped.entry(at).or_default().push(effect);
+        }
+        let (id, now, mut all) = (new_owner(node, Hlc(1)).id, node.clock.wall(), Vec::new());
+        for (at, effects) in grouped {
+            let mut room = ReplayRoom::default();
+            let mut keys = Locked::new(&node.keyspace, Database(0), now, &mut bench.stage);
+            keys.lock_all();
+            let run = DryRun::begin(&mut keys, at, &effects, now);
+            let deltas = apply_effects(
+                (node, &bench.stats),
+                (keys, &mut room),
+                effects.iter().map(|it| (it, Applier::DIRECT)),
+                now,
+                |keys, replies| run.finish(keys, (id, None), replies),
+            );
+            all.push((at, deltas));
+        }
+        Self {
+            id,
+            all,
+            replies: Vec::new(),
+        }
+    }
+
+    pub(in crate::commands) fn try_merge(&self, bench: &mut Bench) -> Result<(), Unmerged> {
+        let mut keys = Locked::new(
+            &bench.node.keyspace,
+            Database(0),
+            bench.node.clock.wall(),
+            &mut bench.stage,
+        );
+        keys.lock_all();
+        for (at, deltas) in &self.all {
+            merge_deltas(
+                &bench.node,
+                &mut keys,
+                (*at, self.id),
+                &mut deltas.clone(),
+                true,
+            )?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::commands) fn merge(&self, bench: &mut Bench) {
+        self.try_merge(bench).unwrap();
+    }
+
+    pub(in crate::commands) fn abort(&self, bench: &Bench) {
+        for (at, _) in &self.all {
+            bench.node.keyspace.end_reservations(&[(*at, self.id)]);
+        }
+    }
+
+    pub(in crate::commands) fn bytes(&self) -> usize {
+        let writes = self.all.iter().flat_map(|(_, deltas)| &deltas.writes);
+        writes.map(|write| write.bytes.len()).sum()
+    }
+}

@@ -1,0 +1,213 @@
+//! Turns a transaction's effects into finished deltas, without changing a key.
+//!
+//! For the length of a *dry run*, copies of the written keys take the place of the partition's memtable. The ordinary
+//! write path runs on them, with the node's real actor, clock and floor. The write batch collects the resulting records
+//! and deltas instead of logging and sending them. The partition stays locked, so no other thread sees the copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::reservations::Reservation;
+use super::select;
+use crate::node::Locked;
+use crate::node::backup::portable;
+use crate::node::keyspace::partition::Space;
+use crate::node::storage::wal::batch::Shape;
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::deltas::{Deltas, Write};
+use crate::protocol::transaction::effect::Effect;
+use crate::protocol::transaction::message::Replies;
+use crate::protocol::transaction::{Key, LockId, TransactionId};
+use crate::record::collection::delta::Delta;
+use crate::record::{self, Record};
+use crate::store::table::{Content, Entry, entry};
+use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, Token, WallMs};
+
+/// An intent lists an actor table up to this length whole, which is cheaper than finding the actors that it uses.
+const FEW_ACTORS: usize = 8;
+
+/// What a write batch collects during a dry run.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Captured {
+    writes: Vec<Write>,
+    /// The last dot of each key.
+    keys: BTreeMap<LockId, Hlc>,
+}
+
+impl Captured {
+    #[cold]
+    pub(in crate::node) fn push(
+        &mut self,
+        (database, token, key): (Database, Token, &[u8]),
+        shape: Shape<'_>,
+        at: Hlc,
+    ) {
+        let (Shape::Delta(bytes) | Shape::Record(bytes)) = shape;
+        self.keys.insert(LockId { database, token }, at);
+        self.writes.push(Write {
+            key: Key::new(database, key),
+            is_delta: matches!(shape, Shape::Delta(_)),
+            is_silent: false,
+            bytes: bytes.into(),
+        });
+    }
+
+    /// The last write has changed nothing that a client can see.
+    pub(in crate::node) fn silence_last(&mut self) {
+        if let Some(write) = self.writes.last_mut() {
+            write.is_silent = true;
+        }
+    }
+}
+
+/// The real state that a dry run has set aside.
+#[derive(Debug)]
+#[must_use = "`finish` must put the memtable back before the partition is unlocked"]
+pub(crate) struct DryRun {
+    partition: PartitionId,
+    /// A hybrid time before all dots of the run.
+    began: Hlc,
+    spaces: Vec<(Database, Space)>,
+    is_complete: bool,
+    is_replicating: bool,
+    /// The write batch's changes to the table bytes and the dirty bytes.
+    sums: (isize, isize),
+}
+
+impl DryRun {
+    /// Swaps in copies of the effects' keys. The elements that they touch must be loaded. `then` is the transaction's
+    /// clock reading.
+    pub(crate) fn begin(
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+        effects: &[Effect],
+        then: WallMs,
+    ) -> Self {
+        let (now, mut spaces) = (keys.now, Vec::<(Database, Space)>::with_capacity(1));
+        // Only a key with a replayed command has several effects. That command needs all of the key, so it goes first.
+        let replays = effects.iter().filter(|it| it.replays());
+        for effect in replays.chain(effects) {
+            let database = effect.key.database;
+            keys.now = effect.time(then, now);
+            if let Some((_, copies)) = spaces.iter_mut().find(|it| it.0 == database) {
+                copy_key(keys, effect, copies);
+            } else {
+                let mut copies = Space::default();
+                copy_key(keys, effect, &mut copies);
+                spaces.push((database, copies));
+            }
+        }
+        keys.now = now;
+        keys.stage.captured = Some(Box::default());
+        let mut run = Self {
+            partition,
+            began: keys.tick(),
+            spaces,
+            is_complete: true,
+            is_replicating: false,
+            sums: (0, 0),
+        };
+        run.swap(keys);
+        run
+    }
+
+    /// Puts the real keys back, reserves the dots of the writes, and returns the writes. `epoch` is this node's epoch
+    /// if it is seated.
+    pub(crate) fn finish(
+        mut self,
+        keys: &mut Locked<'_>,
+        (id, epoch): (TransactionId, Option<Epoch>),
+        replies: Replies,
+    ) -> Deltas {
+        self.swap(keys);
+        let captured = *keys.stage.captured.take().unwrap_or_default();
+        let reservation = Reservation {
+            id,
+            prepared: self.began,
+            epoch,
+            keys: captured.keys,
+        };
+        keys.partition_mut(self.partition)
+            .reservations
+            .insert(reservation);
+        keys.prepared(id, self.began, &captured.writes);
+        Deltas {
+            actors: actors_of(keys, &captured.writes),
+            writes: captured.writes,
+            replies,
+        }
+    }
+
+    fn swap(&mut self, keys: &mut Locked<'_>) {
+        let partition = keys.partition_mut(self.partition);
+        for (database, space) in &mut self.spaces {
+            std::mem::swap(partition.space_mut(*database), space);
+        }
+        std::mem::swap(&mut partition.complete, &mut self.is_complete);
+        std::mem::swap(&mut keys.stage.table_bytes, &mut self.sums.0);
+        std::mem::swap(&mut keys.stage.dirty_bytes, &mut self.sums.1);
+        self.is_replicating = keys.stage.set_replicating(self.is_replicating);
+    }
+}
+
+/// Copies what an effect needs of its key, unless `copies` has the key already.
+fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space) {
+    let name = select(keys, &effect.key);
+    let place = keys.place(name);
+    let space = keys.partition(place.partition).space(keys.database);
+    let found = space.and_then(|space| space.table.get(place.token, name));
+    let Some(found) = found.filter(|_| copies.table.get(place.token, name).is_none()) else {
+        return;
+    };
+    let state = found.state() & !entry::DIRTY;
+    let holding =
+        |bytes: &[u8]| Entry::new(name, state, bytes.len(), |to| to.copy_from_slice(bytes));
+    let copy = if let Some(tree) = keys.tree_at(place, name) {
+        // In these cases the write depends on elements that it does not name.
+        let needs_all = effect.replays()
+            || !tree.has_elements_alone()
+            || tree.has_only_expired_fields(keys.now)
+            || keys.outlives_its_deadline(tree);
+        let copy = if needs_all {
+            tree.clone()
+        } else {
+            tree.extract(&effect.elements())
+        };
+        holding(&record::collection_mark(
+            copies.collections.add(Box::new(copy)),
+        ))
+    } else if let Some(shared) = found.shared() {
+        Entry::holding(
+            name,
+            state,
+            Content::<fn(&mut [u8])>::Shared(shared.clone()),
+        )
+    } else {
+        holding(found.record())
+    };
+    copies.table.insert(place.token, copy);
+}
+
+/// The record that a write leaves on an empty replica.
+pub(in crate::node) fn record_of(write: &Write) -> Option<Record> {
+    if write.is_delta {
+        let Delta { history, cells } = Delta::decode(&write.bytes).ok()?;
+        Some(Record::from_parts(history, cells))
+    } else {
+        record::decode(&write.bytes).ok()
+    }
+}
+
+/// The entries of this node's actor table that the writes may use. The whole table grows with every restart.
+fn actors_of(keys: &Locked<'_>, writes: &[Write]) -> Vec<(u64, Actor)> {
+    let keyspace = keys.keyspace();
+    if keyspace.actors_met() <= FEW_ACTORS {
+        let table = keyspace.actors.lock();
+        return (0..).zip(table.entries().iter().copied()).collect();
+    }
+    let records = writes.iter().filter_map(record_of);
+    let used: BTreeSet<ActorIndex> = records.flat_map(|it| portable::named(&it)).collect();
+    let table = keyspace.actors.lock();
+    used.into_iter()
+        .filter_map(|index| Some((u64::from(index.0), table.actor(index)?)))
+        .collect()
+}

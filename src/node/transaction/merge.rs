@@ -1,0 +1,148 @@
+//! Merges the deltas of a committed intent, and sends them to the replicas.
+//!
+//! They take the path of any replicated write. So a second merge changes nothing, on whichever node it happens, and a
+//! late one is a concurrent write.
+
+use std::collections::BTreeSet;
+
+use super::select;
+use crate::node::keyspace::merge::{translated_delta, translated_record};
+use crate::node::replication::outbox::Named;
+use crate::node::sim_hooks::observer;
+use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed};
+use crate::protocol::transaction::deltas::{Deltas, Write};
+use crate::protocol::transaction::{Key, TransactionId};
+use crate::record::CodecError;
+use crate::store::table::entry;
+use crate::types::{ActorIndex, PartitionId};
+
+/// A greater actor index can only come from a damaged intent.
+const ACTOR_INDEX_MAX: u64 = 1 << 24;
+
+/// Why some deltas were not merged. The caller keeps the intent, and may try all of them again.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unmerged {
+    #[error("keys must be loaded first")]
+    Cold(BTreeSet<Key>),
+    #[error("ERR a committed transaction cannot be applied: {0}")]
+    Damaged(#[from] NotAbsorbed),
+    #[error("{0}")]
+    Unlogged(&'static str),
+}
+
+/// Merges and replicates the deltas, and ends their reservation. `is_isolated` says that the transaction has held its
+/// locks here since the prepare.
+pub(crate) fn merge_deltas(
+    node: &Node,
+    keys: &mut Locked<'_>,
+    (partition, id): (PartitionId, TransactionId),
+    deltas: &mut Deltas,
+    is_isolated: bool,
+) -> Result<(), Unmerged> {
+    let actors = localize(node, deltas)?;
+    let is_replicating = keys.stage.set_replicating(false);
+    let mut cold = BTreeSet::new();
+    let merged: Result<(), NotAbsorbed> = deltas.writes.iter().try_for_each(|write| {
+        observer::committed(id, &write.key);
+        if !cold.contains(&write.key) && merge(keys, write, &actors, is_isolated)? == Absorbed::Cold
+        {
+            cold.insert(write.key.clone());
+        }
+        Ok(())
+    });
+    keys.stage.set_replicating(is_replicating);
+    merged?;
+    if !cold.is_empty() {
+        return Err(Unmerged::Cold(cold));
+    }
+    let held = keys.partition_mut(partition);
+    let reservation = held.reservations.take(id);
+    if reservation.is_none() {
+        node.keyspace.floors.retirement.note_restored();
+    }
+    // As after any local write, the next one may extend its interval, unless a later write may have been dropped.
+    let is_mine = reservation.is_some_and(|it| held.last_dropped <= Some(it.prepared));
+    // A restamp would give a write a second dot.
+    keys.stage.exact(true);
+    for write in &deltas.writes {
+        replicate(keys, write, is_mine);
+    }
+    keys.stage.exact(false);
+    Ok(())
+}
+
+/// Rewrites the deltas with this node's actor indexes. Returns a table that maps each of those indexes to itself.
+fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerged> {
+    let (mut table, mut is_local, mut highest) = (Vec::new(), true, 0);
+    for (index, actor) in &mut deltas.actors {
+        if !(table.len() as u64..=ACTOR_INDEX_MAX).contains(index) {
+            return Err(NotAbsorbed::from(CodecError::NotCanonical).into());
+        }
+        let local = node.intern_actor(*actor).map_err(Unmerged::Unlogged)?;
+        // No write uses the indexes that the intent leaves out.
+        table.resize(*index as usize + 1, local);
+        is_local &= *index == u64::from(local.0);
+        (*index, highest) = (u64::from(local.0), local.0.max(highest));
+    }
+    deltas.actors.sort_unstable();
+    for write in deltas.writes.iter_mut().filter(|_| !is_local) {
+        write.bytes = if write.is_delta {
+            let mut bytes = Vec::new();
+            translated_delta(&write.bytes, &table)?.encode(&mut bytes);
+            bytes.into()
+        } else {
+            translated_record(&write.bytes, &table)?.into()
+        };
+    }
+    Ok((0..=highest).map(ActorIndex).collect())
+}
+
+fn merge(
+    keys: &mut Locked<'_>,
+    write: &Write,
+    actors: &[ActorIndex],
+    is_isolated: bool,
+) -> Result<Absorbed, NotAbsorbed> {
+    let key = select(keys, &write.key);
+    let incoming = Incoming {
+        place: keys.place(key),
+        key,
+        record: &write.bytes,
+        actors,
+    };
+    // Without the locks, a client may have removed the member that this write adds again.
+    let before = (write.is_silent && is_isolated).then(|| keys.before_write(key));
+    let absorbed = if write.is_delta {
+        keys.absorb_delta(&incoming)?
+    } else {
+        keys.absorb_at_once(&incoming)?
+    };
+    if let Some(before) = before.filter(|_| absorbed != Absorbed::Cold) {
+        keys.changed_nothing(key, before);
+    }
+    Ok(absorbed)
+}
+
+/// Sends a write even if this node had it already, because the replicas may not.
+fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
+    let key = select(keys, &write.key);
+    let (place, database) = (keys.place(key), keys.database);
+    let space = keys.partition_mut(place.partition).space_mut(database);
+    if is_mine
+        && let Some(found) = space.table.get_mut(place.token, key, false)
+        && !found.is(entry::ABSENT)
+    {
+        found.change_state(entry::MINE, 0);
+    }
+    let named = Named {
+        partition: place.partition,
+        database,
+        token: place.token,
+        key,
+    };
+    match &mut keys.stage.fanout {
+        Some(fanout) if write.is_delta => fanout.delta(named, &write.bytes),
+        Some(fanout) => fanout.record(named, &write.bytes),
+        None => {}
+    }
+}

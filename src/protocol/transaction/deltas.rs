@@ -1,0 +1,43 @@
+//! The finished writes of an intent: records and deltas with their dots, as a seat sends them to its replicas.
+//!
+//! Frozen by `tests/fixtures/intent_v2.hex`.
+
+use super::Key;
+use super::codec::wire_struct;
+use super::effect::Text;
+use super::message::Replies;
+use crate::types::Actor;
+
+/// One replicated write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Write {
+    pub(crate) key: Key,
+    /// `bytes` hold the delta of a collection. Otherwise they hold a whole record.
+    pub(crate) is_delta: bool,
+    /// It only writes existing members again, so WATCH and tracking clients must not notice it.
+    pub(crate) is_silent: bool,
+    pub(crate) bytes: Text,
+}
+
+wire_struct!(Write {
+    key,
+    is_delta,
+    is_silent,
+    bytes
+});
+
+/// All that a transaction writes in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Deltas {
+    /// The ID of each actor index in the writes. The indexes are those of the preparing node.
+    pub(crate) actors: Vec<(u64, Actor)>,
+    pub(crate) writes: Vec<Write>,
+    /// The replies of the commands that the preparing seat has replayed.
+    pub(crate) replies: Replies,
+}
+
+wire_struct!(Deltas {
+    actors,
+    writes,
+    replies
+});

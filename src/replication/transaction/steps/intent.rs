@@ -1,0 +1,233 @@
+//! The life of an intent at a seat: the prepare, and then its merge or its abort.
+//!
+//! Invariants:
+//!
+//! - Every seat that applies an intent merges the same deltas, so the transaction takes effect once.
+//! - A committed intent stays until its deltas have W within the seat's tenure. Repair moves keys one by one, so the
+//!   removal could otherwise reach the next seat without them.
+
+use super::{Seat, Tried, load};
+use crate::commands::{ReplayRoom, apply_effects};
+use crate::membership::Capability;
+use crate::node::transaction::{Applier, DryRun, Ledger, Unmerged, merge_deltas, own_actor};
+use crate::node::{Locked, Node, Refusal};
+use crate::protocol::transaction::ledger::{Field, Intent, Participants};
+use crate::protocol::transaction::message::{Answer, Replies, Terms, UNANSWERED, Writes};
+use crate::replication::route::Hook;
+use crate::replication::transaction::{Participant, Pending, SEAT_MOVING, Tenure};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{MonoMs, PartitionId};
+
+/// A write of a `Resolve` step that needs more work once it has W within the seat's tenure.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replication::transaction) enum Awaited {
+    /// The deltas. The seat then removes the intent.
+    Merge,
+    /// The removal of an aborted intent. The seat then ends its reservation.
+    Abort,
+}
+
+impl<'a> Seat<'a> {
+    /// Stores the validated writes in the ledger, as an intent.
+    pub(super) fn prepare(
+        &self,
+        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        hook: &mut Hook<'_>,
+        (partition, writes): (PartitionId, &mut Writes),
+        participants: &Participants,
+    ) -> Tried {
+        let (id, tenure) = (self.id(), Tenure::of(self.view, partition));
+        let mut intent = Intent {
+            locks: writes
+                .effects
+                .iter()
+                .map(|it| self.lock_id(&it.key))
+                .collect(),
+            participants: participants.clone(),
+            now: writes.now,
+            actor: own_actor(&self.node.keyspace),
+            hlc: keys.tick(),
+            needs_seat: tenure.is_seated,
+            effects: Vec::new(),
+            deltas: None,
+        };
+        if !self.prepares_deltas() {
+            match super::legacy::prepare(&mut keys, std::mem::take(&mut writes.effects)) {
+                Ok(effects) => intent.effects = effects,
+                Err(refusal) => return Ok(Answer::refused(&refusal)),
+            }
+            return Ok(self.store_intent(&mut keys, hook, partition, &intent));
+        }
+        load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
+        let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
+        let finish = |keys: &mut Locked<'_>, replies: Replies| {
+            let epoch = tenure.is_seated.then_some(tenure.epoch);
+            intent.deltas = Some(run.finish(keys, (id, epoch), replies));
+            self.store_intent(keys, hook, partition, &intent)
+        };
+        let effects = writes.effects.iter().map(|it| (it, Applier::DIRECT));
+        Ok(apply_effects(
+            (self.node, self.stats),
+            (keys, room),
+            effects,
+            writes.now,
+            finish,
+        ))
+    }
+
+    fn prepares_deltas(&self) -> bool {
+        // The last two are bugs of the legacy path.
+        let bugs = [
+            Wrong::IntentsHoldEffects,
+            Wrong::LateApplyIsANewWrite,
+            Wrong::ReceiptsAreIgnored,
+        ];
+        self.view.supports(Capability::DeltaIntents) && !bugs.into_iter().any(is_planted)
+    }
+
+    fn store_intent(
+        &self,
+        keys: &mut Locked<'_>,
+        hook: &mut Hook<'_>,
+        partition: PartitionId,
+        intent: &Intent,
+    ) -> Answer {
+        let id = self.id();
+        if let Err(refusal) = Ledger::new(keys, partition).put(Field::Intent { id }, intent) {
+            keys.cancel_reservation((partition, id));
+            return Answer::refused(&refusal);
+        }
+        self.replicate(keys, hook);
+        let is_seated = intent.needs_seat;
+        Answer::Prepared { is_seated }
+    }
+
+    /// Resolves a committed transaction. The step runs twice: it merges the deltas, and later removes the intent.
+    pub(super) fn apply(
+        &self,
+        one: &mut Participant,
+        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        hook: &mut Hook<'_>,
+        intent: Option<Intent>,
+    ) -> Tried {
+        let (partition, tenure) = (one.partition, Tenure::of(self.view, one.partition));
+        let (locks, id) = (&self.node.transactions.locks, (partition, self.id()));
+        if let Some(answer) = one.merged.take() {
+            if let Err(refusal) = self.drop_intent(&mut keys, partition) {
+                tracing::error!(%refusal, "failed to remove the intent of a transaction");
+            }
+            // The answer waits for no replica. A seat that still finds the intent has its deltas, whatever verdict it gets.
+            hook.wrote(&mut keys, Some(1), Some(0));
+            locks.release(id);
+            return Ok(answer);
+        }
+        let has_lease = locks.is_active(id, MonoMs(self.node.mono_ms()));
+        let may_apply = tenure.is_seated || is_planted(Wrong::LateApplyIsANewWrite);
+        let mut intent = match intent {
+            Some(intent) if may_apply || !intent.needs_seat => intent,
+            // A missing intent has been applied, unless this node may have missed it or still waits for the replicas.
+            None if tenure.is_seated && !self.terms.is_sloppy && !has_lease => {
+                return Ok(Answer::DONE);
+            }
+            _ => return Ok(Answer::retry(SEAT_MOVING)),
+        };
+        let Some(mut deltas) = intent.deltas.take() else {
+            return self.apply_legacy(one, (keys, room), hook, (&intent, has_lease));
+        };
+        match merge_deltas(self.node, &mut keys, id, &mut deltas, has_lease) {
+            Ok(()) => {}
+            Err(Unmerged::Cold(cold)) => {
+                let cold = cold.into_iter().map(|key| (key.database, key.name));
+                return Err(Pending::Load(cold.collect()));
+            }
+            Err(error) => {
+                tracing::error!(%error, "failed to merge the intent of a transaction");
+                return Ok(Answer::refused(&error));
+            }
+        }
+        self.pin(partition, std::iter::empty());
+        self.replicate(&mut keys, hook);
+        (one.tenure, one.awaited, one.releases) = (Some(tenure), Some(Awaited::Merge), true);
+        let replies = deltas.replies;
+        Ok(Answer::Done { replies })
+    }
+
+    /// Resolves an aborted transaction.
+    ///
+    /// The executor aborts only a transaction that has not committed. Recovery also gets "abort" for one that another
+    /// seat has applied, once its decision is deleted. So recovery ends the reservation only if W owners confirm that
+    /// there has been no other seat since the prepare.
+    pub(super) fn abort(
+        &self,
+        one: &mut Participant,
+        keys: &mut Locked<'_>,
+        hook: &mut Hook<'_>,
+    ) -> Answer {
+        let (partition, view) = (one.partition, self.view);
+        let (id, tenure) = ((partition, self.id()), Tenure::of(view, partition));
+        one.releases = true;
+        if !self.terms.is_recovery() {
+            keys.cancel_reservation(id);
+        }
+        let is_here = Ledger::new(keys, partition).view().intent(id.1).is_some();
+        if !is_here && !tenure.is_seated {
+            return Answer::retry(SEAT_MOVING);
+        }
+        if let Err(refusal) = self.drop_intent(keys, partition) {
+            return Answer::refused(&refusal);
+        }
+        let fallbacks = view
+            .route(partition)
+            .targets
+            .iter()
+            .filter(|it| it.stands_for.is_some());
+        let w = self.terms.w.saturating_add(fallbacks.count() as u8);
+        // A strong step waits for a majority of the owners anyway.
+        let can_confirm = is_here && tenure.is_seated && (w <= view.n || self.terms.is_strong);
+        if can_confirm && keys.reserved_in(id) == Some(tenure.epoch) {
+            (one.tenure, one.awaited) = (Some(tenure), Some(Awaited::Abort));
+        }
+        if one.awaited.is_some() && !self.terms.is_strong {
+            hook.wrote(keys, Some(w), Some(self.terms.dw));
+        } else {
+            self.replicate(keys, hook);
+        }
+        Answer::DONE
+    }
+
+    pub(super) fn drop_intent(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+    ) -> Result<(), Refusal> {
+        Ledger::new(keys, partition).remove(&[Field::Intent { id: self.id() }])
+    }
+}
+
+impl Participant {
+    /// Continues a `Resolve` step once its answer reflects the replies of the replicas.
+    pub(in crate::replication::transaction) fn settle_awaited(
+        &mut self,
+        node: &Node,
+        terms: &Terms,
+    ) {
+        let is_replicated = self.answer.as_ref().is_some_and(Answer::is_success);
+        match self.awaited.take() {
+            Some(Awaited::Merge) if is_replicated => {
+                (self.merged, self.releases) = (self.answer.take(), false);
+            }
+            Some(Awaited::Merge) => {
+                // The executor may ask again, unless recovery could finish the step with a lower quorum than it wants.
+                let view = node.view.load();
+                if terms.w <= view.w && terms.dw <= view.dw && !terms.is_sloppy {
+                    self.answer = Some(Answer::retry(UNANSWERED));
+                }
+            }
+            Some(Awaited::Abort) if is_replicated => {
+                node.keyspace
+                    .end_reservations(&[(self.partition, terms.owner.id)]);
+            }
+            Some(Awaited::Abort) | None => {}
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Intents of version 1, which hold effects. A seat writes them while a member lacks the capability `delta-intents`.
+//!
+//! Each seat that applies such an intent assigns its own dots. Receipts keep an increment from counting twice. An
+//! effect is *late* if its key has changed between the prepare and the apply.
+
+use super::{Seat, Tried, load};
+use crate::commands::{ReplayRoom, apply_effects};
+use crate::node::transaction::{Applier, Resolution, history_of, own_actor, select};
+use crate::node::{Locked, Refusal, is_as_it_was};
+use crate::protocol::transaction::Key;
+use crate::protocol::transaction::effect::{Effect, Text};
+use crate::protocol::transaction::ledger::{Intent, Prepared};
+use crate::protocol::transaction::message::Answer;
+use crate::record::counter::{IntentId, Receipt};
+use crate::replication::route::Hook;
+use crate::replication::transaction::{Participant, Pending, Tenure, is_seated};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Database, PartitionId};
+
+/// An apply counts as *prompt* if it follows its prepare within this much hybrid time, plus three round trips. The
+/// failure detector takes longer than that to replace a seat. If hybrid time is ahead of the wall clocks, the successor
+/// also advances its hybrid clock by more than this constant (`control/silent_clocks.rs`).
+const PROMPT_MS: u64 = 200;
+
+/// Adds to each effect the state of its key, so that the apply can detect a later change.
+pub(super) fn prepare(keys: &mut Locked<'_>, all: Vec<Effect>) -> Result<Vec<Prepared>, Refusal> {
+    let mut effects = Vec::with_capacity(all.len());
+    for effect in all {
+        let history = if effect.replaces() {
+            history_of(keys, &effect.key)?
+        } else {
+            Text::default()
+        };
+        let name = select(keys, &effect.key);
+        let fingerprint = keys.exact_fingerprint(name);
+        effects.push(Prepared {
+            effect,
+            fingerprint,
+            history,
+        });
+    }
+    Ok(effects)
+}
+
+impl<'a> Seat<'a> {
+    /// Applies the effects and removes the intent under one lock, so that replicas merge both together.
+    pub(super) fn apply_legacy(
+        &self,
+        one: &mut Participant,
+        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        hook: &mut Hook<'_>,
+        (intent, has_lease): (&Intent, bool),
+    ) -> Tried {
+        let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
+        let is_unchecked = is_planted(Wrong::LateApplyIsANewWrite);
+        if is_seated && !has_lease && !one.is_confirmed && !is_unchecked {
+            one.is_confirmed = true;
+            self.read_replicas(&mut keys, hook, partition, intent);
+            return Err(Pending::Replicas);
+        }
+        let is_late = |prepared: &Prepared| {
+            let name = select(&mut keys, &prepared.effect.key);
+            // Expiry changes only bit 0 of a fingerprint. It does not make an effect late, because effects are applied
+            // at the transaction's time.
+            let now = keys.exact_fingerprint(name);
+            !is_as_it_was(prepared.fingerprint, now) && prepared.fingerprint ^ now != 1
+        };
+        let late: Vec<bool> = intent.effects.iter().map(is_late).collect();
+        let effects = || intent.effects.iter().zip(late.iter().copied());
+        load(
+            &mut keys,
+            effects().map(|(prepared, is_late)| (&prepared.effect, is_late)),
+        )?;
+        let receipt = self.receipt(one, intent);
+        // A pause after this check must not give a prompt apply late timestamps.
+        keys.pin_timestamps();
+        let began = keys.tick();
+        let age_ms = began.wall().0.saturating_sub(intent.hlc.wall().0);
+        let is_recent = age_ms <= PROMPT_MS + 3 * self.view.round_trip_ms();
+        let is_first = is_seated && has_lease && !receipt.is_permanent;
+        let resolution = Resolution {
+            receipt,
+            prepared: intent.hlc,
+            began,
+            is_prompt: is_first && is_recent,
+        };
+        self.pin(partition, std::iter::empty());
+        one.releases = true;
+        let effects = effects().map(|(prepared, is_late)| {
+            let applier = if is_late {
+                Applier::late(self.node, &prepared.history, resolution)
+            } else {
+                Applier::unchanged(resolution)
+            };
+            (&prepared.effect, applier)
+        });
+        let replies = apply_effects(
+            (self.node, self.stats),
+            (keys, room),
+            effects,
+            intent.now,
+            |keys, replies| {
+                if let Err(refusal) = self.drop_intent(keys, partition) {
+                    tracing::error!(%refusal, "failed to remove the intent of a transaction");
+                }
+                self.replicate(keys, hook);
+                replies
+            },
+        );
+        Ok(Answer::Done { replies })
+    }
+
+    /// Reads the ledger and the keys of an intent whose locks have no lease any more. Asks N − W + 1 owners, or all
+    /// reachable ones if they are fewer. This node may have lost its seat without knowing it. It then learns that its
+    /// successor has applied the intent.
+    fn read_replicas(
+        &self,
+        keys: &mut Locked<'_>,
+        hook: &mut Hook<'_>,
+        partition: PartitionId,
+        intent: &Intent,
+    ) {
+        let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
+        let written = intent.effects.iter().map(|one| &one.effect.key);
+        // A seated node reaches W owners. So this lowers the quorum only if 2W ≤ N, where availability comes first.
+        let reachable = self.view.owners_up(self.view.route(partition)) as u8;
+        let quorum = (self.view.n.saturating_sub(self.view.w) + 1).min(reachable);
+        hook.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
+    }
+
+    /// Creates the receipt that keeps an intent's increments from counting twice. It is permanent if another node can
+    /// have applied the intent: this process did not prepare it, or the seat has been claimed since. Otherwise it is
+    /// needed only until this write is confirmed, after which no other node will apply the intent.
+    fn receipt(&self, one: &mut Participant, intent: &Intent) -> Receipt {
+        let tenure = Tenure::of(self.view, one.partition);
+        let receipt = Receipt {
+            intent: IntentId::new(intent.actor, intent.hlc),
+            is_permanent: intent.actor != own_actor(&self.node.keyspace)
+                || tenure.epoch.hlc > intent.hlc,
+        };
+        if !receipt.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
+            self.node.keyspace.unconfirmed.insert(receipt.intent);
+            one.unconfirmed = Some((receipt.intent, intent.hlc, tenure));
+        }
+        receipt
+    }
+}
