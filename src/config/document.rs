@@ -13,8 +13,9 @@ const COLUMNS: usize = 98;
 const POLICY: &str = "\
 # Policies for key prefixes. The longest matching prefix wins. They are read from this file only
 # when the cluster is created; afterwards, change them with the POLICY command. Keys: r, w, dw, ttl
-# (seconds), reads (\"strict\" or \"available\") and conflict (\"lww\": GET returns the newest of
-# concurrent values; \"siblings\": GET returns an error, and the application merges them).
+# (seconds), reads (\"strict\" or \"available\"), writes (\"global\" or \"local\") and conflict
+# (\"lww\": GET returns the newest of concurrent values; \"siblings\": GET returns an error, and the
+# application merges them; \"strong\": commands are linearizable, and need a majority).
 #
 # [policy.\"cart:\"]
 # conflict = \"siblings\"
@@ -110,12 +111,13 @@ the cluster is created, and [POLICY SET](commands.md#policy-set) changes them af
 
 | Key | Default | Allowed |
 |---|---|---|
-| `conflict` | `\"lww\"` | lww or siblings |
+| `conflict` | `\"lww\"` | lww, siblings or [strong](strong.md) |
 | `r` | `cluster.r` | a whole number from 1 to 16 |
 | `w` | `cluster.w` | a whole number from 1 to 16 |
 | `dw` | `cluster.dw` | a whole number from 0 to 16 |
 | `ttl` | none | seconds, at least 1. Applies to writes that set no expiry |
 | `reads` | `\"strict\"` | strict or [available](consistency.md#reads-during-a-network-partition) |
+| `writes` | `\"global\"` | global or [local](consistency.md#which-policy-for-which-data) |
 
 ## Redis settings that have no effect
 

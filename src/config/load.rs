@@ -94,8 +94,9 @@ pub(crate) fn load_and_convert(
     warnings.extend(translation.warnings(&config));
     warnings.extend(config.secret_warnings());
     warnings.extend(rules::warnings(&config));
-    // The quorums apply only if this node creates a cluster, which is not known yet.
+    // The quorums and policies apply only if this node creates a cluster, which is not known yet.
     warnings.extend(rules::quorum_problems(&config));
+    warnings.extend(config.policy_problems());
     Ok((Loaded { config, warnings }, converted))
 }
 

@@ -24,6 +24,7 @@ pub use idle::{IDLE, Idle};
 pub use load::{LoadError, Loaded, load};
 pub(crate) use memory::machine_memory;
 pub use policy::PolicyConfig;
+pub(crate) use policy::check_strong_count;
 pub(crate) use redis_conf::FlagValues;
 pub use rewrite::{RewriteError, rewrite};
 pub use rules::{problems, quorum_problems, warnings};

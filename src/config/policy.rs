@@ -1,5 +1,6 @@
 //! The `[policy."prefix"]` sections.
 
+use super::{Config, Engine};
 use crate::types::{Reads, Writes};
 
 /// `[policy."prefix"]`: the initial policy for the keys under one prefix.
@@ -23,4 +24,67 @@ pub struct PolicyConfig {
     pub(crate) writes: Option<Writes>,
     /// Commands on the keys are linearizable.
     pub(crate) strong: bool,
+}
+
+impl PolicyConfig {
+    /// Why this policy cannot keep its guarantee under these settings.
+    pub(crate) fn problem(&self, config: &Config) -> Option<String> {
+        if !self.strong {
+            return None;
+        }
+        if self.writes == Some(Writes::Local) {
+            return Some(
+                "STRONG needs a majority of all owners, but WRITES LOCAL waits for one zone"
+                    .to_owned(),
+            );
+        }
+        if self.reads == Some(Reads::Available) {
+            return Some("STRONG allows no stale read, but READS AVAILABLE does".to_owned());
+        }
+        // With a lower `cluster.w`, a new seat must hear from more than a majority, so a failover could not finish.
+        let quorums = [
+            ("R", self.r),
+            ("W", self.w),
+            ("DW", self.dw),
+            ("cluster.w", Some(config.cluster.w)),
+        ];
+        let (n, majority) = (config.cluster.n, config.cluster.n / 2 + 1);
+        for (name, quorum) in quorums {
+            if let Some(quorum) = quorum.filter(|it| *it < majority) {
+                return Some(format!(
+                    "STRONG needs a majority ({majority} of {n} owners), but {name} is {quorum}"
+                ));
+            }
+        }
+        let eviction = &config.storage.eviction;
+        if eviction != "noeviction" {
+            return Some(format!(
+                "STRONG needs storage.eviction = noeviction, because {eviction} could delete a lock or a balance"
+            ));
+        }
+        (config.storage.engine == Engine::Memory)
+            .then(|| "STRONG needs the disk engine, because the memory engine loses its keys in a restart".to_owned())
+    }
+}
+
+impl Config {
+    /// Why a new cluster cannot have the configured policies.
+    pub(crate) fn policy_problems(&self) -> Vec<String> {
+        let all = self.policies.iter();
+        let problems = all
+            .clone()
+            .filter_map(|it| Some(format!("policy.\"{}\": {}", it.prefix, it.problem(self)?)));
+        problems
+            .chain(check_strong_count(all.filter(|it| it.strong).count()).err())
+            .collect()
+    }
+}
+
+/// Limits the number of strong prefixes. They must all fit in the answer to a join request.
+pub(crate) fn check_strong_count(count: usize) -> Result<(), String> {
+    const MAX: usize = 256;
+    if count > MAX {
+        return Err(format!("a cluster can have at most {MAX} strong prefixes"));
+    }
+    Ok(())
 }

@@ -182,7 +182,9 @@ impl Control {
         if members == newest.members() && n == newest.n() {
             return Err("ERR no staged change affects the layout".to_owned());
         }
-        claim(&newest, &members, n).map_err(|error| format!("ERR {error}"))
+        let next = claim(&newest, &members, n).map_err(|error| format!("ERR {error}"))?;
+        self.node.check_layout(&next)?;
+        Ok(next)
     }
 
     fn staged(&self) -> Vec<(NodeId, Staged)> {

@@ -22,7 +22,7 @@ use crate::env::{Clock, net, rng, service};
 use crate::membership::bootstrap::{Next, Roster, Waiting};
 use crate::membership::{Item, MemberEntry, Refusal, State, Status};
 use crate::node::{Founded, Identity};
-use crate::peer::{Local, Secrets, VERSIONS};
+use crate::peer::{Local, Secrets, Versions};
 use crate::ring::Layout;
 use crate::types::{Actor, ClusterId, Hlc};
 
@@ -52,6 +52,7 @@ pub(crate) async fn bootstrap(
     }
     let me = join::entry(config, Identity::asking(directory)?);
     let mut problems = quorum_problems(config);
+    problems.extend(config.policy_problems());
     problems.extend((!me.is_bounded()).then(|| Refusal::Malformed.text()));
     if !problems.is_empty() {
         return Err(JoinError::Refused(problems.join("\n")));
@@ -61,7 +62,7 @@ pub(crate) async fn bootstrap(
         actor: Actor(0),
         cluster: None,
         hlc: Hlc::from_wall(clock.wall()),
-        versions: VERSIONS,
+        versions: Versions::offered(config, false),
         secrets: Secrets::of(config),
     };
     let listener = listener.try_clone().and_then(net::listen);

@@ -1,5 +1,6 @@
-//! Fetches the ACL users from the peers at startup, before the node accepts clients. The node's saved state may include
-//! a user that was deleted while it was down. `membership/catch_up.rs` decides the steps.
+//! Fetches the policies and ACL users from the peers at startup, before the node accepts clients. The node's saved
+//! state may include a user that was deleted while it was down, and an old disk may lack a strong policy.
+//! `membership/catch_up.rs` decides the steps.
 
 use tokio::sync::oneshot;
 
@@ -7,6 +8,7 @@ use super::{Control, gossip_bytes};
 use crate::membership::Message;
 use crate::membership::catch_up::{CatchUp, Step};
 use crate::node::clients::users;
+use crate::node::control::settings::POLICY;
 use crate::peer::FrameKind;
 
 impl Control {
@@ -14,7 +16,10 @@ impl Control {
     pub(crate) fn fetch_users(&mut self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         let peers = self.links.keys().copied();
-        self.catch_up = Some((CatchUp::new(self.now(), users::PREFIX, peers), sender));
+        self.catch_up = Some((
+            CatchUp::new(self.now(), users::PREFIX, peers).starting_at(POLICY),
+            sender,
+        ));
         self.poll_catch_up();
         receiver
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use super::policy_checks::restart_problem;
 use super::rebalance::ring_member;
 use super::seeds::{Seeds, Told};
 use super::state_file::{Memory, MemoryError};
@@ -14,11 +15,11 @@ use crate::config::{Config, Engine, quorum_problems};
 use crate::env::clock::sleep;
 use crate::env::{Clock, rng, service};
 use crate::membership::{
-    Lifecycle, LifecycleEffect as Effect, LifecycleInput as Input, MemberEntry, Members, Phase,
-    Refusal, Saved, Setup, Status, View, default_name,
+    Item, Lifecycle, LifecycleEffect as Effect, LifecycleInput as Input, MemberEntry, Members,
+    Phase, Refusal, Saved, Setup, Status, View, default_name,
 };
 use crate::node::{Founded, Identity, IdentityError};
-use crate::peer::{Local, Secrets, VERSIONS};
+use crate::peer::{Local, Secrets, Versions};
 use crate::ring::Layout;
 use crate::types::{Actor, ClusterId, Hlc, MonoMs, NodeId};
 
@@ -83,6 +84,7 @@ pub(crate) async fn enter(
         id,
         founds: false,
         founded: None,
+        facts: Vec::new(),
         described: None,
         message: None,
         seeds: Seeds::new(known.as_ref().map(|known| known.cluster)),
@@ -116,6 +118,7 @@ pub(crate) async fn enter(
             Some(told) => {
                 way.hlc = way.hlc.max(told.hlc);
                 way.founded = Some(told.founded);
+                way.facts = told.items;
                 let (from, answer) = (told.from, told.answer);
                 Input::SeedAnswered { from, answer }
             }
@@ -126,7 +129,7 @@ pub(crate) async fn enter(
     }
     // A new cluster adopts this node's quorums. An existing cluster has its own.
     if way.founds || remembered.as_ref().is_some_and(Memory::begins) {
-        let problems = quorum_problems(config);
+        let problems = [quorum_problems(config), config.policy_problems()].concat();
         if !problems.is_empty() {
             return Err(JoinError::Refused(problems.join("\n")));
         }
@@ -159,6 +162,12 @@ fn memory_of(
 ) -> Result<Option<Memory>, JoinError> {
     let directory = Path::new(&config.node.data_dir);
     let kept = Memory::of(directory, known.node)?;
+    if let Some(problem) = kept
+        .as_ref()
+        .and_then(|memory| restart_problem(config, memory))
+    {
+        return Err(JoinError::Refused(problem));
+    }
     let is_blank = kept.as_ref().is_none_or(Memory::is_blank);
     if !is_blank || !config.peer.seeds.is_empty() {
         return Ok(kept);
@@ -223,6 +232,8 @@ struct JoinDriver<'a> {
     founds: bool,
     /// The parameters of the cluster that answered last.
     founded: Option<Founded>,
+    /// The facts that came with that answer.
+    facts: Vec<Item>,
     /// This node's member entry, if it has just created or joined a cluster.
     described: Option<MemberEntry>,
     /// The lifecycle's latest message for the operator.
@@ -242,7 +253,7 @@ impl JoinDriver<'_> {
             actor: Actor(0),
             cluster: None,
             hlc: self.hlc.max(Hlc::from_wall(self.clock.wall())),
-            versions: VERSIONS,
+            versions: Versions::offered(self.config, false),
             secrets: Secrets::of(self.config),
         }
     }
@@ -320,6 +331,7 @@ impl JoinDriver<'_> {
         let mut memory = remembered.unwrap_or_else(new);
         if let Some(me) = &self.described {
             let layout = self.founds.then(|| founding(self.config, &identity, me));
+            memory.add_facts(std::mem::take(&mut self.facts));
             memory.begin(me, layout.transpose()?.as_ref())?;
             if let Some(directory) = directory {
                 identity.keep(directory)?;
@@ -365,8 +377,9 @@ mod tests {
     use tokio::task::LocalSet;
 
     use super::*;
+    use crate::config::PolicyConfig;
     use crate::config::settings::find;
-    use crate::membership::{Fact, Item};
+    use crate::membership::Fact;
     use crate::ring::ZONE_BYTES_MAX;
 
     fn tried(config: &Config) -> Result<(Identity, Joined), JoinError> {
@@ -434,6 +447,45 @@ mod tests {
         memory.keep(state).expect("kept");
         config.cluster.w = 4;
         entered(&config);
+    }
+
+    #[test]
+    fn a_strong_policy_in_the_file_holds_or_prevents_the_start() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut config = config(directory.path());
+        let refusal = |config: &Config| {
+            tried(config)
+                .err()
+                .map(|it| it.to_string())
+                .unwrap_or_default()
+        };
+        config.policies.push(PolicyConfig {
+            strong: true,
+            ..PolicyConfig::default()
+        });
+        config.cluster.w = 1;
+        assert!(refusal(&config).ends_with("but cluster.w is 1"));
+        config.cluster.w = 2;
+        let mut memory = entered(&config).1.memory;
+        let mut save = |name: &'static str, value: &'static str, time| {
+            let (mut state, stamp) = (memory.state().clone(), (Hlc(time), NodeId(1)));
+            state.merge_item(Item::Fact(
+                name.into(),
+                Fact {
+                    stamp,
+                    value: value.into(),
+                },
+            ));
+            memory.keep(state).expect("kept");
+        };
+        save("cluster.w", "2", 1);
+        assert!(refusal(&config).contains("would not be strong"));
+        save("policy/", "strong", 2);
+        assert_eq!(refusal(&config), "");
+        config.storage.engine = Engine::Memory;
+        assert!(refusal(&config).contains("needs the disk engine"));
+        save("policy/", "", 3);
+        assert_eq!(refusal(&config), "");
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod health;
 mod inbound;
 mod join;
 mod links;
+mod policy_checks;
 mod probes;
 mod publish;
 mod read_only;

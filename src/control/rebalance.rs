@@ -274,6 +274,12 @@ impl Control {
                 return;
             }
         };
+        // A layout that drops a lost member must not wait.
+        let only_adds = newest.members().iter().all(|it| members.contains(&it.id));
+        if only_adds && let Err(reason) = self.node.check_layout(&next) {
+            tracing::warn!(reason, "new nodes get no partitions");
+            return;
+        }
         self.commit(&next);
     }
 

@@ -19,7 +19,7 @@ use crate::env::net::resolve;
 use crate::node::status::second_cluster::Sighting;
 use crate::node::storage::retire;
 use crate::node::{Identity, Node};
-use crate::peer::{Class, DialError, HANDSHAKE_TIMEOUT, Local, Secrets, VERSIONS, dial};
+use crate::peer::{Class, DialError, HANDSHAKE_TIMEOUT, Local, Secrets, Versions, dial};
 use crate::types::{Actor, ClusterId, Hlc};
 
 /// How long an empty node looks for another cluster before it goes on with its own.
@@ -76,7 +76,7 @@ pub(crate) async fn leave_if_empty(config: &Config, clock: &Clock) -> Result<(),
         actor: Actor(0),
         cluster: None,
         hlc: Hlc(0),
-        versions: VERSIONS,
+        versions: Versions::offered(config, false),
         secrets: Secrets::of(config),
     };
     let search = tokio::time::timeout(SEARCH, first_cluster(&seeds, &local)).await;

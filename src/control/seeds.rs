@@ -31,7 +31,7 @@ pub(super) struct Told {
     pub(super) answer: JoinAnswer,
     /// The cluster's partition count and keys.
     pub(super) founded: Founded,
-    /// The cluster state. It is sent only to a node that was a member before its first start.
+    /// The strong policies, or the whole cluster state for a node that was a member before its first start.
     pub(super) items: Vec<Item>,
     pub(super) hlc: Hlc,
 }

@@ -8,6 +8,7 @@ use super::Control;
 use crate::commands::acl;
 use crate::membership::{Change, Input, Key, LifecycleInput, Namespace};
 use crate::node::clients::functions::PART_PREFIX;
+use crate::node::control::activation::active_fact;
 use crate::node::control::settings::Said;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::types::Hlc;
@@ -27,6 +28,7 @@ impl Control {
             self.learn(Namespace::ALL);
         } else if begins {
             self.say_facts(self.node.first_facts());
+            self.activate_at_once();
         }
     }
 
@@ -35,7 +37,19 @@ impl Control {
         let (said, ticket) = self.node.facts.take();
         if !said.is_empty() {
             self.say_facts(said);
+            if self.links.is_empty() && self.node.view.load().alone {
+                self.activate_at_once();
+            }
             self.node.facts.kept(ticket);
+        }
+    }
+
+    /// Activates the strong policies without a round, because no other node can hold an earlier write.
+    fn activate_at_once(&mut self) {
+        let activation = &self.node.facts.activation;
+        if activation.is_pending() {
+            let fact = active_fact(&activation.versions());
+            self.say_facts(vec![fact]);
         }
     }
 

@@ -67,6 +67,14 @@ impl CatchUp {
         }
     }
 
+    /// Extends the range back to the facts whose names begin with `prefix`.
+    pub(crate) fn starting_at(mut self, prefix: &[u8]) -> Self {
+        for page in self.pending.values_mut() {
+            page.from = fact_key(prefix, b"");
+        }
+        self
+    }
+
     /// Notes that a peer's port could not be reached.
     pub(crate) fn refused(&mut self, peer: NodeId) {
         self.refused.insert(peer);

@@ -29,10 +29,26 @@ use super::hello::{
 };
 use super::kind::Class;
 use super::secret::{Role, Secrets};
+use crate::config::{Config, Engine};
 use crate::types::{Actor, ClusterId, Hlc, NodeId};
 
-/// The versions of frames that this program speaks.
+/// The versions of frames that every release speaks.
 pub const VERSIONS: Versions = Versions { min: 1, max: 1 };
+
+impl Versions {
+    /// The versions that a node offers. Version 2 has the same frames, and says that the node can keep strong keys. A
+    /// node with a strong policy accepts no other.
+    pub(crate) fn offered(config: &Config, has_strong: bool) -> Self {
+        const STRONG: u8 = 2;
+        match config.storage.engine {
+            Engine::Memory => VERSIONS,
+            Engine::Fjall => Self {
+                min: if has_strong { STRONG } else { VERSIONS.min },
+                max: STRONG,
+            },
+        }
+    }
+}
 
 /// This node's identity and credentials at the start of a handshake.
 #[derive(Clone, Debug)]
@@ -45,7 +61,7 @@ pub struct Local {
     pub cluster: Option<ClusterId>,
     /// The current hybrid time.
     pub hlc: Hlc,
-    /// The supported versions, which are [`VERSIONS`] except in tests.
+    /// The supported versions.
     pub versions: Versions,
     /// The credentials for authentication.
     pub secrets: Secrets,
@@ -83,7 +99,8 @@ pub enum Refusal {
     WrongSecret,
     /// The two programs have no version in common.
     #[error(
-        "no common version: the peer speaks {}..={}, this node {}..={}",
+        "no common version: the peer speaks {}..={}, this node {}..={}. A cluster with a STRONG policy needs \
+         version 2, which older releases and the memory engine lack",
         theirs.min, theirs.max, ours.min, ours.max
     )]
     NoCommonVersion {

@@ -1,5 +1,6 @@
 //! Pure state machines of the cluster protocols. They use no clock, socket, file or task.
 //!
+//! - `activation`: the start of a strong policy.
 //! - `anti_entropy`: Merkle tree comparison.
 //! - `collection_sync`: element-level repair of a large collection.
 //! - `gc`: the watermark of tombstone garbage collection.
@@ -11,6 +12,7 @@
 //! - `throttle`: rate control of background work.
 //! - `tracking`: the change feed of client-side caching.
 
+pub(crate) mod activation;
 pub mod anti_entropy;
 pub mod collection_sync;
 pub(crate) mod disk_limit;

@@ -6,8 +6,10 @@
 //! - `partition_sync`, `collection_sync`: transfer of the data that differs.
 //! - `gc`: tombstone garbage collection.
 //! - `rebuild`: refills a replica after data loss.
+//! - `activation`: settles earlier writes when keys become strong.
 //! - `sender`: sends records with flow control.
 
+pub(crate) mod activation;
 mod anti_entropy;
 mod collection_sync;
 pub(crate) mod gc;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use self::pages::Page;
 pub(crate) use self::records::PageId;
 use super::Repair;
+use super::activation::ActivationState;
 use super::anti_entropy::AntiEntropyState;
 use super::gc::GcState;
 use crate::env::clock::sleep;
@@ -44,6 +45,7 @@ pub(crate) struct Exchanger {
     pub(crate) machine: RefCell<Exchanges>,
     pub(super) anti_entropy: AntiEntropyState,
     pub(super) gc: GcState,
+    pub(super) activation: ActivationState,
     /// The syncs in progress for this node's rebuild.
     pub(super) rebuild_syncs: RefCell<BTreeSet<(PartitionId, NodeId)>>,
     /// The current page of each sync.
@@ -67,6 +69,7 @@ impl Exchanger {
             machine: RefCell::default(),
             anti_entropy: AntiEntropyState::default(),
             gc: GcState::default(),
+            activation: ActivationState::default(),
             rebuild_syncs: RefCell::default(),
             pages: RefCell::default(),
             peer_floors: RefCell::default(),
@@ -102,6 +105,7 @@ impl Exchanger {
             self.rebuild_step(&view);
             self.gc_step(&view);
             self.retirement_step(&view);
+            self.activation_step();
             self.compare_step();
         }
     }
@@ -204,6 +208,7 @@ impl Exchanger {
                 partition,
                 purpose,
             } => {
+                self.activation.sync_ended((with, partition), purpose, true);
                 if purpose == Purpose::Repair {
                     // A repair may cover only some ranges.
                     return self.repaired(with, partition, true);
@@ -249,7 +254,11 @@ impl Exchanger {
                 partition,
                 purpose,
             } => match purpose {
-                Purpose::Missed => self.ended.borrow_mut().push((with, partition, false)),
+                Purpose::Missed => {
+                    self.activation
+                        .sync_ended((with, partition), purpose, false);
+                    self.ended.borrow_mut().push((with, partition, false));
+                }
                 Purpose::Move { ticket, .. } => self.move_ended(ticket, partition, with, false),
                 Purpose::Whole => self.end_rebuild_sync(partition, with),
                 // The seat machine requests the sync again when the peer returns.

@@ -13,6 +13,7 @@
 //!   floors BITMAP SUMMARIES    bulk     the floors of some partitions (`protocol::gc`)
 //!   writers KEYS               bulk     the actors of this node's versions of each key (`repair::writers`)
 //!   census                     bulk     this node's actor and state (`protocol::gc::retirement`)
+//!   activate TASK              bulk     this node's progress with the strong policies (`protocol::activation`)
 //!   agreed                     integer  a hash of this node's cluster settings
 //!   reached WHAT               integer  whether all writes so far have reached their `peers`, their `owners` or the
 //!                                       local `disk`; or whether this node's data is complete (`whole`)
@@ -71,6 +72,8 @@ pub const FLOORS: &[u8] = b"floors";
 pub(crate) const WRITERS: &[u8] = b"writers";
 /// Returns what a round of retirement needs to know of the node.
 pub(crate) const CENSUS: &[u8] = b"census";
+/// Polls a member for the activation of strong policies.
+pub(crate) const ACTIVATE: &[u8] = b"activate";
 /// Returns a hash of the node's cluster settings.
 pub const AGREED: &[u8] = b"agreed";
 /// The replication barrier. The driver answers, because it waits.
@@ -167,6 +170,10 @@ pub fn answer(
             argument,
             words.get(2).map(|word| &**word).unwrap_or_default(),
         )),
+        ACTIVATE => match codec::decode(argument) {
+            Ok(task) => reply.bulk(&codec::encode(&node.activation_report(task))),
+            Err(codec::Malformed) => reply.error("ERR malformed activation task"),
+        },
         CENSUS => match node.presence() {
             Some(presence) => reply.bulk(&codec::encode(&presence)),
             None => reply.error("ERR this node is not ready for a census"),

@@ -54,7 +54,7 @@ pub(super) fn begin(seed: u64) {
 }
 
 /// Changes the settings of every node that starts on this thread from now on.
-pub(super) fn override_settings(change: Option<fn(&mut Config)>) {
+pub fn override_settings(change: Option<fn(&mut Config)>) {
     OVERRIDE.set(change);
 }
 

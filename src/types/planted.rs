@@ -115,6 +115,7 @@ wrong! {
     StrongLocksOutliveEpoch "a lock on a strong key still counts after the seat has moved and returned"
     StrongTrustsDeletedDecision "an executor accepts a verdict although the decision may have been deleted"
     StrongLedgerIsUnsealed "recovery deletes a decision while its intents can still return"
+    StoredPolicyIsActive "a strong policy is active as soon as every member has stored it"
     SnapshotPausesNothing "writes and transactions go on while the nodes freeze their partitions"
     SnapshotIgnoresIntents "a node freezes its partitions before the decided transactions are applied"
     SnapshotReadsLiveData "a write does not preserve the old content of its key for a snapshot"

@@ -12,6 +12,7 @@
     reason = "a report for people, timed by the real clock"
 )]
 
+mod activation;
 mod applications;
 mod deadlines;
 mod deletes;

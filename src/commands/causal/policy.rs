@@ -6,7 +6,7 @@ use crate::commands::args::Args;
 use crate::commands::scripting::find_merge_function;
 use crate::commands::{CommandError, Context, Flow, Outcome, help};
 use crate::membership::Capability;
-use crate::node::{Conflict, Node, Policy};
+use crate::node::{Conflict, Node, Policies, Policy};
 use crate::resp::{Argv, Reply};
 use crate::types::Printable;
 
@@ -35,6 +35,16 @@ fn merge_function(node: &Node, name: &[u8]) -> Result<String, String> {
             Printable::new(name)
         )),
     }
+}
+
+/// Checks that the policies may become `next`, which differs at `prefix`.
+fn check_change(context: &Context<'_>, prefix: &[u8], next: &Policies) -> Result<(), String> {
+    let cannot_wait =
+        !context.keys.is_unlocked() || context.session.in_exec || context.is_on_copies();
+    if cannot_wait && next.is_strong(prefix) {
+        return Err("ERR keys cannot become strong inside MULTI or a script".to_owned());
+    }
+    context.node.check_policy_change(prefix, next)
 }
 
 pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -85,6 +95,16 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut policies = context.node.keyspace.policies.load().as_ref().clone();
     policies.set_with(prefix, policy, function.as_deref());
     let text = policies.text(prefix);
+    context.node.check_policy(&policy)?;
+    check_change(context, prefix, &policies)?;
+    let facts = &context.node.facts;
+    if facts.activation.is_known(prefix)
+        && !facts.is_unsaved()
+        && context.node.keyspace.policies.load().text(prefix) == text
+    {
+        // A new stamp would restart the activation that the client wants to wait for.
+        return Ok(context.once_kept(None, None));
+    }
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
     let ticket = context.node.say_policy_text(prefix, text);
@@ -99,13 +119,18 @@ pub(super) fn del(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.integer(0);
         return Ok(Flow::Done);
     }
+    check_change(context, prefix, &policies)?;
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
     let ticket = context.node.say_policy(prefix, None);
     Ok(context.once_kept(ticket, Some(1)))
 }
 
-fn describe(reply: &mut Reply<'_>, policy: &Policy, function: Option<&str>) {
+fn describe(reply: &mut Reply<'_>, node: &Node, policies: &Policies, prefix: &[u8]) {
+    let Some(policy) = policies.get(prefix) else {
+        return reply.null();
+    };
+    let function = policies.function(prefix);
     let rows: Vec<(&[u8], Option<u64>)> = vec![
         (b"r", policy.r.map(u64::from)),
         (b"w", policy.w.map(u64::from)),
@@ -117,7 +142,7 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy, function: Option<&str>) {
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
     let words = usize::from(policy.reads.is_some()) + usize::from(policy.writes.is_some());
-    reply.map(1 + set.len() + usize::from(function.is_some()) + words);
+    reply.map(1 + set.len() + usize::from(function.is_some()) + words + usize::from(policy.strong));
     reply.bulk(b"conflict");
     reply.bulk(match policy.conflict {
         _ if policy.strong => b"strong",
@@ -141,24 +166,25 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy, function: Option<&str>) {
         reply.bulk(b"writes");
         reply.bulk(writes.name().as_bytes());
     }
+    if policy.strong {
+        reply.bulk(b"state");
+        reply.bulk(node.facts.activation.state(prefix).as_bytes());
+    }
 }
 
 pub(super) fn get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let policies = context.node.keyspace.policies.load();
     let prefix = argv.get(2).unwrap_or_default();
-    match policies.get(prefix) {
-        Some(policy) => describe(&mut context.reply, &policy, policies.function(prefix)),
-        None => context.reply.null(),
-    }
+    describe(&mut context.reply, context.node, &policies, prefix);
     Ok(Flow::Done)
 }
 
 pub(super) fn list(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let policies = context.node.keyspace.policies.load();
     context.reply.map(policies.iter().len());
-    for (prefix, policy) in policies.iter() {
+    for (prefix, _) in policies.iter() {
         context.reply.bulk(prefix);
-        describe(&mut context.reply, policy, policies.function(prefix));
+        describe(&mut context.reply, context.node, &policies, prefix);
     }
     Ok(Flow::Done)
 }

@@ -19,6 +19,9 @@ pub(super) fn reads(node: &Node, args: &mut Args<'_>) -> Result<Reads, CommandEr
 pub(super) fn writes(node: &Node, args: &mut Args<'_>) -> Result<Writes, CommandError> {
     let writes = Writes::parse(args.bytes()?).ok_or(CommandError::Syntax)?;
     node.view.load().require(Capability::LocalWrites)?;
+    if writes == Writes::Local {
+        node.check_own_zone()?;
+    }
     Ok(writes)
 }
 

@@ -31,6 +31,13 @@ const LOCAL: CommandSpec = CommandSpec {
 const ONE_READ: KeySpec = KeySpec::one(1, &["RO", "access"]);
 const ONE_WRITE: KeySpec = KeySpec::one(1, &["RW", "access", "update"]);
 
+const WRITES: Arg = Arg::one_of(
+    "writes",
+    &[Arg::word("global", "GLOBAL"), Arg::word("local", "LOCAL")],
+)
+.with("WRITES")
+.maybe();
+
 const READS: Arg = Arg::one_of(
     "reads",
     &[
@@ -49,6 +56,7 @@ const NUMBERS: &[Arg] = &[
         .with("TIMEOUT")
         .maybe(),
     READS,
+    WRITES,
 ];
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -204,6 +212,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                             Arg::word("lww", "LWW"),
                             Arg::word("siblings", "SIBLINGS"),
                             Arg::new("function", ArgKind::String).with("MERGE"),
+                            Arg::word("strong", "STRONG"),
                         ],
                     ),
                     Arg::new("r", ArgKind::Integer).with("R").maybe(),
@@ -211,6 +220,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::new("dw", ArgKind::Integer).with("DW").maybe(),
                     Arg::new("seconds", ArgKind::Integer).with("TTL").maybe(),
                     READS,
+                    WRITES,
                 ],
                 semantics: Semantics::NodeWide,
                 plan: Plan::ClusterSetting,

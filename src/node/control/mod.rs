@@ -1,5 +1,6 @@
 //! The state that the control task shares with workers and commands.
 //!
+//! - `activation`, `policy_rules`: the state of strong policies, and what contradicts a policy.
 //! - `admin_queue`: operator requests.
 //! - `credentials`: the reload of certificates and secrets.
 //! - `fault_injection`: `RING CUT`.
@@ -8,10 +9,12 @@
 //! - `seat`: events for the seat machine.
 //! - `settings`: cluster-wide settings.
 
+pub(crate) mod activation;
 pub mod admin_queue;
 mod credentials;
 pub mod fault_injection;
 pub mod heartbeats;
+mod policy_rules;
 pub mod rebalance;
 pub(super) mod seat;
 pub mod settings;

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use super::activation::Activation;
 use crate::config::Config;
 use crate::config::settings::{SETTINGS, Setting};
 use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
@@ -27,7 +28,7 @@ use crate::node::Node;
 use crate::node::bootstrap::policies_of;
 use crate::node::keyspace::policy::{Policies, Policy};
 
-const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
+pub(crate) const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
 /// The longest prefix that fits in a fact's name.
 const PREFIX_BYTES_MAX: usize = MAX_NAME_BYTES - POLICY.len();
@@ -55,6 +56,7 @@ pub struct Facts {
     staged: AtomicU64,
     /// The facts of prefixes that have a policy, or had one.
     policies: Mutex<BTreeSet<Bytes>>,
+    pub(crate) activation: Activation,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +78,7 @@ impl Default for Facts {
             summary: AtomicU64::new(0),
             staged: AtomicU64::new(0),
             policies: Mutex::default(),
+            activation: Activation::default(),
         }
     }
 }
@@ -149,6 +152,11 @@ impl Facts {
 
 fn shared() -> impl Iterator<Item = &'static Setting> {
     SETTINGS.iter().filter(|setting| setting.shared)
+}
+
+/// Whether the cluster's settings have arrived. A new member begins with only the strong policies.
+pub(crate) fn has_settings(facts: &membership::Facts) -> bool {
+    shared().any(|setting| facts.register(setting.name.as_bytes()).is_some())
 }
 
 fn fact_of(setting: &Setting, config: &Config) -> Said {
@@ -245,12 +253,11 @@ impl Node {
             policies_in(facts, &kept)
         };
         *self.facts.policies.lock() = ever;
-        if !self.facts.compared.swap(true, Ordering::AcqRel) {
+        if has_settings(facts) && !self.facts.compared.swap(true, Ordering::AcqRel) {
             warn_of_differences(&before, &config, &policies);
         }
-        if config != *before {
-            self.apply(config);
-        }
+        // Eviction is off while a strong policy exists.
+        let concerns_strong = policies.has_strong() || !self.facts.activation.versions().is_empty();
         if policies != *kept {
             self.keyspace.policies.store(Arc::new(policies));
             if let Err(error) = self.keep_policies() {
@@ -260,6 +267,10 @@ impl Node {
                 );
             }
         }
+        if config != *before || concerns_strong {
+            self.apply(config);
+        }
+        self.facts.activation.learn(facts);
         drop(one_at_a_time);
         self.facts.set_summary(summary);
     }

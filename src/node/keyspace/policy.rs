@@ -35,7 +35,7 @@ pub struct Policy {
     pub(crate) reads: Option<Reads>,
     /// Which node coordinates a write. The commit log omits it too.
     pub(crate) writes: Option<Writes>,
-    /// Commands on the keys are linearizable. The commit log omits it too.
+    /// Commands on the keys are linearizable.
     pub(crate) strong: bool,
 }
 
@@ -148,8 +148,9 @@ impl Policies {
         self.has_local = all().any(|policy| policy.writes == Some(Writes::Local));
     }
 
+    /// The policy of a key, with its prefix.
     #[inline]
-    fn longest_match(&self, key: &[u8]) -> Option<(&[u8], &Policy)> {
+    pub(crate) fn longest_match(&self, key: &[u8]) -> Option<(&[u8], &Policy)> {
         self.iter()
             .filter(|(prefix, _)| key.starts_with(prefix))
             .max_by_key(|(prefix, _)| prefix.len())

@@ -8,6 +8,7 @@ mod legacy;
 mod listing;
 mod migrate_keys;
 mod per_key;
+mod policy;
 mod scan;
 mod scripts;
 pub(super) mod snapshot;
@@ -106,6 +107,9 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
         Plan::Scan(Scan::Random) => scan::random_key(sub).await,
         Plan::Scan(Scan::Count) => scan::count_keys(sub).await,
         Plan::Broadcast(kind) => broadcast::run(sub, command, argv, kind).await,
+        Plan::ClusterSetting if policy::is_policy(argv) => {
+            return Box::pin(policy::change(sub, argv)).await;
+        }
         Plan::ClusterSetting => return broadcast::change_setting(sub, argv).await,
         Plan::Migrate => Box::pin(migrate_keys::run(sub, argv)).await,
         Plan::SwapDb => error(SWAPDB_ON_CLUSTER),

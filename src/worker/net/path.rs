@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::peer::dial::dial_via;
 use crate::peer::{
-    self, Class, DialError, Established, HANDSHAKE_TIMEOUT, Local, Secrets, VERSIONS,
+    self, Class, DialError, Established, HANDSHAKE_TIMEOUT, Local, Secrets, Versions,
 };
 use crate::types::NodeId;
 use crate::worker::Worker;
@@ -42,7 +42,7 @@ pub(crate) fn local_of(node: &Node) -> Local {
         actor: actor.expect("this life's actor was interned when the keyspace was made"),
         cluster: Some(node.cluster),
         hlc: node.keyspace.clock.last(),
-        versions: VERSIONS,
+        versions: Versions::offered(&config, node.keyspace.policies.load().has_strong()),
         secrets: Secrets::of(&config),
     }
 }

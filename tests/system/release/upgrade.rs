@@ -13,7 +13,7 @@ use super::cluster::{Cluster, NODES, wait_until};
 use super::{FIRST_RELEASE, RELEASE, admin, release_binary, run, words};
 use crate::common::needs::require;
 use crate::common::report::say;
-use crate::common::server::binary;
+use crate::common::server::{Launch, binary};
 use crate::common::wire::{Reply, Wire};
 
 const CLIENTS: usize = 3;
@@ -33,6 +33,45 @@ fn a_cluster_of_the_first_release_is_upgraded_without_an_error_or_a_lost_write()
 #[test]
 fn a_cluster_of_the_latest_release_is_upgraded_without_an_error_or_a_lost_write() {
     upgrade(RELEASE, "0.2.0");
+}
+
+#[test]
+fn a_strong_policy_and_an_older_node_exclude_each_other() {
+    require!(Commit(RELEASE));
+    let directory = tempfile::tempdir().unwrap();
+    let new = Launch::fjall(&directory.path().join("new"), "everysec").flag("--found");
+    let older = |name: &str| {
+        let mut launch = Launch::fjall(&directory.path().join(name), "everysec")
+            .set(&format!("node.name={name}"));
+        launch.program = release_binary(RELEASE);
+        launch
+    };
+    let server = new.start();
+    assert_eq!(
+        words(server.connect().ask("POLICY SET s: STRONG").unwrap()),
+        ["OK"]
+    );
+    server.kill();
+    // First the policy is in the commit log, and then in the LSM tree.
+    assert!(older("new").start_refused().1.contains("later version"));
+    new.start().terminate();
+    assert!(older("new").start_refused().1.contains("later version"));
+
+    let server = new.start();
+    let joiner = older("old")
+        .set(&format!("peer.seeds=127.0.0.1:{}", new.port + 10_000))
+        .spawn();
+    server.expect_output("no common version");
+    let ask = |command: &str| format!("{:?}", server.connect().ask(command).unwrap());
+    ask("POLICY DEL s:");
+    wait_until(|| {
+        let reply = ask("QUORUM WRITES GLOBAL");
+        reply.contains("upgrade old").then_some(()).ok_or(reply)
+    });
+    assert!(ask("POLICY SET s: STRONG").contains("upgrade old"));
+    joiner.kill();
+    server.terminate();
+    older("new").start().kill();
 }
 
 /// Waits until the first node, which is upgraded first, shows the version of every node.

@@ -68,7 +68,7 @@ impl Retirement {
 
     /// The actors of the connected peers. If a restarted peer still has an old connection, signals it to close and
     /// returns `None`.
-    fn connected_actors(&self) -> Option<Vec<Actor>> {
+    pub(in crate::node) fn connected_actors(&self) -> Option<Vec<Actor>> {
         let connected = self.connected.lock();
         let (mut latest, mut are_current) = (BTreeMap::new(), true);
         for (peer, actor, close) in connected.iter().rev() {

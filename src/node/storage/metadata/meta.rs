@@ -221,17 +221,34 @@ pub(in crate::node::storage) fn decode_flushed(bytes: &[u8]) -> Option<Vec<Floor
 /// The format version used if any policy sets DW. It adds one byte per policy.
 const WITH_DW: u8 = 2;
 
+/// The format version used if any policy is strong. It has the fields of [`WITH_DW`]. An older release refuses to start
+/// with it, instead of treating the keys as ordinary.
+const WITH_STRONG: u8 = 3;
+
+/// The mode byte of a strong policy.
+const STRONG: u8 = 2;
+
 /// Encodes all policies in one value, since there are few.
 pub(in crate::node::storage) fn encode_policies(policies: &Policies) -> Vec<u8> {
-    let with_dw = policies.iter().any(|(_, policy)| policy.dw.is_some());
-    let mut out = vec![if with_dw { WITH_DW } else { VERSION }];
+    let version = if policies.has_strong() {
+        WITH_STRONG
+    } else if policies.iter().any(|(_, policy)| policy.dw.is_some()) {
+        WITH_DW
+    } else {
+        VERSION
+    };
+    let mut out = vec![version];
     for (prefix, policy) in policies.iter() {
         out.extend_from_slice(&(prefix.len() as u32).to_le_bytes());
         out.extend_from_slice(prefix);
-        out.push(u8::from(policy.conflict == Conflict::Siblings));
+        out.push(if policy.strong {
+            STRONG
+        } else {
+            u8::from(policy.conflict == Conflict::Siblings)
+        });
         out.push(policy.r.unwrap_or(0));
         out.push(policy.w.unwrap_or(0));
-        if with_dw {
+        if version >= WITH_DW {
             out.push(policy.dw.map_or(0, |dw| dw.saturating_add(1)));
         }
         out.extend_from_slice(&policy.ttl_seconds.unwrap_or(u64::MAX).to_le_bytes());
@@ -240,21 +257,21 @@ pub(in crate::node::storage) fn encode_policies(policies: &Policies) -> Vec<u8> 
 }
 
 pub(in crate::node::storage) fn decode_policies(bytes: &[u8]) -> Option<Policies> {
-    let (&version @ (VERSION | WITH_DW), mut rest) = bytes.split_first()? else {
+    let (&version @ (VERSION | WITH_DW | WITH_STRONG), mut rest) = bytes.split_first()? else {
         return None;
     };
     let mut policies = Policies::default();
     while !rest.is_empty() {
         let (length, tail) = rest.split_first_chunk::<4>()?;
         let (prefix, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        let ([siblings, r, w], mut tail) = tail.split_first_chunk::<3>()?;
+        let ([mode, r, w], mut tail) = tail.split_first_chunk::<3>()?;
         let mut dw = None;
-        if version == WITH_DW {
+        if version >= WITH_DW {
             let (count, after) = tail.split_first()?;
             (dw, tail) = (count.checked_sub(1), after);
         }
         let (ttl, tail) = tail.split_first_chunk::<8>()?;
-        let conflict = if *siblings == 1 {
+        let conflict = if *mode == 1 {
             Conflict::Siblings
         } else {
             Conflict::Lww
@@ -270,6 +287,7 @@ pub(in crate::node::storage) fn decode_policies(bytes: &[u8]) -> Option<Policies
                 w: count(*w),
                 dw,
                 ttl_seconds,
+                strong: *mode == STRONG,
                 ..Policy::default()
             },
         );
@@ -282,6 +300,14 @@ pub(in crate::node::storage) fn decode_policies(bytes: &[u8]) -> Option<Policies
 mod tests {
     use super::*;
     use crate::types::hex;
+
+    #[test]
+    fn the_format_of_a_strong_policy_is_frozen() {
+        let stored = [3, 1, 0, 0, 0, b's', 2, 0, 3, 0, 60, 0, 0, 0, 0, 0, 0, 0];
+        let policies = decode_policies(&stored).expect("version 3");
+        assert_eq!(policies.text(b"s"), "strong w=3 ttl=60");
+        assert_eq!(encode_policies(&policies), stored);
+    }
 
     #[test]
     fn floor_encoding_matches_the_fixture() {

@@ -43,7 +43,10 @@ impl Node {
                 .bound
                 .store(config.storage.max_memory, Ordering::Relaxed),
         }
-        if let Some(policy) = EvictionPolicy::parse(&config.storage.eviction) {
+        if self.keyspace.policies.load().has_strong() {
+            // Each of the two refuses the other, but they can be set on two nodes at once.
+            eviction.set_policy(EvictionPolicy::NoEviction);
+        } else if let Some(policy) = EvictionPolicy::parse(&config.storage.eviction) {
             eviction.set_policy(policy);
         }
         if let Some(durable) = &self.durable {

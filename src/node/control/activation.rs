@@ -1,0 +1,212 @@
+//! Which strong policies are active, and this node's part in activating the others (`protocol::activation`).
+//!
+//! The *version* of a strong prefix is a hash of the facts of that prefix and of all longer ones, with their stamps.
+//! One more fact lists the active versions. So a policy that was removed or overridden in between, even on a node that
+//! was cut off, is pending again.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::settings::{POLICY, Said};
+use crate::membership::{Fact, Facts};
+use crate::node::transaction::own_actor;
+use crate::node::{Conflict, Node, Policy};
+use crate::protocol::activation::{Basis, Report, Task};
+
+/// The fact that lists the active versions, in 8 bytes each.
+const ACTIVE: &[u8] = b"strong/active";
+
+/// The facts of the strong policies.
+pub(crate) fn strong_facts(facts: &Facts) -> impl Iterator<Item = (&Bytes, &Fact)> {
+    let is_strong =
+        |fact: &Fact| Policy::parse(&String::from_utf8_lossy(&fact.value), Conflict::Lww).strong;
+    facts
+        .iter()
+        .filter(move |(name, fact)| name.starts_with(POLICY) && is_strong(fact))
+}
+
+/// The fact which says that these versions are active.
+pub(crate) fn active_fact(versions: &[u64]) -> Said {
+    (
+        Bytes::from_static(ACTIVE),
+        versions.iter().flat_map(|it| it.to_le_bytes()).collect(),
+    )
+}
+
+fn version_of(facts: &Facts, name: &[u8]) -> u64 {
+    let covered = facts.iter().filter(|(other, _)| other.starts_with(name));
+    covered.fold(0, |hash, (name, fact)| {
+        let (hlc, node) = fact.stamp;
+        let parts: [&[u8]; 4] = [
+            name,
+            &fact.value,
+            &hlc.0.to_le_bytes(),
+            &node.0.to_le_bytes(),
+        ];
+        parts
+            .iter()
+            .fold(hash, |hash, part| xxh3_64_with_seed(part, hash))
+    })
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Status {
+    version: u64,
+    is_active: bool,
+}
+
+/// The state that the control task, the commands and the driver share.
+#[derive(Debug, Default)]
+pub(crate) struct Activation {
+    by_prefix: Mutex<BTreeMap<Bytes, Status>>,
+    is_pending: AtomicBool,
+    /// The last task from a leader, and whether it is done.
+    task: Mutex<(Option<Task>, bool)>,
+}
+
+impl Activation {
+    /// Reads the versions from the facts. The policies must be in effect already.
+    pub(super) fn learn(&self, facts: &Facts) {
+        let active = facts.get(ACTIVE).cloned().unwrap_or_default();
+        let all = strong_facts(facts).map(|(name, _)| {
+            let version = version_of(facts, name);
+            let is_active = active.as_chunks::<8>().0.contains(&version.to_le_bytes());
+            (name.slice(POLICY.len()..), Status { version, is_active })
+        });
+        let all: BTreeMap<_, _> = all.collect();
+        self.is_pending
+            .store(all.values().any(|it| !it.is_active), Ordering::Release);
+        *self.by_prefix.lock() = all;
+    }
+
+    /// Whether some strong policy is not active yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_pending.load(Ordering::Acquire)
+    }
+
+    /// Whether the facts have a strong policy for exactly this prefix.
+    pub(crate) fn is_known(&self, prefix: &[u8]) -> bool {
+        self.by_prefix.lock().contains_key(prefix)
+    }
+
+    /// The version of the prefix's strong policy, if that is active.
+    pub(crate) fn active_version(&self, prefix: &[u8]) -> Option<u64> {
+        let status = *self.by_prefix.lock().get(prefix)?;
+        status.is_active.then_some(status.version)
+    }
+
+    /// The state of a strong prefix, as commands show it.
+    pub(crate) fn state(&self, prefix: &[u8]) -> &'static str {
+        self.active_version(prefix).map_or("pending", |_| "active")
+    }
+
+    pub(crate) fn versions(&self) -> Vec<u64> {
+        self.by_prefix
+            .lock()
+            .values()
+            .map(|it| it.version)
+            .collect()
+    }
+
+    /// The task that this node has yet to finish.
+    pub(crate) fn open_task(&self) -> Option<Task> {
+        let (task, is_done) = *self.task.lock();
+        task.filter(|_| !is_done && self.is_pending())
+    }
+
+    pub(crate) fn finish(&self, task: Task) {
+        let (current, is_done) = &mut *self.task.lock();
+        *is_done |= *current == Some(task);
+    }
+
+    fn assign(&self, task: Option<Task>) -> (Option<Task>, bool) {
+        let mut current = self.task.lock();
+        if task.is_some() && current.0 != task {
+            *current = (task, false);
+        }
+        *current
+    }
+}
+
+impl Node {
+    /// Answers a poll, which may bring a new task.
+    pub(crate) fn activation_report(&self, task: Option<Task>) -> Report {
+        let (activation, view) = (&self.facts.activation, self.view.load());
+        let (task, is_done) = activation.assign(task);
+        // Read before `is_unsaved`, which the control task sets before it applies a fact.
+        let versions = activation.versions();
+        let mut members: Vec<_> = view
+            .nodes
+            .iter()
+            .filter(|it| !it.gone)
+            .map(|it| it.id)
+            .collect();
+        members.sort_unstable();
+        let obstacles = [
+            (self.durable.is_none(), "has no disk"),
+            (self.facts.is_unsaved(), "cannot save the cluster's state"),
+            (
+                !view.has_layout() || view.layout != view.written,
+                "is changing its layout",
+            ),
+            (!self.wholeness.lacking(&view).is_empty(), "is rebuilding"),
+            (
+                self.keyspace.floors.retirement.connected_actors().is_none(),
+                "is still connected to a process that has ended",
+            ),
+        ];
+        let obstacle = obstacles.into_iter().find(|(applies, _)| *applies);
+        Report {
+            actor: own_actor(&self.keyspace),
+            basis: Basis {
+                versions,
+                layout: view.layout,
+                members,
+            },
+            has_disk: self.durable.is_some(),
+            obstacle: obstacle.map(|(_, text)| text.to_owned()),
+            task,
+            is_done,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Hlc, NodeId};
+
+    #[test]
+    fn a_change_under_a_strong_prefix_makes_only_that_prefix_pending() {
+        let (activation, mut facts, mut time) = (Activation::default(), Facts::default(), 0);
+        let mut set = |(name, value): Said| {
+            time += 1;
+            facts.merge_fact(
+                name,
+                Fact {
+                    stamp: (Hlc(time), NodeId(1)),
+                    value,
+                },
+            );
+            activation.learn(&facts);
+            [activation.state(b"a:"), activation.state(b"b:")]
+        };
+        set(("policy/a:".into(), "strong".into()));
+        assert_eq!(set(("policy/b:".into(), "strong".into())), ["pending"; 2]);
+        // This node may never have seen the policy that the last two changes replace.
+        for (name, text) in [
+            ("policy/a:x", "lww"),
+            ("policy/a:y", ""),
+            ("policy/a:", "strong"),
+        ] {
+            set(active_fact(&activation.versions()));
+            assert_eq!(set(("policy/a".into(), "siblings".into())), ["active"; 2]);
+            assert!(!activation.is_pending());
+            assert_eq!(set((name.into(), text.into())), ["pending", "active"]);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Refuses policies, settings and layouts that contradict each other. Each rule applies to whichever comes second.
+
+use std::collections::BTreeSet;
+
+use crate::config::{Config, PolicyConfig, check_strong_count};
+use crate::node::replication::routing_table::{Known, Route, View};
+use crate::node::{Node, Policies, Policy};
+use crate::ring::Layout;
+use crate::types::{PartitionId, Printable, Writes};
+
+fn problem(policy: &Policy, config: &Config) -> Option<String> {
+    let Policy {
+        r,
+        w,
+        dw,
+        reads,
+        writes,
+        strong,
+        ..
+    } = *policy;
+    PolicyConfig {
+        r,
+        w,
+        dw,
+        reads,
+        writes,
+        strong,
+        ..PolicyConfig::default()
+    }
+    .problem(config)
+}
+
+fn zones(view: &View) -> BTreeSet<&str> {
+    let members = view.nodes.iter().filter(|it| it.linked && !it.gone);
+    members.map(|it| it.zone.as_str()).collect()
+}
+
+fn no_owner(zone: &str) -> String {
+    format!(
+        "ERR WRITES LOCAL needs an owner of every key in each zone, but some keys have none in zone '{zone}'; \
+         raise cluster.n"
+    )
+}
+
+fn require_owner(view: &View, zone: &str) -> Result<(), String> {
+    let has_owner = |route: &Route| {
+        route
+            .keepers()
+            .filter_map(|it| view.node(it))
+            .any(|it| it.zone == zone)
+    };
+    if view.routes.iter().all(has_owner) {
+        Ok(())
+    } else {
+        Err(no_owner(zone))
+    }
+}
+
+/// Each error is the reply to the client.
+impl Node {
+    /// Checks a new policy against the settings and the layout.
+    pub(crate) fn check_policy(&self, policy: &Policy) -> Result<(), String> {
+        if let Some(problem) = problem(policy, &self.config.load()) {
+            return Err(format!("ERR {problem}"));
+        }
+        if policy.writes != Some(Writes::Local) {
+            return Ok(());
+        }
+        let view = self.view.load();
+        zones(&view)
+            .into_iter()
+            .try_for_each(|zone| require_owner(&view, zone))
+    }
+
+    /// Checks that this node's zone can coordinate every key.
+    pub(crate) fn check_own_zone(&self) -> Result<(), String> {
+        let view = self.view.load();
+        view.nodes
+            .first()
+            .map_or(Ok(()), |me| require_owner(&view, &me.zone))
+    }
+
+    /// Checks that enough members are present for the keys of `prefix` to become strong, or to become ordinary.
+    pub(crate) fn check_policy_change(&self, prefix: &[u8], next: &Policies) -> Result<(), String> {
+        if next.get(prefix).is_some_and(|it| it.strong) {
+            let count = next.iter().filter(|(_, it)| it.strong).count();
+            check_strong_count(count).map_err(|problem| format!("ERR {problem}"))?;
+        }
+        match (
+            self.keyspace.policies.load().is_strong(prefix),
+            next.is_strong(prefix),
+        ) {
+            (false, true) => self.require_all_members(),
+            (true, false) => self.require_majority(),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn require_all_members(&self) -> Result<(), String> {
+        let view = self.view.load();
+        let is_absent = |it: &&Known| !(it.gone || it.reachable && it.linked);
+        view.nodes.iter().find(is_absent).map_or(Ok(()), |it| {
+            let (name, state) = (
+                &it.name,
+                if it.linked {
+                    "is unreachable"
+                } else {
+                    "is not in the layout"
+                },
+            );
+            Err(format!(
+                "TRYAGAIN STRONG needs every member, but {name} {state}; nothing was changed"
+            ))
+        })
+    }
+
+    /// A minority must not begin ordinary writes while the majority still reports the policy as active.
+    fn require_majority(&self) -> Result<(), String> {
+        let view = self.view.load();
+        let members = view.nodes.iter().filter(|it| it.member && !it.gone);
+        let (all, up) = (
+            members.clone().count(),
+            members.filter(|it| it.reachable).count(),
+        );
+        if 2 * up > all {
+            return Ok(());
+        }
+        Err(format!(
+            "TRYAGAIN ending STRONG needs a majority of the members, but this node reaches {up} of {all}; nothing \
+             was changed"
+        ))
+    }
+
+    /// Checks new settings against the policies. Concurrent commands can leave a contradiction, which does not block
+    /// unrelated settings.
+    pub(crate) fn check_settings(&self, next: &Config) -> Result<(), String> {
+        let (policies, before) = (self.keyspace.policies.load(), self.config.load());
+        for (prefix, policy) in policies.iter() {
+            if let (None, Some(problem)) = (problem(policy, &before), problem(policy, next)) {
+                let prefix = Printable::new(prefix);
+                return Err(format!(
+                    "ERR CONFIG SET failed - policy '{prefix}': {problem}"
+                ));
+            }
+        }
+        let (n, zones) = (next.cluster.n, zones(&self.view.load()).len());
+        if policies.has_local() && n < before.cluster.n && usize::from(n) < zones {
+            return Err(format!(
+                "ERR CONFIG SET failed - WRITES LOCAL needs an owner in each of {zones} zones, but cluster.n is {n}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks a planned layout against the policies.
+    pub(crate) fn check_layout(&self, layout: &Layout) -> Result<(), String> {
+        if !self.keyspace.policies.load().has_local() {
+            return Ok(());
+        }
+        let zones: BTreeSet<&str> = layout.members().iter().map(|it| &*it.zone).collect();
+        let lacks_owner = |zone: &&str| {
+            (0..layout.partitions()).any(|id| {
+                let mut owners = layout
+                    .owners(PartitionId(id))
+                    .filter_map(|it| layout.member(it));
+                owners.all(|it| *it.zone != **zone)
+            })
+        };
+        zones
+            .into_iter()
+            .find(lacks_owner)
+            .map_or(Ok(()), |zone| Err(no_owner(zone)))
+    }
+}

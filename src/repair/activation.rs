@@ -1,0 +1,221 @@
+//! Activates strong policies (`protocol::activation`). Every member performs the steps, and the member with the
+//! smallest ID also leads the rounds.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::gc::replication_barrier::Barrier;
+use super::partition_sync::{Exchanger, STEP};
+use crate::env::clock::sleep;
+use crate::env::task;
+use crate::node::Node;
+use crate::node::control::activation::active_fact;
+use crate::node::transaction::{LedgerView, own_actor};
+use crate::protocol::activation::{Basis, Leader, Reports, Step, Task};
+use crate::protocol::gc::retirement::Pair;
+use crate::protocol::partition_sync::{Input, Purpose};
+use crate::protocol::transaction::ledger::Field;
+use crate::protocol::transaction::{TransactionId, codec};
+use crate::replication::{Pass, rpc};
+use crate::types::{Database, PartitionId};
+use crate::worker::Worker;
+
+/// How long a poll or a barrier waits before it is repeated.
+const ATTEMPT: Duration = Duration::from_secs(3);
+
+/// The state of the activation driver.
+#[derive(Default)]
+pub(super) struct ActivationState {
+    is_running: Cell<bool>,
+    /// Kept between activations, so that no task number is used twice.
+    leader: Cell<Option<Leader>>,
+    /// The syncs that the current step has yet to start, and those that it waits for.
+    unstarted: RefCell<BTreeSet<Pair>>,
+    syncing: RefCell<BTreeSet<Pair>>,
+}
+
+impl ActivationState {
+    /// Notes the end of a sync. A new sync replaces a running one, so this one began during the step that waits for it.
+    pub(super) fn sync_ended(&self, pair: Pair, purpose: Purpose, is_done: bool) {
+        if purpose == Purpose::Missed && self.syncing.borrow_mut().remove(&pair) && !is_done {
+            self.unstarted.borrow_mut().insert(pair);
+        }
+    }
+}
+
+/// Sends `task` to all members. Returns this node's basis and all reports.
+pub(crate) async fn poll(worker: &Worker, task: Option<Task>) -> (Basis, Reports) {
+    let (node, request) = (&worker.node, codec::encode(&task));
+    let own = node.activation_report(task);
+    let (basis, mut pass, mut asked) = (own.basis.clone(), Pass::default(), Vec::new());
+    for id in basis.members.iter().filter(|id| **id != node.id) {
+        let mut plane = worker.refreshed();
+        if let Some(to) = plane.view.index_of(*id).filter(|to| plane.is_up(*to)) {
+            let words: [&[u8]; 2] = [rpc::ACTIVATE, &request];
+            plane.inquire(to, words.into_iter(), &mut pass);
+            asked.push(*id);
+        }
+    }
+    worker.want_fan_out();
+    worker.settle(&mut pass, node.clock.now() + ATTEMPT).await;
+    let answers = asked.into_iter().zip(pass.take_answers());
+    let mut reports: Reports = answers
+        .filter_map(|(id, reply)| Some((id, codec::decode(rpc::bulk(&reply?)?).ok()?)))
+        .collect();
+    reports.insert(node.id, own);
+    (basis, reports)
+}
+
+impl Exchanger {
+    /// Starts the driver if a strong policy is pending. It runs until none is.
+    pub(super) fn activation_step(self: &Rc<Self>) {
+        if !self.worker.node.facts.activation.is_pending()
+            || self.activation.is_running.replace(true)
+        {
+            return;
+        }
+        let this = Rc::clone(self);
+        task::local("activation", async move {
+            tokio::select! {
+                biased;
+                () = this.lead_activation() => {}
+                () = this.perform_tasks() => {}
+            }
+            this.activation.is_running.set(false);
+        });
+    }
+
+    async fn lead_activation(&self) {
+        let node = &self.worker.node;
+        let leader = self.activation.leader.take();
+        let mut leader = leader.unwrap_or_else(|| Leader::new(own_actor(&node.keyspace)));
+        while node.facts.activation.is_pending() {
+            let leads = node
+                .view
+                .load()
+                .nodes
+                .iter()
+                .all(|it| it.gone || it.id >= node.id);
+            if leads {
+                let (basis, reports) = poll(&self.worker, leader.task()).await;
+                if leader.polled(&basis, &reports) {
+                    tracing::info!("the strong policies are active");
+                    if let Some(ticket) = node.facts.say(vec![active_fact(&basis.versions)]) {
+                        node.facts.until_kept(ticket).await;
+                    }
+                }
+            }
+            sleep(2 * STEP).await;
+        }
+        self.activation.leader.set(Some(leader));
+    }
+
+    /// Performs the leader's tasks, and abandons one that the leader has replaced. Never returns.
+    async fn perform_tasks(self: &Rc<Self>) {
+        let activation = &self.worker.node.facts.activation;
+        loop {
+            if let Some(task) = activation.open_task() {
+                tokio::select! {
+                    biased;
+                    () = self.perform(task.step) => activation.finish(task),
+                    () = until(|| activation.open_task() != Some(task)) => {}
+                }
+            }
+            sleep(STEP).await;
+        }
+    }
+
+    async fn perform(self: &Rc<Self>, step: Step) {
+        let levels: &[&[u8]] = match step {
+            Step::EndWrites => &[rpc::PEERS],
+            Step::HandOff => &[rpc::OWNERS, rpc::WHOLE],
+            // The first level also commits what the workers have merged.
+            Step::Fsync => &[rpc::PEERS, rpc::DISK],
+            Step::Sync => return self.sync_with_owners().await,
+            Step::Resolve => return await_intents(&self.worker.node).await,
+        };
+        for level in levels {
+            while !Barrier(&self.worker).has_reached(level, ATTEMPT).await {
+                sleep(STEP).await;
+            }
+        }
+    }
+
+    /// A sync works in both directions, so of two owners only the one with the smaller ID starts it.
+    async fn sync_with_owners(self: &Rc<Self>) {
+        let (node, state) = (&self.worker.node, &self.activation);
+        let (view, mut pairs) = (node.view.load_full(), BTreeSet::new());
+        for id in node
+            .keyspace
+            .partition_ids()
+            .filter(|id| view.route(*id).mine)
+        {
+            let owners = view.route(id).owners.iter().filter_map(|it| view.node(*it));
+            pairs.extend(
+                owners
+                    .filter(|it| !it.gone && it.id > node.id)
+                    .map(|it| (it.id, id)),
+            );
+        }
+        state.syncing.borrow_mut().clear();
+        state.unstarted.replace(pairs);
+        until(|| {
+            let view = node.view.load();
+            for pair @ (with, partition) in state.unstarted.take() {
+                if view.index_of(with).is_some_and(|it| view.is_reachable(it)) {
+                    state.syncing.borrow_mut().insert(pair);
+                    self.step(Input::Wanted {
+                        with,
+                        partition,
+                        purpose: Purpose::Missed,
+                    });
+                } else {
+                    state.unstarted.borrow_mut().insert(pair);
+                }
+            }
+            state.unstarted.borrow().is_empty() && state.syncing.borrow().is_empty()
+        })
+        .await;
+    }
+}
+
+async fn until(mut holds: impl FnMut() -> bool) {
+    while !holds() {
+        sleep(STEP).await;
+    }
+}
+
+/// Waits for the intents that exist now. Later ones do not count, so this also ends under load.
+async fn await_intents(node: &Node) {
+    let mut waiting: Vec<(PartitionId, Option<Vec<TransactionId>>)> =
+        node.keyspace.partition_ids().map(|id| (id, None)).collect();
+    until(|| {
+        waiting.retain_mut(|(id, first)| {
+            intents(node, *id).is_none_or(|now| {
+                let first = first.get_or_insert_with(|| now.clone());
+                first.iter().any(|it| now.contains(it))
+            })
+        });
+        waiting.is_empty()
+    })
+    .await;
+}
+
+/// The intents in this node's copy of a ledger. `None` while it is on disk, or a long script holds the partition.
+fn intents(node: &Node, id: PartitionId) -> Option<Vec<TransactionId>> {
+    let keyspace = &node.keyspace;
+    let partition = keyspace.lock_unless_busy(id).ok()?;
+    let ledger = LedgerView::of(keyspace, id, &partition);
+    if matches!(ledger, LedgerView::Cold) {
+        drop(partition);
+        node.load_soon(Database::INTERNAL, keyspace.ledger_key(id));
+        return None;
+    }
+    let ids = ledger.entries().filter_map(|(field, _)| match field {
+        Field::Intent { id } => Some(id),
+        Field::Decision { .. } => None,
+    });
+    Some(ids.collect())
+}
