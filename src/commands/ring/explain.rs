@@ -10,7 +10,7 @@ use crate::node::repair::hints::OfKey;
 use crate::node::replication::routing_table::{NodeIndex, Route, View};
 use crate::record::{Kind, Record, Version};
 use crate::resp::Argv;
-use crate::types::{ActorIndex, NodeId, WallMs, slot_of};
+use crate::types::{ActorIndex, NodeId, Printable, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 
 /// The most versions to show. This covers all siblings of a key, but a large collection has one version per element.
@@ -56,9 +56,26 @@ pub(super) fn explain(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         record: describe(node, &view, (&record, &floor), now),
         kept: owed(&view, &kept, now),
         remembered: remembered(node, &view, (&record, &floor), now),
+        policy: policy(node, key),
     };
     explained.write(&mut context.reply);
     Ok(Flow::Done)
+}
+
+/// The policy that applies to a key, and where it comes from.
+fn policy(node: &Node, key: &[u8]) -> String {
+    let policies = node.keyspace.policies.load();
+    let Some((prefix, policy)) = policies.longest_match(key) else {
+        return "lww (default)".to_owned();
+    };
+    let (text, shown) = (policies.text(prefix), Printable::new(prefix));
+    if policy.strong {
+        return format!(
+            "{text} (prefix '{shown}', {})",
+            node.facts.activation.state(prefix)
+        );
+    }
+    format!("{text} (prefix '{shown}')")
 }
 
 /// Explains why a tombstone is retained: actors whose writes this node may not have fully seen, or nodes that may lack

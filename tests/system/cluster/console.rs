@@ -362,7 +362,9 @@ fn the_form_replaces_only_what_the_page_showed_and_alters_no_byte() {
     assert!(values(&mut wire, "gone").is_empty());
 
     run(&mut wire, "HSET hash field value");
+    run(&mut wire, "POLICY SET has LWW W 1");
     let html = visitor.get("/key?key=hash&db=2").body;
+    assert!(html.contains("Policy: <code>lww w=1 (prefix"), "{html}");
     assert!(
         html.contains("<dd>1 field</dd>") && !html.contains("Merge them"),
         "{html}"

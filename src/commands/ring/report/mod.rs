@@ -106,6 +106,7 @@ reports! {
         record: LocalRecord,
         kept: Owed,
         remembered: Vec<String>,
+        policy: String,
     }
 
     /// One node's copy of a key.

@@ -231,6 +231,9 @@ fn replicas(nodes: &[Explained], versions: &[Version]) -> Markup {
                 small { "partition " (node.partition) ", before this page's read repair" }
             }
         }
+        @if let Some(node) = nodes.iter().find(|it| !it.policy.is_empty()) {
+            p.muted { "Policy: " code { (node.policy) } }
+        }
         (table(&["Node", "Role", "Holds", "Has replaced", "Has not seen", "Handoff"], &rows))
     }
 }
