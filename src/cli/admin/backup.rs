@@ -280,7 +280,8 @@ fn policies(out: &mut Writer<'_>, list: &Value) -> anyhow::Result<()> {
             continue;
         };
         // `conflict` comes first and `function` next. POLICY SET takes both without their names.
-        let words = fields.iter().flat_map(|(name, value)| {
+        let options = fields.iter().filter(|(name, _)| name.plain() != "state");
+        let words = options.flat_map(|(name, value)| {
             let name = Some(name.plain()).filter(|it| it != "conflict" && it != "function");
             name.into_iter().chain([value.plain()])
         });

@@ -83,7 +83,7 @@ pub(super) fn restore(
     let chain = Chain::open(&args.dir, &args.base)?;
     let (client, found) = (&mut access.connect_first(address)?, &chain.newest.found);
     let bulk_bytes = check_bulk_limit(client, &chain)?;
-    let mut saved_users = Vec::new();
+    let (mut saved_users, mut strong) = (Vec::new(), Vec::new());
     for command in found
         .commands
         .iter()
@@ -94,6 +94,8 @@ pub(super) fn restore(
             functions::restore(client, &words)?;
         } else if words.starts_with(&users::BEGINS) {
             saved_users.push(command.clone());
+        } else if matches!(words.as_slice(), [b"POLICY", b"SET", _, b"strong", ..]) {
+            strong.push(words);
         } else {
             policy(client, &words)?;
         }
@@ -102,8 +104,13 @@ pub(super) fn restore(
     send_keys(&chain, args, &mut sender, &mut progress)?;
     let mut outcome = sender.finish()?;
     outcome.incomplete = (found.incomplete.len() + found.unread_hints.len()) as u64;
+    // After the keys, so that the activation brings them to all owners.
+    let activated = strong.iter().try_for_each(|words| policy(client, words));
     // Last, because a user's rules may end this connection's own permissions.
     outcome.users = users::restore(client, found.of.first(), &saved_users)?;
+    if let Err(error) = activated {
+        bail!("the keys and users are restored, but not every STRONG policy is in effect: {error}");
+    }
     outcome.elapsed_ms = progress.elapsed_ms();
     Ok(outcome)
 }
@@ -191,7 +198,15 @@ fn policy(client: &mut Client, words: &[&[u8]]) -> anyhow::Result<()> {
     if client.ask(&[&b"POLICY"[..], b"GET", prefix])? != Value::Null {
         return Ok(());
     }
-    match (client.call(words)?, words) {
+    let mut reply = client.call(words)?;
+    // The activation of a strong policy can outlast one command.
+    while matches!(&reply, Value::Error(text) if text.contains("STRONG is pending") && !text.contains("does not answer"))
+    {
+        tracing::warn!(prefix = %Printable::new(prefix), "{}", reply.plain());
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        reply = client.call(words)?;
+    }
+    match (reply, words) {
         // The data matters more than its policy, and SIBLINGS hides none of it.
         (Value::Error(text), [_, _, _, b"merge", _, options @ ..]) => {
             tracing::warn!(prefix = %Printable::new(prefix), "restoring a MERGE policy as SIBLINGS: {text}");

@@ -9,7 +9,7 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use super::nodes::Cluster;
-use super::operations::says;
+use super::operations::{admin, says};
 use crate::common::server::{Launch, binary};
 use crate::common::wire::{Reply, Wire, encode};
 
@@ -304,6 +304,34 @@ fn collections_larger_than_a_request_are_restored() {
         let is_same = run(target, READ) == expected;
         assert!(is_same, "{flags:?}");
     }
+}
+
+#[test]
+fn strong_and_local_policies_are_restored() {
+    let directories = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let [from, to, cache, backup] = directories.each_ref().map(tempfile::TempDir::path);
+    let backup = backup.join("backup").display().to_string();
+    let source = Launch::fjall(from, "everysec").start();
+    run(
+        &mut source.connect(),
+        "POLICY SET s: STRONG W 3; POLICY SET l: LWW WRITES LOCAL; SET s:k v",
+    );
+    says(source.port, &["backup", &backup], 0);
+    let (read, local) = ("GET s:k; POLICY LIST", "v l: conflict lww writes local");
+    let target = Launch::fjall(to, "everysec").start();
+    says(target.port, &["restore", &backup], 0);
+    assert_eq!(
+        run(&mut target.connect(), read),
+        format!("{local} s: conflict strong w 3 state active")
+    );
+    let target = Launch::memory(cache).start();
+    let refused = admin(target.port, &["restore", &backup]);
+    assert!(!refused.status.success());
+    has(
+        &String::from_utf8_lossy(&[refused.stdout, refused.stderr].concat()),
+        "STRONG needs the disk engine",
+    );
+    assert_eq!(run(&mut target.connect(), read), local);
 }
 
 #[test]
