@@ -34,6 +34,7 @@ pub struct ClientConfig {
     pub(crate) stream_node_max_bytes: u64,
     /// A blocking pop at another seat runs as a transaction.
     pub(crate) safe_pops: bool,
+    pub(crate) safe_writes: SafeWrites,
     /// HELLO names the server as Redis 7.4.
     pub(crate) hello_as_redis: bool,
     /// Address that clients reach this node at; empty: see [`super::Config::client_address`].
@@ -72,6 +73,28 @@ pub struct ClientConfig {
     pub(crate) acl_all_channels: bool,
 }
 
+/// The connections whose writes at another seat commit in two phases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SafeWrites {
+    None,
+    /// Those that have just run a blocking command on a list.
+    Consumers,
+    All,
+}
+
+impl SafeWrites {
+    pub(super) const NAMES: &[(&str, Self)] = &[
+        ("none", Self::None),
+        ("consumers", Self::Consumers),
+        ("all", Self::All),
+    ];
+
+    #[inline]
+    pub(crate) fn covers(self, is_consumer: bool) -> bool {
+        self == Self::All || self == Self::Consumers && is_consumer
+    }
+}
+
 impl Default for ClientConfig {
     fn default() -> Self {
         Self {
@@ -92,6 +115,7 @@ impl Default for ClientConfig {
             stream_node_max_entries: 100,
             stream_node_max_bytes: 4_096,
             safe_pops: true,
+            safe_writes: SafeWrites::Consumers,
             hello_as_redis: false,
             sentinel_names: vec!["mymaster".to_owned()],
             advertise: String::new(),

@@ -20,6 +20,7 @@ mod value;
 mod window;
 
 pub use client::ClientConfig;
+pub(crate) use client::SafeWrites;
 pub use idle::{IDLE, Idle};
 pub use load::{LoadError, Loaded, load};
 pub(crate) use memory::machine_memory;

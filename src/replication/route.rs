@@ -14,6 +14,7 @@ mod precheck;
 mod quorum;
 pub(crate) mod reroute;
 mod retry;
+mod safe_writes;
 mod scripts;
 mod seat_check;
 mod strong;
@@ -36,6 +37,7 @@ use crate::commands::blocking::may_block;
 use crate::commands::elsewhere::{Before, Elsewhere, Routed};
 use crate::commands::sort::names_others;
 use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, Trait, queued};
+use crate::config::SafeWrites;
 use crate::membership::Capability;
 use crate::node::Locked;
 use crate::node::replication::routing_table::NodeIndex;
@@ -80,6 +82,8 @@ pub struct Hook<'a> {
     fence: Fence,
     /// Whether `client.pipeline_order` is `strict`. The setting is read when a command first needs it.
     is_strict: Option<bool>,
+    /// `client.safe_writes`, read in the same way.
+    safe_writes: Option<SafeWrites>,
     /// For a forwarded command, the time after which it must not begin to write.
     deadline_us: Option<u64>,
     /// The command was forwarded here with half the usual time to begin (see `link::request_age`).
@@ -118,6 +122,7 @@ impl<'a> Hook<'a> {
             gate: LockGate::default(),
             fence: Fence::default(),
             is_strict: None,
+            safe_writes: None,
             deadline_us: None,
             came_brief: false,
             id: None,
@@ -261,7 +266,8 @@ impl<'a> Hook<'a> {
             // The client's node has a different routing table. It reroutes or splits the command.
             return self.refuse(places, write);
         }
-        if places.several {
+        if places.several || write && to != NodeIndex::ME && self.is_safe_write(session, &send.what)
+        {
             return Routed::Split;
         }
         if !self.passes_fence(session, send) {
@@ -290,6 +296,18 @@ impl<'a> Hook<'a> {
             return Routed::Refused(self.overloaded());
         }
         self.forward(session, (to, places), send)
+    }
+
+    /// Whether a client's write for another seat runs as a transaction.
+    #[inline]
+    fn is_safe_write(&mut self, session: &Session, what: &What<'_>) -> bool {
+        let config = &self.plane.node.config;
+        let setting = self
+            .safe_writes
+            .get_or_insert_with(|| config.load().client.safe_writes);
+        setting.covers(session.consumer_writes > 0)
+            && !(self.forwarded || self.anyway || self.repeat.is_some())
+            && safe_writes::can_be_transaction(self.plane, session, what)
     }
 
     /// Sends a request to the node that runs it.

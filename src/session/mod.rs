@@ -141,6 +141,8 @@ pub struct Session {
     pub monitor: bool,
     /// CLIENT TRACKING is on. Its options are in the handle.
     pub(crate) is_tracking: bool,
+    /// For how many more transactions `client.safe_writes` treats the client as a queue's consumer.
+    pub(crate) consumer_writes: u8,
     /// The node and ID of the client whose command runs, if it has chosen NOLOOP.
     pub(crate) writer: Option<(NodeId, u64)>,
     /// REPLCONF.
@@ -193,6 +195,7 @@ impl Session {
             no_touch: false,
             monitor: false,
             is_tracking: false,
+            consumer_writes: 0,
             writer: None,
             snapshot: SnapshotOptions::default(),
             quorum: Quorum::default(),

@@ -196,6 +196,56 @@ fn check(outages: &[Outage], workload: impl AsyncFn(&Rc<Run>, (Outage, u64)) + C
     assert!(problems.is_empty(), "{problems:#?}");
 }
 
+/// Each client overwrites, expires and increments keys of the failing seat. A consumer pops before each write.
+async fn plain_writes(run: &Rc<Run>, case: (Outage, u64), setting: &str, are_consumers: bool) {
+    run.send(0, &format!("CONFIG SET client.safe_writes {setting}"))
+        .await;
+    run.drive(case, async move |run: &Run, client| {
+        let (key, queue) = (run.key(0, client), run.key(1 + client as usize % 2, client));
+        let pop = if are_consumers {
+            format!("RPUSH {queue} x; BLPOP {queue} 1; ")
+        } else {
+            String::new()
+        };
+        for write in [
+            format!("SET {key}s v"),
+            format!("EXPIRE {key}s 1000"),
+            format!("INCR {key}"),
+        ] {
+            run.send(client, &format!("{pop}{write}")).await;
+        }
+        run.add(&key, 1);
+    })
+    .await;
+    for key in (0..CLIENTS).map(|client| run.key(0, client)) {
+        let count = run.send(0, &format!("GET {key}")).await;
+        run.add(&key, -count[0].parse::<i64>().unwrap());
+    }
+}
+
+#[test]
+fn safe_writes_run_once_without_an_error() {
+    check(
+        &[Outage::Kill, Outage::Mute],
+        async |run: &Rc<Run>, case| plain_writes(run, case, "all", false).await,
+    );
+}
+
+#[test]
+fn only_the_writes_of_consumers_are_safe_by_default() {
+    check(
+        &[Outage::Pause, Outage::Mute],
+        async |run: &Rc<Run>, case| plain_writes(run, case, "consumers", true).await,
+    );
+    let others = problems(&[Outage::Mute], async |run: &Rc<Run>, case| {
+        plain_writes(run, case, "consumers", false).await;
+    });
+    assert!(
+        others.iter().any(|it| it.contains("NOQUORUM")),
+        "{others:?}"
+    );
+}
+
 /// Two consumers on different nodes share each queue.
 async fn pops(run: &Rc<Run>, case: (Outage, u64)) {
     let kinds = [("RPUSH", " ", "LRANGE"), ("ZADD", " 1 ", "ZRANGE")];

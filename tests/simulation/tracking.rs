@@ -54,6 +54,8 @@ fn a_healthy_cluster_invalidates_each_write_once() {
                 assert_eq!(heard, [&*key], "{write}");
             }
         }
+        // NOLOOP also holds for a queue's consumer.
+        writer.ask(&["BLPOP idle 0.01"]).await;
         writer.ask(&[&format!("SET {key} own PX 500")]).await;
         cluster.wait_ms(100).await;
         assert_eq!(writer.heard(), [""; 0]);

@@ -41,6 +41,8 @@ pub(crate) struct Job {
     pub(crate) commands: Vec<OwnedArgv>,
     /// The commands are separate requests. The run may stop after any of them, and the result then has fewer entries.
     pub(crate) is_divisible: bool,
+    /// The job commits in two phases even if it has only one partition.
+    pub(crate) wants_intents: bool,
     pub(crate) watched: Vec<Watched>,
     pub(crate) database: Database,
     pub(crate) protocol: Protocol,

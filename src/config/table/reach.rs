@@ -1,6 +1,7 @@
 //! Who a node is, and how clients reach it.
 
 use super::{PLAIN, YES_NO};
+use crate::config::SafeWrites;
 use crate::config::settings::Setting;
 use crate::config::value::{
     advertised, bind_address, bytes, list, number, truth, word, word_of, yes_no,
@@ -330,6 +331,18 @@ pub(super) const ROWS: &[Setting] = &[
         shared: true,
         get: |c| yes_no(c.client.safe_pops),
         put: |c, text| truth(text).map(|on| c.client.safe_pops = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.safe_writes",
+        default: "\"consumers\"",
+        allowed: "none, consumers or all",
+        doc: "Which writes commit in two phases, so that a failure of their seat causes no error. They take about four \
+              times as long. With consumers, the 16 writes that follow a connection's blocking command on a list.",
+        mutable: true,
+        shared: true,
+        get: |c| word_of(&c.client.safe_writes, SafeWrites::NAMES),
+        put: |c, text| word(text, SafeWrites::NAMES).map(|it| c.client.safe_writes = it),
         ..PLAIN
     },
     Setting {

@@ -43,6 +43,8 @@ pub(crate) struct Plan {
     pub(crate) is_strong: bool,
     /// All members know [`Step::Pop`].
     pub(crate) may_revoke: bool,
+    /// A single remote partition is prepared even if no other needs a round.
+    pub(crate) wants_intents: bool,
     /// The batch consists of blocking pops.
     pub(crate) is_blocking_pop: bool,
 }
@@ -126,7 +128,9 @@ impl Commit {
             0 => false,
             1 if plan.is_strong => !is_planted(Wrong::StrongCommitsInOnePhase),
             1 if is_revocable || plan.is_sloppy || is_local(home) => false,
-            1 => plan.reads.len() > 1 && bytes() <= OPTIONAL_INTENT_BYTES_MAX,
+            1 => {
+                (plan.wants_intents || plan.reads.len() > 1) && bytes() <= OPTIONAL_INTENT_BYTES_MAX
+            }
             _ => true,
         };
         let writes = plan.effects.into_iter().map(|(at, effects)| {

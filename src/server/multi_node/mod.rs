@@ -23,7 +23,7 @@ use self::listing::Listing;
 use super::subrequests::{Subrequests, With, unexpected};
 use crate::commands::dispatch::has_only_strong_keys;
 use crate::commands::{
-    Plan, SWAPDB_ON_CLUSTER, Scan, end_caching, report_end, report_start, resolve, show,
+    Group, Plan, SWAPDB_ON_CLUSTER, Scan, end_caching, report_end, report_start, resolve, show,
     track_request,
 };
 use crate::membership::Capability;
@@ -79,6 +79,9 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, is_new: bool) {
     sub.session.settle_reply(start, &mut sub.parent.output);
 }
 
+/// Enough for a job library's writes between two pops. The limit keeps a pooled connection from staying slow.
+const CONSUMER_WRITES: u8 = 16;
+
 /// Runs a multi-node command, and returns its reply. Its sub-requests are not reported.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     let Some(command) = resolve(argv) else {
@@ -86,7 +89,11 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     };
     let sub = &mut sub.with([With::Reported(true)]);
     if command.waits && sub.session.may_wait() {
-        return blocking::run(sub, command, argv).await;
+        let reply = blocking::run(sub, command, argv).await;
+        if command.spec.group == Group::List {
+            sub.session.consumer_writes = CONSUMER_WRITES;
+        }
+        return reply;
     }
     let view = &sub.worker.node.view;
     let value = match command.spec.plan {

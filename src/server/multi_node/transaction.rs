@@ -127,9 +127,11 @@ async fn conclude_all(
 
 /// The job of these commands in the client's session.
 pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
+    let safe_writes = sub.worker.node.config.load().client.safe_writes;
     Job {
         commands,
         is_divisible: false,
+        wants_intents: safe_writes.covers(sub.session.consumer_writes > 0),
         watched: Vec::new(),
         database: sub.session.database,
         protocol: sub.session.protocol,
@@ -148,6 +150,7 @@ pub(super) async fn run_job(
         return Ok(Some(Vec::new()));
     }
     let worker = Rc::clone(&sub.worker);
+    sub.session.consumer_writes = sub.session.consumer_writes.saturating_sub(1);
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
     let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
     // Pipelined scripts run one by one only after they have waited together, so they do not wait again.

@@ -94,10 +94,13 @@ impl Attempt {
         if is_planted(Wrong::AnEffectIsMissed) {
             effects.pop();
         }
-        let is_blocking_pop = jobs.iter().all(|queued| queued.job.is_blocking_pop());
-        let outcome = self
-            .commit(workspace, effects, (denyoom, is_blocking_pop))
-            .await;
+        let plan = Plan {
+            denyoom,
+            is_blocking_pop: jobs.iter().all(|queued| queued.job.is_blocking_pop()),
+            wants_intents: jobs.iter().any(|queued| queued.job.wants_intents),
+            ..Plan::default()
+        };
+        let outcome = self.commit(workspace, effects, plan).await;
         if let Outcome::Committed(replies) = &outcome {
             for (queued, mut result) in jobs.drain(..).zip(results) {
                 for executed in result.iter_mut().flatten() {
@@ -178,12 +181,7 @@ impl Attempt {
         Ok(all)
     }
 
-    async fn commit(
-        &mut self,
-        workspace: Workspace,
-        effects: Vec<Effect>,
-        (denyoom, is_blocking_pop): (bool, bool),
-    ) -> Outcome {
+    async fn commit(&mut self, workspace: Workspace, effects: Vec<Effect>, plan: Plan) -> Outcome {
         let worker = Rc::clone(&self.worker);
         let keyspace = &worker.node.keyspace;
         let extra_ms = travel_ms(effects.iter().map(Effect::bytes).sum());
@@ -191,12 +189,10 @@ impl Attempt {
         self.terms.lease_ms += extra_ms;
         let mut plan = Plan {
             now: workspace.now(),
-            denyoom,
-            is_blocking_pop,
             is_sloppy: self.terms.is_sloppy,
             is_strong: self.terms.is_strong,
             may_revoke: worker.node.view.load().supports(Capability::RevocablePops),
-            ..Plan::default()
+            ..plan
         };
         for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
             let reads = plan

@@ -18,6 +18,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     Job {
         commands: commands.iter().map(words).collect(),
         is_divisible: false,
+        wants_intents: false,
         watched: Vec::new(),
         database: Database(0),
         protocol: Protocol::Resp2,
