@@ -284,7 +284,7 @@ fn can_hand_over_seats(view: &View) -> bool {
         let known = view.node(*owner).filter(|_| *owner != NodeIndex::ME);
         known.is_some_and(|known| known.reachable && !known.drained)
     };
-    let mut routes = view.routes.iter();
+    let mut routes = view.routes.iter().chain(view.zone_routes());
     routes.any(|route| route.seat == Some(NodeIndex::ME) && route.owners.iter().any(takes))
 }
 

@@ -125,6 +125,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         let ended = self.tracked(session, placed, out);
         self.stage.ahead.clear();
         self.stage.published.clear();
+        self.stage.reset_route();
         // The connection replies to a waiting command, or reruns it, later. A forwarded command has no reply yet.
         if matches!(ended, Ended::Replied | Ended::Close | Ended::Sent) {
             session.settle_reply(start, out);

@@ -6,7 +6,7 @@ use super::{Control, IDLE_PULSE};
 use crate::membership::{DetectorInput, Input as GossipInput, Message};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
-use crate::types::{MonoMs, NodeId};
+use crate::types::{MonoMs, NodeId, Writes};
 
 /// How long to poll heartbeats faster after traffic, because more is likely to follow.
 const BUSY_MS: u64 = 200;
@@ -44,7 +44,13 @@ impl Control {
             FrameKind::PROBE => self.probed(from, body),
             FrameKind::SEAT => {
                 self.detect(DetectorInput::Contacted(from));
-                self.seat_frame_received(from, body);
+                self.seat_frame_received(Writes::Global, from, body);
+            }
+            FrameKind::ZONE_SEAT => {
+                self.detect(DetectorInput::Contacted(from));
+                self.node.seats.want_zone();
+                self.start_zone_seats();
+                self.seat_frame_received(Writes::Local, from, body);
             }
             FrameKind::FORMER => self.last_incarnation_received(body),
             FrameKind::PROBE_ANSWER => self.probe_answered(from, body),

@@ -55,6 +55,7 @@ pub(crate) use state_file::Memory;
 use self::links::{AT_WORK_US, Outgoing};
 use crate::control::routing_table::Indexes;
 use crate::control::seat::effects::Seating;
+use crate::control::seat::zone::ZoneSeating;
 use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::membership::catch_up::CatchUp;
@@ -122,6 +123,8 @@ pub(crate) struct Control {
     keeps_at: MonoMs,
     events: mpsc::Sender<Event>,
     seating: Seating,
+    /// The seats of this node's zone, once `WRITES LOCAL` is in use.
+    zone: Option<ZoneSeating>,
     /// The setting `cluster.auto_join` as the lifecycle knows it.
     auto_join: bool,
     /// The W last passed to the seat state machine.
@@ -210,6 +213,7 @@ impl Control {
             busy_until: MonoMs(0),
             skips_from: MonoMs(0),
             seating: Seating::new(node.id),
+            zone: None,
             auto_join: config.cluster.auto_join,
             quorum_of_seats: 0,
             wholeness_told: 0,
@@ -223,6 +227,7 @@ impl Control {
         control.members_changed();
         control.refresh_layouts();
         control.layouts_changed();
+        control.start_zone_seats();
         Started {
             control,
             events: receiver,
@@ -252,6 +257,7 @@ impl Control {
                 self.lifecycle.deadline(),
                 self.detector.deadline(),
                 self.seating.deadline(),
+                self.zone.as_ref().and_then(|zone| zone.seating.deadline()),
             ];
             let next = due.into_iter().flatten().min();
             let is_busy = now < self.busy_until || self.layouts.is_changing();
@@ -366,7 +372,7 @@ impl Control {
                 self.detect(DetectorInput::ConnectRefused(peer));
             }
             Event::Lives(peer, life) => self.lives(peer, life),
-            Event::HandedOver(ticket) => self.handed_over(ticket),
+            Event::HandedOver(scope, ticket) => self.handed_over(scope, ticket),
             Event::Settled(ticket) => self.transit(Input::Settled(ticket)),
         }
     }

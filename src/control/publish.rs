@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::Control;
 use super::links::{Outgoing, framed};
 use super::rebalance::stand_in;
+use crate::control::routing_table::zone::ZoneSources;
 use crate::control::routing_table::{Quorums, Sources, view};
 use crate::membership::{
     Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips, drained, refuses,
 };
 use crate::node::clients::sentinel::announce_switches;
-use crate::node::replication::routing_table::Condition;
+use crate::node::replication::routing_table::{Condition, View};
 use crate::peer::FrameKind;
 use crate::ring::LayoutId;
 use crate::types::{MonoMs, NodeId};
@@ -125,6 +126,14 @@ impl Control {
         self.routed = is_placed.then_some(routed);
         if !is_placed {
             next.take_no_part();
+        } else if let Some(zone) = &self.zone {
+            let zone = ZoneSources {
+                cluster: &sources,
+                view: &next,
+                members: &zone.members,
+                seats: zone.seating.map(),
+            };
+            next.zone = Some(zone.table(&mut self.indexes));
         }
         let drained = drained(self.gossip.state().facts());
         let read_only = refuses(self.gossip.state().facts());
@@ -150,11 +159,16 @@ impl Control {
         if next == *before {
             return;
         }
+        self.install_view(&before, next, now);
+    }
+
+    /// Replaces the routing table, and informs the parts of the node that depend on it.
+    fn install_view(&self, before: &View, mut next: View, now: MonoMs) {
         // A new number makes everything derived from the table be re-evaluated.
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));
-        self.node.handovers.note(&before, &next, now.0);
-        let has_other_seats = next.has_other_seats(&before);
+        self.node.handovers.note(before, &next, now.0);
+        let has_other_seats = next.has_other_seats(before);
         if has_other_seats {
             // For client-side caching: the new seats have confirmed none of this node's earlier reads.
             self.node.note_unconfirmed_read();
@@ -178,8 +192,8 @@ impl Control {
             self.node.keyspace.tracking.publish_all();
         }
         self.node.viewed.notify_waiters();
-        announce_switches(&self.node, &before, &next);
-        if has_other_seats {
+        announce_switches(&self.node, before, &next);
+        if has_other_seats || next.has_other_zone_seats(before) {
             // Wait queues live at the seats, so blocked clients must join them again.
             self.node.clients.lines_moved();
         }

@@ -1,5 +1,7 @@
 //! Builds the routing table, [`View`], from membership, the layout and the failure detector.
 
+pub(super) mod zone;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -153,6 +155,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
         nodes,
         unseated,
         seats: Arc::clone(sources.seats),
+        zone: None,
         capabilities,
     }
 }

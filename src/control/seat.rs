@@ -4,6 +4,7 @@
 //! executes its effects in order.
 
 pub(crate) mod effects;
+pub(super) mod zone;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,14 +12,16 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::{Control, Event};
-use crate::control::seat::effects::Act;
+use crate::control::seat::effects::{Act, Seating};
+use crate::control::seat::zone::ZoneSeating;
 use crate::env::task;
-use crate::membership::{DetectorInput, drained, refuses};
+use crate::membership::{Capability, DetectorInput, drained, refuses};
 use crate::peer::FrameKind;
+use crate::protocol::partition_sync::Purpose;
 use crate::protocol::seat::{Input, Partitions};
 use crate::ring::Layout;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Actor, Hlc, NodeId, PartitionId};
+use crate::types::{Actor, Hlc, NodeId, PartitionId, Writes};
 use crate::worker::inbox::WorkerMessage;
 
 impl Control {
@@ -26,11 +29,66 @@ impl Control {
         self.node.keyspace.tick(self.node.clock.wall())
     }
 
-    /// Steps the seat state machine and executes its effects.
+    /// The seat machine of the cluster, or that of the zone if it has started.
+    fn seating_of(&mut self, scope: Writes) -> Option<&mut Seating> {
+        match scope {
+            Writes::Global => Some(&mut self.seating),
+            Writes::Local => self.zone.as_mut().map(|zone| &mut zone.seating),
+        }
+    }
+
+    /// Starts the zone's seat machine if a policy, a session or a peer needs it.
+    pub(super) fn start_zone_seats(&mut self) {
+        let node = &self.node;
+        if self.zone.is_some()
+            || !(node.seats.is_zone_wanted() || node.keyspace.policies.load().has_local())
+            || !node.view.load().supports(Capability::LocalWrites)
+        {
+            return;
+        }
+        let view = node.view.load_full();
+        self.zone = Some(ZoneSeating::new(self.node.id));
+        for known in view
+            .nodes
+            .iter()
+            .filter(|known| !known.reachable && !known.name.is_empty())
+        {
+            // Without a layout, the machine has no effects.
+            self.step_zone(&Input::BelievedDown(known.id));
+        }
+        self.layouts_changed();
+    }
+
+    /// The members that the live layouts put in this node's zone.
+    fn zone_members(&self) -> BTreeSet<NodeId> {
+        let config = self.node.config.load();
+        let all = || self.layouts.live().iter().flat_map(|it| it.members());
+        let me = all().find(|member| member.id == self.node.id);
+        let zone = me.map_or(config.node.zone.as_str(), |me| &*me.zone);
+        let here = all().filter(|member| *member.zone == *zone && !self.is_removed(member.id));
+        here.map(|member| member.id).collect()
+    }
+
+    /// Shows an input to the zone's seat machine, and returns that machine's effects.
+    fn step_zone(&mut self, input: &Input) -> Vec<Act> {
+        let Some(mut zone) = self.zone.take() else {
+            return Vec::new();
+        };
+        if matches!(input, Input::LayoutsChanged { .. }) {
+            zone.members = self.zone_members();
+        }
+        let acts = zone.follow(self.now(), || self.hlc(), input);
+        self.zone = Some(zone);
+        acts
+    }
+
+    /// Steps the seat state machines and executes their effects.
     pub(super) fn seat(&mut self, input: Input) {
         let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
+        let in_zone = self.step_zone(&input);
         self.seating.step(now, hlc, input, &mut acts);
-        self.act(acts);
+        self.act(Writes::Global, acts);
+        self.act(Writes::Local, in_zone);
     }
 
     /// Promises that the control task will run again within `within_us`. If it missed the previous deadline, it first
@@ -43,33 +101,46 @@ impl Control {
     }
 
     /// Handles a seat frame.
-    pub(super) fn seat_frame_received(&mut self, from: NodeId, body: &[u8]) {
+    pub(super) fn seat_frame_received(&mut self, scope: Writes, from: NodeId, body: &[u8]) {
         let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
-        self.seating.received(now, hlc, (from, body), &mut acts);
-        self.act(acts);
+        if let Some(seating) = self.seating_of(scope) {
+            seating.received(now, hlc, (from, body), &mut acts);
+        }
+        self.act(scope, acts);
     }
 
     /// Handles the end of a handover: the workers have sent all writes made under the old seat.
-    pub(super) fn handed_over(&mut self, ticket: u64) {
+    pub(super) fn handed_over(&mut self, scope: Writes, ticket: u64) {
         let (now, mut acts) = (self.now(), Vec::new());
-        self.seating.handed_over(now, ticket, &mut acts);
-        self.act(acts);
+        if let Some(seating) = self.seating_of(scope) {
+            seating.handed_over(now, ticket, &mut acts);
+        }
+        self.act(scope, acts);
     }
 
     /// Handles the workers' seat events and the state machine's timer.
     pub(super) fn seats_ticked(&mut self) {
         let (inputs, ticket) = self.node.seats.take();
-        let mut acts = Vec::new();
+        let (mut acts, mut in_zone) = (Vec::new(), Vec::new());
         for input in inputs {
+            in_zone.extend(self.step_zone(&input));
             let (now, hlc) = (self.now(), self.hlc());
             self.seating.step(now, hlc, input, &mut acts);
         }
-        self.act(acts);
+        self.act(Writes::Global, acts);
+        self.act(Writes::Local, in_zone);
         self.node.seats.published(ticket);
-        if self.seating.deadline().is_some_and(|at| at <= self.now()) {
+        self.start_zone_seats();
+        for scope in [Writes::Global, Writes::Local] {
+            let deadline = self.seating_of(scope).and_then(|it| it.deadline());
+            if deadline.is_none_or(|at| at > self.now()) {
+                continue;
+            }
             let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
-            self.seating.ticked(now, hlc, &mut acts);
-            self.act(acts);
+            if let Some(seating) = self.seating_of(scope) {
+                seating.ticked(now, hlc, &mut acts);
+            }
+            self.act(scope, acts);
         }
         if self.quorum_of_seats != self.write_quorum() {
             self.layouts_changed();
@@ -166,22 +237,31 @@ impl Control {
         }
     }
 
-    fn act(&mut self, acts: Vec<Act>) {
+    fn act(&mut self, scope: Writes, acts: Vec<Act>) {
+        let (kind, purpose): (FrameKind, fn(Hlc) -> Purpose) = match scope {
+            Writes::Global => (FrameKind::SEAT, Purpose::Claim),
+            Writes::Local => (FrameKind::ZONE_SEAT, Purpose::ZoneClaim),
+        };
         for act in acts {
             match act {
                 // The first publish includes all changes, so later ones do nothing.
                 Act::Publish => self.publish(),
-                Act::Send { to, body } => self.send(to, FrameKind::SEAT, &body),
+                Act::Send { to, body } => self.send(to, kind, &body),
                 Act::HandOver {
                     ticket,
                     partitions,
                     to,
-                } => self.hand_over(ticket, &partitions, to),
+                } => self.hand_over(scope, ticket, &partitions, to),
                 Act::Exchange {
                     claim,
                     partitions,
                     with,
-                } => self.exchange(claim, &partitions, with),
+                } => self.exchange(purpose(claim), &partitions, with),
+                Act::Seated(partitions) | Act::Unseated(partitions, _)
+                    if scope == Writes::Local =>
+                {
+                    tracing::debug!(partitions = partitions.len(), "the zone's seats changed");
+                }
                 Act::Seated(partitions) => {
                     tracing::debug!(partitions = partitions.len(), "seated");
                     self.send_to_first_worker(WorkerMessage::Seated(partitions));
@@ -200,7 +280,7 @@ impl Control {
 
     /// Waits in the background until every worker has sent its pending writes to the claimant `to`, and then reports
     /// `ticket` to the control task.
-    fn hand_over(&self, ticket: u64, partitions: &Partitions, to: NodeId) {
+    fn hand_over(&self, scope: Writes, ticket: u64, partitions: &Partitions, to: NodeId) {
         for partition in partitions.iter() {
             // The lock is a barrier. Earlier holders used the old routing table and have queued their writes. Later
             // ones see the new table.
@@ -219,13 +299,13 @@ impl Control {
                 // A worker that is gone has nothing to send.
                 let _ = wait.await;
             }
-            let _ = events.send(Event::HandedOver(ticket)).await;
+            let _ = events.send(Event::HandedOver(scope, ticket)).await;
         };
         task::local("handover", run);
     }
 
     /// Asks worker 0 to sync the partitions with each of these nodes.
-    fn exchange(&self, claim: Hlc, partitions: &Partitions, with: Vec<NodeId>) {
+    fn exchange(&self, claim: Purpose, partitions: &Partitions, with: Vec<NodeId>) {
         for to in with {
             self.send_to_first_worker(WorkerMessage::Exchange(claim, partitions.clone(), to));
         }

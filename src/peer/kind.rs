@@ -77,6 +77,7 @@ kinds! {
     RECEIPTS = 31, "receipts", "The replies to the forwarded writes among the next operations.";
     BOOTSTRAP = 32, "bootstrap", "A node without a cluster polls another one, or proposes a roster.";
     BOOTSTRAP_ANSWER = 33, "bootstrap-answer", "The other node's entry and vote.";
+    ZONE_SEAT = 34, "zone-seat", "Like `seat`, for the seats of a zone.";
 }
 
 impl fmt::Debug for FrameKind {

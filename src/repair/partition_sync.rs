@@ -25,7 +25,7 @@ use crate::protocol::gc::retirement::Progress;
 use crate::protocol::partition_sync::{Effect, Exchanges, Input, JobId, Purpose};
 use crate::protocol::rebalance;
 use crate::protocol::seat::Partitions;
-use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
+use crate::types::{MonoMs, NodeId, PartitionId};
 use crate::version::Floor;
 use crate::worker::Worker;
 
@@ -111,10 +111,14 @@ impl Exchanger {
     }
 
     /// Starts the syncs for a seat claim.
-    pub(crate) fn claimed(self: &Rc<Self>, claim: Hlc, partitions: &Partitions, with: NodeId) {
+    pub(crate) fn claimed(
+        self: &Rc<Self>,
+        purpose: Purpose,
+        partitions: &Partitions,
+        with: NodeId,
+    ) {
         tracing::debug!(partitions = partitions.len(), %with, "syncing partitions for a seat claim");
         for partition in partitions.iter() {
-            let purpose = Purpose::Claim(claim);
             self.step(Input::Wanted {
                 with,
                 partition,
@@ -262,7 +266,7 @@ impl Exchanger {
                 Purpose::Move { ticket, .. } => self.move_ended(ticket, partition, with, false),
                 Purpose::Whole => self.end_rebuild_sync(partition, with),
                 // The seat machine requests the sync again when the peer returns.
-                Purpose::Claim(_) => {}
+                Purpose::Claim(_) | Purpose::ZoneClaim(_) => {}
                 Purpose::Repair => self.repaired(with, partition, false),
             },
         }
@@ -292,7 +296,7 @@ impl Exchanger {
     /// Reports a successful sync to the component that requested it.
     fn done(&self, partition: PartitionId, with: NodeId, purpose: Purpose) {
         match purpose {
-            Purpose::Claim(claim) => {
+            Purpose::Claim(claim) | Purpose::ZoneClaim(claim) => {
                 let seats = &self.worker.node.seats;
                 seats.exchanged(claim, partition, with);
             }

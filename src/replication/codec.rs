@@ -111,6 +111,11 @@ pub(super) const ORIGIN: u64 = 2;
 /// Flag: the first two words are a request ID and a repeat mark. Either may be empty. Needs the capability `replies`.
 pub(super) const MARKED: u8 = 128;
 
+/// A flag in a command's protocol byte: the command is on local keys, and goes to the seat of the zone.
+pub(super) const LOCAL_KEYS: u8 = 128;
+/// With [`LOCAL_KEYS`]: the connection has chosen `WRITES LOCAL`, so the undeclared keys of a script are local too.
+pub(super) const LOCAL_SESSION: u8 = 64;
+
 /// The words that [`MARKED`] announces.
 pub(super) fn marks(id: Option<RequestId>, repeat: Option<Repeat>) -> [Box<[u8]>; 2] {
     [id.map(RequestId::encode), repeat.map(Repeat::encode)]

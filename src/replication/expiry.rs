@@ -21,6 +21,9 @@ const FIELDS_AT_ONCE: usize = 1_000;
 /// The smallest share of one hash.
 const FIELDS_PER_HASH: usize = 8;
 
+/// The least grace period of a local key. In this time a write arrives from another zone, or that zone is marked down.
+const ZONE_GRACE_MS: u64 = 5_000;
+
 impl Plane {
     /// Deletes the collections that this node coordinates and that expired at least `grace_ms` ago, and removes expired
     /// hash fields. Returns the number of collections and fields removed. The deletes are replicated with the current
@@ -52,7 +55,7 @@ impl Plane {
                 continue;
             }
             locked.stage.fan_out(true);
-            let mut outcome = locked.end(one, grace_ms);
+            let mut outcome = locked.end(one, self.grace_for(one, grace_ms));
             if outcome == Ended::Not {
                 match locked.reclaim_fields(&one.key, share) {
                     Some(removed) => fields += removed as u64,
@@ -73,6 +76,21 @@ impl Plane {
         let expired = &node.keyspace.sums.expired_keys;
         expired.fetch_add(ended, Ordering::Relaxed);
         ended + fields
+    }
+
+    /// The time after its expiry at which a collection is deleted. Another zone may have extended the TTL of a local
+    /// key, and the delete would then remove live elements there. So it waits until that write can have arrived.
+    fn grace_for(&self, one: &Overdue, grace_ms: u64) -> u64 {
+        let (node, view) = (&self.node, &self.view);
+        if !view.is_local(&node.keyspace, &one.key, None) {
+            return grace_ms;
+        }
+        let rerouted_ms = node.transactions.rerouted_ms.load(Ordering::Relaxed);
+        if view.reaches_every_zone(one.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
+            grace_ms.max(ZONE_GRACE_MS)
+        } else {
+            u64::MAX
+        }
     }
 
     /// Whether [`Self::end`] must leave this key alone.

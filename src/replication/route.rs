@@ -18,6 +18,7 @@ mod safe_writes;
 mod scripts;
 mod seat_check;
 mod strong;
+mod zone;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -28,7 +29,7 @@ use self::locks::LockGate;
 use self::scripts::user_for_scripts;
 use super::codec::forwarded::Ask;
 use super::codec::transaction::{item, quorum_of, unit_words};
-use super::codec::{MARKED, PASSED_ON, UNIT, as_user, by_client, marks};
+use super::codec::{LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, as_user, by_client, marks};
 use super::data_plane::Plane;
 use super::pipeline::fence::{Fence, Role};
 use super::pipeline::{Asked, Pass, Span, Waits};
@@ -45,7 +46,7 @@ use crate::protocol::receipts::{Repeat, RequestId};
 use crate::protocol::transaction::message::CONTENDED;
 use crate::resp::Argv;
 use crate::session::{Queue, Quorum, ReplyMode, Session, Watched};
-use crate::types::{Database, PartitionId};
+use crate::types::{Database, PartitionId, Writes};
 use locate::{Places, asks_here_only};
 
 /// The router for one pipeline batch of one connection.
@@ -96,6 +97,10 @@ pub struct Hook<'a> {
     declines_repeat: bool,
     /// A write that cannot run now is retried.
     is_patient: bool,
+    /// Whether the current command goes to the seat of the cluster or of the zone.
+    writes: Writes,
+    /// The command was forwarded here as one on local keys.
+    came_local: bool,
     /// The command reads one strong key in place.
     reads_strong: bool,
 }
@@ -129,6 +134,8 @@ impl<'a> Hook<'a> {
             repeat: None,
             declines_repeat: false,
             is_patient: false,
+            writes: Writes::Global,
+            came_local: false,
             reads_strong: false,
         }
     }
@@ -142,6 +149,7 @@ impl<'a> Hook<'a> {
             anyway: ask.local,
             left_ms,
             came_brief: ask.is_brief,
+            came_local: ask.has_local_keys,
             id: ask.id,
             repeat: ask.repeat.as_deref().copied(),
             deadline_us: Some(ask.deadline_us(plane.view.request_timeout_ms)),
@@ -195,13 +203,22 @@ impl<'a> Hook<'a> {
         write: bool,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
     ) {
-        let number = self.send_in_time(to, item(session, flags), write, words);
+        let (mut item, is_local) = (item(session, flags), self.writes == Writes::Local);
+        if is_local {
+            item.protocol |= LOCAL_KEYS;
+            if session.writes() == Some(Writes::Local) {
+                item.protocol |= LOCAL_SESSION;
+            }
+            self.pass.order.follow_in_zone(&places.partitions);
+        }
+        let number = self.send_in_time(to, item, write, words);
         self.plane.node.stats.peers.forwarded.fetch_add(1, Relaxed);
         let written = if write { number } else { 0 };
         for partition in &places.partitions {
             self.pass.order.follow(*partition, to, written);
         }
-        let mut tracer = if write {
+        // The search for a lost write asks the owners in all zones.
+        let mut tracer = if write && !is_local {
             self.plane.tracer(to, number)
         } else {
             None
@@ -381,6 +398,7 @@ enum What<'a> {
 impl Elsewhere for Hook<'_> {
     fn route(&mut self, session: &Session, command: &'static Command, argv: Argv<'_>) -> Routed {
         self.local_only = false;
+        self.writes = Writes::Global;
         self.reads_strong = false;
         self.asks = (session.database, Some(quorum_of(session)));
         self.gate.covers_partition = false;
@@ -396,7 +414,7 @@ impl Elsewhere for Hook<'_> {
             // RING EXPLAIN shows what this very node holds.
             Semantics::Local if command.spec.group == Group::Dynamo => return Routed::Here,
             Semantics::Local if command.spec.keys != KeySpec::None => {
-                return self.route_watch(command, argv);
+                return self.route_watch(session, command, argv);
             }
             Semantics::Local if !self.pass.is_empty() && command.is(Trait::ChangesReplies) => {
                 return Routed::Again;
@@ -418,6 +436,11 @@ impl Elsewhere for Hook<'_> {
             self.local_only = true;
             return Routed::Here;
         }
+        if self.may_be_local(session)
+            && let Some(routed) = self.route_local(session, command, argv)
+        {
+            return routed;
+        }
         // For a blocking command, the connection tries it, joins the wait queue and retries.
         if names_others(command, argv) || may_block(command, argv) && session.may_wait() {
             return Routed::Split;
@@ -438,6 +461,7 @@ impl Elsewhere for Hook<'_> {
 
     fn route_exec(&mut self, session: &Session) -> Routed {
         self.local_only = false;
+        self.writes = Writes::Global;
         self.reads_strong = false;
         self.asks = (session.database, Some(quorum_of(session)));
         self.gate.covers_partition = false;
@@ -447,6 +471,11 @@ impl Elsewhere for Hook<'_> {
         let has_transactions = self.plane.view.has_transactions();
         if session.queue.as_ref().is_none_or(|queue| queue.aborted) {
             return Routed::Here;
+        }
+        if self.may_be_local(session)
+            && let Some(routed) = self.route_local_exec(session)
+        {
+            return routed;
         }
         if let Some(routed) = self.route_strong_exec(session) {
             return routed;
@@ -514,7 +543,13 @@ impl Elsewhere for Hook<'_> {
             named
         };
         match self.repeat {
+            None if self.writes == Writes::Local => self.may_run_in_zone(keys, named, true),
             None => self.may_write(keys, named),
+            // The key has become local since the first run.
+            Some(_) if self.writes == Writes::Local => {
+                self.declines_repeat = true;
+                Before::Again
+            }
             Some(repeat) => self.may_repeat(keys, named, repeat),
         }
     }
@@ -524,6 +559,9 @@ impl Elsewhere for Hook<'_> {
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
+        if self.writes == Writes::Local {
+            return self.may_run_in_zone(keys, named, false);
+        }
         self.may_read(keys, named)
     }
 

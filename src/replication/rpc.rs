@@ -59,6 +59,8 @@ use crate::version::wire::Reader;
 pub const COUNT: &[u8] = b"count";
 /// Returns a key's fingerprint for WATCH.
 pub const PRINT: &[u8] = b"print";
+/// Follows a local key in [`PRINT`]. The recipient then reads no other owner first.
+pub(crate) const IN_ZONE: &[u8] = b"zone";
 /// The first round of FLUSHDB or FLUSHALL.
 pub const FIX: &[u8] = b"fix";
 /// The second round, which distributes the flush markers.

@@ -100,6 +100,20 @@ impl Forwarded {
         for ask in asks.extract_if(.., is_snapshot) {
             task::local("snapshot step", Rc::clone(self).snapshot(ask));
         }
+        // A batch is answered as a whole, and an ordinary command may wait for another zone. So commands on local keys
+        // run apart, as do the requests that they depend on. Scripts are loaded first.
+        if self.worker.node.view.load().zone.is_some() {
+            self.run_batch(asks.extract_if(.., |ask| ask.local).collect(), asked);
+            self.run_batch(asks.extract_if(.., |ask| ask.inner).collect(), asked);
+            self.run_batch(
+                asks.extract_if(.., |ask| ask.has_local_keys).collect(),
+                asked,
+            );
+        }
+        self.run_batch(asks, asked);
+    }
+
+    fn run_batch(self: &Rc<Self>, asks: Vec<Ask>, asked: Instant) {
         if asks.is_empty() {
             return;
         }
@@ -230,10 +244,11 @@ impl Forwarded {
                     continue;
                 }
                 Some(rpc::PRINT)
-                    if watch::may_be_stale(
-                        &self.worker.node,
-                        ask.words.argv().get(1).unwrap_or_default(),
-                    ) =>
+                    if ask.words.argv().get(2) != Some(rpc::IN_ZONE)
+                        && watch::may_be_stale(
+                            &self.worker.node,
+                            ask.words.argv().get(1).unwrap_or_default(),
+                        ) =>
                 {
                     task::local("fingerprint", Rc::clone(self).fingerprint(ask));
                     continue;
@@ -320,7 +335,7 @@ impl Forwarded {
             Reply::new(output, protocol_of(ask)).error(TOO_LATE);
             *consulted = Consulted::default();
             // The client's node sends the write again, so no later write may run before it.
-            let refused = (ask.is_brief || ask.id.is_some()) && !ask.local;
+            let refused = (ask.is_brief || ask.id.is_some() || ask.has_local_keys) && !ask.local;
             if refused {
                 pass.refuse_writes();
             }

@@ -105,7 +105,9 @@ pub(super) async fn append_invalidations(node: &Node, session: &mut Session, out
     let written = handle.with_tracker(|tracker| std::mem::take(&mut tracker.written));
     let seat_of = |key: Box<[u8]>| {
         let view = node.view.load();
-        let seat = view.route(node.keyspace.partition_of(&key)).seat?;
+        let seat = view
+            .route_of_key(&node.keyspace, &key, session.quorum.writes)
+            .seat?;
         Some(view.node(seat)?.id)
     };
     let due = written

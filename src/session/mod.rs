@@ -237,6 +237,12 @@ impl Session {
         !self.in_exec && !self.again
     }
 
+    /// The session's choice of coordinator for its next command. `None` leaves it to the key's policy.
+    #[inline]
+    pub(crate) fn writes(&self) -> Option<Writes> {
+        self.quorum_once.as_ref().unwrap_or(&self.quorum).writes
+    }
+
     /// Whether the current command may stop and be run again. It may not inside a script or an EXEC.
     pub fn may_begin_again(&self) -> bool {
         !self.in_unit && self.script_since_us.is_none()

@@ -85,6 +85,8 @@ wrong! {
     FilterMissesEvictions "an evicted key is not added to the filter of cold keys"
     SeatEvictsAlone "each owner evicts only its own copy, and the seat takes an evicted key for missing"
     UnreadKeyIsMissing "a key of which no owner can be read counts as missing"
+    LocalReadsUseAnyOwner "a local key is read at the client's node instead of the zone's seat"
+    ZoneSeatReadsNobody "a zone's new seat trusts its copy before it has synced"
     FeedGapsAreIgnored "a node that has missed notices of a peer invalidates nothing"
     LaggingReplicaIsSilent "a replica that has shown an old value does not report the write that replaces it"
     RedirectOvertakesReply "a redirected invalidation does not wait for the replies that it covers"

@@ -1,9 +1,10 @@
 //! The choice of the node that coordinates a write, in policies and sessions.
 
 /// Which node coordinates the writes of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Writes {
     /// The seat of the key's partition, in whichever zone it is.
+    #[default]
     Global,
     /// An owner in the client's zone. R and W count the nodes of that zone.
     Local,

@@ -10,7 +10,7 @@ use crate::protocol::partition_sync::Purpose;
 use crate::protocol::seat::Partitions;
 use crate::resp::{Request, RequestReader};
 use crate::session::Session;
-use crate::types::{Actor, Hlc, NodeId, PartitionId};
+use crate::types::{Actor, NodeId, PartitionId, Writes};
 
 /// A message in the inbox of a worker.
 #[derive(Debug)]
@@ -27,8 +27,8 @@ pub(crate) enum WorkerMessage {
     Settle(oneshot::Sender<()>),
     /// Sync a partition with this node, because its owners are changing.
     Move(Purpose, PartitionId, NodeId),
-    /// Sync these partitions with a node, for the seat claim with this timestamp.
-    Exchange(Hlc, Partitions, NodeId),
+    /// Sync these partitions with a node, for a seat claim.
+    Exchange(Purpose, Partitions, NodeId),
     /// This node is now the seat of these partitions.
     Seated(Partitions),
     /// Send a large record from the worker for large requests. Replies whether the recipient has it.
@@ -86,7 +86,7 @@ pub(crate) enum Event {
     /// A handshake has shown the peer's current incarnation.
     Lives(NodeId, Actor),
     /// The workers have sent all writes made before a handover.
-    HandedOver(u64),
+    HandedOver(Writes, u64),
     /// Workers route by the view that was published for this ticket.
     Settled(u64),
 }

@@ -21,6 +21,7 @@ mod eviction;
 mod flushes;
 mod late_applies;
 mod late_writes;
+mod local_writes;
 mod lost_writes;
 mod merges;
 mod one_node_fails;

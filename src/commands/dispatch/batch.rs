@@ -53,6 +53,11 @@ pub(crate) fn admit_to_batch(
     fits && (!is_script(command)
         || argv.get(1) == first.get(1)
         || scripting::is_quick(node, command, argv))
+        && !command.keys(argv).any(|key| {
+            node.view
+                .load()
+                .is_local(&node.keyspace, key, session.writes())
+        })
         && (!node.users.need_checks() || guard::try_admit(node, session, (command, argv)))
 }
 

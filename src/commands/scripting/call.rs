@@ -24,7 +24,7 @@ use crate::commands::{CommandError, Context, sort, transaction};
 use crate::node::clients::script_cache::Name;
 use crate::node::{Locked, Node, Place};
 use crate::resp::{Argv, ArgvBuilder, MAX_REQUEST_BYTES, Protocol};
-use crate::types::Database;
+use crate::types::{Database, hash_tag};
 
 /// The permissions and state of a running script.
 pub(super) struct Calls<'c, 'a> {
@@ -56,6 +56,9 @@ pub(super) struct Calls<'c, 'a> {
 const NOT_HERE: CommandError =
     CommandError::text("ERR Script attempted to access a non local key in a cluster node");
 
+const NOT_IN_ZONE: CommandError = CommandError::text(
+    "ERR with WRITES LOCAL, a script can use only its declared keys and local keys with their hash tag",
+);
 const NOT_COPIED: CommandError = CommandError::text(
     "ERR a script with keys on several nodes can use them only in its client's database",
 );
@@ -263,12 +266,16 @@ impl Calls<'_, '_> {
 
     /// May a command run in place? Gets what it needs from the disk.
     fn admit(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
+        let is_local = self.context.keys.stage.has_local_keys();
         if self.context.node.view.load().alone && !self.context.is_on_copies() {
             self.cover(command, argv)?;
+        } else if is_local {
+            self.reach_in_zone(command, argv)?;
         } else if let Err(error) = self.reach(command, argv) {
             return Err(self.stray(error));
         }
         if command.publishes
+            && !is_local
             && self.context.node.view.load().has_transactions()
             && self.may_restart()
         {
@@ -322,6 +329,22 @@ impl Calls<'_, '_> {
             return Err(NOT_HERE);
         }
         Ok(())
+    }
+
+    /// Checks the keys of a command in a script on local keys. Such a script cannot start again as a transaction.
+    fn reach_in_zone(&self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
+        let policies = self.context.node.keyspace.policies.load();
+        let is_allowed = |key: &[u8]| {
+            let shares_tag =
+                |named: &[u8]| hash_tag(named) != named && hash_tag(named) == hash_tag(key);
+            self.named.iter().any(|named| named == key)
+                || self.named.iter().any(shares_tag)
+                    && policies.is_local(key, self.context.session.writes())
+        };
+        let is_confined = command.spec.keys != KeySpec::All
+            && !sort::names_others(command, argv)
+            && command.keys(argv).all(is_allowed);
+        is_confined.then_some(()).ok_or(NOT_IN_ZONE)
     }
 
     /// On a single node, makes sure that the partitions of a command are locked. One is missing only if the scan of the

@@ -5,7 +5,7 @@
 //! a worker can check that its effect has been published.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -32,6 +32,7 @@ pub struct SeatNews {
     /// The last ticket that the published routing table reflects.
     taken: AtomicU64,
     wake: Notify,
+    is_zone_wanted: AtomicBool,
 }
 
 impl SeatNews {
@@ -73,6 +74,16 @@ impl SeatNews {
             let partitions = news.exchanged.entry((claim, with)).or_default();
             partitions.insert(partition);
         })
+    }
+
+    /// Asks the control task to start the seat machine of this node's zone.
+    pub(crate) fn want_zone(&self) {
+        self.is_zone_wanted.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn is_zone_wanted(&self) -> bool {
+        self.is_zone_wanted.load(Ordering::Relaxed)
     }
 
     /// Takes all events, with the ticket to pass to [`Self::published`].

@@ -4,8 +4,10 @@
 //! - `receipts`: the replies to writes that other nodes have run.
 //! - `restamp`: a new timestamp for a hidden write.
 //! - `routing_table`: the routing snapshot.
+//! - `zone_table`: its routes for keys with `WRITES LOCAL`.
 
 pub mod outbox;
 pub(crate) mod receipts;
 mod restamp;
 pub mod routing_table;
+pub(crate) mod zone_table;

@@ -14,7 +14,7 @@ use crate::node::keyspace::large_values::LeftOut;
 use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
 };
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{Database, PartitionId, Token, Writes};
 
 /// Flags an operation that forwards existing data: a repair, a hint or a missed key. Any other operation is a new
 /// write, which its sender may coordinate only as the seat.
@@ -26,6 +26,9 @@ pub const EXACT: u8 = 8;
 /// Flags a write of the same command or EXEC, in the same partition, as the previous operation. A replica applies them
 /// together.
 pub const UNITED: u8 = 16;
+
+/// Flags a write of a zone's seat. The replica does not check it against the partition's seat. It is always [`EXACT`].
+pub(crate) const ZONE_LOCAL: u8 = 32;
 
 /// The most bytes preallocated for the next group.
 const NEXT_BYTES: usize = 16 << 10;
@@ -121,6 +124,10 @@ pub struct Fanout {
     pub on: bool,
     /// The current write has a client's context.
     pub exact: bool,
+    /// Which route the current write follows.
+    pub(crate) writes: Writes,
+    /// The owners in other zones that are too far behind to get the current local write.
+    pub(crate) congested: SmallVec<[NodeIndex; 2]>,
 }
 
 /// The key of one operation.
@@ -155,6 +162,8 @@ impl Fanout {
             missed: Vec::new(),
             on: false,
             exact: false,
+            writes: Writes::Global,
+            congested: SmallVec::new(),
         }
     }
 
@@ -233,7 +242,11 @@ impl Fanout {
         if !self.on {
             return;
         }
-        let mut flags = if self.exact { EXACT } else { 0 };
+        let mut flags = match self.writes {
+            Writes::Local => ZONE_LOCAL | EXACT,
+            Writes::Global if self.exact => EXACT,
+            Writes::Global => 0,
+        };
         match self.touched.last_mut() {
             Some(last) if last.partition == named.partition => {
                 last.count += 1;
@@ -249,9 +262,11 @@ impl Fanout {
             batches,
             filled,
             missed,
+            writes,
+            congested,
             ..
         } = self;
-        let route = view.route(named.partition);
+        let route = view.route_for(*writes, named.partition);
         for target in &route.targets {
             let stands_for = target.stands_for.and_then(|owner| view.node(owner));
             let batch = batch(batches, target.to);
@@ -266,7 +281,13 @@ impl Fanout {
             }
             count(batch, target.to, filled);
         }
-        for owner in &route.missed {
+        for &owner in route.remote.iter().filter(|it| !congested.contains(it)) {
+            let batch = batch(batches, owner);
+            put(batch, flags, true);
+            count(batch, owner, filled);
+        }
+        let skipped = route.remote.iter().filter(|it| congested.contains(it));
+        for owner in route.missed.iter().chain(skipped) {
             missed.push(Missed {
                 owner: *owner,
                 partition: named.partition,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::zone_table::ZoneTable;
 use crate::membership::{Capabilities, Capability, Impairment, LinkTiming};
 use crate::protocol::seat::{SeatMap, Standing};
 use crate::types::planted::{Wrong, is_planted};
@@ -119,6 +120,8 @@ pub struct Route {
     pub targets: SmallVec<[Target; 3]>,
     /// Unreachable owners without a fallback. Writes are added to their missed lists.
     pub missed: SmallVec<[NodeIndex; 2]>,
+    /// For local keys, the reachable owners in other zones. They receive each write, but no quorum counts them.
+    pub remote: SmallVec<[NodeIndex; 2]>,
     /// This node owns it.
     pub mine: bool,
     /// Owners of another live layout: they are written to, and not read.
@@ -183,6 +186,8 @@ pub struct View {
     pub unseated: bool,
     /// What the seat machine has decided; [`Route::seat`] follows from it.
     pub seats: Arc<SeatMap>,
+    /// The routes of local keys, once a policy or a session has asked for `WRITES LOCAL`.
+    pub(crate) zone: Option<Arc<ZoneTable>>,
     /// The capabilities that every node has announced, reachable or not. Removed nodes do not count.
     pub(crate) capabilities: Capabilities,
 }
@@ -231,6 +236,7 @@ impl View {
             alone: true,
             unseated: false,
             seats: Arc::default(),
+            zone: None,
             capabilities: Capabilities::all(),
         }
     }

@@ -15,6 +15,8 @@ pub struct JobId(pub u64);
 pub enum Purpose {
     /// The seat claim with this timestamp. See `protocol::seat`.
     Claim(Hlc),
+    /// The claim of a zone's seat. The sync counts even if the peer is rebuilding.
+    ZoneClaim(Hlc),
     /// The other owner has missed too much of the partition, or may have missed writes of keys that become strong.
     Missed,
     /// The partition changes its owners: see `protocol::rebalance`.

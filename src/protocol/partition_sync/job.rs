@@ -75,7 +75,10 @@ impl Job {
             background: false,
             // Moves and rebuilds skip the trees: a nearly empty replica differs everywhere, and it
             // needs the peer's floor, which comes with the pages.
-            needs_tree_comparison: matches!(purpose, Purpose::Claim(_) | Purpose::Missed),
+            needs_tree_comparison: matches!(
+                purpose,
+                Purpose::ZoneClaim(_) | Purpose::Claim(_) | Purpose::Missed
+            ),
             began: MonoMs(0),
             phase: Phase::Reading,
         }
@@ -97,6 +100,11 @@ impl Job {
 
     /// Whether a claim is waiting for this sync.
     pub(super) fn is_claim(&self) -> bool {
+        matches!(self.purpose, Purpose::Claim(_) | Purpose::ZoneClaim(_)) && !self.background
+    }
+
+    /// Whether a claim is waiting for this sync, but may be complete without it. A zone's seat needs all of its syncs.
+    pub(super) fn is_optional_claim(&self) -> bool {
         matches!(self.purpose, Purpose::Claim(_)) && !self.background
     }
 
@@ -113,7 +121,7 @@ impl Job {
     pub(super) fn lane(&self) -> Lane {
         match self.purpose {
             Purpose::Claim(_) if self.background => Lane::Background,
-            Purpose::Claim(_) => Lane::Claims(self.with),
+            Purpose::Claim(_) | Purpose::ZoneClaim(_) => Lane::Claims(self.with),
             _ => Lane::Others,
         }
     }

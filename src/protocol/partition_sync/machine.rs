@@ -124,10 +124,10 @@ impl Exchanges {
 
     /// The time until which a claim's sync waits for another sync of the same partition.
     fn waits_for(&self, job: &Job) -> Option<MonoMs> {
-        if !job.is_claim() {
+        if !job.is_optional_claim() {
             return None;
         }
-        let same = |other: &&Job| other.is_claim() && other.partition == job.partition;
+        let same = |other: &&Job| other.is_optional_claim() && other.partition == job.partition;
         let other = self.running.values().find(|o| same(o) && o.is_active());
         let other = other.map(|other| other.began.0.saturating_add(BEHIND_MS));
         let done = self.done.get(&job.partition);
@@ -139,7 +139,7 @@ impl Exchanges {
 
     /// Moves the claim syncs of these partitions to the background lane, because the node now has their seats.
     fn seated(&mut self, partitions: &Partitions) {
-        let has_all = |job: &Job| job.is_claim() && partitions.contains(job.partition);
+        let has_all = |job: &Job| job.is_optional_claim() && partitions.contains(job.partition);
         let mut background = VecDeque::new();
         for queue in self.waiting.values_mut() {
             let all = std::mem::take(queue).into_iter();
@@ -298,7 +298,7 @@ impl Exchanges {
             return job.restart_at(MonoMs(now.0.saturating_add(PARTIAL_MS)));
         }
         if let Some(job) = self.running.remove(&id) {
-            if job.is_claim() {
+            if job.is_optional_claim() {
                 self.done
                     .insert(job.partition, (job.purpose, job.with, now));
             }

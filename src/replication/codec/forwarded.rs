@@ -10,7 +10,7 @@ use crate::replication::data_plane::Plane;
 use crate::replication::link::request_age::{CLOCK, begin_window_us, clock_of};
 use crate::resp::OwnedArgv;
 use crate::session::{Quorum, Reads};
-use crate::types::Database;
+use crate::types::{Database, Writes};
 use crate::version::wire::Reader;
 
 /// A decoded forwarded command.
@@ -28,6 +28,8 @@ pub struct Ask {
     pub passed_on: bool,
     /// A write with half the usual time to begin.
     pub(crate) is_brief: bool,
+    /// The client's node has routed the command to the seat of its zone.
+    pub(crate) has_local_keys: bool,
     /// The client's RESP version: 2 or 3.
     pub protocol: u8,
     /// Chosen by SELECT.
@@ -124,8 +126,11 @@ pub(in crate::replication) fn commands(
         } else {
             item.words.take_marks()?
         };
+        let has_local_keys = item.protocol & codec::LOCAL_KEYS != 0;
+        let origin = origin.filter(|_| !has_local_keys);
         asks.push(Ask {
             id: id.or(origin.map(|origin| RequestId { origin, number })),
+            has_local_keys,
             repeat: repeat.map(Box::new),
             number,
             local: item.flags & codec::LOCAL != 0,
@@ -133,10 +138,10 @@ pub(in crate::replication) fn commands(
             inner: item.flags & codec::INNER != 0,
             passed_on: item.flags & codec::PASSED_ON != 0,
             is_brief: item.flags & codec::BRIEF != 0,
-            protocol: item.protocol,
+            protocol: item.protocol & !(codec::LOCAL_KEYS | codec::LOCAL_SESSION),
             database: item.database,
             quorum: Quorum {
-                writes: None,
+                writes: (item.protocol & codec::LOCAL_SESSION != 0).then_some(Writes::Local),
                 r: (item.r > 0).then_some(item.r),
                 w: (item.w > 0).then_some(item.w),
                 dw: item.dw.checked_sub(1),

@@ -24,7 +24,9 @@ pub(super) fn sent(
             "TRYAGAIN the partition is changing its seat; nothing was written".to_owned(),
         )),
         Standing::Answered(Answered::NotSeat) => {
-            if let Some(first) = partitions.first().filter(|_| write || is_unit) {
+            if let Some(first) = partitions.first().filter(|_| write || is_unit)
+                && !order.is_in_zone(*first)
+            {
                 plane.refused_by_seat(*first);
             }
             Some(Settled::Retry)

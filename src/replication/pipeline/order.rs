@@ -29,6 +29,8 @@ pub(crate) struct Order {
     reads: SmallVec<[Token; 16]>,
     /// The node that each partition's commands went to. Later commands go to the same node, or wait.
     followed: SmallVec<[Followed; 4]>,
+    /// The partitions in `followed` whose commands are on local keys.
+    in_zone: BTreeSet<PartitionId>,
     /// Some request is postponed for a retry.
     postpones: bool,
     /// The partitions of postponed requests.
@@ -86,6 +88,16 @@ impl Order {
                 self.followed.insert(place, followed);
             }
         }
+    }
+
+    /// Records that a command on local keys was forwarded.
+    pub(in crate::replication) fn follow_in_zone(&mut self, partitions: &[PartitionId]) {
+        self.in_zone.extend(partitions);
+    }
+
+    /// Whether the partition's forwarded commands are on local keys. A peer runs those apart from the others.
+    pub(in crate::replication) fn is_in_zone(&self, partition: PartitionId) -> bool {
+        self.in_zone.contains(&partition)
     }
 
     /// Whether a write to one of these partitions was forwarded after request number `read`.

@@ -14,7 +14,7 @@ use crate::replication::link::Compared;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::pipeline::Settled;
 use crate::replication::read_repair::collections::Ahead;
-use crate::types::Database;
+use crate::types::{Database, Writes};
 
 /// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
 /// rule out a stale result, so a seat that is slower counts as failed.
@@ -40,6 +40,8 @@ struct Key {
     has_fallback: bool,
     /// `READS AVAILABLE`: fewer answers will do if there are no more.
     is_available: bool,
+    /// Which route names the replicas.
+    writes: Writes,
 }
 
 impl Key {
@@ -56,7 +58,10 @@ impl Key {
 
     /// The best reachable owner that has not been asked.
     fn next_owner(&self, plane: &Plane) -> Option<NodeIndex> {
-        let (view, route) = (&plane.view, plane.view.route(self.place.partition));
+        let (view, route) = (
+            &plane.view,
+            plane.view.route_for(self.writes, self.place.partition),
+        );
         // Only the seat knows the locks and the latest write, so it comes before the others.
         let seat = route.seat.filter(|_| view.has_transactions());
         let rank = |to: &NodeIndex| {
@@ -130,9 +135,18 @@ pub(crate) struct Read {
     is_exhausted: bool,
     /// Replicas' histories of large collections. The read waits until the local copies cover them.
     ahead: Vec<Ahead>,
+    writes: Writes,
 }
 
 impl Read {
+    /// A read of ordinary or of local keys.
+    pub(in crate::replication) fn new(writes: Writes) -> Self {
+        Self {
+            writes,
+            ..Self::default()
+        }
+    }
+
     /// Asks enough replicas about a key to reach R. `counts_own` says whether this node's copy is one of the R.
     pub(in crate::replication) fn add(
         &mut self,
@@ -151,10 +165,11 @@ impl Read {
             seat: None,
             needed: r.saturating_sub(u8::from(counts_own)),
             has_fallback: false,
+            writes: self.writes,
             is_available,
         };
         key.ask_owners(plane);
-        let route = view.route(item.place.partition);
+        let route = view.route_for(self.writes, item.place.partition);
         key.seat = route.seat.filter(|seat| key.asked.contains(seat));
         if key.seat.is_none() && route.seat != Some(NodeIndex::ME) {
             plane.node.note_unconfirmed_read();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Served;
 use super::atomic_batch::Loaded;
 use crate::node::clients::tracking::Cause;
-use crate::node::replication::outbox::{EXACT, Named, PASSED_ON};
+use crate::node::replication::outbox::{EXACT, Named, PASSED_ON, ZONE_LOCAL};
 use crate::node::storage::LoadBatch;
 use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, Stage};
 use crate::protocol::seat::Epoch;
@@ -201,7 +201,7 @@ impl Served {
     /// Returns `Cause::Echo` for a new write from the seat, which reports the change to tracking clients itself.
     #[inline]
     pub(super) fn cause_of(&self, node: &Node, one: &Operation<'_>) -> Cause {
-        if !node.keyspace.tracking.is_on() || one.flags & PASSED_ON != 0 {
+        if !node.keyspace.tracking.is_on() || one.flags & (PASSED_ON | ZONE_LOCAL) != 0 {
             return Cause::Other;
         }
         let view = node.view.load();
@@ -227,7 +227,7 @@ impl Served {
             let peer = self.peer.unwrap_or(NodeId(0));
             let bytes = one.named.key.len() + one.bytes().len();
             node.transfers.received(one.named.partition, peer, bytes);
-        } else {
+        } else if one.flags & ZONE_LOCAL == 0 {
             // The seat check must follow the merge. See `seat_check`.
             self.observed.took(one.named.partition, one.stamp);
         }

@@ -15,7 +15,7 @@ use crate::replication::Plane;
 use crate::replication::transaction::is_seated;
 use crate::resp::Argv;
 use crate::session::Session;
-use crate::types::PartitionId;
+use crate::types::{PartitionId, Writes};
 
 /// Where a request must run, given its keys.
 #[derive(Debug, Default)]
@@ -76,8 +76,8 @@ impl Hook<'_> {
 
     /// The node that runs a write. A forwarded write goes only to the seat.
     pub(super) fn writer(&self, partition: PartitionId) -> Option<NodeIndex> {
-        if self.forwarded {
-            self.plane.view.route(partition).seat
+        if self.forwarded || self.writes == Writes::Local {
+            self.plane.view.route_for(self.writes, partition).seat
         } else {
             self.plane.coordinator(partition)
         }
@@ -94,7 +94,8 @@ impl Hook<'_> {
         let order = &self.pass.order;
         let went = order.followed(partition);
         let token = || self.plane.node.keyspace.place(key).token;
-        went.is_some_and(|went| went != to)
+        let changes_route = || order.is_in_zone(partition) != (self.writes == Writes::Local);
+        went.is_some_and(|went| went != to || changes_route())
             || if write {
                 order.may_be_reading(token)
             } else {
@@ -197,11 +198,20 @@ impl Hook<'_> {
 
     /// Routes WATCH, which fingerprints each key at its seat. Unless this node is seated, that takes a multi-node
     /// command.
-    pub(super) fn route_watch(&self, command: &Command, argv: Argv<'_>) -> Routed {
+    pub(super) fn route_watch(
+        &self,
+        session: &Session,
+        command: &Command,
+        argv: Argv<'_>,
+    ) -> Routed {
         let here = |key| {
             let partition = self.plane.node.keyspace.partition_of(key);
             self.plane.view.route(partition).seat == Some(NodeIndex::ME)
                 && is_seated(&self.plane.view, partition)
+                && !self
+                    .plane
+                    .view
+                    .is_local(&self.plane.node.keyspace, key, session.writes())
         };
         if self.forwarded || command.keys(argv).all(here) {
             Routed::Here

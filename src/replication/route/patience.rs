@@ -49,12 +49,17 @@ impl Hook<'_> {
             }
             return Routed::Refused(error);
         }
+        self.postpone(session, places, error.to_string())
+    }
+
+    /// Retries a request until its timeout, and then fails it with `error`. A forwarded one goes back to its entry node.
+    pub(super) fn postpone(&mut self, session: &Session, places: &Places, error: String) -> Routed {
         if self.forwarded {
             return self.refuse(places, true);
         }
         self.pass.order.postpone(&places.partitions);
         self.push(Waits::Unable {
-            error: error.to_string(),
+            error,
             silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),
         });
         Routed::Sent

@@ -14,7 +14,10 @@ impl Hook<'_> {
     #[inline]
     pub(super) fn unable(&self, session: &Session, what: &What<'_>) -> Option<CommandError> {
         let view = &self.plane.view;
-        let mut routes = self.partitions.iter().map(|at| view.route(*at));
+        let mut routes = self
+            .partitions
+            .iter()
+            .map(|at| view.route_for(self.writes, *at));
         if routes.clone().any(|route| self.is_full(route)) {
             return Some(super::quorum::OVERLOAD);
         }
@@ -37,7 +40,8 @@ impl Hook<'_> {
                 && view.is_reachable(owner)
                 && !view.condition(owner).is_read_only
         };
-        let has_successor = |at: &PartitionId| view.route(*at).keepers().any(can_write);
+        let has_successor =
+            |at: &PartitionId| view.route_for(self.writes, *at).keepers().any(can_write);
         is_cut_off || self.plane.node.refuses_writes() && self.partitions.iter().all(has_successor)
     }
 
@@ -58,7 +62,8 @@ impl Hook<'_> {
             let w = self.w_of(quorum_of(session).w, key);
             // This node's copy counts even if it is not an owner.
             let w = Some(w.min(view.widest)).filter(|w| *w > 1)?;
-            view.route(keyspace.partition_of(key)).short_of(w)
+            view.route_for(self.writes, keyspace.partition_of(key))
+                .short_of(w)
         })?;
         Some(Self::short_of(w, reached))
     }

@@ -18,8 +18,8 @@ use crate::replication::quorum::read::Read;
 use crate::replication::quorum::write::{Copies, Wanted};
 use crate::resp::OwnedArgv;
 use crate::session::{Reads, Session};
-use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Database, Writes};
 
 const NO_SEAT: CommandError = CommandError::text(
     "CLUSTERDOWN no node that keeps this key can be reached; nothing was written",
@@ -35,7 +35,7 @@ pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
     // For each node, the number of operations queued after the current partition's.
     let mut later: SmallVec<[u64; 8]> = SmallVec::new();
     for (left, Touched { partition, count }) in touched.iter().enumerate().rev() {
-        let route = view.route(*partition);
+        let route = view.route_for(fanout.writes, *partition);
         copies.push(Copies::of(route, *count, |to| {
             let place = usize::from(to.0);
             let last = fanout.batches.get(place).map_or(0, |batch| batch.last);
@@ -136,7 +136,8 @@ impl Hook<'_> {
             return;
         }
         for words in published.drain(..) {
-            self.plane.tell_all(words.argv(), &mut self.pass.told);
+            self.plane
+                .tell_all(words.argv(), self.writes, &mut self.pass.told);
         }
     }
 
@@ -195,13 +196,19 @@ impl Hook<'_> {
             return;
         }
         let view = std::sync::Arc::clone(&self.plane.view);
-        let mut waits = Read::default();
+        let mut waits = Read::new(self.writes);
+        // The seat of a zone has all that the zone knows, so its copy always counts.
+        let is_local = self.writes == Writes::Local;
         let is_whole = !self.plane.node.wholeness.is_partial();
         let owns = |partition| view.route(partition).mine;
-        for (database, key, quorum @ (r, _)) in read {
+        for (database, key, (mut r, is_available)) in read {
             keys.database = database;
             let place = keys.place(key);
-            if r < 2 && is_whole && owns(place.partition) {
+            if is_local {
+                r = self.zone_read_quorum(place.partition, r);
+                self.plane.node.note_unconfirmed_read();
+            }
+            if r < 2 && (is_local || is_whole && owns(place.partition)) {
                 if view.route(place.partition).seat != Some(NodeIndex::ME) {
                     self.plane.node.note_unconfirmed_read();
                 }
@@ -222,7 +229,12 @@ impl Hook<'_> {
             // fallback.
             let unheard =
                 digest == 0 && (!route.mine || self.plane.node.wholeness.lacks(place.partition));
-            waits.add((self.plane, &view), &item, quorum, !unheard);
+            waits.add(
+                (self.plane, &view),
+                &item,
+                (r, is_available),
+                is_local || !unheard,
+            );
             if waits.asked_keys() > before {
                 self.pass.order.reads(place.token);
             }

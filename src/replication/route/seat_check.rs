@@ -94,6 +94,24 @@ impl Hook<'_> {
         Before::Again
     }
 
+    /// Whether a forwarded write has missed its deadline. It is then refused when it runs again.
+    #[inline]
+    pub(super) fn is_late(&self, keys: &mut Locked<'_>) -> bool {
+        self.deadline_us.is_some_and(|deadline_us| {
+            // The write sees only what precedes this check, because the lock is held. Its timestamps precede the check
+            // too, however long the thread is paused afterwards.
+            keys.pin_timestamps();
+            self.plane.node.mono_us() > deadline_us
+        })
+    }
+
+    /// Whether a newer routing table exists. A handover publishes it before it takes the partition locks. So a write
+    /// that holds the lock and sees the old table gets its version before the handover.
+    #[inline]
+    pub(super) fn has_stale_view(&self) -> bool {
+        !Arc::ptr_eq(&self.plane.node.view.load(), &self.plane.view)
+    }
+
     /// Checks a write's deadline, and that the routing table is current. If this node may lack acknowledged writes,
     /// starts reading the keys from other owners and returns `Before::Again`. The next attempt finds those reads in
     /// `consulted`.
@@ -103,20 +121,13 @@ impl Hook<'_> {
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
         self.unread.clear();
-        if let Some(deadline_us) = self.deadline_us {
-            // The write sees only what precedes this check, because the lock is held. Its timestamps precede the check
-            // too, however long the thread is paused afterwards. A late write is refused when it is run again.
-            keys.pin_timestamps();
-            if self.plane.node.mono_us() > deadline_us {
-                return Before::Again;
-            }
+        if self.is_late(keys) {
+            return Before::Again;
         }
         if self.anyway || keys.is_unlocked() {
             return Before::Run;
         }
-        // A handover publishes the new routing table before it takes the partition locks. So a write that holds the
-        // lock and sees the old table gets its version before the handover.
-        if !Arc::ptr_eq(&self.plane.node.view.load(), &self.plane.view) {
+        if self.has_stale_view() {
             return Before::Again;
         }
         #[cfg(test)]

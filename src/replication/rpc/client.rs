@@ -13,7 +13,7 @@ use crate::replication::pipeline::{Pass, Span, Waits};
 use crate::replication::rpc;
 use crate::resp::Argv;
 use crate::session::Session;
-use crate::types::PartitionId;
+use crate::types::{PartitionId, Writes};
 
 /// A request to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,10 +129,12 @@ impl Plane {
         self.link(question.to).tell(&item(session, INNER), words);
     }
 
-    /// Sends a publishing command to the other nodes, and adds each node and request number to `told`.
+    /// Sends a publishing command to the other nodes, and adds each node and request number to `told`. A request on
+    /// local keys waits only for its own zone.
     pub(in crate::replication) fn tell_all(
         &mut self,
         words: Argv<'_>,
+        writes: Writes,
         told: &mut Vec<(NodeIndex, u64)>,
     ) {
         let item = CommandItem {
@@ -140,7 +142,9 @@ impl Plane {
             ..PLAIN
         };
         for to in self.whom_to_tell() {
-            if to != NodeIndex::ME {
+            if writes == Writes::Local && self.view.condition(to).is_in_other_zone {
+                self.link(to).tell(&item, words.iter());
+            } else if to != NodeIndex::ME {
                 let number = self.link(to).command(&item, words.iter());
                 told.push((to, number));
             }

@@ -406,6 +406,7 @@ impl World {
             alone: false,
             unseated: false,
             seats: Arc::default(),
+            zone: None,
             capabilities: crate::membership::Capabilities::all(),
         };
         peer.node.view.store(Arc::new(view));

@@ -316,6 +316,7 @@ fn ask(passed_on: bool) -> Ask {
         inner: false,
         passed_on,
         is_brief: false,
+        has_local_keys: false,
         protocol: 2,
         database: Database(0),
         quorum: crate::session::Quorum::default(),

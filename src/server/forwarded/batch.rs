@@ -138,6 +138,7 @@ mod tests {
             inner: false,
             passed_on: false,
             is_brief: false,
+            has_local_keys: false,
             protocol: 2,
             database: Database(0),
             quorum: Quorum::default(),

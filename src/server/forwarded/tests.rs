@@ -19,6 +19,7 @@ fn ask(words: &[&str]) -> Ask {
         inner: false,
         passed_on: false,
         is_brief: false,
+        has_local_keys: false,
         protocol: 2,
         database: Database(0),
         quorum: Quorum::default(),

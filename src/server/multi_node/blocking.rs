@@ -225,8 +225,8 @@ fn seat_requests(
     let group = group.filter(|_| plane.view.supports(Capability::ConsumerTurns));
     let mut seats: BTreeMap<NodeIndex, Vec<&[u8]>> = BTreeMap::new();
     for key in &awaited.keys {
-        let partition = sub.worker.node.keyspace.place(key).partition;
-        if let Some(seat) = plane.seat(partition) {
+        let (keyspace, asked) = (&sub.worker.node.keyspace, sub.session.writes());
+        if let Some(seat) = plane.view.route_of_key(keyspace, key, asked).seat {
             seats.entry(seat).or_default().push(key);
         }
     }

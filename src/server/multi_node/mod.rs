@@ -122,13 +122,26 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
         Plan::SwapDb => error(SWAPDB_ON_CLUSTER),
         Plan::Watch => watch::run(sub, argv).await,
         Plan::Exec if view.load().has_transactions() => return transaction::exec(sub).await,
-        Plan::Keyed if view.load().has_transactions() => return transaction::run(sub, argv).await,
+        Plan::Keyed
+            if view.load().has_transactions()
+                && !command.keys(argv).any(|key| is_local(sub, key)) =>
+        {
+            return transaction::run(sub, argv).await;
+        }
         Plan::Exec | Plan::Keyed => match Box::pin(sort::run(sub, command, argv)).await {
             Some(sorted) => sorted,
             None => return Box::pin(legacy::run(sub, command, argv)).await,
         },
     };
     sub.reply(|reply| value.write(reply))
+}
+
+/// Whether a seat in this zone coordinates the key for this client.
+fn is_local(sub: &Subrequests<'_>, key: &[u8]) -> bool {
+    let node = &sub.worker.node;
+    node.view
+        .load()
+        .is_local(&node.keyspace, key, sub.session.writes())
 }
 
 fn error(text: impl std::fmt::Display) -> Value {

@@ -1,10 +1,10 @@
 //! WATCH of keys for which this node is not seated.
 
-use super::{Subrequests, With, error};
+use super::{Subrequests, With, error, is_local};
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::{Question, rpc};
-use crate::resp::{Argv, Value};
+use crate::resp::{Argv, Value, request};
 use crate::server::retry::RETRY;
 use crate::server::watch::{catch_up, may_be_stale};
 use crate::session::Watched;
@@ -17,12 +17,19 @@ pub(super) const KEYS_AT_ONCE: usize = 256;
 
 /// The request for a key's fingerprint. `None`: the key has no seat.
 fn question(sub: &Subrequests<'_>, key: &[u8]) -> Option<Question> {
-    let place = sub.worker.node.keyspace.place(key);
-    let to = sub.worker.plane.borrow().seat(place.partition)?;
+    let (plane, keyspace) = (sub.worker.plane.borrow(), &sub.worker.node.keyspace);
+    let to = plane
+        .view
+        .route_of_key(keyspace, key, sub.session.writes())
+        .seat?;
+    let mut words: Vec<Box<[u8]>> = vec![rpc::PRINT.into(), key.into()];
+    if is_local(sub, key) {
+        words.push(rpc::IN_ZONE.into());
+    }
     Some(Question {
         to,
         inner: true,
-        words: vec![rpc::PRINT.into(), key.into()],
+        words,
     })
 }
 
@@ -32,8 +39,14 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
     let deadline = sub.deadline();
     let mut prints: Vec<Option<u64>> = vec![None; keys.len()];
     for (_, key) in keys {
-        let is_local = question(sub, key)?.to == NodeIndex::ME;
-        if is_local && may_be_stale(&sub.worker.node, key) && sub.now() < deadline {
+        if is_local(sub, key) {
+            // Any read brings the copy of the zone's seat up to date.
+            let read = request(&[b"TYPE".as_slice(), key]);
+            sub.with([With::Database(database)]).run(read).await;
+        } else if question(sub, key)?.to == NodeIndex::ME
+            && may_be_stale(&sub.worker.node, key)
+            && sub.now() < deadline
+        {
             catch_up(&sub.worker, database, key).await;
         }
     }

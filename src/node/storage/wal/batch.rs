@@ -18,7 +18,7 @@ use crate::resp::OwnedArgv;
 use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
 };
-use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token};
+use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, Writes};
 
 /// A pipeline batch ends after the command that exceeds this size. The node's totals, the log and the peer links catch
 /// up only when the batch ends.
@@ -328,6 +328,21 @@ impl Stage {
     pub(in crate::node) fn set_replicating(&mut self, on: bool) -> bool {
         let fanout = self.fanout.as_mut();
         fanout.is_some_and(|fanout| std::mem::replace(&mut fanout.on, on))
+    }
+
+    /// Whether the current request runs on local keys, at the seat of this node's zone.
+    pub(crate) fn has_local_keys(&self) -> bool {
+        self.fanout
+            .as_ref()
+            .is_some_and(|it| it.writes == Writes::Local)
+    }
+
+    /// Ends a request. Later writes, such as evictions, follow the ordinary routes.
+    #[inline]
+    pub(crate) fn reset_route(&mut self) {
+        if let Some(fanout) = &mut self.fanout {
+            fanout.writes = Writes::Global;
+        }
     }
 
     /// Sets whether the following writes have an explicit context, so that they must not be restamped.

@@ -1,0 +1,84 @@
+//! The routes of *local* keys, which have `WRITES LOCAL` (`docs/internals/local-writes.md`).
+//!
+//! Such a route names only nodes of this node's zone, except in [`Route::remote`]. So the code that counts quorums over
+//! a route never waits for another zone.
+
+use std::sync::Arc;
+
+use super::routing_table::{Route, View};
+use crate::membership::Capability;
+use crate::node::keyspace::Keyspace;
+use crate::protocol::seat::{SeatMap, Standing};
+use crate::types::{PartitionId, Writes};
+
+/// The routing table of this node's zone.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ZoneTable {
+    /// Indexed by partition.
+    pub(crate) routes: Vec<Route>,
+    /// The decisions of the zone's seat machine.
+    pub(crate) seats: Arc<SeatMap>,
+}
+
+impl View {
+    /// The route of a partition's ordinary or local keys. They are the same until the zone has a table.
+    #[inline]
+    pub(crate) fn route_for(&self, writes: Writes, partition: PartitionId) -> &Route {
+        let zone = self.zone.as_ref().filter(|_| writes == Writes::Local);
+        zone.and_then(|zone| zone.routes.get(usize::from(partition.0)))
+            .unwrap_or_else(|| self.route(partition))
+    }
+
+    /// A quick test: whether any key can be local for a session that has chosen `asked`.
+    #[inline]
+    pub(crate) fn may_be_local(&self, asked: Option<Writes>) -> bool {
+        asked.map_or(self.zone.is_some(), |writes| writes == Writes::Local)
+            && !self.alone
+            && self.supports(Capability::LocalWrites)
+    }
+
+    /// Whether a key is local for a session that has chosen `asked`.
+    #[inline]
+    pub(crate) fn is_local(&self, keyspace: &Keyspace, key: &[u8], asked: Option<Writes>) -> bool {
+        self.may_be_local(asked) && keyspace.policies.load().is_local(key, asked)
+    }
+
+    /// The route of a key, for a session that has chosen `asked`.
+    pub(crate) fn route_of_key(
+        &self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        asked: Option<Writes>,
+    ) -> &Route {
+        let writes = if self.is_local(keyspace, key, asked) {
+            Writes::Local
+        } else {
+            Writes::Global
+        };
+        self.route_for(writes, keyspace.partition_of(key))
+    }
+
+    /// Whether this node is the zone's seat, and has the writes of all reachable owners in the zone.
+    pub(crate) fn is_seated_in_zone(&self, partition: PartitionId) -> bool {
+        let standing = self.zone.as_ref().map(|it| it.seats.standing(partition));
+        matches!(standing, Some(Standing::Seated { .. }))
+    }
+
+    /// The routes of the zone, by partition. There are none until the zone has a table.
+    pub(crate) fn zone_routes(&self) -> impl Iterator<Item = &Route> {
+        self.zone.iter().flat_map(|zone| &zone.routes)
+    }
+
+    /// Whether any seat of the zone differs from that in `before`.
+    pub(crate) fn has_other_zone_seats(&self, before: &Self) -> bool {
+        let seats = self.zone_routes().map(|route| route.seat);
+        !seats.eq(before.zone_routes().map(|route| route.seat))
+    }
+
+    /// Whether every zone that owns the partition has a reachable owner.
+    pub(crate) fn reaches_every_zone(&self, partition: PartitionId) -> bool {
+        let route = self.route(partition);
+        let owners = || route.keepers().filter_map(|owner| self.node(owner));
+        owners().all(|one| one.gone || owners().any(|it| it.reachable && it.zone == one.zone))
+    }
+}

@@ -1,0 +1,446 @@
+//! Keys with `WRITES LOCAL`, on zones that are far apart or cut off. Node `i` is in zone `i % zones`.
+
+use std::cell::Cell;
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::{Cluster, Wrong, deployment, override_settings};
+use dynamo::types::planted::plant;
+
+const ROUND_TRIP_MS: u64 = 80;
+
+/// The numbers of nodes and of zones.
+type Layout = (u8, u8);
+
+const PAIR: Layout = (2, 2);
+const TWO_BY_TWO: Layout = (4, 2);
+const THREE_ZONES: Layout = (3, 3);
+const WITH_NON_OWNERS: Layout = (6, 2);
+
+/// Tabs stand for spaces. The script increments a key of its hash tag that it does not declare.
+const INCREMENT: &str = "EVAL return\tredis.call('INCR',KEYS[1]..':n') 1";
+
+/// Runs a script on a cluster whose keys under `l:` are local.
+fn sites<T: 'static>((nodes, zones): Layout, body: impl AsyncFnOnce(&Cluster) -> T + 'static) -> T {
+    if nodes > 3 {
+        override_settings(Some(|config| config.cluster.n = 4));
+    }
+    let outcome = deployment(nodes, zones, move |cluster| async move {
+        let policy = "POLICY SET l: LWW R 1 W 1 WRITES LOCAL";
+        assert_eq!(cluster.ask(0, policy).await, "OK");
+        separate(&cluster, (nodes, zones)).await;
+        body(&cluster).await
+    });
+    override_settings(None);
+    outcome
+}
+
+async fn separate(cluster: &Cluster, (nodes, zones): Layout) {
+    cluster.wait_ms(1_500).await;
+    for one in 0..nodes {
+        for other in (0..one).filter(|other| other % zones != one % zones) {
+            cluster.set_round_trip(one, other, ROUND_TRIP_MS);
+        }
+    }
+    cluster.wait_ms(1_000).await;
+}
+
+/// Returns the last reply of a pipeline, which must not have waited for another zone. `; ` separates its commands.
+async fn local(cluster: &Cluster, node: u8, pipeline: &str) -> String {
+    let (began, commands) = (simulated_ms(), pipeline.split("; ").collect::<Vec<_>>());
+    let reply = cluster.ask_all(node, &commands).await.pop().unwrap();
+    let took_ms = simulated_ms() - began;
+    assert!(
+        took_ms < ROUND_TRIP_MS,
+        "{pipeline:.80} at {node}: {reply:.200} after {took_ms} ms"
+    );
+    reply
+}
+
+async fn expect(cluster: &Cluster, node: u8, pipeline: &str, reply: &str) {
+    assert_eq!(
+        local(cluster, node, pipeline).await,
+        reply,
+        "{pipeline:.80} at {node}"
+    );
+}
+
+/// Waits at most 10 s for a reply.
+async fn converges(cluster: &Cluster, node: u8, command: &str, wanted: &str, since_ms: u64) {
+    loop {
+        let reply = cluster.ask(node, command).await;
+        if reply == wanted {
+            return;
+        }
+        assert!(
+            simulated_ms() < since_ms + 10_000,
+            "{command} at {node}: {reply}, not {wanted}"
+        );
+        cluster.wait_ms(100).await;
+    }
+}
+
+#[test]
+fn every_zone_serves_through_a_cut_and_converges() {
+    for layout @ (nodes, zones) in [PAIR, TWO_BY_TWO, THREE_ZONES, WITH_NON_OWNERS] {
+        sites(layout, async move |cluster| {
+            for node in 0..nodes {
+                expect(cluster, node, &format!("SET l:{node} v"), "OK").await;
+                cluster.wait_ms(ROUND_TRIP_MS / 2 + 5).await;
+                expect(cluster, (node + 1) % nodes, &format!("GET l:{node}"), "v").await;
+            }
+            for round in 0..32 {
+                match round {
+                    4 => cluster.part(&(0..nodes).step_by(zones.into()).collect::<Vec<_>>()),
+                    24 => cluster.heal(),
+                    _ => cluster.wait_ms(60).await,
+                }
+                for node in 0..nodes {
+                    // Quorums count only the zone, and are capped at its owners.
+                    let (key, quorum) = (round % 4, 1 + round % 3);
+                    let writes = format!(
+                        "QUORUM R {quorum} W {quorum}; INCR l:n{key}; SADD l:set {round}.{node}; SET l:{node} {round}"
+                    );
+                    expect(cluster, node, &writes, "OK").await;
+                    let read = format!("QUORUM R {quorum}; GET l:{node}");
+                    expect(cluster, (node + zones) % nodes, &read, &round.to_string()).await;
+                }
+            }
+            let (healed, sums) = (simulated_ms(), format!("{:?}", [8 * nodes; 4]));
+            for node in 0..nodes {
+                converges(cluster, node, "MGET l:n0 l:n1 l:n2 l:n3", &sums, healed).await;
+                converges(
+                    cluster,
+                    node,
+                    "SCARD l:set",
+                    &(32 * nodes).to_string(),
+                    healed,
+                )
+                .await;
+            }
+        });
+    }
+}
+
+#[test]
+fn the_commands_of_sessions_and_rate_limiters_stay_in_the_zone() {
+    sites(TWO_BY_TWO, async |cluster| {
+        assert_eq!(
+            cluster
+                .ask(0, "CONFIG SET notify-keyspace-events KEA")
+                .await,
+            "OK"
+        );
+        let tagged = format!("{INCREMENT} l:{{t}}");
+        let outside = "EVAL return\tredis.call('SET','{t}plain',1) 1 l:{t}";
+        let cases = [
+            ("SET l:a 1 NX EX 100; GETEX l:a EX 200; TTL l:a", "200"),
+            (
+                "MULTI; INCR l:n; EXPIRE l:n 9; PUBLISH c m; EXEC",
+                "[1, 1, 0]",
+            ),
+            ("WATCH l:n; GET l:n; MULTI; INCR l:n; EXEC", "[2]"),
+            ("WATCH l:n; INCR l:n; MULTI; INCR l:n; EXEC", "(nil)"),
+            ("EVAL return\tredis.call(ARGV[1],KEYS[1]) 1 l:n INCR", "4"),
+            ("EVAL return\tredis.call('PUBLISH','c','m') 1 l:n", "0"),
+            (tagged.as_str(), "1"),
+            ("MSET l:b 2 l:c 3; MGET l:a l:b l:c", "[1, 2, 3]"),
+            ("DEL l:a l:b l:c l:d", "3"),
+            ("HSET l:old f v; EXPIRE l:old 50; RENAME l:old l:new", "OK"),
+            ("MULTI; HGET l:new f; TTL l:new; EXEC", "[v, 50]"),
+            ("EXISTS l:old", "0"),
+            ("SADD l:s x y; SADD l:t y; SINTER l:s l:t", "[y]"),
+            ("RPUSH l:q a b; BLPOP l:empty l:q 1", "[l:q, a]"),
+            ("BLMOVE l:q l:work LEFT LEFT 1", "b"),
+            ("XADD l:x 1-1 f v; XGROUP CREATE l:x g 0", "OK"),
+            (
+                "XREADGROUP GROUP g c BLOCK 9 STREAMS l:x >; XACK l:x g 1-1",
+                "1",
+            ),
+            ("XREAD STREAMS l:y l:x 0 0", "[[l:x, [[1-1, [f, v]]]]]"),
+            (
+                "XREADGROUP GROUP g c STREAMS l:x l:y > >",
+                "-CROSSSLOT with",
+            ),
+            ("MULTI; SET l:a 1; SET l:b 1; EXEC", "-CROSSSLOT with"),
+            ("MSETNX l:a 1 l:b 1", "-CROSSSLOT with"),
+            ("EVAL return 2 l:a l:b", "-CROSSSLOT with"),
+            (
+                "MULTI; SET l:a 1; SET {l:a} 1; EXEC",
+                "-CROSSSLOT a request",
+            ),
+            ("RENAME l:n plain", "-CROSSSLOT a request"),
+            ("MULTI; SET l:a 1; DBSIZE; EXEC", "-EXECABORT"),
+            (outside, "-ERR with WRITES LOCAL"),
+            ("EXISTS l:a l:b", "0"),
+        ];
+        // One node of a zone is the seat, and the other forwards to it. The keys differ only in their database.
+        for node in 0..4 {
+            for (pipeline, wanted) in cases {
+                let pipeline = format!("SELECT {node}; {pipeline}");
+                let reply = local(cluster, node, &pipeline).await;
+                let is_refused = wanted.starts_with('-') && reply.starts_with(wanted);
+                assert!(
+                    reply == wanted || is_refused,
+                    "{pipeline} at {node}: {reply}"
+                );
+            }
+        }
+        let mixed = cluster.ask_all(0, &["MSET l:m 1 m 2", "MGET m l:m"]).await;
+        assert_eq!(mixed, ["OK", "[2, 1]"]);
+    });
+}
+
+#[test]
+fn a_write_in_any_zone_wakes_a_blocked_client() {
+    sites(TWO_BY_TWO, async |cluster| {
+        for (reader, writer) in [(0, 2), (2, 0), (1, 3), (3, 1), (0, 1), (2, 1)] {
+            for (read, write) in [
+                ("BLPOP l:q 3", "RPUSH l:q job"),
+                ("XREAD BLOCK 3000 STREAMS l:x $", "XADD l:x * job 1"),
+            ] {
+                cluster.wait_ms(100).await;
+                let writes = async {
+                    cluster.wait_ms(50).await;
+                    local(cluster, writer, write).await;
+                    simulated_ms()
+                };
+                let (reply, written) = tokio::join!(cluster.ask(reader, read), writes);
+                let took_ms = simulated_ms() - written;
+                let limit_ms = ROUND_TRIP_MS / if reader % 2 == writer % 2 { 2 } else { 1 };
+                assert!(
+                    reply.contains("job") && took_ms < limit_ms,
+                    "{read} at {reader}: {reply} after {took_ms} ms"
+                );
+            }
+        }
+    });
+}
+
+/// Two clients count while a third node of their zone restarts. Returns whether every reply was that of one server.
+fn is_atomic_across_a_restart(is_cut: bool) -> bool {
+    sites(WITH_NON_OWNERS, async move |cluster| {
+        if is_cut {
+            cluster.part(&[0, 2, 4]);
+        }
+        let is_over = Cell::new(false);
+        let count = async |node: u8| {
+            let (mut all, command) = (Vec::new(), |key: u8| match node {
+                2 => format!("INCR l:{{{key}}}:n"),
+                _ => format!("{INCREMENT} l:{{{key}}}"),
+            });
+            while !is_over.get() {
+                for key in 0..8 {
+                    let reply = cluster.ask(node, &command(key)).await;
+                    all.push((key, reply.parse::<u64>().expect(&reply)));
+                    cluster.wait_ms(10).await;
+                }
+            }
+            all
+        };
+        let restart = async {
+            assert_eq!(cluster.ask(0, "RING DRAIN n0").await, "OK");
+            cluster.wait_ms(1_500).await;
+            cluster.kill(0);
+            cluster.wait_ms(700).await;
+            // The restarted node gets the writes that it has missed only slowly.
+            for other in [2, 4] {
+                cluster.set_round_trip(0, other, 20);
+            }
+            assert_eq!(cluster.ask(2, "RING UNDRAIN n0").await, "OK");
+            cluster.start(0);
+            cluster.wait_ms(3_000).await;
+            is_over.set(true);
+        };
+        let (mut all, more, ()) = tokio::join!(count(2), count(4), restart);
+        all.extend(more);
+        all.sort_unstable();
+        all.chunk_by(|one, next| one.0 == next.0)
+            .all(|of_key| of_key.iter().map(|it| it.1).eq(1..=of_key.len() as u64))
+    })
+}
+
+#[test]
+fn a_zone_has_one_coordinator_across_a_restart() {
+    assert!(is_atomic_across_a_restart(false));
+    assert!(is_atomic_across_a_restart(true));
+}
+
+/// Returns whether a node that has just restarted shows the writes of its zone, which is cut off from the other.
+fn reads_own_writes_after_a_restart() -> bool {
+    sites(TWO_BY_TWO, async |cluster| {
+        let keys = || (0..32).map(|key| format!("l:{key}"));
+        let read = format!("MGET {}", keys().collect::<Vec<_>>().join(" "));
+        cluster.part(&[0, 2]);
+        cluster.kill(0);
+        cluster.wait_ms(1_500).await;
+        for key in keys() {
+            expect(cluster, 2, &format!("INCR {key}"), "1").await;
+        }
+        // The missed writes take a while to arrive.
+        cluster.set_round_trip(0, 2, 40);
+        cluster.start(0);
+        let (until, mut replies) = (simulated_ms() + 2_500, Vec::new());
+        while simulated_ms() < until {
+            cluster.wait_ms(20).await;
+            replies.push(cluster.ask(0, &read).await);
+        }
+        let wanted = format!("{:?}", [1; 32]);
+        replies.dedup();
+        println!("{replies:?}");
+        replies == [wanted]
+    })
+}
+
+#[test]
+fn a_restarted_node_shows_the_writes_that_it_missed() {
+    assert!(reads_own_writes_after_a_restart());
+    for wrong in [Wrong::LocalReadsUseAnyOwner, Wrong::ZoneSeatReadsNobody] {
+        plant(Some(wrong));
+        let is_correct = reads_own_writes_after_a_restart();
+        plant(None);
+        assert!(!is_correct, "{wrong:?} is not caught");
+    }
+}
+
+#[test]
+fn local_and_ordinary_keys_of_one_partition_do_not_disturb_each_other() {
+    sites(TWO_BY_TWO, async |cluster| {
+        let seat = cluster.owners("{t}")[0];
+        // A seat that a local write had unseated would need a second round trip, to read first.
+        let ordinary = async |node: u8| {
+            let mut all = Vec::new();
+            for _ in 0..15 {
+                let began = simulated_ms();
+                let replies = cluster.ask_all(node, &["QUORUM W 4", "INCR {t}"]).await;
+                assert!(simulated_ms() - began < ROUND_TRIP_MS * 3 / 2);
+                all.push(replies[1].parse::<u64>().unwrap());
+            }
+            all
+        };
+        let hot = async |node: u8| {
+            for round in 0..150 {
+                let last = if round % 5 == 0 {
+                    "DEL l:{t}v"
+                } else {
+                    "SET l:{t}v x"
+                };
+                let writes = format!("INCR l:{{t}}n; HSET l:{{t}}h f {node}; {last}");
+                assert!(!local(cluster, node, &writes).await.starts_with('-'));
+                for key in ["l:{t}v", "l:{t}n", "l:{t}h"] {
+                    let bytes = cluster.record_bytes(node, key);
+                    assert!(bytes < 250, "{key} has {bytes} bytes in round {round}");
+                }
+            }
+        };
+        let (mut all, more, ..) = tokio::join!(
+            ordinary(seat),
+            ordinary(seat ^ 2),
+            hot(0),
+            hot(1),
+            hot(2),
+            hot(3)
+        );
+        all.extend(more);
+        all.sort_unstable();
+        assert!(all.into_iter().eq(1..=30));
+        cluster.wait_ms(ROUND_TRIP_MS).await;
+        expect(cluster, 1, "GET l:{t}n", "600").await;
+        assert!(cluster.versions(0, "l:{t}v", true).await.0.len() <= 2);
+        expect(cluster, 0, "DEL l:{t}v l:{t}h", "2").await;
+        let began = simulated_ms();
+        while (0..4).any(|node| cluster.record_bytes(node, "l:{t}v") > 0) {
+            assert!(simulated_ms() < began + 60_000, "the tombstone stays");
+            cluster.wait_ms(500).await;
+        }
+    });
+}
+
+#[test]
+fn a_silent_link_takes_a_bounded_backlog_and_blocks_no_write() {
+    sites(PAIR, async |cluster| {
+        cluster.cut(0, 1);
+        // These are 11 MB, and the link's share is 8 MiB. The failure detector never notices the cut.
+        for round in 0..22 {
+            let write = format!("SET l:large {}", "x".repeat(500_000 + round));
+            expect(cluster, 0, &write, "OK").await;
+        }
+        expect(cluster, 0, "INCR l:n", "1").await;
+        assert!(cluster.kept(0) > 0, "every write waits on the link");
+        cluster.heal();
+        let healed = simulated_ms();
+        converges(cluster, 1, "STRLEN l:large", "500021", healed).await;
+        converges(cluster, 1, "GET l:n", "1", healed).await;
+    });
+}
+
+#[test]
+fn a_ttl_that_one_zone_extends_during_a_cut_keeps_the_collection() {
+    sites(PAIR, async |cluster| {
+        assert_eq!(cluster.ask(0, "CONFIG SET cluster.w 1").await, "OK");
+        let other = 1 - cluster.owners("l:{s}")[0];
+        for key in ["l:{s}", "l:{s}idle"] {
+            expect(
+                cluster,
+                other,
+                &format!("HSET {key} user ann; EXPIRE {key} 3"),
+                "1",
+            )
+            .await;
+        }
+        cluster.wait_ms(2_000).await;
+        cluster.cut(0, 1);
+        expect(cluster, other, "EXPIRE l:{s} 1000", "1").await;
+        cluster.wait_ms(75_000).await;
+        cluster.heal();
+        cluster.wait_ms(5_000).await;
+        for node in 0..2 {
+            expect(cluster, node, "HGET l:{s} user", "ann").await;
+            expect(cluster, node, "EXISTS l:{s}idle", "0").await;
+        }
+        cluster.wait_ms(70_000).await;
+        let info = cluster.ask(1 - other, "INFO stats").await;
+        assert!(info.contains("expired_keys:1\r"), "{info}");
+    });
+}
+
+#[test]
+fn a_connection_chooses_local_writes_without_a_policy() {
+    deployment(6, 3, |cluster| async move {
+        separate(&cluster, (6, 3)).await;
+        let owner = cluster.owners("{k}")[1];
+        let other = (owner + 3) % 6;
+        for (node, count) in [(other, "1"), (owner, "2")] {
+            expect(
+                &cluster,
+                node,
+                &format!("QUORUM WRITES LOCAL; {INCREMENT} {{k}}"),
+                count,
+            )
+            .await;
+        }
+        cluster.kill(owner);
+        cluster.wait_ms(1_500).await;
+        let reply = local(&cluster, other, "QUORUM WRITES LOCAL; INCR {k}:n").await;
+        assert!(
+            reply.starts_with("-CLUSTERDOWN WRITES LOCAL needs"),
+            "{reply}"
+        );
+        assert_eq!(cluster.ask(other, "INCR {k}:n").await, "3");
+    });
+}
+
+#[test]
+fn a_node_that_has_lost_its_data_serves_while_the_other_zone_is_away() {
+    sites(TWO_BY_TWO, async |cluster| {
+        cluster.part(&[0, 2]);
+        expect(cluster, 0, "QUORUM W 2; INCR l:n", "1").await;
+        for (node, count) in [(0, "2"), (2, "3")] {
+            cluster.kill(node);
+            cluster.wipe(node);
+            cluster.start(node);
+            cluster.wait_ms(6_000).await;
+            expect(cluster, node, "QUORUM R 2; GET l:missing", "(nil)").await;
+            expect(cluster, node, "QUORUM W 2; INCR l:n", count).await;
+        }
+    });
+}
