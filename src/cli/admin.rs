@@ -115,7 +115,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// For nodes that need no password.
+    /// Creates the access for nodes that need no password.
     pub(super) fn over(tls: Option<Connector>) -> Self {
         Self {
             tls,
@@ -175,7 +175,7 @@ impl Access {
                     .is_some();
             let advice = match ErrorCode::of(error.to_string()) {
                 ErrorCode::WrongPass => " (check --user and --password, or REDISCLI_AUTH)",
-                // The error names what to change, and another node would fail in the same way.
+                // This error tells the user what to change, and another node would fail in the same way.
                 _ if is_of_tls => "",
                 _ => " (use --addr to choose another node)",
             };
@@ -364,7 +364,7 @@ mod tests {
         let cli = Cli::command();
         let admin = cli.find_subcommand("admin").unwrap();
         for verb in admin.get_subcommands() {
-            // clap would give the value of the one to the other.
+            // If two arguments shared a name, clap would give one the other's value.
             let is_global =
                 |arg: &&Arg| admin.get_arguments().any(|it| it.get_id() == arg.get_id());
             assert_eq!(verb.get_arguments().find(is_global).map(Arg::get_id), None);

@@ -218,7 +218,7 @@ impl Client {
     }
 }
 
-/// For what is no reply, such as a snapshot.
+/// Reads raw bytes that are not a reply, such as a snapshot.
 impl Read for Client {
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
         if self.arrived.is_empty() {

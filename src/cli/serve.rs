@@ -189,7 +189,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     })
 }
 
-/// Redis would load this file, so a user may expect that here too.
+/// Points out an RDB file that the node ignores. Redis would load it, so a user may expect the same here.
 fn hint_at_dump(data_dir: &str) {
     let path = std::path::Path::new(data_dir).join("dump.rdb");
     if path.is_file() {

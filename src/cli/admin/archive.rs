@@ -47,7 +47,7 @@ pub(in crate::cli) struct Found {
     pub(in crate::cli) unread_hints: Vec<String>,
     /// When its last entry was written.
     pub(in crate::cli) finished: WallMs,
-    /// The time of its snapshot, if it is of one instant.
+    /// The time of its snapshot. `None` if it is not a point-in-time backup.
     pub(in crate::cli) instant: Option<WallMs>,
     /// The ID and the path of its base, if it is incremental.
     pub(in crate::cli) base: Option<(String, PathBuf)>,
@@ -168,7 +168,7 @@ impl Source {
     }
 }
 
-/// A whole record of a backup that has no order.
+/// Wraps a full record of an unordered backup as a single piece.
 pub(super) fn piece_of(saved: &SavedRef<'_>) -> Piece {
     let position = Position {
         partition: PartitionId(0),

@@ -42,7 +42,7 @@ pub(in crate::cli) struct BackupArgs {
     since: Option<PathBuf>,
 }
 
-/// A node has failed while its part of the snapshot was read. A new snapshot can do without it.
+/// A node failed while its part of the snapshot was being read. A new snapshot can succeed without that node.
 #[derive(Debug, thiserror::Error)]
 #[error("the snapshot was lost: {0}")]
 struct Lost(String);

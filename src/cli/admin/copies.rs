@@ -15,7 +15,7 @@ const WAITING_BYTES: usize = 1 << 30;
 /// Approximate memory overhead of a record.
 const COPY_BYTES: usize = 200;
 
-/// Copies of one key.
+/// The records of one key that have been read so far.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Gathered {
     pub(super) database: u8,

@@ -22,7 +22,7 @@ pub(super) fn codes(client: &mut Client) -> anyhow::Result<Vec<Vec<u8>>> {
     libraries.iter().map(code).collect()
 }
 
-/// Loads a library, unless the cluster has one of its name or one of its functions.
+/// Loads a library, unless the cluster already has a library with its name, or one of its functions.
 pub(super) fn restore(client: &mut Client, entry: &[&[u8]]) -> anyhow::Result<()> {
     match client.call(entry)? {
         Value::Error(text) if ErrorCode::of(&text) != ErrorCode::AlreadyExists => bail!("{text}"),

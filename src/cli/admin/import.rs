@@ -89,7 +89,7 @@ pub(in crate::cli) struct ImportArgs {
 #[derive(Debug, Default)]
 struct Report {
     keys: u64,
-    /// Keys that were left out because their deadline had passed.
+    /// Keys that were left out because they had expired.
     expired: u64,
     libraries: u64,
     /// Commands that were applied after the snapshot.
@@ -100,7 +100,7 @@ struct Report {
 }
 
 impl Report {
-    /// Names something that the source has and the cluster now lacks.
+    /// Reports and counts something that could not be imported.
     fn skip(&mut self, what: &str, why: &str) {
         self.skipped += 1;
         note(&format!("skipped {what}: {why}"));
@@ -215,7 +215,7 @@ fn open(path: &Path) -> anyhow::Result<(File, Option<u64>)> {
 
 /// Fails if data follows a snapshot that ends at the offset `end`.
 fn check_end(end: u64, extra: u64) -> anyhow::Result<()> {
-    // `redis-cli --rdb -` leaves the mark behind the file.
+    // `redis-cli --rdb -` leaves the replication stream's end marker after the file.
     ensure!(
         extra == 0 || extra == END_MARK_BYTES as u64,
         "{extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, give the path of the \

@@ -32,7 +32,7 @@ pub(super) fn ask(client: &mut Client) -> anyhow::Result<Value> {
     Ok(status)
 }
 
-/// INFO needs every partition, and the status of a stalled node must not wait long for it.
+/// Fetches each node's INFO with a short timeout. INFO needs every partition, so a stalled node would delay the status.
 fn infos(client: &mut Client, name: &str) -> anyhow::Result<Vec<(String, String)>> {
     client.set_read_timeout(super::CONNECT_TIMEOUT)?;
     let own = client.call(&["INFO", "keyspace", "dynamo"])?;

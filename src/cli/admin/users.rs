@@ -35,8 +35,8 @@ pub(super) fn entries(list: &Value) -> Vec<Vec<&[u8]>> {
     entries.filter(|it| it.join(&b' ') != UNCHANGED).collect()
 }
 
-/// Creates the users that the cluster lacks, and returns their number. The cluster that the backup is from gets none:
-/// if it lacks a user, that user has been deleted.
+/// Creates the users that the cluster lacks, and returns their number. Creates none in the cluster that the backup came
+/// from, because a user that is missing there has been deleted.
 pub(super) fn restore(
     client: &mut Client,
     source: Option<&String>,

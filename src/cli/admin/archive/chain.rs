@@ -1,4 +1,4 @@
-//! An incremental backup with its bases, read as one. All have the same key order, so reading needs no index.
+//! Reads an incremental backup and its bases as one backup. All have the same key order, so reading needs no index.
 
 use std::path::{Path, PathBuf};
 
@@ -8,14 +8,15 @@ use super::file::Reader;
 use super::{Archive, Source};
 use crate::node::backup::{Collector, Frame, Piece, Position, SavedKey};
 
-/// Verified backups. Each base is that of the backup before it.
+/// A verified backup and its bases, newest first. Each backup is an increment on the next one.
 pub(in crate::cli::admin) struct Chain {
     pub(in crate::cli::admin) newest: Archive,
     pub(in crate::cli::admin) bases: Vec<Archive>,
 }
 
 impl Chain {
-    /// Looks for each base in `given`, then beside its increment, and then where it was when the increment was taken.
+    /// Opens a backup and its bases. Looks for each base in `given`, then next to its increment, and then at the path
+    /// that the increment has recorded.
     pub(in crate::cli::admin) fn open(path: &Path, given: &[PathBuf]) -> anyhow::Result<Self> {
         let newest = Archive::open(path)?;
         let mut given = given
@@ -83,7 +84,7 @@ impl Chain {
         Ok(Keys(layers))
     }
 
-    /// Visits every record. A backup that is not of one instant may have several of a key.
+    /// Visits every record. A backup that is not a point-in-time snapshot may have several records of one key.
     pub(in crate::cli::admin) fn for_each_key(
         &self,
         mut visit: impl FnMut(SavedKey) -> anyhow::Result<()>,
@@ -106,6 +107,7 @@ impl Chain {
     }
 }
 
+/// The read position in one backup of the chain.
 struct Layer<'a> {
     reader: Reader<'a>,
     pieces: std::vec::IntoIter<Piece>,
@@ -124,7 +126,7 @@ impl Layer<'_> {
     }
 }
 
-/// A merge of backups, newest first.
+/// Merges the sorted keys of several backups, which are ordered newest first.
 pub(in crate::cli::admin) struct Keys<'a>(Vec<Layer<'a>>);
 
 impl Keys<'_> {

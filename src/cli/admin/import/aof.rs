@@ -1,7 +1,7 @@
-//! Imports an append-only file (AOF): a snapshot or none, and then commands.
+//! Imports an append-only file (AOF): an optional snapshot, followed by commands.
 //!
-//! All files are checked before the cluster is changed. The commands are then applied as those of a followed server
-//! are: each exactly once, and with postponed deadlines, because a later command can extend a TTL that has long ended.
+//! The import checks all files before it changes the cluster. It then applies each command exactly once, as `--follow`
+//! does. It postpones expiry times, because a later command can extend a TTL that has long since ended.
 
 mod commands;
 mod manifest;
@@ -122,7 +122,7 @@ impl Aof {
                 "{shown} is a snapshot, but not the base file"
             );
             if extra > 0 {
-                // A crash can cut only the file that was being written.
+                // A crash can truncate only the file that was being written.
                 ensure!(
                     index + 1 == count,
                     "{shown} ends early, after offset {}",
@@ -139,7 +139,7 @@ impl Aof {
         }))
     }
 
-    /// Loads it into an empty cluster. `translator` must postpone deadlines.
+    /// Loads the AOF into an empty cluster. `translator` must postpone expiry times.
     pub(super) fn replay<'a>(
         mut self,
         cluster: &'a Cluster<'a>,
@@ -179,7 +179,7 @@ impl Aof {
                 if self.swaps.redirect(&mut words, &mut selected) {
                     tail.position.database = self.swaps.get(selected);
                     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                    // The position counts commands here.
+                    // For an AOF, the position counts commands instead of bytes.
                     ensure!(applier.take(&words, 1, &mut tail)?, "a SWAPDB is malformed");
                 }
                 progress

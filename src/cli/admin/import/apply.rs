@@ -11,16 +11,17 @@ use super::journal::{Journal, Position};
 use super::translate::{Step, Translator};
 use crate::env::Clock;
 
-/// A transaction of the source is applied as one, up to this size.
+/// The applier keeps a transaction of the source in one batch, up to this size.
 const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
-/// What has been read on one connection to the source, or from an AOF.
+/// The read position and the uncommitted commands of one replication stream or AOF.
 pub(super) struct Tail {
-    /// Where `changes` end.
+    /// The position after the last command that was read.
     pub(super) position: Position,
     pub(super) changes: Batch,
     pub(super) is_in_transaction: bool,
-    /// Deletes that expiry may have caused do not count, because an idle server keeps expiring keys.
+    /// When the last write arrived. Deletes that expiry may have caused do not count, because an idle server keeps
+    /// expiring keys.
     pub(super) last_write: Instant,
     /// The offset at which the import finishes, unless a write comes first.
     pub(super) goal: Option<u64>,
@@ -54,7 +55,7 @@ impl Applier<'_> {
         changes: &mut Batch,
         position: &Position,
     ) -> anyhow::Result<()> {
-        // Without changes, the stored position is as good as this one.
+        // Without changes, the import can resume from the stored position, so no commit is needed.
         if !changes.is_empty() || self.journal.last.is_none() {
             let (changes, translator) = (std::mem::take(changes), &mut *self.translator);
             let reached = (position, translator.postponed);
@@ -65,7 +66,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Handles one command of the stream. False: it needs a new snapshot.
+    /// Handles one command of the stream. Returns false if it cannot be applied, so that a new snapshot is needed.
     pub(super) fn take(
         &mut self,
         words: &[&[u8]],
@@ -116,7 +117,7 @@ impl Applier<'_> {
     }
 }
 
-/// Restores the deadlines and removes the journal's keys.
+/// Restores the postponed expiry times, and removes the journal's keys.
 pub(super) fn finish(
     journal: &mut Journal<'_>,
     cluster: &Cluster<'_>,

@@ -23,12 +23,12 @@ pub(super) struct Batch {
     database: Option<u64>,
 }
 
-/// A key as messages show it.
+/// Formats a key for a message.
 pub(super) fn quoted(key: &[u8]) -> String {
     format!("\"{}\"", Printable::new(key).at_most(KEY_BYTES_SHOWN))
 }
 
-/// A command as messages show it: without the values.
+/// Formats a command for a message, without its values.
 pub(super) fn describe<W: AsRef<[u8]>>(words: &[W]) -> String {
     let word = |at: usize| words.get(at).map_or(&[][..], AsRef::as_ref);
     let name = Printable::new(&word(0).to_ascii_uppercase()).to_string();

@@ -1,4 +1,4 @@
-//! The cluster that an import writes to, and connections to it that outlast failures.
+//! The target cluster of an import, and connections to it that reconnect and retry after failures.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -24,11 +24,11 @@ const OUTAGE_MAX: Duration = Duration::from_mins(2);
 /// After this many failures in a row, a link tries the next node.
 const FAILURES_PER_NODE: usize = 10;
 
-/// A batch takes longer than the usual request. The client waits longer than the node does.
+/// The node's timeout, raised because a batch takes longer than a usual request. `REPLY_TIMEOUT` must be longer.
 const REQUEST_TIMEOUT_MS: &str = "20000";
 const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What is known of the cluster at the start. A stale seat only costs a hop.
+/// The cluster's nodes and seats at the start of the import. A stale seat only costs an extra hop.
 pub(super) struct Cluster<'a> {
     access: &'a Access,
     /// The address of node 0, from the command line.
@@ -44,7 +44,7 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// A user who may not use RING sends everything to one node.
+    /// Queries the cluster's commands, nodes and seats. If the user may not run RING, the import uses only one node.
     pub(super) fn discover(access: &'a Access, address: &'a str) -> anyhow::Result<Self> {
         let mut client = access.connect_first(address)?;
         let Value::Array(commands) = client.ask(&["COMMAND", "LIST"])? else {
@@ -97,7 +97,7 @@ impl<'a> Cluster<'a> {
         seat.copied().unwrap_or(0)
     }
 
-    /// Connects to this node, or else to any other. Returns the node as well.
+    /// Connects to node `wanted`, or else to any other. Returns the node that was reached, and the connection.
     fn connect(&self, wanted: usize) -> anyhow::Result<(usize, Client)> {
         let connect = |node| self.connect_to(node).map(|client| (node, client));
         let mut connected = connect(wanted);
@@ -107,10 +107,10 @@ impl<'a> Cluster<'a> {
         connected
     }
 
-    /// Ends an earlier connection to the same node, so that what it has sent cannot run after what is sent next.
+    /// Kills an earlier connection to the same node, so that its commands cannot run after those of the new one.
     fn close_earlier(&self, client: &mut Client, id: &str) -> anyhow::Result<()> {
         let began = Clock::System.now();
-        // After a restart of the node, the ID can be another client's.
+        // Check the name too: after a restart of the node, the ID can belong to another client.
         while client
             .call(&["CLIENT", "LIST", "ID", id])?
             .plain()
@@ -147,7 +147,7 @@ pub(super) struct Link<'a> {
     client: Option<Client>,
     /// The node and the client ID of the latest connection.
     latest: Option<(usize, String)>,
-    /// Since when, and how often, attempts have failed without a success.
+    /// The start of the current outage, and the number of attempts that have failed in it.
     outage: Option<(Instant, usize)>,
 }
 
@@ -174,13 +174,14 @@ impl<'a> Link<'a> {
         Ok(client)
     }
 
-    /// Every error of this and of [`Self::receive`] may pass. Give it to [`Self::back_off`].
+    /// Sends a batch, connecting if necessary. Errors of this function and of [`Self::receive`] may be transient, so
+    /// the caller passes them to [`Self::back_off`].
     pub(super) fn send(&mut self, batch: &Batch) -> anyhow::Result<()> {
         let client = self.client.take().map_or_else(|| self.connect(), Ok)?;
         self.client.insert(client).send(batch.bytes())
     }
 
-    /// The replies to the batch that was sent. The errors among them are permanent.
+    /// Reads the replies to the batch that was sent. Fails if the first error reply is transient.
     pub(super) fn receive(&mut self, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         let client = self.client.as_mut().context("not connected")?;
         // All replies are awaited, so that no command of this attempt runs after the next attempt.
@@ -222,6 +223,7 @@ impl<'a> Link<'a> {
         self.outage = None;
     }
 
+    /// Retries a batch until it gets no transient error.
     fn repeat(&mut self, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         loop {
             match self.attempt(batch) {
@@ -234,7 +236,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Runs a batch that may take effect twice, until all of it has succeeded.
+    /// Runs an idempotent batch with retries. Fails if the cluster refuses a command.
     pub(super) fn run(&mut self, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         let replies = self.repeat(batch)?;
         batch.ensure_accepted(&replies)?;
@@ -247,14 +249,14 @@ impl<'a> Link<'a> {
         replies.pop().context("no reply")
     }
 
-    /// Runs a FUNCTION or SCRIPT command. Returns whether it has succeeded; if not, it is reported.
+    /// Runs a FUNCTION or SCRIPT command, and returns whether it succeeded. A failure goes to `report`.
     pub(super) fn change_code(
         &mut self,
         words: &[&[u8]],
         report: &mut Report,
     ) -> anyhow::Result<bool> {
         match self.repeat(&Batch::of(0, words))?.pop() {
-            // An earlier attempt at FUNCTION DELETE has taken effect.
+            // "Library not found" is no failure: an earlier attempt at FUNCTION DELETE has taken effect.
             Some(Value::Error(text)) if text != "ERR Library not found" => {
                 report.skip(&describe(words), &text);
                 Ok(false)

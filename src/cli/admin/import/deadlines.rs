@@ -1,10 +1,10 @@
-//! Postpones deadlines while a server is followed, and restores them at the end.
+//! Postpones expiry times (*deadlines*) while an import applies changes, and restores them at the end.
 //!
-//! The source can extend a TTL at the last moment, and that change arrives later. So the cluster must not expire
-//! anything by its own clock, just as a replica of Redis does not. The source sends a DEL when a key expires.
+//! The source can extend a TTL at the last moment, and that change arrives later. So, like a Redis replica, the cluster
+//! must not expire anything by its own clock. The source sends a DEL when a key expires.
 //!
-//! A postponed deadline is recognized by its value alone. So restoring can be repeated, and it leaves alone a TTL that
-//! a client has set meanwhile.
+//! Postponing adds `DELAY_MS`, so the value alone identifies a postponed time. Restoring is therefore idempotent, and
+//! keeps a TTL that a client has set meanwhile.
 
 use anyhow::bail;
 
@@ -14,13 +14,14 @@ use crate::cli::admin::progress::Progress;
 use crate::resp::Value;
 use crate::types::WallMs;
 
-/// Deadlines below this, which is in the year 2109, are postponed. No import reaches the later ones.
+/// Only expiry times before this one, in the year 2109, are postponed. Later ones cannot pass during an import.
 const HORIZON_MS: u64 = 1 << 42;
 
-/// About 1,670 years. The results stay below 2^46, the greatest deadline of a hash field.
+/// The postponement, about 1,670 years. The results stay below 2^46, the latest expiry time of a hash field.
 const DELAY_MS: u64 = 3 << 44;
 
-/// These take the delay and the horizon. The first has no loop, so that it runs in place at the seat.
+/// Restores a key's expiry time. Like `FIELDS_SCRIPT`, it takes the delay and the horizon as arguments. It has no loop,
+/// so that it runs directly at the seat.
 const KEY_SCRIPT: &str = "\
 local at = redis.call('PEXPIRETIME', KEYS[1]) - ARGV[1]
 if at >= 0 and at < tonumber(ARGV[2]) then redis.call('PEXPIREAT', KEYS[1], at) end";
@@ -90,7 +91,7 @@ pub(super) fn page(reply: Value) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
     bail!("unexpected reply to a scan")
 }
 
-/// The keys for which a command has a reply that passes a test.
+/// Runs `command` on each key, and returns the keys whose reply passes `test`.
 fn matching<'k>(
     link: &mut Link<'_>,
     (database, keys): (u64, &'k [Vec<u8>]),

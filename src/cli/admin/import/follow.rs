@@ -1,4 +1,5 @@
-//! `--follow`: copies a server, applies its changes until the operator ends that, and reconnects when it must.
+//! `--follow`: copies a server, and then applies its changes until the operator stops the import. It reconnects if the
+//! connection to the server fails.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::rdb::file::FileError;
 const POLL: Duration = Duration::from_millis(100);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// A server sends PING every 10 s. This is the default of Redis's `repl-timeout`.
+/// A source that is silent for this long counts as lost. This is Redis's default `repl-timeout`. A live server sends
+/// PING every 10 s.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// The import finishes only after the server has had no write for this long.
@@ -36,17 +38,17 @@ const QUIET: Duration = Duration::from_secs(1);
 enum End {
     CaughtUp,
     Lost(anyhow::Error),
-    /// A command cannot be applied.
+    /// A command cannot be applied, so the import needs a new snapshot.
     CopyAgain,
 }
 
-/// What a new snapshot may do about the keys that the cluster has.
+/// Where the cluster's keys came from, which decides whether a new snapshot may delete them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Contents {
     Empty,
-    /// This process has written them, or the operator has given them up.
+    /// This process wrote the keys, or the operator passed `--flush`. They may be deleted.
     Disposable,
-    /// An earlier import has written them. Clients may have written since.
+    /// An earlier import wrote the keys. They must stay, because clients may have written since.
     Inherited,
 }
 
@@ -99,7 +101,7 @@ pub(super) fn follow<'a>(
     follower.applier.finish()
 }
 
-/// `--finish`.
+/// `--finish`: completes an import that was killed, without contacting the source.
 pub(super) fn finish_killed(cluster: &Cluster<'_>, report: &mut Report) -> anyhow::Result<()> {
     let mut journal = Journal::new(Link::new(cluster, 0));
     journal.take_over()?;
@@ -133,7 +135,7 @@ fn watch_signals() -> io::Result<Arc<AtomicBool>> {
     Ok(is_finishing)
 }
 
-/// Is it the connection that has failed during a snapshot, rather than its contents or the cluster?
+/// Whether an error during a snapshot comes from the connection, rather than from the data or the cluster.
 fn is_lost(error: &anyhow::Error) -> bool {
     let outermost = error.chain().next();
     outermost.is_some_and(|error| {
@@ -175,6 +177,7 @@ impl Follower<'_> {
         }
     }
 
+    /// Handles one connection to the source: loads its snapshot, if it sends one, and then applies its changes.
     fn serve(&mut self, mut replica: Replica, start: Start) -> anyhow::Result<End> {
         let position = match start {
             Start::Continue(id) => {
@@ -230,6 +233,7 @@ impl Follower<'_> {
         })
     }
 
+    /// Applies changes until the connection fails, a new snapshot is needed or the import can finish.
     fn tail(&mut self, replica: &mut Replica, position: Position) -> anyhow::Result<End> {
         let now = Clock::System.now();
         let mut tail = Tail::at(position);

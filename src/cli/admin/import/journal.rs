@@ -16,7 +16,8 @@ use super::cluster::Link;
 use super::deadlines::Postponed;
 use crate::resp::Value;
 
-/// Both are in database 0. Their slots are in different halves, so they are in different partitions.
+/// The key that stores the position. It and `COUNTER` are in database 0. Their slots are in different halves of the
+/// slot range, so they are always in different partitions.
 pub(in crate::cli::admin) const POSITION: &[u8] = b"dynamo:import:position";
 const COUNTER: &[u8] = b"dynamo:import:count";
 
@@ -80,7 +81,7 @@ impl Entry {
     }
 }
 
-/// What the cluster holds.
+/// The values of the journal's two keys, as read from the cluster.
 pub(super) struct Stored {
     pub(super) entry: Option<Entry>,
     counter: Option<u64>,
@@ -95,7 +96,7 @@ impl Stored {
         }
     }
 
-    /// The entry, if the data is exactly at its position.
+    /// The entry, if the counter confirms that each batch up to its position took effect exactly once.
     pub(super) fn intact(&self) -> Option<&Entry> {
         let entry = self.entry.as_ref();
         entry.filter(|entry| Some(entry.batches) == self.counter)
@@ -105,7 +106,7 @@ impl Stored {
 /// Commits batches, and knows what the last commit has stored.
 pub(super) struct Journal<'a> {
     pub(super) link: Link<'a>,
-    /// What the cluster must hold. `None`: anything, because the next commit starts over.
+    /// The entry that the cluster must hold. With `None`, the next commit overwrites whatever is stored.
     pub(super) last: Option<Entry>,
 }
 
@@ -178,7 +179,8 @@ impl<'a> Journal<'a> {
         Ok(())
     }
 
-    /// The inner error may pass.
+    /// Tries once to commit, unless an earlier attempt has succeeded. The outer error is fatal. The inner one may be
+    /// transient, so the caller retries.
     fn attempt(
         &mut self,
         transaction: &Batch,
@@ -220,7 +222,7 @@ impl<'a> Journal<'a> {
         Ok(())
     }
 
-    /// From now on, no import can continue from the stored position.
+    /// Deletes the counter, so that no import can continue from the stored position.
     pub(super) fn close(&mut self) -> anyhow::Result<()> {
         self.link.ask(0, &[b"DEL", COUNTER]).map(drop)
     }

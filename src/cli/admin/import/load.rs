@@ -22,9 +22,9 @@ pub(super) struct Loader<'a, 't> {
     translator: &'t mut Translator,
     lanes: Vec<Lane<'a>>,
     link: Link<'a>,
-    /// The cluster is emptied only once the source has begun to deliver.
+    /// The cluster has yet to be emptied. The loader delays that until the source begins to deliver.
     must_flush: bool,
-    /// Every shard of a Redis Cluster has the same libraries.
+    /// The libraries loaded so far. Every shard of a Redis Cluster sends the same ones.
     libraries: BTreeSet<Vec<u8>>,
     progress: Progress,
     /// The bytes that will have been read after the current snapshot, if its length is known.
@@ -54,7 +54,7 @@ impl<'a, 't> Loader<'a, 't> {
         &mut self.translator.report
     }
 
-    /// Takes all of a snapshot. Returns the database in which the changes after it begin.
+    /// Loads an entire snapshot. Returns the database that is selected at the start of the changes after it.
     pub(super) fn snapshot(
         &mut self,
         snapshot: &mut dyn Read,
@@ -101,7 +101,7 @@ impl<'a, 't> Loader<'a, 't> {
                     bail!("the seat of {} is not a known node", quoted(piece.key));
                 };
                 translator.piece(piece, &mut lane.next);
-                // A piece must be complete before the next one is sent.
+                // Each piece of a large key must be applied before the next one is sent.
                 if !is_whole || lane.next.is_full() {
                     lane.advance(&mut translator.report)?;
                 }
@@ -200,7 +200,7 @@ impl<'a> Lane<'a> {
         Ok(())
     }
 
-    /// Waits for the batch that was sent, whatever becomes of it.
+    /// Waits for the batch in flight, and ignores its outcome.
     fn drain(&mut self) {
         if let Some((batch, Ok(()))) = self.sent.take() {
             let _ = self.link.receive(&batch);

@@ -56,7 +56,7 @@ pub(in crate::cli::admin) struct Replica {
 }
 
 impl Replica {
-    /// A server refuses the options that it does not know, which does no harm.
+    /// Sends this replica's options, and then `command`. A server may refuse unknown options, which is harmless.
     fn begin(mut client: Client, options: &[[&str; 2]], command: &[&str]) -> anyhow::Result<Self> {
         let always = [["capa", "eof"], ["version", VALKEY_VERSION]];
         for [name, value] in always.iter().chain(options) {
@@ -159,7 +159,7 @@ impl Replica {
         Ok(true)
     }
 
-    /// The next command that has arrived whole.
+    /// Returns the next command, if all of it has arrived.
     pub(super) fn next_command(&mut self) -> anyhow::Result<Option<Replicated<'_>>> {
         let input = self.input.get(self.consumed..).unwrap_or_default();
         let limits = Limits::trusted(MAX_BULK_BYTES);
@@ -176,7 +176,7 @@ impl Replica {
         )))
     }
 
-    /// Tells the server how far its changes have been applied. WAIT on the server counts on this.
+    /// Reports to the server how far its changes have been applied. WAIT on the server relies on this.
     pub(super) fn acknowledge(&mut self, offset: u64) -> anyhow::Result<()> {
         let ack = request(&["REPLCONF", "ACK", &offset.to_string()]);
         self.stream.get_mut().send(&ack)

@@ -114,7 +114,7 @@ impl Scan {
                         .skip(&format!("the key {}", quoted(key)), &text);
                 }
                 (Value::Error(text), _) | (_, Value::Error(text)) => bail!("{}: {text}", failed()),
-                // It has expired, or was deleted, since SCAN.
+                // The key has expired or was deleted since SCAN.
                 (Value::Null, _) | (_, Value::Integer(-2)) => {}
                 (Value::Bulk(payload), Value::Integer(ms)) => {
                     let deadline = u64::try_from(ms).ok().map(|ms| WallMs(base_ms + ms));

@@ -1,6 +1,7 @@
 //! Turns the keys of a snapshot into commands for the cluster. `changes` does the same for the commands after it.
 //!
-//! The commands of a piece can run twice. A key's first piece replaces the key, and the others add to it.
+//! A large key arrives in several *pieces*. The first replaces the key, and the others add to it. The commands of a
+//! piece are idempotent, so the loader can retry them.
 
 mod changes;
 #[cfg(test)]
@@ -19,20 +20,21 @@ use crate::rdb::{Restored, Texts, Value, dump_unpacked};
 use crate::resp::number::format_double;
 use crate::types::{WallMs, slot_of};
 
-/// Their slots are in different halves, so one of them is outside any key's partition.
+/// The dummy keys of `in_two_phases`. Their slots are in different halves of the slot range, so one of them is outside
+/// any given partition.
 pub(super) const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
 
-/// What the cluster can take.
+/// The commands, databases and permissions that the target cluster offers.
 #[derive(Clone, Debug)]
 pub(super) struct Abilities {
-    /// In lower case.
+    /// The command names, in lower case.
     pub(super) commands: BTreeSet<Vec<u8>>,
     pub(super) databases: u64,
     /// The user may write [`SCRATCH_KEYS`]. A tenant may not.
     pub(super) has_scratch_keys: bool,
 }
 
-/// Whose deadline something is.
+/// Whether an expiry time belongs to a key or to a hash field.
 #[derive(Clone, Copy)]
 enum Owner {
     Key,
@@ -42,9 +44,9 @@ enum Owner {
 /// Makes the commands for one import, and counts what it has translated.
 pub(super) struct Translator {
     abilities: Abilities,
-    /// Changes will follow, so deadlines are postponed.
+    /// Changes will follow the snapshot, so expiry times are postponed.
     is_following: bool,
-    /// Otherwise a key that had expired by this time is left out.
+    /// When the import began. Unless changes follow, it skips the keys that had expired by then.
     began: WallMs,
     /// The elements in the earlier pieces of the current list.
     list_length: usize,
@@ -64,7 +66,7 @@ impl Translator {
         }
     }
 
-    /// The argument for a deadline of the source.
+    /// Formats an expiry time as an argument, and postpones it if changes follow.
     fn deadline(&mut self, owner: Owner, at: WallMs) -> Vec<u8> {
         if !self.is_following {
             return at.0.to_string().into_bytes();
@@ -140,6 +142,7 @@ impl Translator {
         batch
     }
 
+    /// Adds the commands for a piece other than the key's first.
     fn extend(&self, key: &[u8], value: &Value, is_last: bool, batch: &mut Batch) {
         match value {
             _ if value.is_empty() => {}
@@ -147,7 +150,7 @@ impl Translator {
                 let last = (self.list_length + elements.len() - 1).to_string();
                 self.in_two_phases(key, batch, |batch| {
                     push_all(&[b"RPUSH", key], elements, batch);
-                    // If an earlier attempt has taken effect, its elements stay and these go.
+                    // If an earlier attempt has taken effect, this trims the duplicates.
                     batch.push(&[b"LTRIM", key, b"0", last.as_bytes()]);
                 });
             }

@@ -14,14 +14,14 @@ use crate::node::backup::{NO_SNAPSHOT, SavedValue};
 use crate::resp::{ErrorCode, MAX_REQUEST_BYTES, Value};
 use crate::types::{MAX_BULK_BYTES, Printable};
 
-/// Limits of one pipelined batch: commands here, bytes below.
+/// The most commands in one pipelined batch.
 const BATCH: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The size of a slice of a large collection. A seat writes a slice under one lock.
 const SLICE_BYTES: usize = 4 << 20;
 
-/// A slice takes longer than the usual request.
+/// The node's timeout, raised because a slice takes longer than a usual request.
 const TIMEOUT_MS: &str = "10000";
 
 /// Delay before a request that was rejected, or whose outcome is unknown, is retried.
@@ -52,7 +52,7 @@ impl<'c> Sender<'c> {
     ) -> anyhow::Result<Self> {
         // A user who may not run this gets the default timeout.
         client.call(&["QUORUM", "TIMEOUT", TIMEOUT_MS])?;
-        // No snapshot is open, so a cluster that knows the newer options of RING RESTORE says so.
+        // Probe for the newer options of RING RESTORE. A cluster that has them replies that no snapshot is open.
         let probe = client.call(&["RING", "BACKUP", "PAGE"])?;
         let is_current =
             probe.plain().contains(NO_SNAPSHOT) || probe.code() == Some(ErrorCode::NoPerm);
@@ -83,7 +83,7 @@ impl<'c> Sender<'c> {
         Ok(self.outcome)
     }
 
-    /// Restores a key from its records. A merge takes one at a time.
+    /// Restores a key from its records. In merge mode, the caller passes one record at a time.
     pub(super) fn put(
         &mut self,
         database: u8,
@@ -138,6 +138,7 @@ impl<'c> Sender<'c> {
         self.queue(&words, count_restored)
     }
 
+    /// Merges a large collection slice by slice, and returns one reply for all slices.
     fn merge_slices(
         &mut self,
         key: &[u8],
@@ -154,6 +155,7 @@ impl<'c> Sender<'c> {
         Ok(Value::Simple(result.unwrap_or("known").to_owned()))
     }
 
+    /// Deletes the key and writes a large collection slice by slice, for `--anew` and `--replace`.
     fn write_slices(&mut self, key: &[u8], value: SavedValue) -> anyhow::Result<Value> {
         if self.outcome.mode == Mode::Anew && self.call(&[b"EXISTS", key])? == Value::Integer(1) {
             return Ok(Value::Simple("known".to_owned()));

@@ -13,13 +13,14 @@ fn is_manifest(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "manifest")
 }
 
-/// Whether Redis gives such a name to one of several files.
+/// Whether the name is one that Redis gives to a file of a multi-part AOF.
 pub(super) fn has_name_of_part(path: &Path) -> bool {
     let kind = Path::new(path.file_stem().unwrap_or_default()).extension();
     kind.is_some_and(|it| it == "base" || it == "incr")
 }
 
-/// Leaves out a manifest that Redis is still writing, and the hidden twin that macOS adds to an archive.
+/// Lists the manifests in a directory. Skips one that Redis is still writing, and the hidden metadata file that macOS
+/// adds to an archive.
 fn manifests_in(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(directory)?.flatten().filter(|entry| {
         let name = entry.file_name();

@@ -1,5 +1,5 @@
-//! Replays SWAPDB without running it, which a cluster cannot do exactly once. All swaps of a file are known in advance,
-//! so each key is written to the database in which it ends up.
+//! Applies the effect of SWAPDB without running it, because a cluster cannot run it exactly once. All swaps of a file
+//! are known in advance, so the import writes each key to the database in which it ends up.
 
 use std::collections::BTreeMap;
 
@@ -29,12 +29,14 @@ impl Swaps {
         self.0.extend(exchanged);
     }
 
-    /// After all exchanges, this gives the origin of each database. The inverse gives the destination.
+    /// Inverts the permutation. After all swaps, `self` maps each database to its origin, so the inverse maps it to its
+    /// destination.
     pub(super) fn inverse(self) -> Self {
         Self(self.0.into_iter().map(|(to, from)| (from, to)).collect())
     }
 
-    /// Replaces the databases that a command names with their destinations. False: it is SELECT or SWAPDB, and is done.
+    /// Replaces the database numbers in a command with their destinations. Returns false for SELECT and SWAPDB, which
+    /// are handled here and must not be sent.
     pub(super) fn redirect(&mut self, words: &mut [Vec<u8>], selected: &mut u64) -> bool {
         if let Some(pair) = swapped(words) {
             self.exchange(pair);

@@ -19,14 +19,14 @@ pub(in crate::cli::admin::import) enum Step<'a> {
     Select(u64),
     Multi,
     Exec,
-    /// The batch has a write more.
+    /// The command was a write.
     Wrote,
-    /// The batch has a write more, which the server's expiry may have caused.
+    /// The command was a delete, which expiry on the server may have caused.
     Deleted,
-    /// No transaction covers these two, so they run alone. They can run twice.
+    /// FLUSHALL or FLUSHDB. Like `Code` (FUNCTION or SCRIPT), it is idempotent and runs outside a transaction.
     Flush(Vec<&'a [u8]>),
     Code(Vec<&'a [u8]>),
-    /// Only a new snapshot can show what it did.
+    /// The cluster cannot run the command, so the import needs a new snapshot.
     CopyAgain,
 }
 
@@ -74,7 +74,7 @@ impl Translator {
         let name = name.to_ascii_lowercase();
         let number = |word: &[u8]| u64::try_from(parse_i64(word)?).ok();
         match (name.as_slice(), rest) {
-            // Messages are no data, and PFCOUNT only updates a cache.
+            // These change no data. PFCOUNT only updates a cache.
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {
                 return Step::Nothing;
             }
@@ -139,7 +139,7 @@ impl Translator {
         Some(())
     }
 
-    /// For SET and the commands that share its options.
+    /// Rewrites SET, or a command with the same options: drops its conditions, and turns its TTL into PXAT.
     fn with_options(
         &mut self,
         owner: Owner,
@@ -171,7 +171,7 @@ impl Translator {
         Some(())
     }
 
-    /// The payload is decoded, because it can hold deadlines.
+    /// Rewrites RESTORE. It decodes the payload, because that can hold the expiry times of hash fields.
     fn restore(&mut self, words: &[&[u8]], database: u64, batch: &mut Batch) -> Result<(), String> {
         let [key, time, payload, options @ ..] = words else {
             return Err("its arguments are invalid".to_owned());
@@ -210,7 +210,8 @@ fn repeatable<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
     }
 }
 
-/// Adds an XADD or XTRIM. The server has made an approximate trim exact, and LIMIT is an error beside that.
+/// Adds an XADD or XTRIM without its LIMIT. The server has made any approximate trim exact, and an exact trim rejects
+/// LIMIT.
 fn stream_write(words: &[&[u8]], batch: &mut Batch) -> Option<()> {
     let (head, mut rest) = words.split_at_checked(2)?;
     let [mut trim, mut references, mut idempotent]: [&[&[u8]]; 3] = [&[], &[], &[]];
