@@ -101,7 +101,7 @@ pub enum Wait {
         /// The integer reply, or `None` for OK.
         count: Option<i64>,
     },
-    /// FUNCTION LOAD: the library is to outlive a restart.
+    /// FUNCTION LOAD: the library has been persisted.
     Loaded {
         /// Identifies the change to wait for.
         ticket: u64,
@@ -118,7 +118,7 @@ pub enum Wait {
     Backup(crate::node::backup::Ask),
     /// RING BACKUP: the cluster has taken a snapshot, or read its next page.
     ClusterBackup {
-        /// SNAPSHOT, and not PAGE.
+        /// True for SNAPSHOT, and false for PAGE.
         begins: bool,
     },
     /// SYNC: the connection sends an RDB file, and ends.
@@ -214,7 +214,8 @@ pub enum Walk {
 /// The keys that a scan has found, encoded as RESP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The two numbers are short because the result of every command has room for a walk.
+    /// The number of keys. This and `most` are narrow integers, because every command's result is large enough to hold
+    /// a scan.
     count: u32,
     most: u32,
     names: Vec<u8>,

@@ -38,7 +38,8 @@ impl Context<'_> {
         }
     }
 
-    /// Redis deletes a key that RENAME, COPY or RESTORE is about to replace, so the key is new again.
+    /// Emits `new` for an existing key that RENAME, COPY or RESTORE is about to replace, because Redis deletes it
+    /// first.
     pub(crate) fn notify_replacing(&mut self, key: &[u8]) {
         if self.keys.stage.events.is_some() && self.keys.exists(key) != Ok(false) {
             self.notify(NEW, key);
@@ -57,14 +58,14 @@ impl Context<'_> {
     }
 }
 
-/// A key of the command.
+/// The state of one key before and after the command. An *unreaped* key has expired but has not been removed yet.
 #[derive(Clone, Copy)]
 struct Key<'a> {
     database: Database,
     name: &'a [u8],
     existed: bool,
     was_unreaped: bool,
-    /// It had expired with the last of its hash fields.
+    /// The key had expired because its last hash field did.
     by_fields: bool,
     exists: bool,
 }
@@ -136,7 +137,7 @@ fn inspect_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a 
 fn inspect_after(locked: &mut Locked<'_>, key: &mut Key<'_>) {
     let selected = std::mem::replace(&mut locked.database, key.database);
     key.exists = locked.exists(key.name).unwrap_or(true);
-    // If it still is, housekeeping announces it.
+    // If the expired key is still unreaped, housekeeping announces its expiry later.
     key.was_unreaped = key.was_unreaped && !locked.is_unreaped(key.name);
     locked.database = selected;
 }
@@ -148,7 +149,8 @@ fn publish(context: &mut Context<'_>, event: &Event) {
     }
 }
 
-/// A read that published would be treated as a write and skip its quorum, so misses go through the queue.
+/// Emits `keymiss` for the missing keys. Outside transactions, these events go through the node's event queue: a read
+/// that published would be treated as a write, and skip its read quorum.
 fn note_misses(context: &mut Context<'_>, command: &Command, keys: &[Key<'_>]) {
     let (skipped, read) = if command.write {
         command.looked_up

@@ -106,8 +106,9 @@ pub(super) fn put(
     })
 }
 
-/// A hash of a value's contents, which names its elements in place of their writer. A client that repeats a RESTORE
-/// after a failover then writes the same elements, and the failed seat's copy does not double them when it returns.
+/// Hashes a value's contents. The hash replaces the writer's ID in the names of the value's elements. A client that
+/// repeats a RESTORE after a failover then writes the same elements, so the failed seat's copy does not duplicate them
+/// when it returns.
 pub(super) fn origin(words: impl Iterator<Item = impl Deref<Target = [u8]>>) -> u64 {
     let mut hasher = SipHasher13::new();
     for word in words {

@@ -3,12 +3,12 @@
 use super::{Dependence, Registry, Trait};
 use crate::resp::Argv;
 
-/// What the first run of a repeated write can do if it surfaces later.
+/// A kind of write that may be repeated. The kinds differ in what happens if the first run becomes visible later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Repeatable {
-    /// Nothing new: it removes only what it has seen.
+    /// The first run is harmless, because it removes only what it has seen.
     Removal,
-    /// It can bring back a value or a TTL that has been removed since.
+    /// The first run can bring back a value or a TTL that has been removed since.
     Overwrite,
 }
 
@@ -19,7 +19,7 @@ impl Repeatable {
         if command.is(Trait::Deletes) || command.is(Trait::RemovesByName) {
             return Some(Self::Removal);
         }
-        // An option of ZADD. A value that reads the same only prevents the repeat.
+        // Look for an option of ZADD. A value with the same spelling only prevents the repeat, which is safe.
         let increments = argv
             .iter()
             .skip(2)

@@ -132,7 +132,7 @@ fn describe_master(context: &mut Context<'_>, name: &str) {
     let serving = serving(context, sentinels, name);
     let (known, flags) = match serving.first().copied() {
         Some(master) if master.reachable => (Some(master), "master"),
-        // A client that reads the flags asks a sentinel that knows better.
+        // A client that reads the flags then asks another sentinel.
         Some(master) => (Some(master), "s_down,master"),
         None => (view.nodes.first(), "s_down,o_down,master"),
     };

@@ -38,7 +38,8 @@ impl Origin {
     }
 }
 
-/// Why a selector denies a call. The greatest denial is from the selector that allowed the most.
+/// Why a selector denies a call. If all selectors deny it, the client gets the greatest denial, which is from the
+/// selector that passed the most checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Denial<'a> {
     pub(super) reason: Reason,
@@ -77,6 +78,7 @@ pub(super) fn channels<'a>(command: &Command, argv: Argv<'a>) -> Option<(Argv<'a
     subscribes.then(|| (argv.from(1), command.is(Trait::Patterns)))
 }
 
+/// The permissions that a key with these usage flags requires.
 fn needed(usage: &[&str]) -> Access {
     let mut needed = Access::NONE;
     for word in usage {
@@ -113,7 +115,7 @@ fn denial_by<'a>(selector: &Selector, command: &'a Command, argv: Argv<'a>) -> O
     channel.map(|channel| denial(Reason::Channel, channel))
 }
 
-/// `None`: a selector allows the call.
+/// Why the user may not make this call. `None` if any selector allows it.
 pub(super) fn denial<'a>(user: &User, command: &'a Command, argv: Argv<'a>) -> Option<Denial<'a>> {
     let mut greatest = None;
     for selector in user.all_selectors() {

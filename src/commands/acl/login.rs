@@ -18,8 +18,8 @@ const TOO_MANY: CommandError = CommandError::text(
     "ERR too many failed AUTH attempts from this address; try again in a second",
 );
 
-/// AUTH or HELLO, whose name is `command`. An address gets ten different guesses a second. After a failure the connection
-/// keeps its user.
+/// Checks the credentials of AUTH or HELLO, whose name is `command`. An address gets ten different guesses a second.
+/// After a failure the connection keeps its user.
 pub(in crate::commands) fn authenticate(
     context: &mut Context<'_>,
     command: &[u8],
@@ -59,20 +59,20 @@ pub(in crate::commands) fn authenticate(
     }
     session.authenticated = true;
     session.login.generation = 0;
-    // At once: the next command of the pipeline may wait for longer than an unauthenticated client may stay.
+    // Do this now, because the pipeline's next command may block for longer than the authentication timeout.
     session.handle.stranger_ms.store(0, Relaxed);
     Ok(())
 }
 
-/// RESET.
+/// Logs the connection out, for RESET.
 pub(in crate::commands) fn log_out(node: &Node, session: &mut Session) {
     session.handle.log_in(None);
     session.authenticated = node.is_open();
     session.login.generation = 0;
 }
 
-/// Updates the cached rules if users have changed. True: this has killed the connection, because its user is deleted
-/// or may no longer receive what it subscribes to.
+/// Updates the cached rules if users have changed. Returns true if it killed the connection, because the user is
+/// deleted or may no longer receive what it subscribes to.
 #[inline]
 pub(crate) fn refresh(node: &Node, session: &mut Session) -> bool {
     let generation = node.users.generation();

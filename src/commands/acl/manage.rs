@@ -43,7 +43,8 @@ pub(super) fn deluser(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(context.once_kept(ticket, Some(count)))
 }
 
-/// CONFIG SET of `client.password`. Once ACL rules have replaced that setting, it sets the cluster's password.
+/// Handles CONFIG SET of `client.password`. If ACL rules have replaced that setting, this sets the password for the
+/// entire cluster.
 pub(in crate::commands) fn set_default_password(
     node: &Node,
     password: &str,

@@ -10,7 +10,7 @@ use crate::node::{Conflict, Node, Policies, Policy};
 use crate::resp::{Argv, Reply};
 use crate::types::Printable;
 
-/// The name is a part of the policy's fact.
+/// The name is limited because it is gossiped as part of the policy.
 const FUNCTION_NAME_BYTES_MAX: usize = 512;
 
 fn count(args: &mut Args<'_>) -> Result<u8, CommandError> {

@@ -13,7 +13,7 @@ pub(super) use table::COMMANDS;
 use super::{CommandError, Context, Flow, Outcome};
 use crate::resp::Argv;
 
-/// On the other ports a node is a Redis without cluster mode.
+/// Fails unless the client uses the cluster port. On other ports, a node acts like Redis without cluster mode.
 fn require_cluster_port(context: &Context<'_>) -> Result<(), CommandError> {
     /// Clients match the text of Redis's error, so the advice goes to the log.
     static ADVISED: std::sync::Once = std::sync::Once::new();
@@ -27,7 +27,7 @@ fn require_cluster_port(context: &Context<'_>) -> Result<(), CommandError> {
     is_enabled.then_some(()).ok_or(disabled)
 }
 
-/// No node answers ASK, so there is nothing to permit.
+/// ASKING is a no-op, because no node redirects with ASK.
 fn asking(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     context.reply.ok();

@@ -1,4 +1,4 @@
-//! Redis Cluster: the table.
+//! Command table for Redis Cluster.
 
 use super::{asking, help, slots, topology, unsupported};
 use crate::commands::spec::Run;

@@ -12,7 +12,7 @@ use crate::node::replication::routing_table::{Known, NodeIndex, View};
 use crate::resp::{Argv, Reply};
 use crate::types::SLOTS;
 
-/// A node that is starting or cut off would claim all slots. After an error, a client asks another node.
+/// Fails if this node is starting or cut off, because its map would claim all slots. The client then asks another node.
 fn require_map(view: &View) -> Result<(), CommandError> {
     let down = CommandError::text("CLUSTERDOWN this node is starting or cut off; ask another node");
     (view.has_layout() && !is_cut_off(view))

@@ -1,4 +1,4 @@
-//! OBJECT: what a value is inside. ENCODING uses Redis's names for the packed form and for the tree.
+//! OBJECT: inspects how a value is stored. ENCODING uses Redis's names for packed and tree-based collections.
 
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::encoding::{INTEGERS_MAX, PACKED_FIELDS_MAX};

@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: "raise W (or DW) for what this connection wrote".
+//! WAIT and WAITAOF: wait until this connection's earlier writes have more copies than W, or more fsyncs than DW.
 
 use std::time::Duration;
 

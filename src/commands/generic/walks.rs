@@ -222,7 +222,7 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
     true
 }
 
-/// Writes the reply of SCAN or CONFLICTS. False: the walk takes another step first.
+/// Writes the reply of SCAN or CONFLICTS. Returns false if the scan needs another step first.
 fn end_page(
     (cursor, count): (u64, usize),
     found: &Found,
@@ -238,7 +238,7 @@ fn end_page(
     true
 }
 
-/// A slot's keys are spread over its partition.
+/// Runs one step of a scan for a slot. It scans the slot's entire partition, because the keys are spread over it.
 fn step_in_slot(
     walk: &mut Walk,
     locked: &mut Locked<'_>,

@@ -19,7 +19,7 @@ const CONDITION_FAILED: i64 = 0;
 const CHANGED: i64 = 1;
 const DELETED: i64 = 2;
 
-/// An older node would show a field for ever, so none gets a TTL while the cluster has such a member.
+/// Refuses field TTLs while the cluster has an older member, which would never expire the field.
 fn check_capability(node: &Node) -> Result<(), CommandError> {
     Ok(node.view.load().require(Capability::FieldExpiry)?)
 }
@@ -51,7 +51,7 @@ fn event_of(ttl: Ttl, now: WallMs) -> EventKind {
     }
 }
 
-/// Changes the TTL of each field whose present deadline `allows` accepts, and answers with a number for each.
+/// Changes the TTL of each field whose current expiry time passes `allows`, and replies with a number for each.
 fn change_ttls(
     context: &mut Context<'_>,
     (key, fields): (&[u8], Fields<'_>),

@@ -1,4 +1,4 @@
-//! The arguments of the commands on the TTLs of hash fields. The errors are those of Redis 8.8.
+//! Parses the arguments of HEXPIRE, HGETEX, HSETEX and related commands. The errors are those of Redis 8.8.
 
 use crate::commands::CommandError;
 use crate::commands::args::{Args, integer};
@@ -32,7 +32,7 @@ impl Unit {
         if self.is_relative { now.0 } else { 0 }
     }
 
-    /// The deadline that an argument of `command` gives.
+    /// Parses a time argument of `command` into an absolute expiry time.
     pub(super) fn read(
         self,
         text: &[u8],
@@ -51,7 +51,7 @@ impl Unit {
         Ok(at)
     }
 
-    /// A deadline in this unit, rounded up.
+    /// Converts an expiry time to this unit, rounding up.
     pub(super) fn show(self, at: WallMs, now: WallMs) -> i64 {
         at.0.saturating_sub(self.base(now)).div_ceil(self.millis) as i64
     }
@@ -75,7 +75,7 @@ impl<'a> Fields<'a> {
             .zip(self.from.iter().skip(1).step_by(self.step))
     }
 
-    /// `FIELDS numfields field ...` as all that follows the key.
+    /// Parses `FIELDS numfields field ...` for a command that takes nothing else after the key.
     pub(super) fn alone(argv: Argv<'a>) -> Result<Self, CommandError> {
         let mut args = Args::new(argv, 2);
         if !args.take("FIELDS") {
@@ -145,7 +145,7 @@ impl<'a> Fields<'a> {
 struct Syntax {
     /// Arguments per field.
     step: usize,
-    /// Arguments that must follow FIELDS, and the error otherwise if it is not that of the arity.
+    /// The fewest arguments that must follow FIELDS. With fewer, the error is `too_few`, or else the arity error.
     min_arguments: usize,
     too_few: Option<&'static str>,
     bad_count: &'static str,
@@ -177,7 +177,7 @@ pub(super) enum Condition {
 }
 
 impl Condition {
-    /// May a field that has this deadline get the new one? No deadline counts as the latest.
+    /// Whether the expiry time may change from `old` to `new`. A field without a TTL counts as expiring last.
     pub(super) fn allows(self, old: Option<WallMs>, new: WallMs) -> bool {
         match self {
             Self::Nx => old.is_none(),
@@ -188,7 +188,7 @@ impl Condition {
     }
 }
 
-/// What follows the time in HEXPIRE.
+/// Parses the fields and the condition that follow the time in HEXPIRE.
 pub(super) fn of_expire(argv: Argv<'_>) -> Result<(Fields<'_>, Option<Condition>), CommandError> {
     use Condition::{Gt, Lt, Nx, Xx};
     let (mut condition, mut has_several) = (None, false);
@@ -281,7 +281,7 @@ pub(super) fn first_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'
     key_if_cold(keys, argv.get(1)?, fields.ok())
 }
 
-/// The same for HSETEX or HGETEX.
+/// Like `first_cold`, for HSETEX or HGETEX.
 pub(super) fn first_cold_ex<'a>(
     keys: &mut Locked<'_>,
     argv: Argv<'a>,

@@ -138,7 +138,8 @@ fn draw_fields(
     if expired == 0 {
         return draw.among(keys, (key, Kind::Hash), len);
     }
-    // Each distinct pick among the live fields takes one from a sample that is large enough to hold that many.
+    // Ranks include expired fields. So draw the picks among the live fields first. Then map each distinct pick to a
+    // live field from a sample that is large enough even if it has all expired ones.
     let picks = draw.ranks(len, &mut keys.stage.sampler)?;
     let mut ranks: BTreeMap<usize, usize> = picks.iter().map(|pick| (*pick, 0)).collect();
     let sample = Draw::Distinct((ranks.len() + expired) as u64);

@@ -1,4 +1,4 @@
-//! The TTLs of hash fields: the table.
+//! Command table for the TTLs of hash fields.
 
 use super::expiry;
 use super::expiry_args::{Unit, first_cold, first_cold_ex};

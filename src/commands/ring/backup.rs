@@ -1,4 +1,4 @@
-//! RING BACKUP RESTORE: what `dynamo admin backup` and `restore` are made of (`docs/backup.md`).
+//! RING BACKUP and RING RESTORE, which `dynamo admin backup` and `restore` send (`docs/backup.md`).
 
 use super::number;
 use super::repair::known_partition;

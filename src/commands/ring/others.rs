@@ -1,4 +1,5 @@
-//! RING OTHERS: runs a command that only reports on every other node. The connection does the asking.
+//! RING OTHERS: runs a reporting command on every other node. This file validates the call, and the connection sends
+//! the requests.
 
 use crate::commands::{CommandError, Context, Flow, Outcome, Registry, Trait, acl, resolve};
 use crate::node::Node;

@@ -1,4 +1,4 @@
-//! RING AAE COMPARED REPAIR: what comparing hash trees has found, and exchanges on demand.
+//! RING AAE and COMPARED report the results of Merkle tree comparisons. RING REPAIR requests partition syncs.
 
 use std::sync::atomic::Ordering::Relaxed;
 

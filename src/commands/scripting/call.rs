@@ -45,7 +45,7 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) cold: Option<(Database, Box<[u8]>)>,
     /// The script has published a message, which like a write cannot be undone.
     pub(super) has_published: bool,
-    /// It runs in place and has asked for something outside its partition. From now on it runs as a transaction.
+    /// The script runs in place, and has accessed something outside its partition. Later runs use a transaction.
     pub(super) has_strayed: bool,
     /// The protocol in which its commands reply.
     pub(super) protocol: Protocol,
@@ -82,7 +82,7 @@ type Call<'a> = dyn Fn(&Lua, &MultiValue, Function) -> mlua::Result<Value> + 'a;
 
 scoped_thread_local!(static CALL: for<'a> &'a Call<'a>);
 
-/// Adds them to the functions of the prelude.
+/// Adds these functions to the prelude's native functions.
 pub(super) fn natives(lua: &Lua, table: &Table) -> mlua::Result<()> {
     for (name, function) in [
         ("call", Function::Call),
@@ -173,7 +173,8 @@ impl Calls<'_, '_> {
         }
     }
 
-    /// A transaction reports its errors once it has committed, and a script that restarts has none.
+    /// Counts an error in INFO. Skips it in a transaction, which reports its errors after the commit, and if the script
+    /// is restarting or was stopped.
     fn count_error(&self, text: &str) {
         if self.context.keys.stage.draft.is_none()
             && self.cold.is_none()
@@ -264,7 +265,7 @@ impl Calls<'_, '_> {
             .map_or(Ok(from), |_| Err(CommandError::text(RESTARTING)))
     }
 
-    /// May a command run in place? Gets what it needs from the disk.
+    /// Checks that a command may run directly on this node's keys, and loads the data that it needs.
     fn admit(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
         let is_local = self.context.keys.stage.has_local_keys();
         if self.context.node.view.load().alone && !self.context.is_on_copies() {
@@ -297,8 +298,8 @@ impl Calls<'_, '_> {
         !self.has_written() && !self.context.session.in_unit && !self.context.is_on_copies()
     }
 
-    /// The script has left its partition. If it has written nothing it starts again, and is then routed as a
-    /// transaction.
+    /// Records that the script has accessed something outside its partition. If it has written nothing, it restarts and
+    /// is routed as a transaction.
     fn stray(&mut self, error: CommandError) -> CommandError {
         self.has_strayed = self.context.node.view.load().has_transactions();
         if self.has_strayed && self.may_restart() {
@@ -308,7 +309,7 @@ impl Calls<'_, '_> {
         error
     }
 
-    /// On a cluster, may the script touch the keys of a command?
+    /// On a cluster, checks that the script may access the keys of a command.
     fn reach(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
         let is_copy = self.context.is_on_copies();
         let Context { keys, node, .. } = &mut *self.context;

@@ -96,7 +96,7 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Engine) -> mlua::Result<T>) -> mlua
     })
 }
 
-/// Drops this worker's engine. After a stop its hook would end every script.
+/// Drops this worker's engine. After the watchdog has stopped a script, the engine's hook would abort every later one.
 pub(super) fn discard() {
     ENGINE.set(None);
 }
@@ -150,7 +150,7 @@ impl Engine {
     /// KEYS and ARGV: the first `keys` of these words, and the others.
     pub(super) fn arguments(&self, words: Argv<'_>, keys: usize) -> mlua::Result<(Table, Table)> {
         let lua = &self.lua;
-        // One at a time: Lua lends out only some thousand values at once.
+        // Convert them one at a time, because Lua allows only a few thousand references at once.
         let table = |words: Argv<'_>, count: usize| -> mlua::Result<Table> {
             let table = lua.create_table_with_capacity(count, 0)?;
             for (index, word) in (1..).zip(words.iter().take(count)) {
@@ -224,7 +224,7 @@ impl Engine {
         })
     }
 
-    /// A worker runs a library when it first needs one of its functions.
+    /// Looks up a function. A worker runs a library when it first needs one of its functions.
     pub(super) fn function(
         &mut self,
         callable: &Callable,

@@ -21,7 +21,7 @@ use crate::node::keyspace::long_scripts::Held;
 use crate::resp::{Argv, Reply};
 use crate::{glob, rdb};
 
-/// A library's name is a part of the names of its facts.
+/// A library's name is limited because it is part of the names of gossiped settings.
 const NAME_BYTES_MAX: usize = 512;
 
 /// The name in `#!lua name=...`.

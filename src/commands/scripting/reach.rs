@@ -1,4 +1,7 @@
 //! Decides from a script's [traits](crate::node::clients::script_traits) what it locks and where it runs.
+//!
+//! A script runs either *in place*, on this node's locked keys, or on copies in a transaction. A new script that can
+//! loop first gets a *trial* on a script worker, so that it cannot block the clients of an ordinary worker.
 
 mod scan;
 mod tokens;
@@ -49,7 +52,7 @@ fn name(node: &Node, command: &Command, argv: Argv<'_>) -> Option<Name> {
     }
 }
 
-/// The script of a call. `None`: this node does not know it.
+/// The name and traits of a call's script, which is scanned on first use. `None` if this node does not know it.
 fn traits(node: &Node, command: &Command, argv: Argv<'_>) -> Option<(Name, Traits)> {
     let (name, scripts) = (name(node, command, argv)?, &node.scripts);
     let traits = scripts.traits.get(&name).or_else(|| {
@@ -65,7 +68,7 @@ fn traits(node: &Node, command: &Command, argv: Argv<'_>) -> Option<(Name, Trait
     Some((name, traits?))
 }
 
-/// Is this a script that must lock every partition? A single node lets scripts use keys that they do not declare.
+/// Whether the call is a script that must lock every partition. A single node lets scripts use undeclared keys.
 pub(in crate::commands) fn locks_all(
     node: &Node,
     (command, argv): (&Command, Argv<'_>),
@@ -82,7 +85,7 @@ pub(in crate::commands) fn is_quick(node: &Node, command: &Command, argv: Argv<'
     traits(node, command, argv).is_some_and(|(_, traits)| traits.pace == Pace::Quick)
 }
 
-/// Must the connection move to a script worker before this request runs? If so, the session says so afterwards.
+/// Whether the connection must move to a script worker before this request runs. Also records that in the session.
 #[inline]
 pub(in crate::commands) fn moves(
     node: &Node,
@@ -132,7 +135,7 @@ fn may_be_long(
     state.is_wanted
 }
 
-/// A batch is answered. Its untried scripts run on ordinary workers from now on if it was quick.
+/// Ends the trials of a batch that has been answered. If it was quick, its scripts run on ordinary workers from now on.
 #[inline]
 pub(crate) fn end_trials(node: &Node, session: &mut Session) {
     while let Some((name, began)) = session.script_move.trials.pop() {
@@ -154,7 +157,7 @@ pub(crate) fn placement(node: &Node, command: &Command, argv: Argv<'_>) -> Place
         .and_then(|key| Some(hash_tag(key)).filter(|tag| tag.len() < key.len()));
     let is_tagged = tag.is_some_and(|tag| keys.all(|key| hash_tag(key) == tag));
     match reach {
-        // Of an unknown script the seat may have the text. Otherwise the reply is NOSCRIPT.
+        // The seat may know a script that this node does not. Otherwise it replies NOSCRIPT.
         None | Some(ScriptReach::Declared) => Placement::Declared,
         Some(ScriptReach::Open { from })
             if is_tagged && (from.0 == 0 || from.0 <= node.mono_ms()) =>
@@ -165,7 +168,7 @@ pub(crate) fn placement(node: &Node, command: &Command, argv: Argv<'_>) -> Place
     }
 }
 
-/// A seat has refused this call. It may know that the script cannot run in place.
+/// Records that a seat has refused this call, perhaps because it knows that the script cannot run in place.
 pub(crate) fn note_refusal(node: &Node, command: &Command, argv: Argv<'_>) {
     let Some(name) = name(node, command, argv) else {
         return;

@@ -23,7 +23,8 @@ use crate::types::MonoMs;
 /// The time limit for a script, which keeps its keys locked while it runs.
 const LONGEST: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
 
-/// The instructions of a merge function. Unlike time, they run out at the same point on a busy node and an idle one.
+/// The instruction budget of a merge function. Unlike a time limit, it runs out at the same point on a busy node and an
+/// idle one.
 const MERGE_INSTRUCTIONS: u32 = 10_000_000;
 
 /// Bounds the time that a merge function spends in library functions, which count as one instruction each.
@@ -47,7 +48,7 @@ pub(crate) fn begin_worker(number: usize, is_script_worker: bool) {
     WORKER.set(Some((number, is_script_worker)));
 }
 
-/// Why a script must not go on. It cannot catch any of these.
+/// Why a script must stop. It cannot catch any of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
     Timeout,
@@ -134,6 +135,7 @@ impl<'a> Watchdog<'a> {
         ran
     }
 
+    /// Registers the script as a long script, unless it is registered already.
     fn list(&self) -> &LongScript {
         self.listed.get_or_init(|| {
             let worker = WORKER.get().map(|(number, _)| number);
@@ -147,7 +149,7 @@ impl<'a> Watchdog<'a> {
         })
     }
 
-    /// May the script go on at this time?
+    /// Whether the script may continue at this time.
     #[inline]
     pub(super) fn allows(&self, now: Instant) -> bool {
         let age = now.saturating_duration_since(self.began);
@@ -182,7 +184,7 @@ impl<'a> Watchdog<'a> {
         None
     }
 
-    /// The script is about to write or publish. False: it has been killed.
+    /// Records that the script is about to write or publish. Returns false if it has been killed.
     #[inline]
     pub(super) fn begin_write(&self) -> bool {
         let is_alive = self.listed.get().is_none_or(|listed| listed.begin_write());
@@ -194,12 +196,13 @@ impl<'a> Watchdog<'a> {
         is_alive
     }
 
-    /// The script is about to lock all partitions out of order. Commands that wait for it then release theirs.
+    /// Announces that the script is about to lock all partitions out of order. Commands that wait for it then release
+    /// their locks.
     pub(super) fn extend(&self) {
         self.list().extend();
     }
 
-    /// The script has waited for the disk, which must not stop it in the middle.
+    /// Extends the time limit by a wait for the disk, so that a slow read does not stop the script halfway.
     pub(super) fn allow(&self, waited: Duration) {
         self.waited.update(|before| before + waited);
     }
@@ -239,7 +242,7 @@ pub(super) fn spend(instructions: u32) {
     });
 }
 
-/// Ends a script that must stop. No hook runs while Rust works for it, so long functions call this themselves.
+/// Fails if the script must stop. Lua's hook does not run in Rust code, so long native functions call this themselves.
 pub(super) fn in_time(lua: &Lua) -> mlua::Result<()> {
     let may_go_on = !WATCHDOG.is_set() || WATCHDOG.with(|it| it.allows(it.node.clock.now()));
     if may_go_on { Ok(()) } else { Err(stopped(lua)) }

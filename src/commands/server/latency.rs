@@ -1,4 +1,4 @@
-//! LATENCY: events that took long (`node/status/latency.rs`), and how long each command takes as a rule.
+//! LATENCY: slow events (`node/status/latency.rs`), and the distribution of each command's duration.
 
 use std::fmt::Write as _;
 

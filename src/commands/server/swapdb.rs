@@ -23,7 +23,7 @@ pub(crate) const SWAPDB_ON_CLUSTER: &str = "ERR SWAPDB is not available on a clu
 /// The most that both databases may hold together, so that the commit group stays well within its limit.
 const BYTES_MAX: usize = 1 << 30;
 
-/// What a key counts as beside its name and value.
+/// The overhead that is counted for each key, in addition to its name and value.
 const KEY_BYTES: usize = 64;
 
 /// Keys of one step of the scan.

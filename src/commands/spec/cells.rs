@@ -1,4 +1,7 @@
 //! Declares which elements of a large collection a command reads: named ones, a range, or all.
+//!
+//! The command table has one `Cells` for each command. Its `reach_of_*` functions return a call's *reach*: the elements
+//! that dispatch must load before the call runs.
 
 use crate::commands::CommandError;
 use crate::node::Locked;

@@ -106,7 +106,8 @@ impl<'a> Options<'a> {
     }
 }
 
-/// An explicit ID must be above the stream's last one. A trim removes no entry that it should keep.
+/// Classifies an XADD. An explicit ID depends on the stream, because it must exceed the last one. A trim does not: even
+/// on an incomplete copy, it removes no entry that it should keep.
 pub(super) fn dependence_of_xadd(argv: Argv<'_>) -> Dependence {
     match Options::parse(argv, true) {
         Ok(options) if !options.creates || options.idempotent.is_some() => Dependence::Conditional,
@@ -267,9 +268,11 @@ pub(super) fn xsetid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
+/// Stores the header of XSETID, and adjusts the groups and runs to it.
 fn replace_totals(change: &mut Change<'_, '_>, header: Header) -> Read<()> {
     let runs: Vec<(u64, Run)> = change.stream().runs()?.collect();
-    // IDs may now repeat those that a group has passed. Such entries are not late, and Redis does not deliver them.
+    // New entries may now reuse IDs that a group has passed. Redis does not deliver them, so they must not look like
+    // entries that a merge added late.
     let ahead = change
         .stream()
         .groups()?
@@ -286,7 +289,7 @@ fn replace_totals(change: &mut Change<'_, '_>, header: Header) -> Read<()> {
         change.put_encoded(&name::group(&name), group.encode());
     }
     for (number, mut run) in runs {
-        // The IDs of a run must increase, so one that is cut back ends.
+        // The IDs of a run must increase, so end a run whose last ID is lowered.
         if run.last > header.last {
             (run.last, run.owner) = (header.last, Run::ENDED);
         }

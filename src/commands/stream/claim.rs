@@ -21,7 +21,7 @@ const ATTEMPTS_FACTOR: usize = 10;
 /// Redis's greatest COUNT.
 const COUNT_MAX: i64 = i64::MAX / 16;
 
-/// The terms of a claim.
+/// The parsed arguments that XCLAIM and XAUTOCLAIM share.
 struct Claim<'a> {
     consumer: &'a [u8],
     min_idle_ms: i64,
@@ -38,7 +38,7 @@ fn number(text: &[u8], what: &str, command: &str) -> Result<i64, CommandError> {
 }
 
 impl<'a> Claim<'a> {
-    /// Reads the consumer and the least idle time.
+    /// Parses the consumer and the minimum idle time.
     fn parse(args: &mut Args<'a>, command: &str, now_ms: u64) -> Result<Self, CommandError> {
         Ok(Self {
             consumer: checked_name(args.bytes()?)?,
@@ -87,7 +87,7 @@ impl<'a> Claim<'a> {
         pending.is_idle(self.now_ms, self.min_idle_ms)
     }
 
-    /// Gives the consumer an entry that has been delivered so often.
+    /// Assigns an entry to the consumer. `deliveries` is its delivery count before this claim.
     fn take(&self, change: &mut Change<'_, '_>, group: &[u8], entry: &Entry, deliveries: u64) {
         let counted = deliveries.saturating_add((!self.only_ids).into());
         let pending = Pending {
@@ -124,7 +124,7 @@ impl<'a> Claim<'a> {
                 .iter()
                 .for_each(|entry| reply.bulk(&entry.key.id.text()));
         } else {
-            // One ID can be named many times.
+            // Measure the reply first, because a call can name one ID many times.
             reply.measured(|reply| write_entries(reply, claimed));
         }
     }
@@ -200,8 +200,8 @@ fn parse_scan(argv: Argv<'_>, now_ms: u64) -> Result<(Claim<'_>, (Id, usize)), C
     Ok((claim, (start, count)))
 }
 
-/// The pending entries that XAUTOCLAIM may look at and the one behind them, each with its entry unless that was
-/// deleted.
+/// The pending entries that XAUTOCLAIM may examine, and one more for its cursor. Each comes with its stream entry,
+/// unless that was deleted.
 fn candidates(
     stream: Stream<'_>,
     group: (&[u8], &Group),

@@ -16,7 +16,7 @@ pub(super) enum References {
     /// KEEPREF: its pending entries stay.
     #[default]
     Keep,
-    /// DELREF: its pending entries go too.
+    /// DELREF: its pending entries are removed too.
     Delete,
     /// ACKED: the entry stays until every group is done with it.
     Acknowledged,
@@ -73,7 +73,7 @@ impl<'c> Groups<'c> {
         })
     }
 
-    /// Some group has yet to deliver every later entry.
+    /// The lowest last-delivered ID among the groups.
     pub(super) fn delivered_until(&self) -> Id {
         let positions = self.all.iter().map(|(_, group)| group.last_delivered);
         positions.min().unwrap_or(Id::MAX)

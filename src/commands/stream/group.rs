@@ -20,7 +20,7 @@ fn wrong_arguments(argv: Argv<'_>) -> CommandError {
     wrong_subcommand("XGROUP", argv.get(1).unwrap_or_default())
 }
 
-/// The key, the group, and the argument behind them.
+/// The key, the group name and the next argument.
 fn names(argv: Argv<'_>) -> [&[u8]; 3] {
     [2, 3, 4].map(|at| argv.get(at).unwrap_or_default())
 }
@@ -61,7 +61,8 @@ fn clear(change: &mut Change<'_, '_>, group: &[u8]) {
     }
 }
 
-/// A new position drops what the group knows of acknowledgements, so the entries that those hide must go first.
+/// Returns the group at a new position. That resets its record of acknowledgements, so this first removes the stored
+/// pending entries that only this record hides.
 pub(super) fn moved(
     change: &mut Change<'_, '_>,
     (name, group): (&[u8], &Group),
@@ -104,8 +105,8 @@ pub(super) fn create(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if change.is_empty() {
         change.put_encoded(&name::header(), Header::default().encode());
     }
-    // A claim that was concurrent with XGROUP DESTROY may have left some. In a copy with a gap, they may instead belong
-    // to a group that is still to arrive.
+    // A claim that was concurrent with XGROUP DESTROY may have left consumers and pending entries. On a replica with a
+    // gap, they may instead belong to a group that has yet to arrive.
     if change.writer().is_gapless {
         clear(&mut change, name);
     }

@@ -1,7 +1,10 @@
-//! Streams and consumer groups.
+//! Commands on streams and consumer groups.
 //!
-//! Each command reads all that it needs before it writes. Its `reach` function makes the same reads, to find out what
-//! must be loaded of a stream that is on disk.
+//! Each command reads all that it needs before it writes. Its `reach` function makes the same reads in advance, to find
+//! out which parts of an on-disk stream must be loaded.
+//!
+//! `record/stream` defines the data. A *run* is a sequence of entries by one writer. A replica is *gapless* if it has
+//! every write that precedes one that it holds.
 
 mod add;
 mod claim;
@@ -45,7 +48,7 @@ const NEW_CONSUMER: EventKind = ('t', "xgroup-createconsumer");
 /// A pending entry, with its entry unless that was deleted.
 type Delivery = ((EntryKey, Pending), Option<Entry>);
 
-/// What the reads of a command lack.
+/// Tries a command's reads, and returns the elements that must be loaded for them.
 fn reach<'a, T>(
     asking: Asking<'a>,
     reads: impl FnOnce(Stream<'a>) -> Read<T>,
@@ -63,7 +66,7 @@ fn reach_of_state(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, Stream::length)
 }
 
-/// An older node cannot store a stream, so none is written while the cluster has such a member.
+/// Refuses stream writes while the cluster has an older member, which cannot store them.
 pub(crate) fn check_capability(node: &Node) -> Result<(), CommandError> {
     Ok(node.view.load().require(Capability::Streams)?)
 }
@@ -88,7 +91,7 @@ fn change<'c, 'a>(
     Ok(context.keys.change_there(key, Kind::Stream)?)
 }
 
-/// Records that a consumer was seen, and creates it if it is new. `is_active`: it has got entries.
+/// Records that a consumer was seen, and creates it if it is new. `is_active` means that it received entries.
 fn touch(
     change: &mut Change<'_, '_>,
     (group, consumer): (&[u8], &[u8]),

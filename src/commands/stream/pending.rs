@@ -46,7 +46,7 @@ impl<'n> OpenGroup<'n> {
             .collect()
     }
 
-    /// Was the missing entry of a pending entry deleted? If not, it may still arrive.
+    /// For a pending entry whose stream entry is missing: whether that was deleted. Otherwise it may still arrive.
     pub(super) fn is_deleted(&self, change: &Change<'_, '_>, key: EntryKey) -> Read<bool> {
         let stream = change.stream();
         let last = match stream.runs()?.find(|(run, _)| *run == key.run) {
@@ -57,7 +57,8 @@ impl<'n> OpenGroup<'n> {
         Ok(self.is_gapless && key.id <= last)
     }
 
-    /// Removes a pending entry for good, also from a concurrent delivery or claim.
+    /// Removes a pending entry and records it as acknowledged, so that a concurrent delivery or claim cannot restore
+    /// it.
     pub(super) fn settle(&mut self, change: &mut Change<'_, '_>, key: EntryKey, pending: &Pending) {
         change.remove(&name::pending(self.name, key));
         let beside = loop {
@@ -141,7 +142,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Milliseconds since a time, which another node's clock may have put in the future.
+/// The milliseconds since `then_ms`, or 0 if another node's clock has put it in the future.
 pub(super) fn since(now_ms: u64, then_ms: u64) -> i64 {
     now_ms.saturating_sub(then_ms) as i64
 }

@@ -19,8 +19,8 @@ use crate::resp::{Argv, MAX_REPLY_BYTES, Protocol, REPLY_TOO_LONG, Reply};
 use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
 
-/// A blocked consumer that is woken for nothing records that it was seen at most this often. That is a replicated
-/// write.
+/// A blocked consumer that wakes and finds no entry updates its seen time at most this often, because each update is a
+/// replicated write.
 const SEEN_INTERVAL_MS: u64 = 1_000;
 
 /// XREADGROUP delivers no further entry once its reply has this size. A reply that is too long would lose its entries.
@@ -48,7 +48,7 @@ pub(in crate::commands) struct Request<'a> {
     /// The group and the consumer.
     pub(in crate::commands) reader: Option<(&'a [u8], &'a [u8])>,
     count: usize,
-    /// 0: for ever.
+    /// The timeout of BLOCK, where 0 means none.
     pub(in crate::commands) block_ms: Option<u64>,
     /// CLAIM: pending entries that have been idle for this long come first.
     pub(in crate::commands) min_idle_ms: Option<i64>,
@@ -185,7 +185,7 @@ impl<'a> Request<'a> {
         self.position(id).map(drop)
     }
 
-    /// What CLAIM takes, the longest idle first. It skips the pending entries of deleted entries.
+    /// The entries that CLAIM takes: released ones first, and then the longest idle. Skips deleted entries.
     fn claimable(
         &self,
         stream: Stream<'_>,
@@ -213,7 +213,7 @@ impl<'a> Request<'a> {
         Ok(found)
     }
 
-    /// Makes the reads for one stream, with this count.
+    /// Tries the reads for one stream, to find out what must be loaded.
     fn probe(&self, stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<()> {
         let Some((name, consumer)) = self.reader else {
             return behind(stream, position, count).map(drop);
@@ -244,7 +244,7 @@ fn min_idle(text: &[u8]) -> Result<i64, CommandError> {
     }
 }
 
-/// What XREAD returns.
+/// The entries that XREAD returns from this position.
 fn behind(stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<Vec<Entry>> {
     match position {
         Some(Position::Behind(id)) if id < Id::MAX => {
@@ -255,7 +255,7 @@ fn behind(stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<
     }
 }
 
-/// The pending entries of a consumer behind an ID, each with its entry unless that was deleted.
+/// A consumer's pending entries after an ID, each with its stream entry unless that was deleted.
 fn history(
     stream: Stream<'_>,
     group: (&[u8], &Group),
@@ -271,7 +271,7 @@ fn history(
     Ok(own.into_iter().zip(entries).collect())
 }
 
-/// A key that must be loaded further.
+/// The first key with entries that the call needs and that are not in memory.
 pub(super) fn first_cold<'a>(
     keys: &mut Locked<'_>,
     argv: Argv<'a>,
@@ -280,7 +280,7 @@ pub(super) fn first_cold<'a>(
     let request = Request::parse(argv, is_group, keys.now).ok()?;
     let cold = request.streams().find(|(key, id)| {
         keys.lacks_reach(key, |collection| {
-            // A key that is named again continues behind what the call has delivered so far.
+            // A repeated key continues after the entries that the call has already delivered.
             let times = request.streams().filter(|(other, _)| other == key).count();
             let count = request.count.saturating_mul(times);
             reach_of(request.probe(Stream(collection), request.position(id).ok(), count))
@@ -355,7 +355,7 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
 
 /// The number of entries that begin within this many bytes of a reply.
 fn fitting<'e>(entries: impl Iterator<Item = &'e Entry>, room: usize) -> usize {
-    /// More than the framing of an entry, or of a word.
+    /// An upper bound on the RESP overhead of an entry, a field or a value.
     const FRAMING: usize = 64;
     let mut bytes = 0;
     let begins_within = |entry: &&Entry| {
@@ -379,7 +379,8 @@ struct GroupRead<'r, 'c, 'a> {
 }
 
 impl GroupRead<'_, '_, '_> {
-    /// Delivers idle and new entries. False: there are none. `is_retry`: a blocked client runs the command again.
+    /// Delivers idle and new entries, and returns whether there were any. `is_retry` means that a blocked client is
+    /// running the command again.
     fn next(&mut self, is_retry: bool, reply: &mut Reply<'_>) -> Read<bool> {
         let ((name, consumer), mut count) = (self.reader, self.request.count);
         if reply.len() >= DELIVERY_BYTES {
@@ -398,7 +399,7 @@ impl GroupRead<'_, '_, '_> {
             count = fitting - claimed.len();
             entries.truncate(count);
         }
-        // Without room for an entry, the read has not shown that the group's holes are empty.
+        // A read with a count of 0 has not shown that the gaps in the group's delivered ranges are empty.
         if count > 0 {
             group.deliver(stream, (&entries, count), is_gapless)?;
         }

@@ -1,4 +1,4 @@
-//! Streams: the table of the commands on entries.
+//! Command table for stream entries.
 
 use super::{add, delete, idempotent, range, reach_of_state, read};
 use crate::commands::{

@@ -1,4 +1,4 @@
-//! Streams: the table of the commands on consumer groups, and of XINFO.
+//! Command table for consumer groups and XINFO.
 
 use super::table::{
     BLOCK, COUNT, END, ID, IDS, KEY, READ, REFERENCES, START, STREAMS, VARIES, WRITE,

@@ -1,6 +1,7 @@
-//! Which entries MAXLEN and MINID remove.
+//! Trims a stream by MAXLEN or MINID, for XADD and XTRIM.
 //!
-//! With `~`, Redis removes only whole blocks. A stream here has none, so a trim works out where Redis's would end.
+//! With `~`, Redis removes only entire listpack blocks. Streams here have no blocks, so the trim computes where those
+//! of Redis would end.
 
 use super::delete::{Groups, References};
 use crate::datatypes::encoding::packed_bytes;
@@ -31,7 +32,7 @@ pub(super) struct Trim {
 }
 
 impl Trim {
-    /// Makes the reads of a trim that follows the addition of `coming` entries.
+    /// Tries the reads of a trim after `coming` more entries are added, to find out what must be loaded.
     pub(super) fn probe(self, stream: Stream<'_>, coming: usize) -> Read<()> {
         let excess = self.excess(stream, coming, false)?;
         self.successor(stream, &excess).map(drop)
@@ -64,7 +65,7 @@ impl Trim {
         }
     }
 
-    /// With DELREF or ACKED, Redis removes single entries despite `~`.
+    /// Whether the trim removes only entire blocks. With DELREF or ACKED, Redis removes single entries despite `~`.
     fn is_by_blocks(self) -> bool {
         self.is_approximate && self.references == References::Keep
     }
@@ -79,7 +80,7 @@ impl Trim {
         }
     }
 
-    /// Returns how many entries it has removed.
+    /// Trims the stream, and returns the number of entries removed.
     pub(super) fn apply(self, node: &Node, change: &mut Change<'_, '_>) -> Read<usize> {
         let is_gapless = self.references == References::Acknowledged && change.writer().is_gapless;
         let mut doomed = self.excess(change.stream(), 0, is_gapless)?;

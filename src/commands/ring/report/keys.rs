@@ -22,9 +22,9 @@ reports! {
 }
 
 impl KeyCounts {
-    /// A caller that dies leaves the count on for no longer.
+    /// The longest counting period, so that counting ends even if the caller dies.
     pub(crate) const SECONDS_MAX: u64 = 300;
-    /// Any key after these has less than 0.5 % of the node's accesses.
+    /// The most keys that a node reports. Any further key has less than 0.5 % of its accesses.
     pub(crate) const KEYS_MAX: usize = 200;
 }
 

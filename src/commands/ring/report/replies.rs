@@ -14,13 +14,13 @@ reports! {
 
 #[derive(Debug)]
 pub(crate) struct Replies<T> {
-    /// By the node's name.
+    /// Each node's name and reply, sorted by name.
     pub(crate) answered: Vec<(String, T)>,
     pub(crate) unanswered: Vec<Unanswered>,
 }
 
 impl<T> Replies<T> {
-    /// Sorts the outcomes of the nodes, each after its name.
+    /// Sorts (node name, outcome) pairs by name, and separates the replies from the failures.
     pub(crate) fn new(mut all: Vec<(String, Result<T, String>)>) -> Self {
         all.sort_by(|one, other| one.0.cmp(&other.0));
         let (mut answered, mut unanswered) = (Vec::new(), Vec::new());
@@ -36,7 +36,7 @@ impl<T> Replies<T> {
         }
     }
 
-    /// The answers. Adds the other nodes to a list that names each node once.
+    /// Returns the replies, and adds the nodes that gave none to `unanswered`, without duplicates.
     pub(crate) fn noting(self, unanswered: &mut Vec<Unanswered>) -> Vec<(String, T)> {
         add_unanswered(unanswered, self.unanswered);
         self.answered

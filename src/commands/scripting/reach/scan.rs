@@ -74,7 +74,7 @@ impl<'t> Script<'_, 't> {
         at.checked_sub(back).map_or(Token::End, |at| self.at(at))
     }
 
-    /// Does the token at this place keep the script to its declared keys?
+    /// Whether the token at this index keeps the script within its declared keys.
     fn is_confined(self, at: usize) -> bool {
         match self.at(at) {
             Token::Name(b"redis" | b"server") => match (self.at(at + 1), self.at(at + 2)) {
@@ -97,7 +97,7 @@ impl<'t> Script<'_, 't> {
         }
     }
 
-    /// Is `KEYS` at this place, as the only argument of this function of the standard library?
+    /// Whether the token at this index is `KEYS`, as the only argument of this standard function.
     fn is_passed_to(self, function: &[u8], at: usize) -> bool {
         let call = [
             self.before(at, 2),
@@ -114,13 +114,13 @@ impl<'t> Script<'_, 't> {
             && !self.uses(function).any(|at| self.is_declared(at))
     }
 
-    /// Is this the `KEYS` of `in ipairs(KEYS) do`? Anywhere else `ipairs` would hand out the table.
+    /// Whether this is the `KEYS` of `in ipairs(KEYS) do`. Anywhere else, `ipairs` would expose the table.
     fn is_iterated(self, at: usize) -> bool {
         (self.before(at, 3), self.at(at + 2)) == (Token::Name(b"in"), Token::Name(b"do"))
             && (self.is_passed_to(b"ipairs", at) || self.is_passed_to(b"pairs", at))
     }
 
-    /// The places of a name.
+    /// The token indexes at which a name occurs.
     fn uses(self, name: &[u8]) -> impl Iterator<Item = usize> {
         (0..self.0.len()).filter(move |at| self.at(*at) == Token::Name(name))
     }
@@ -188,13 +188,13 @@ impl<'t> Script<'_, 't> {
         }
     }
 
-    /// The place behind `KEYS[...]`, if that begins here.
+    /// The index after `KEYS[...]`, if that begins at `at`.
     fn after_key(self, at: usize) -> Option<usize> {
         let begins = (self.at(at), self.at(at + 1)) == (Token::Name(b"KEYS"), Token::Sign(b'['));
         begins.then(|| self.after_group(at + 1))
     }
 
-    /// Is a declared key the only value that this name ever gets?
+    /// Whether this variable is only ever bound to a declared key.
     fn is_alias(self, name: &[u8]) -> bool {
         let mut bindings = self
             .uses(name)
@@ -239,7 +239,7 @@ impl<'t> Script<'_, 't> {
         }
     }
 
-    /// Is the expression that ends before this place the target of an assignment?
+    /// Whether the expression that ends before this index is the target of an assignment.
     fn is_assigned(self, mut at: usize) -> bool {
         if self.at(at) != Token::Sign(b',') {
             return self.at(at) == Token::Sign(b'=');
@@ -255,7 +255,7 @@ impl<'t> Script<'_, 't> {
         }
     }
 
-    /// The place of the first name in the list of names that has one at this place.
+    /// The index of the first name in the list of names that includes this index.
     fn first_in_list(self, mut at: usize) -> usize {
         while matches!(
             (self.before(at, 2), self.before(at, 1)),
@@ -266,7 +266,7 @@ impl<'t> Script<'_, 't> {
         at
     }
 
-    /// Does `local`, `for`, `function` or a parameter list declare the name at this place?
+    /// Whether `local`, `for`, `function` or a parameter list declares the name at this index.
     fn is_declared(self, mut at: usize) -> bool {
         at = self.first_in_list(at);
         if self.before(at, 1) != Token::Sign(b'(') {
@@ -282,7 +282,7 @@ impl<'t> Script<'_, 't> {
         [self.before(at, 1), self.before(at, 2)].contains(&Token::Name(b"function"))
     }
 
-    /// The place behind the token here, or behind the brackets that open here.
+    /// The index after the token at `at`, or after the matching bracket if that token opens one.
     fn after_group(self, mut at: usize) -> usize {
         let mut depth = 0;
         loop {
