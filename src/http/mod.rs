@@ -23,7 +23,7 @@ use crate::tls::Credentials;
 /// The node, once it is open.
 pub type Opening = Arc<OnceLock<Arc<Node>>>;
 
-/// The certificates for HTTPS: the node's, or those of the start until the node is open.
+/// The certificates for HTTPS. Those that were loaded at startup apply until the node is open.
 struct Https {
     opening: Opening,
     initial: Arc<Credentials>,

@@ -15,7 +15,7 @@ use super::text::Text;
 use crate::commands::ring::report::{Field, KeyCounts, Unanswered, hottest};
 use crate::resp::Value;
 
-/// The commands of the three lists. The count of hot keys outlasts the longest pause between two refreshes.
+/// The commands for the page's three lists. Hot keys are counted for longer than the longest pause between refreshes.
 pub(super) const COMMANDS: [&str; 3] = ["RING HOTKEYS 30", "SLOWLOG GET 50", "CLIENT LIST"];
 
 const HOT_KEYS_MAX: usize = 10;

@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::resp::{Value, reply_length, request};
 use crate::server::listener::in_process::Connector;
 
-/// The console reads no longer reply.
+/// The longest reply that the console reads.
 pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
 
 const READ_BYTES: usize = 256 << 10;

@@ -1,4 +1,4 @@
-//! The data of the conflicts page: rates, and one bounded walk with CONFLICTS for the prefixes and the keys.
+//! The data of the conflicts page: conflict rates, and the keys and prefixes that one bounded CONFLICTS scan finds.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,10 +14,10 @@ use super::text::Text;
 use super::traffic::{self, History, Traffic};
 use crate::commands::ring::report::Unanswered;
 
-/// The list ends with the reply that brings it to this length.
+/// The page lists the keys of entire replies until it has at least this many.
 const LISTED: usize = 100;
 
-/// The walk ends after this many keys with siblings, or after this time.
+/// The scan ends after this many keys with siblings, or after `WALK_MS`.
 const COUNTED_MAX: usize = 10_000;
 pub(super) const WALK_MS: u64 = 3_000;
 
@@ -38,11 +38,11 @@ pub(super) struct Conflicts {
 pub(super) struct Found {
     pub(super) db: u64,
     pub(super) prefix: Text,
-    /// The keys with siblings that the walk has found, listed or not.
+    /// The number of keys with siblings that the scan has found, including those that are not listed.
     pub(super) counted: usize,
-    /// The walk has covered the whole database.
+    /// The scan has covered the entire database.
     pub(super) is_complete: bool,
-    /// The largest first.
+    /// The prefixes with the most such keys, in descending order.
     pub(super) prefixes: Vec<Prefix>,
     pub(super) keys: Vec<Linked>,
     /// The cursor of the next page of keys, as a text because it needs 64 bits. `None`: this page is the last.
@@ -147,7 +147,7 @@ async fn walk(client: &mut Client, params: &Params) -> Result<Found, Failure> {
     Ok(found)
 }
 
-/// A key up to the first colon after the filter, or the filter alone if there is none.
+/// The prefix under which a key is counted: up to the first colon after the filter, or else the filter itself.
 fn group_of(key: &[u8], filter_bytes: usize) -> &[u8] {
     let colon = key.iter().skip(filter_bytes).position(|byte| *byte == b':');
     let length = filter_bytes + colon.map_or(0, |at| at + 1);

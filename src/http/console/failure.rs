@@ -41,7 +41,8 @@ impl Failure {
     }
 }
 
-/// A part of a report that the rest can do without, for example when the user may not run its command.
+/// An optional part of a report. If it fails, for example because the user may not run its command, the page still
+/// shows the rest.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub(super) enum Part<T> {

@@ -1,4 +1,5 @@
-//! What a browser needs beyond the client port's own checks: Host, Origin, credentials and response headers.
+//! Protections for browser requests, beyond the client port's own checks: Host, Origin, credentials and response
+//! headers.
 
 use std::net::IpAddr;
 
@@ -67,7 +68,8 @@ pub(super) fn check(
     bypass(config, is_open, peer).map_or(Ok(()), forbidden)
 }
 
-/// DNS rebinding needs a name that the attacker controls, so every IP address is safe.
+/// Whether the console may serve this Host. DNS rebinding needs a name that the attacker controls, so every IP address
+/// is safe.
 fn is_own_host(config: &Config, host: &str) -> bool {
     let name = without_port(host);
     let advertised = [&config.client.advertise, &config.peer.advertise];
@@ -85,7 +87,7 @@ fn without_port(host: &str) -> &str {
     name.unwrap_or_default()
 }
 
-/// A plain port can be behind a proxy that adds TLS.
+/// Whether a request comes from the console's own pages. A plain port can be behind a proxy that adds TLS.
 fn is_own_origin(config: &Config, origin: &str, host: &str) -> bool {
     origin.split_once("://").is_some_and(|(scheme, authority)| {
         (scheme == "https" || scheme == "http" && !config.http.tls)

@@ -1,7 +1,7 @@
 //! The data of the key page: the value, its versions, what each replica holds, and which write had seen which.
 //!
-//! A record has one causal history for all of its versions, which gives two facts. Siblings had not seen each other.
-//! A version had seen another if some replica holds it alone, and has seen the other.
+//! A record has one causal history for all of its versions, so the page infers causality from two rules. Siblings had
+//! not seen each other. Version A had seen version B if some replica holds only A, and its history covers B.
 
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -17,12 +17,12 @@ use crate::commands::ring::report::{Explained, LocalRecord, Unanswered, reports}
 use crate::resp::Value;
 use crate::types::Hlc;
 
-/// The values of one page share this budget, within the bounds for one value.
+/// The bytes that the values of one page share. Each value's share is clamped to the two bounds below.
 pub(super) const SHOWN_BYTES: usize = 256 << 10;
 pub(super) const VALUE_BYTES_MIN: usize = 256;
 pub(super) const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The values that only some replicas hold are fetched if all replicas together have no more than this.
+/// If replicas differ, the page fetches each one's values, provided that their total size is within this limit.
 const STALE_BYTES_MAX: u64 = 1 << 20;
 
 const ELEMENTS_MAX: usize = 100;
@@ -53,7 +53,7 @@ impl Entry {
 pub(super) struct Read {
     pub(super) context: String,
     pub(super) entries: Vec<Entry>,
-    /// Why these are only this node's versions.
+    /// Why the entries are missing, or come only from this node's copy.
     pub(super) warning: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Key {
     pub(super) db: u64,
     #[serde(skip)]
     pub(super) url: String,
-    /// Covers the `current` versions. Empty if they could not be read.
+    /// The causal context of the current versions. Empty if they could not be read.
     pub(super) context: String,
     pub(super) warning: Option<String>,
     pub(super) versions: Vec<Version>,
@@ -74,7 +74,8 @@ pub(super) struct Key {
     pub(super) replicas: Part<Vec<Explained>>,
     pub(super) unanswered: Vec<Unanswered>,
     pub(super) summary: Summary,
-    /// `None` for a missing key, and for a string that has siblings or fits in its version.
+    /// One page of the value. `None` for a missing key, and for a string that has siblings or that `versions` shows in
+    /// full.
     pub(super) contents: Option<Part<Contents>>,
     #[serde(skip)]
     pub(super) position: Position,
@@ -101,7 +102,7 @@ pub(super) struct Version {
     pub(super) tombstone: bool,
     pub(super) bytes: u64,
     pub(super) value: Option<Text>,
-    /// Indices into the versions.
+    /// The indexes of the versions that this write had seen.
     pub(super) had_seen: Vec<usize>,
     pub(super) had_not_seen: Vec<usize>,
 }
@@ -132,7 +133,8 @@ pub(super) struct Element {
     pub(super) age_ms: u64,
 }
 
-/// Reads with the quorum, or else this node's copy. A context is safe either way: it covers only what was read.
+/// Reads a key's versions with the quorum, and falls back to this node's copy. The context is safe either way, because
+/// it covers only what was read.
 pub(super) async fn read(client: &mut Client, key: &[u8]) -> Result<Read, Failure> {
     let mut warning = None;
     let mut reply = client.ask("GETVERSIONS", &[key, b"WITHMETA"]).await;
@@ -198,7 +200,7 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Key, 
     })
 }
 
-/// The versions and the replicas.
+/// Collects a key's versions, and each replica's copy of it.
 async fn inspect(client: &mut Client, key: &[u8]) -> Result<Key, Failure> {
     let mut unanswered = Vec::new();
     // The replicas are asked first, because the quorum read repairs them.
@@ -313,7 +315,8 @@ pub(super) fn holds(record: &LocalRecord, dot: &str) -> bool {
     record.siblings.iter().any(|it| it.dot == dot)
 }
 
-/// RING EXPLAIN lists only the first versions of a large record, so an absent one proves nothing there.
+/// Whether a replica has seen this version and no longer holds it. Always false for a large record, of which RING
+/// EXPLAIN lists only the first versions.
 pub(super) fn has_replaced(record: &LocalRecord, dot: &str) -> bool {
     record.siblings.len() as u64 == record.versions && record.has_seen(dot) && !holds(record, dot)
 }
@@ -323,7 +326,8 @@ fn age_ms(dot: &str, now_ms: u64) -> u64 {
     time.map_or(0, |time| now_ms.saturating_sub(Hlc(time).wall().0))
 }
 
-/// The versions of the read, and then the others that replicas hold. `stale` may have the values of those.
+/// Lists the versions that the read returned, and then those that only some replicas hold. `stale` may have the values
+/// of the latter.
 pub(super) fn versions(
     (current, stale): (&[Entry], &[Entry]),
     replicas: &[Explained],

@@ -13,7 +13,7 @@ use super::text::Text;
 use crate::commands::ring::report::{Field as _, length_command};
 use crate::resp::Value;
 
-/// The page ends with the reply that brings it to this length.
+/// The page lists the keys of entire SCAN replies until it has at least this many.
 const LISTED: usize = 50;
 
 /// The COUNT of SCAN grows to this while few keys match.

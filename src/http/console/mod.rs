@@ -49,10 +49,10 @@ use super::listener::Peer;
 use crate::commands::acl::may_run;
 use crate::server::listener::in_process::Connector;
 
-/// The way into the node, once it serves clients.
+/// Opens in-process client connections. It is set once the node serves clients.
 pub(crate) type Connecting = Arc<OnceLock<Connector>>;
 
-/// Less than the lifetime of an HTTP connection, so that the visitor sees the error.
+/// The time limit of a request. It is less than the lifetime of an HTTP connection, so that the visitor sees the error.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 const FORM_BYTES_MAX: usize = 4 << 20;
@@ -98,7 +98,7 @@ impl Screen {
         }
     }
 
-    /// The screen is of no use to a user who may run none of these.
+    /// The commands that the screen relies on. It is hidden from a user who may run none of them.
     fn commands(self) -> &'static [&'static str] {
         match self {
             Self::Overview | Self::Ring => &["RING STATUS"],
@@ -117,7 +117,7 @@ impl Screen {
     }
 }
 
-/// What surrounds each page. It is empty until the visitor has logged in.
+/// The node name and navigation that surround each page. It is empty until the visitor has logged in.
 #[derive(Clone, Debug, Default)]
 struct Frame {
     node: String,
@@ -180,7 +180,7 @@ impl Console {
             Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, message))
         });
         let mut response = served.unwrap_or_else(|mut failure| {
-            // Another user may be allowed what the default user is not.
+            // Ask for credentials, because another user may have the permission that the default user lacks.
             if is_anonymous && failure.is_forbidden() {
                 failure.status = StatusCode::UNAUTHORIZED;
             }
@@ -207,7 +207,7 @@ impl Console {
         frame: &mut Frame,
     ) -> Result<Response, Failure> {
         if let Target::Asset(kind, content) = target {
-            // Error pages need these too, and they say nothing about the cluster.
+            // Assets need no login: error pages use them too, and they reveal nothing about the cluster.
             return Ok(([(header::CONTENT_TYPE, kind)], content).into_response());
         }
         let Some(connector) = self.connecting.get() else {
@@ -230,7 +230,7 @@ impl Console {
                 |screen: &Screen| !screen.commands().iter().any(|it| may_run(&user, it));
             frame.hidden = Screen::ALL.into_iter().filter(is_hidden).collect();
         }
-        // A tenant starts with its keys. An anonymous visitor is asked to log in instead.
+        // Redirect a tenant to the key browser. An anonymous visitor is asked to log in instead.
         if has_logged_in
             && matches!(target, Target::Page(Screen::Overview))
             && frame.hidden.contains(&Screen::Overview)

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::failure::Failure;
 use crate::types::Printable;
 
-/// No more of a key is shown.
+/// Longer keys are truncated for display.
 const KEY_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -52,7 +52,7 @@ impl Text {
     }
 }
 
-/// At most `most` bytes, without a part of a character at the end.
+/// Truncates to at most `most` bytes, without splitting a UTF-8 character.
 pub(super) fn cut(bytes: &[u8], most: usize) -> &[u8] {
     let splits_character = |at: &usize| bytes.get(*at).is_some_and(|byte| byte >> 6 == 0b10);
     let end = (most.saturating_sub(3)..=most)

@@ -22,7 +22,7 @@ const INTERVAL_MIN_MS: u64 = 1_000;
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Traffic {
-    /// The oldest first.
+    /// The fine samples of the last minutes, oldest first.
     pub(super) samples: Vec<Sample>,
     /// The last hour, the oldest first.
     pub(super) hour: Vec<Sample>,
@@ -30,7 +30,7 @@ pub(super) struct Traffic {
     pub(super) unanswered: Vec<Unanswered>,
 }
 
-/// The cluster between two readings.
+/// The cluster's rates and latencies between two readings.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Sample {
     pub(super) age_ms: u64,
@@ -46,7 +46,7 @@ pub(super) struct Sample {
     pub(super) conflicts_masked_per_second: f64,
 }
 
-/// One node.
+/// The version, resource use and load of one node.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Load {
     pub(super) version: String,
@@ -59,7 +59,7 @@ pub(super) struct Load {
 }
 
 impl Counters {
-    /// A field that an older node lacks counts as zero.
+    /// Parses the counters from INFO. A field that an older node lacks counts as zero.
     fn of_info(info: &str) -> Self {
         let histogram = |name| {
             let mut histogram = Histogram::default();
@@ -193,7 +193,7 @@ fn hour(nodes: &[(String, Vec<Interval>)], wall_ms: u64) -> Vec<Sample> {
         sum.combine(&Counters::of_interval(interval), u64::saturating_add);
     }
     let recent = sums.range(wall_ms.saturating_sub(HOUR_MS)..=wall_ms);
-    // Some nodes may not have begun an interval that is shorter.
+    // Skip an interval that has only just begun, because some nodes may not report it yet.
     let begun = recent.filter(|(_, (length_ms, _))| *length_ms >= INTERVAL_MIN_MS);
     let samples = begun.map(|(start_ms, (length_ms, sum))| Sample {
         age_ms: wall_ms.saturating_sub(start_ms + INTERVAL_MS),
@@ -206,7 +206,7 @@ pub(super) async fn report(
     client: &mut Client,
     history: &Mutex<History>,
 ) -> Result<Traffic, Failure> {
-    // Before the request: the nodes answer at once, but the reply may wait for one that does not.
+    // Read the clock before the request. Live nodes answer at once, but the reply may wait for an unreachable one.
     let now_ms = client.node.mono_ms();
     let infos = client
         .ask_all::<String>("INFO server memory keyspace dynamo", &[])

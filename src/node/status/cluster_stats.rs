@@ -17,13 +17,13 @@ pub struct Peers {
     pub links: AtomicI64,
     /// Connections to peers that have broken.
     pub links_lost: AtomicU64,
-    /// Commands passed on to other nodes.
+    /// Commands forwarded to other nodes.
     pub forwarded: AtomicU64,
-    /// Lost writes whose reply an owner had.
+    /// Forwarded writes whose seat failed, and whose reply was recovered from another owner.
     pub(crate) recovered: AtomicU64,
-    /// Lost writes that were sent again.
+    /// Forwarded writes whose seat failed, and that were sent again.
     pub(crate) repeated: AtomicU64,
-    /// Commands that other nodes passed on to this one.
+    /// Commands that other nodes forwarded to this one.
     pub served: AtomicU64,
     /// Batches of forwarded commands that are being served.
     pub serving: AtomicU64,
@@ -62,13 +62,13 @@ impl Peers {
 /// The cluster as this node sees it at one moment, in figures.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Number of the layout that is read.
+    /// The number of the layout that reads use.
     pub layout: u64,
     /// Nodes of the layout.
     pub members: u64,
-    /// Of these, those believed to answer, this node counted.
+    /// The reachable members, including this node.
     pub reachable: u64,
-    /// Replicas, read quorum and write quorum, clipped to the members.
+    /// N, R and W, capped at the number of members.
     pub quorums: [u8; 3],
     /// Partitions that this node owns.
     pub owned: u64,
@@ -76,15 +76,15 @@ pub struct Report {
     pub seated: u64,
     /// Partitions without a reachable coordinator.
     pub without_seat: u64,
-    /// Partitions of which fewer owners answer than R or W ask for.
+    /// Partitions with fewer reachable owners than R or W.
     pub below_quorum: u64,
-    /// Partitions of which it has lost data.
+    /// Partitions in which this node has lost data.
     pub lacking: u64,
     /// See [`HintMetrics`].
     pub hints: HintMetrics,
     /// See [`MissedMetrics`].
     pub missed: MissedMetrics,
-    /// Name of each other member, and whether it is believed to answer.
+    /// The name of each other member, and whether it is reachable.
     pub peers: Vec<(String, bool)>,
 }
 

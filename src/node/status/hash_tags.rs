@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 
 use crate::types::hash_tag;
 
-/// One of so many transactions is examined. A prime does not fall in step with an application's cycle of scripts.
+/// The sampling interval, in transactions. It is prime, so that it does not align with an application's cycle of
+/// scripts.
 const SAMPLE_EVERY: u64 = 61;
 
 /// The counters of the Misra-Gries summary. A prefix with more than 1/17 of the samples always has one.

@@ -12,7 +12,7 @@ use crate::node::Node;
 pub(crate) const INTERVAL_MS: u64 = 30_000;
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 
-/// What a node has counted.
+/// A node's traffic counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) reads: Histogram,

@@ -1,7 +1,8 @@
-//! Counts the commands on each key, for as long as RING HOTKEYS has asked for it.
+//! Counts the commands on each key, for the duration that RING HOTKEYS has requested.
 //!
-//! Dispatch comes here through the flag that it tests for MONITOR, so counting costs nothing when off. Each shard
-//! is a Misra-Gries summary. The sum of their counts is never too high, and at most 1/513 of all accesses too low.
+//! Dispatch calls this only if the flag that it already tests for MONITOR is set, so counting costs nothing when off.
+//! Each shard is a Misra-Gries summary. A key's total is never too high, and is too low by at most 1/513 of all
+//! accesses.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,13 +24,13 @@ const KEY_BYTES_MAX: usize = 1_024;
 /// A reading covers the current period and the one before, so readers do not reset each other's counts.
 const PERIOD_MS: u64 = 10_000;
 
-/// Counts by the database's number and then the key.
+/// Access counts. Each map key is the database number, as one byte, followed by the key.
 type Counts = BTreeMap<Vec<u8>, u64>;
 
 #[derive(Debug, Default)]
 struct Shard {
     counts: Counts,
-    /// Saves an allocation for a key that has a counter.
+    /// A reused buffer for the map key, which saves an allocation if the key already has a counter.
     name: Vec<u8>,
 }
 
@@ -51,6 +52,7 @@ impl Shard {
     }
 }
 
+/// The counts of the previous period, and the start times of both periods. The shards hold the current counts.
 #[derive(Debug, Default)]
 struct Periods {
     previous: Counts,

@@ -17,7 +17,7 @@ pub struct MemoryFigures {
     pub peak: u64,
     /// Resident set of the process.
     pub rss: u64,
-    /// Logical bytes of the table.
+    /// The logical size of the memtables.
     pub table: u64,
 }
 

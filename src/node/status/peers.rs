@@ -21,14 +21,14 @@ pub(super) const STEADY_MS: u64 = 2_000;
 pub struct Noticed {
     /// When its reachability last changed, or when this node started.
     pub since: MonoMs,
-    /// The newest layout that it has named, and when it named it first.
+    /// The newest layout that the peer has reported, and when it first did so.
     pub layout: (u64, MonoMs),
     /// Why it refuses this node's connections. `None` if it accepts them or is not listening.
     pub refusal: Option<String>,
     /// When its last control frame arrived.
     pub heard: MonoMs,
     reachable: Option<bool>,
-    /// What counts until the last change of reachability is steady.
+    /// The reachability that readiness uses until the last change has lasted for `STEADY_MS`.
     was_up: bool,
     ahead_ms: VecDeque<i64>,
 }
@@ -58,7 +58,7 @@ pub struct Others {
 }
 
 impl Others {
-    /// Records the changes of layout and reachability in a new view.
+    /// Records the changes of layout and reachability in a new routing table.
     pub fn looked(&self, view: &View, now: MonoMs) {
         let mut written = self.written.lock();
         if written.0 != view.written {

@@ -1,4 +1,4 @@
-//! Whether a node should get traffic: what `/readyz` says.
+//! Decides whether a node should receive traffic, for `/readyz`.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,7 +14,7 @@ impl Node {
         !self.durable.as_deref().is_none_or(is_warm) || self.wholeness.is_partial()
     }
 
-    /// Why this node takes no writes, if it takes none.
+    /// Why this node refuses writes, if it does.
     fn refusal(&self) -> Option<&str> {
         let durable = self.durable.as_ref()?;
         let full = "the disk is nearly full, see storage.reserve_bytes";
@@ -31,7 +31,7 @@ impl Node {
         }
     }
 
-    /// Is the node ready for clients, and if not, why?
+    /// Checks that the node is ready for clients. The error gives the reason why it is not.
     pub fn readiness(&self) -> Result<(), String> {
         if self.draining.load(Relaxed) {
             return Err("draining".to_owned());
@@ -131,7 +131,7 @@ fn others_are_warm(view: &View) -> bool {
     warms && mine.all(|route| route.owners.iter().any(is_warm))
 }
 
-/// The number of partitions with fewer than W reachable owners, or with `sloppy`, members.
+/// The number of partitions that cannot reach W. Without `sloppy` only owners count, and with it all members do.
 fn unwritable(view: &View, sloppy: bool, answers: impl Fn(&Known) -> bool) -> usize {
     let nodes = view.nodes.iter().enumerate();
     let up: Vec<bool> = nodes

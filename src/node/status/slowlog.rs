@@ -66,7 +66,7 @@ impl Node {
         nanos >= NEVER_SLOW_NANOS || self.slowlog_all()
     }
 
-    /// Would [`Self::note_slow`] note a command of this duration?
+    /// Whether [`Self::note_slow`] would record a command of this duration.
     #[inline]
     pub(crate) fn is_slow(&self, nanos: u64) -> bool {
         self.may_be_slow(nanos) && {

@@ -162,7 +162,7 @@ pub struct Stats {
     pub rejected_connections: AtomicU64,
     /// Workers that serve clients at present.
     pub serving_workers: AtomicU64,
-    /// Replicas found behind by a read, and sent what they lacked.
+    /// Stale replicas that a read has found and repaired.
     pub read_repairs: AtomicU64,
     /// Cluster counters.
     pub peers: Peers,

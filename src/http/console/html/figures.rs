@@ -1,4 +1,4 @@
-//! Numbers for people.
+//! Formats numbers, sizes and durations for display.
 
 /// Stands for a figure that is not known.
 pub(super) const UNKNOWN: &str = "–";
@@ -16,7 +16,7 @@ pub(super) fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{plural}", count(number))
 }
 
-/// With one decimal below 10, unless that is 0.
+/// Formats a number. Below 10 it gets one decimal, unless that is 0.
 pub(super) fn decimal(number: f64) -> String {
     if number >= 10.0 {
         return count(number.round() as u64);
@@ -24,7 +24,7 @@ pub(super) fn decimal(number: f64) -> String {
     format!("{number:.1}").trim_end_matches(".0").to_owned()
 }
 
-/// In the largest of the units, each with its size, of which there is at least one.
+/// Formats a number in the largest unit that it reaches. Each unit comes with its size.
 fn scaled(number: f64, units: &[(f64, &str)]) -> String {
     let unit = units
         .iter()

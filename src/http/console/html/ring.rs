@@ -40,7 +40,7 @@ impl Selection {
     }
 }
 
-/// The class and the name of a state.
+/// The CSS class and the label of a state.
 fn look(health: Health) -> (&'static str, &'static str) {
     match health {
         Health::Healthy => ("good", "healthy"),

@@ -80,7 +80,7 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// What this node holds for another.
+/// Describes the hints and missed keys that this node holds for a peer.
 fn owed(other: &Other) -> String {
     let (hints, missed) = (counted(other.hints, "hint"), other.missed);
     let noun = if missed == 1 {

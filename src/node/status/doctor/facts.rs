@@ -45,7 +45,7 @@ pub struct Facts {
     pub second_clusters: Vec<String>,
     /// Intents that have lost their executor, and how long the oldest has waited, in milliseconds.
     pub orphaned_intents: (u64, u64),
-    /// Key prefixes without a hash tag, each after the number of transactions that it has caused.
+    /// Key prefixes without a hash tag, as (number of transactions caused, prefix).
     pub(crate) untagged: Vec<(u64, Box<[u8]>)>,
     /// The current size of the hints and its limit, in bytes.
     pub hint_bytes: (u64, u64),
@@ -57,7 +57,7 @@ pub struct Facts {
     pub held: Option<(Vec<String>, Vec<String>)>,
     /// This node is joining a layout, or will join automatically.
     pub joins: bool,
-    /// Log and tree; `None`: the memory engine.
+    /// The state of the storage engine. `None` with the memory engine.
     pub storage: Option<Storage>,
     /// Limits of the machine, and of the settings.
     pub machine: Machine,
@@ -98,7 +98,7 @@ pub struct Ring {
 pub struct Other {
     /// Its name.
     pub name: String,
-    /// It is believed to answer.
+    /// The failure detector considers it up.
     pub reachable: bool,
     /// The time since its reachability last changed.
     pub since_ms: u64,
@@ -106,7 +106,7 @@ pub struct Other {
     pub drained: bool,
     /// How far its clock is ahead of this node's.
     pub ahead_ms: Option<i64>,
-    /// The newest layout that it has named; 0: none yet.
+    /// The newest layout that it has reported, or 0 if it has reported none.
     pub layout: u64,
     /// The time since its layout or this node's last changed.
     pub differs_ms: u64,
@@ -114,7 +114,7 @@ pub struct Other {
     pub refusal: Option<String>,
     /// Hints that are kept for it here.
     pub hints: u64,
-    /// Age of the oldest.
+    /// The age of the oldest of those hints.
     pub oldest_hint_ms: Option<u64>,
     /// Keys and partitions that it is known to lack.
     pub missed: u64,
@@ -133,18 +133,18 @@ pub struct Change {
     pub silent: Vec<String>,
     /// The time since this node last saw progress.
     pub still_ms: u64,
-    /// Partitions that this node is exchanging for it.
+    /// The partitions that this node is transferring for the change.
     pub moves: u64,
 }
 
-/// Log, tree and their disk.
+/// The state of the commit log, the LSM tree and their disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Storage {
     /// Why writes are refused until a restart.
     pub failed: Option<String>,
-    /// Room on the disk.
+    /// The free disk space.
     pub free_bytes: u64,
-    /// Below this writes are refused.
+    /// The node refuses writes if less than this is free.
     pub reserve_bytes: u64,
     /// The size of the LSM tree.
     pub tree_bytes: u64,
