@@ -11,7 +11,8 @@ use crate::types::fetch_all;
 /// The longest string that is stored inline.
 const INLINE_MAX: usize = 22;
 
-/// Up to this length, a copy is cheap, and the two reference counts of a shared string are a large part of it.
+/// The longest string that `unshared` stores without reference counts. Up to this length, a copy is cheap and the two
+/// counts would be a large overhead.
 const UNSHARED_MAX: usize = 256;
 
 /// An immutable byte string of three words.
@@ -29,7 +30,7 @@ enum Form {
 }
 
 impl Brief {
-    /// For a string that is kept long and cloned only briefly. It takes 16 bytes less, unless it is long.
+    /// Creates a string that is stored for long and cloned only briefly. It takes 16 bytes less, unless it is long.
     pub(crate) fn unshared(bytes: &[u8]) -> Self {
         if (INLINE_MAX + 1..=UNSHARED_MAX).contains(&bytes.len()) {
             Self(Form::Unshared(bytes.into()))

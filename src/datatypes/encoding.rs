@@ -1,5 +1,5 @@
-//! The forms in which Redis 7.2 holds values, by its default limits. They depend on the content alone, not on what a
-//! value was before. DUMP writes these forms, and the same limits decide which collections are packed here.
+//! The encodings that Redis 7.2 uses with its default limits. Here they depend only on a value's current content. DUMP
+//! writes these encodings, and the same limits decide which collections this node packs.
 
 use crate::resp::number::parse_i64;
 

@@ -38,7 +38,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// Is it on the map?
+    /// Whether the coordinates are within the map's limits.
     pub fn is_valid(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
@@ -300,7 +300,7 @@ impl Cell {
         }
     }
 
-    /// Do it and its neighbours cover these bounds?
+    /// Whether this cell and its neighbours cover the bounds.
     fn reaches(self, bounds: &Area) -> bool {
         self.beside(0, 1).area().latitude.end >= bounds.latitude.end
             && self.beside(0, -1).area().latitude.start <= bounds.latitude.start
@@ -309,7 +309,7 @@ impl Cell {
     }
 }
 
-/// Puts a zero before each bit.
+/// Inserts a zero before each bit, for interleaving.
 fn spread(bits: u32) -> u64 {
     let mut spread = u64::from(bits);
     for (shift, mask) in [
@@ -324,7 +324,7 @@ fn spread(bits: u32) -> u64 {
     spread
 }
 
-/// Takes every second bit, the lowest first.
+/// The inverse of `spread`: keeps every second bit, starting with the lowest.
 fn squeeze(bits: u64) -> u32 {
     let mut squeezed = bits & 0x5555_5555_5555_5555;
     for (shift, mask) in [

@@ -97,7 +97,7 @@ pub fn between(left: &[u8], right: &[u8], dot: (u64, u64)) -> Position {
     }
 }
 
-/// Could these bytes be a position, in a list of less than 2^48 pushes?
+/// Whether these bytes can be a position in a list with fewer than 2^48 pushes.
 pub fn is_one(bytes: &[u8]) -> bool {
     let number = bytes.first().map_or(0, |head| 1 + bytes_after(*head));
     let zero = bytes.len().checked_sub(17).filter(|at| *at > 0);

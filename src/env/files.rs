@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::fs::Mode;
 
-/// Closes every file and directory that this process creates from now on to all but its owner. The umask also covers
+/// Sets the umask, so that only the owner can access the files and directories that this process creates. That includes
 /// the files of the LSM tree, whose library has no option for this.
 pub(crate) fn create_privately() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -85,7 +85,7 @@ pub fn replace_always(path: &Path, bytes: &[u8], room: &Path) -> io::Result<()> 
     Ok(())
 }
 
-/// Writes real data, because a sparse file would reserve no blocks.
+/// Creates the reserve file. It writes real data, because a sparse file would reserve no blocks.
 fn hold(room: &Path, bytes: usize) -> io::Result<()> {
     let mut file = File::create(room)?;
     file.write_all(&vec![0xFF; bytes])?;

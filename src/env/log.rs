@@ -129,7 +129,7 @@ impl Write for Stderr {
 
 fn to_stderr(first: EnvFilter) -> (Dispatch, Change) {
     let lines = tracing_subscriber::fmt()
-        // It would report them with `eprintln!`, which can block or panic.
+        // The subscriber would report its own errors with `eprintln!`, which can block or panic.
         .log_internal_errors(false)
         .with_env_filter(first)
         .with_ansi(io::stderr().is_terminal() && !json::is_on())

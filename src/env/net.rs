@@ -1,4 +1,4 @@
-//! Sockets: the system's, with or without TLS, or in a simulator the ends of a network in memory. All drivers use these
+//! Sockets: real ones, with or without TLS, and the in-memory connections of the simulator. All drivers use these
 //! types, so the same code runs over each.
 
 #[cfg(feature = "simulation")]

@@ -9,7 +9,7 @@ use sd_notify::NotifyState;
 
 static WAITING_FOR: Mutex<Option<String>> = Mutex::new(None);
 
-/// The node has no cluster yet, for this reason.
+/// Reports why the node has no cluster yet.
 pub(crate) fn waiting(reason: &str) {
     *WAITING_FOR.lock() = Some(reason.to_owned());
     started(reason);
@@ -20,15 +20,15 @@ pub(crate) fn waiting_for() -> Option<String> {
     WAITING_FOR.lock().clone()
 }
 
-/// The node knows its cluster, and opens its data.
+/// Reports that the node knows its cluster and is opening its data.
 pub(crate) fn loading() {
     *WAITING_FOR.lock() = None;
     notify(&[NotifyState::Status("loading")]);
 }
 
-/// The start has succeeded. Later calls change only the status.
+/// Reports that the start has succeeded. Later calls change only the status.
 pub(crate) fn started(status: &str) {
-    // A second line would be another assignment.
+    // systemd would parse a second line as another assignment.
     let status = status.replace('\n', " ");
     notify(&[NotifyState::Ready, NotifyState::Status(&status)]);
 }

@@ -91,7 +91,7 @@ pub struct Established {
 /// Why a handshake failed: for our log, never for the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// Not our protocol.
+    /// The other side does not speak the peer protocol.
     #[error("not a dynamo node: invalid handshake")]
     Stranger,
     /// The tag was made with a secret that is not ours, or the message is a replay.
@@ -129,7 +129,7 @@ pub enum Refusal {
     /// A class that version 1 does not have.
     #[error("unknown connection class {0}")]
     UnknownClass(u8),
-    /// A node outside the cluster may ask to join, nothing else.
+    /// A node outside the cluster opened a connection for something other than joining.
     #[error("node {node} is outside the cluster and opened a connection of class {class:?}")]
     Outsider {
         /// The node outside.

@@ -5,13 +5,13 @@ use super::secret::{TAG_BYTES, Tag};
 use crate::types::{Actor, ClusterId, Hlc, NodeId};
 use crate::version::wire::{Reader, WireError};
 
-/// Bytes of the first message, by the dialer.
+/// The length of the hello, which the dialer sends first.
 pub const HELLO_BYTES: usize = 94 + TAG_BYTES;
 
-/// Bytes of the second, by the acceptor.
+/// The length of the welcome, which is the acceptor's reply.
 pub const WELCOME_BYTES: usize = 84 + TAG_BYTES;
 
-/// Bytes of the third, by the dialer.
+/// The length of the proof, with which the dialer completes the handshake.
 pub const PROOF_BYTES: usize = TAG_BYTES;
 
 const MAGIC: [u8; 8] = *b"dynpeer1";

@@ -23,7 +23,7 @@ pub(super) struct LinkTls {
 }
 
 impl LinkTls {
-    /// `None`: `peer.tls = no`.
+    /// Returns `None` if `peer.tls = no`.
     pub(super) fn of(config: &Config) -> Option<Self> {
         Some(Self {
             peers: config.tls.credentials.as_ref()?.peers.clone()?,
@@ -36,7 +36,7 @@ impl LinkTls {
         self.name.get_or_insert_with(|| host_of(address).to_owned());
     }
 
-    /// The dialer's handshake. `None`: the peer has no TLS, and the caller may dial it again without.
+    /// Runs the dialer's TLS handshake. Returns `None` if the peer has no TLS, and the caller may redial in plain text.
     pub(super) async fn connect(
         &self,
         stream: Stream,
@@ -55,7 +55,7 @@ impl LinkTls {
         }
     }
 
-    /// The acceptor's handshake, unless the dialer begins without TLS and may do so.
+    /// Runs the acceptor's TLS handshake. Skips it if TLS is optional and the dialer begins in plain text.
     pub(super) async fn accept(&self, stream: Stream) -> io::Result<Stream> {
         if !self.peers.is_required && !tls::is_offered(&stream).await? {
             return Ok(stream);

@@ -18,7 +18,7 @@ use crate::types::{NodeId, PartitionId};
 pub struct Target {
     /// The node.
     pub node: NodeId,
-    /// The unreachable owner that it keeps a hint for; none for an owner itself.
+    /// For a fallback, the unreachable owner for which it stores a hint. `None` for an owner.
     pub stands_in_for: Option<NodeId>,
 }
 
@@ -75,7 +75,7 @@ struct Fallback {
 
 impl Fallback {
     fn by_draw(&self, other: &Self) -> std::cmp::Ordering {
-        // rarity / capacity, without the division.
+        // Compare score / capacity by cross-multiplying.
         let ours = u128::from(self.rendezvous_score) * u128::from(other.capacity);
         let theirs = u128::from(other.rendezvous_score) * u128::from(self.capacity);
         ours.cmp(&theirs).then(self.id.cmp(&other.id))

@@ -25,7 +25,7 @@ struct Candidate {
 }
 
 impl Ord for Candidate {
-    /// Greater is served first.
+    /// The greatest candidate gets the next replica.
     fn cmp(&self, other: &Self) -> Ordering {
         let ours = u64::from(self.capacity) * u64::from(2 * other.dealt + 1);
         let theirs = u64::from(other.capacity) * u64::from(2 * self.dealt + 1);
@@ -78,6 +78,7 @@ pub(super) fn quotas(
     deal.dealt
 }
 
+/// The state of dealing replicas to members. `dealt` becomes the quotas.
 struct Deal<'a> {
     members: &'a [Member],
     zones: &'a Zones,

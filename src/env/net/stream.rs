@@ -86,7 +86,7 @@ pub fn listen(listener: std::net::TcpListener) -> io::Result<Listener> {
     Ok(Listener::Tcp(TcpListener::from_std(listener)?))
 }
 
-/// Whether the other side has closed or shut its half. This shows even while there are unread bytes.
+/// Whether the other side has closed or half-closed the connection, even if unread bytes remain.
 pub fn has_ended(stream: &Stream) -> bool {
     match stream {
         Stream::Tcp(stream) => super::is_shut(stream),

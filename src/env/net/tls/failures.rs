@@ -13,7 +13,7 @@ use super::Port;
 
 const INTERVAL: Duration = Duration::from_mins(1);
 
-/// Different causes that are logged in one interval. A stranger can invent any number.
+/// The most distinct causes that are logged per interval. An unauthenticated client can produce any number.
 const CAUSES_MAX: usize = 64;
 
 static FAILED: AtomicU64 = AtomicU64::new(0);

@@ -136,7 +136,7 @@ async fn run(socket: &TcpStream, mut connection: Connection) -> io::Result<Box<S
             _ => {}
         }
         if let Err(error) = connection.process_new_packets() {
-            // The alert is a courtesy.
+            // Sending the alert is best effort.
             let _ = send(socket, &mut connection).await;
             return Err(Failure::from(error).into());
         }

@@ -57,7 +57,8 @@ pub(super) struct Session {
     unread: BytesMut,
     /// The length of the plaintext whose records the socket has not fully taken.
     unconfirmed: usize,
-    /// Nothing more arrives. A missing `close_notify` is no error: every protocol here delimits its own messages.
+    /// The peer has closed its side. A missing `close_notify` is not an error, because every protocol here delimits its
+    /// own messages.
     has_ended: bool,
 }
 
@@ -78,7 +79,7 @@ impl Session {
         self.has_ended
     }
 
-    /// Whether a read returns without the socket.
+    /// Whether a read can return without reading from the socket.
     pub(super) fn is_readable(&self) -> bool {
         self.has_ended || !self.unread.is_empty()
     }
@@ -102,7 +103,7 @@ impl Session {
                 self.connection.read_tls(&mut rest)?;
                 if let Err(error) = self.connection.process_new_packets() {
                     self.has_ended = true;
-                    // The alert is a courtesy.
+                    // Sending the alert is best effort.
                     let _ = self.flush(socket);
                     return Err(Failure::from(error).into());
                 }
@@ -170,7 +171,8 @@ impl Session {
         self.flush(socket)
     }
 
-    /// Tries once to send `close_notify`. This bypasses tokio, which knows no readiness just after a move.
+    /// Tries once to send `close_notify`. This bypasses tokio, which does not know the socket's readiness just after a
+    /// move to another thread.
     pub(super) fn close_now(&mut self, socket: &TcpStream) {
         if !self.connection.wants_write() {
             self.connection.send_close_notify();
