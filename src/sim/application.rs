@@ -151,7 +151,7 @@ pub fn simulate_application(seed: u64, wrong: Option<Wrong>) -> Outcome {
     outcome
 }
 
-/// Tombstones stay for as long as in a deployment.
+/// Retains tombstones for the default time, as a real deployment does.
 fn keep_tombstones(config: &mut Config) {
     config.repair.forget_after_ms = Config::default().repair.forget_after_ms;
 }
@@ -318,7 +318,7 @@ impl Run {
             self.cluster.wait_ms(100).await;
         }
         self.require(formed(&self.cluster.machines), "a cluster forms", ());
-        // The last seats move to their first owners.
+        // Wait for the remaining seats to move to their first owners.
         self.cluster.wait_ms(10_000).await;
     }
 

@@ -1,4 +1,7 @@
 //! Simulated clients. Each sends random requests to a node, one at a time, and records them with their outcomes.
+//!
+//! A key's prefix selects its workload: `c:` has writes with contexts, `p:` plain writes, `n:` counters, `e:` expiring
+//! values, and `f:` keys that clients flush. `s:`, `l:`, `h:` and `z:` are sets, lists, hashes and sorted sets.
 
 mod again;
 mod bursts;
@@ -83,6 +86,7 @@ impl Client {
         }
     }
 
+    /// Runs one random operation.
     async fn act(&mut self) {
         let key = self.chance.below(KEYS);
         let one = key % EACH;
@@ -104,6 +108,7 @@ impl Client {
         }
     }
 
+    /// Returns a unique name for a value or a delete.
     pub(super) fn name(&self) -> String {
         let mut notes = self.notes.borrow_mut();
         notes.names += 1;
@@ -160,6 +165,7 @@ impl Client {
         }
     }
 
+    /// Adds a completed operation to the history.
     pub(super) fn note(&self, key: &str, from_ms: u64, what: What, ended: Ended) {
         let event = Event {
             client: self.id,
@@ -173,6 +179,7 @@ impl Client {
         self.notes.borrow_mut().events.push(event);
     }
 
+    /// Runs GETVERSIONS, PUTCTX or DELCTX on a key.
     async fn with_context(&mut self, key: &str) {
         let from = simulated_ms();
         match self.chance.below(20) {
@@ -313,6 +320,7 @@ impl Client {
         self.note(key, from, What::Put { value, seen: None }, ended);
     }
 
+    /// Increments a counter.
     pub(super) async fn count(&mut self, key: &str) {
         let from = simulated_ms();
         let reply = self.command(&counting(key)).await;
@@ -325,7 +333,7 @@ impl Client {
         self.note(key, from, What::Increment { answered }, ended);
     }
 
-    /// MULTI, two SETs, EXEC.
+    /// Sets two keys in one transaction.
     async fn several(&mut self) {
         let from = simulated_ms();
         let (a, b) = (self.chance.below(KEYS), self.chance.below(KEYS));
@@ -357,6 +365,7 @@ impl Client {
         ended(&replies.and_then(|replies| replies.get(1).cloned().ok_or(Silence::Broken)))
     }
 
+    /// Sets a key in the database that clients flush.
     async fn flushed(&mut self, key: &str) {
         let (from, value) = (simulated_ms(), self.name());
         let ended = self.in_second(&format!("SET {key} {value}")).await;

@@ -133,7 +133,7 @@ impl Director {
             .map(act)
     }
 
-    /// Machines that belong to the cluster, and stay.
+    /// The members that have not been asked to leave.
     pub(super) fn staying(&self) -> Vec<Host> {
         let leaving = self.leaving.borrow();
         let mut there = present(&self.machines);

@@ -30,7 +30,7 @@ struct Book {
     owed: BTreeMap<Name, Option<WallMs>>,
     /// The values that the writing node held before the write.
     held: Vec<Name>,
-    /// What the context of that write names, if it has one.
+    /// The dots that the context of that write covers, if it has one.
     seen: Option<Vec<Stretch>>,
     /// The writes of the intents that no seat has merged yet, each with its contexts.
     prepared: BTreeMap<(Actor, u64), (PreparedWrite, Vec<Stretch>)>,
@@ -44,7 +44,7 @@ pub(super) struct Dots {
     keys: BTreeMap<(PartitionId, Name), Key>,
     /// Every dot assigned so far.
     minted: BTreeSet<Name>,
-    /// The highest markers of flushes.
+    /// The highest FLUSHDB marker of each database and actor.
     flushed: BTreeMap<(Database, Actor), Hlc>,
     /// The greatest offset of any wall clock from simulated time so far.
     ahead_ms: u64,
@@ -172,8 +172,9 @@ impl Dots {
         }
     }
 
-    /// Ends a retired actor's values that faults have erased everywhere. While a member is down, it may hold any of
-    /// them. Hints and cold keys are not seen here, so only the clients' checks protect the values in those.
+    /// Stops tracking the values of a retired actor that faults have erased on all members. Does nothing while a member
+    /// is down, because it may hold any of them. This oracle cannot see hints or cold keys, so only the clients' checks
+    /// protect the values in those.
     fn write_off(&mut self, machines: &[Machine], id: PartitionId, (actor, times): Stretch) {
         let members = machines.iter().filter(|it| it.belongs()).map(Machine::node);
         let Some(nodes) = members.collect::<Option<Vec<_>>>() else {

@@ -79,7 +79,7 @@ pub(super) struct Shape {
     pub(super) cache_bytes: u64,
 }
 
-/// Whether a machine has a part in the cluster.
+/// A machine's membership in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     /// It was never started.
@@ -147,12 +147,12 @@ impl Machine {
         }
     }
 
-    /// Does it belong to the cluster, whether it runs now or not?
+    /// Whether the machine is a member, running or not.
     pub(super) fn belongs(&self) -> bool {
         self.part == Part::Member
     }
 
-    /// Has its node left for ever?
+    /// Whether its node has left the cluster permanently.
     pub(super) fn has_left(&self) -> bool {
         self.part == Part::Left
     }
@@ -225,7 +225,7 @@ impl Machine {
         self.alarm.wake_by_ref();
     }
 
-    /// The process ends at once; the kernel closes its connections.
+    /// Kills the process. As after SIGKILL, its connections are closed.
     pub(super) fn kill(&mut self) {
         self.end();
         self.disks.crash(Survival::All);
@@ -246,7 +246,7 @@ impl Machine {
         drop(self.tasks.take());
     }
 
-    /// Power is back, and the node starts.
+    /// Restores power and starts the node.
     pub(super) fn restart(&mut self) {
         if std::mem::take(&mut self.dark) {
             let wakers = with(|network| network.regain_power(self.host));

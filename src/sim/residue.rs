@@ -1,4 +1,4 @@
-//! Measures for scripts what restarts leave behind.
+//! Lets scripts measure how records and traffic grow with restarts.
 
 use super::script::Cluster;
 use crate::env::net::simulated::{Host, with};

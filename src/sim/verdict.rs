@@ -39,7 +39,7 @@ impl Director {
         keys.into_iter().step_by(2).chain(of_the_even).collect()
     }
 
-    /// What the owners of each of these keys hold.
+    /// Collects each owner's final values of these keys, as input for the oracle.
     pub(super) async fn held(&mut self, keys: &BTreeSet<String>) -> Told {
         let mut held = self.versions_held(keys).await;
         let collections = keys.iter().filter_map(|key| Some(part_of(key)?.0));
@@ -204,12 +204,14 @@ impl Director {
         self.write_everywhere().await;
     }
 
+    /// The time of the first fault, parsed from the run's log.
     fn broken_from_ms(&self) -> u64 {
         let first = self.outcome.log.first();
         let text = first.and_then(|line| line.trim().split(' ').next());
         text.and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
+    /// Runs the oracle on the keys in `held`, and records new violations.
     pub(super) fn verdict(
         &mut self,
         held: Told,
@@ -329,7 +331,7 @@ impl Director {
     }
 }
 
-/// A command in the database that its key lives in.
+/// Precedes a command with the SELECT for its key's database.
 pub(super) fn around(key: &str, command: &[&str]) -> Vec<Vec<String>> {
     let command = command.iter().map(|word| (*word).to_owned()).collect();
     vec![words(&format!("SELECT {}", database_of(key))), command]

@@ -107,7 +107,8 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
     wrong.map(|(case, _)| *case).collect()
 }
 
-/// Tries each millisecond of the commit. The injected bug must break `witness`, or the times miss the protocol.
+/// Starts the fault in each millisecond of the commit. The injected bug must break the case `witness`, which proves
+/// that these times cover the protocol.
 fn check(nodes: u8, fault: Fault, witness: Case) {
     let run = |after_ms| script(nodes, move |cluster| undone(cluster, fault, after_ms));
     let times_ms = 6..26;

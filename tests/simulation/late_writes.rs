@@ -172,7 +172,7 @@ fn a_write_at_an_isolated_seat_whose_clock_is_ahead() {
             cluster.set_clock(SEAT, 30_000);
             cluster.wait_ms(3_000).await;
             if is_counting {
-                // Hybrid time stays ahead of every wall clock, and only counts.
+                // Hybrid time is now ahead of every wall clock, so only its logical counter advances.
                 cluster.set_clock(SEAT, 0);
                 cluster.wait_ms(12_000).await;
             }

@@ -283,7 +283,7 @@ fn blocking_pops_deliver_each_job_once() {
     check(&[Outage::Kill, Outage::Pause], pops);
 }
 
-/// The outage meets a pop of a last element in each millisecond of its run. A newer element then covers that one, so
+/// Starts the outage in each millisecond of a pop of a list's last element. A newer element then covers that one, so
 /// the repeated pop does not take it.
 async fn stranded_pops(run: &Rc<Run>, (outage, _): (Outage, u64)) {
     const QUEUES: u64 = 24;
@@ -399,7 +399,7 @@ fn scripts_that_move_jobs_double_none() {
     check(&[Outage::Cut], moves);
 }
 
-/// The outage meets a move in each millisecond of its commit. The job is taken before the node returns.
+/// Starts the outage in each millisecond of a move's commit. A client takes the job before the node returns.
 async fn stranded_moves(run: &Rc<Run>, (outage, _): (Outage, u64)) {
     const QUEUES: u64 = 32;
     for queue in 0..QUEUES {

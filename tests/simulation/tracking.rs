@@ -19,7 +19,7 @@ async fn set(cluster: &Cluster, node: u8, key: &str, value: &str) {
     assert_eq!(cluster.ask(node, &format!("SET {key} {value}")).await, "OK");
 }
 
-/// Runs a scenario that returns what its client shows in the end: as it is, and with an injected bug.
+/// Runs a scenario with and without an injected bug. The scenario returns the value that its client sees in the end.
 fn catches<F: Future<Output = String> + 'static>(wrong: Wrong, scenario: fn(Cluster) -> F) {
     assert_eq!(script(5, scenario), "new");
     plant(Some(wrong));

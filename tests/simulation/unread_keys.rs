@@ -1,4 +1,4 @@
-//! A coordinator whose own copy of a key proves nothing must not decide on it.
+//! Tests that a coordinator does not base a write on its own copy of a key if that copy is not authoritative.
 
 use dynamo::sim::{Cluster, Wrong, script};
 use dynamo::types::planted::plant;

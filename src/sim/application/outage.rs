@@ -36,7 +36,7 @@ impl Outage {
         }
     }
 
-    /// Returns when the outage is over.
+    /// Injects the outage, and returns when it is over.
     pub(super) async fn inflict(self, run: &Run, lasts_ms: u64) {
         let (cluster, count, first) = (&run.cluster, run.cluster.count, run.any_node());
         let mut minority = vec![first];

@@ -14,7 +14,7 @@ use crate::sim::reply::{Reply, words};
 const LISTS: usize = 6;
 const JOBS: usize = 30;
 
-/// Backups are taken back to back, so that outages meet all their phases. Only so many are restored.
+/// The most backups that are restored. Backups are taken back to back, so that outages hit all their phases.
 const BACKUPS_MAX: usize = 10;
 
 pub(super) async fn check(run: &Rc<Run>) {
@@ -85,7 +85,7 @@ async fn step(run: &Run, node: Host) {
     }
 }
 
-/// `None`: the backup has failed, and has said so.
+/// Takes a backup. Returns `None` if it reported a failure.
 async fn back_up(node: Host) -> Option<Vec<Piece>> {
     let (mut link, mut all) = (Link::to(node), Vec::new());
     link.ask(&[words("RING BACKUP SNAPSHOT")]).await.ok()?;

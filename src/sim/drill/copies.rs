@@ -22,14 +22,17 @@ impl Drill<'_> {
         self.strike(&Fault::Kill(self.second));
     }
 
+    /// Runs `written_apart` with the first node isolated.
     pub(super) async fn lone_writer(&mut self) {
         self.written_apart(Fault::Split(vec![self.first])).await;
     }
 
+    /// Runs `written_apart` with the first two nodes cut off from the rest.
     pub(super) async fn lost_half(&mut self) {
         self.written_apart(self.pair()).await;
     }
 
+    /// Like `lost_half`, after the second node's commit log has failed.
     pub(super) async fn failed_half(&mut self) {
         self.strike(&Fault::BrokenLog(self.second));
         self.written_apart(self.pair()).await;

@@ -20,7 +20,7 @@ pub(super) async fn lighten(at: Host, whom: Host) {
 }
 
 impl Drill<'_> {
-    /// Does a node know of a change, and still read by the old layout?
+    /// Whether a node knows of a layout change, but still reads under the old layout.
     fn waits_for_data(&self, host: Host) -> bool {
         let report = self.at(host, |node| node.transfers.report()).flatten();
         report.is_some_and(|report| report.step != Step::Switch)

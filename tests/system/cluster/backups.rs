@@ -1,4 +1,4 @@
-//! Backups of one instant, increments, streams and the modes of a restore, on real processes.
+//! Tests point-in-time, incremental and piped backups, and the restore modes, on real processes.
 
 use std::fs;
 use std::io::Write as _;
@@ -60,7 +60,7 @@ fn piped(port: u16, words: &[&str], input: &[u8]) -> Output {
     child.wait_with_output().unwrap()
 }
 
-/// A copy that is not of one instant loses or doubles jobs that move between lists.
+/// A backup that is not a point-in-time snapshot would lose or duplicate jobs that move between lists.
 #[test]
 fn moving_jobs_are_saved_once_also_with_a_node_down() {
     let directory = tempfile::tempdir().unwrap();

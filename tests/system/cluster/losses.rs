@@ -1,5 +1,5 @@
-//! Machines that die for ever, and what the runbook says to do about it (`docs/deployment.md`, "Replace a
-//! dead machine"): whatever was done in between, a cluster gets back to a whole layout. And machines that move.
+//! Tests the permanent loss of machines, with the steps of `docs/deployment.md`, "Replace a dead machine". Whatever
+//! happens in between, the cluster must return to a complete layout. Also tests machines that change their addresses.
 
 use super::nodes::{Cluster, Engine, field, number};
 use super::operations::says;

@@ -1,4 +1,4 @@
-//! Faults that pass by themselves: merges that stall, and a disk that fills suddenly. Writes resume without a restart.
+//! Tests transient faults: stalled compactions, and a disk that fills suddenly. Writes must resume without a restart.
 
 use std::fs;
 use std::thread::{sleep, spawn};

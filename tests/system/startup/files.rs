@@ -47,7 +47,7 @@ fn data_and_backups_are_for_their_owner_only() {
     assert_private(&backup);
 }
 
-/// With CR line ends, the comment hid the whole file, and the node was open to everyone.
+/// Regression: with CR line ends, a comment hid the rest of the file, which left the node open to everyone.
 #[test]
 fn an_acl_file_applies_however_it_was_saved() {
     let text = "# users\nuser default off\nuser a on >pw +@all\n";
