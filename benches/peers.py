@@ -49,9 +49,11 @@ class System:
         return float(sum(server.cpu_seconds() for server in self.servers))
 
     def drain(self) -> None:
-        """Waits for deferred work, so that it does not slow the system that runs next."""
+        """Finishes deferred work, so that it does not slow the system that runs next."""
         for server in self.servers:
-            server.drain()
+            if server.drains:
+                # Left alone, a node starts to flush only after ten seconds.
+                System([server]).call("SAVE")
         before = -1.0
         while (now := self.cpu_seconds()) - before > 0.05:
             before = now
