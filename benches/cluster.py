@@ -2,7 +2,7 @@
 """Measures clusters of this server on one machine, client included, and prints one table.
 
     benches/cluster.py --binary target/release/dynamo
-    benches/cluster.py --quick --rows set-p16,failover
+    benches/cluster.py --quick --rows set-p1,failover
 
 CPU is user + system time of all nodes together per operation.
 """
@@ -20,16 +20,16 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
 from load import CONNECTIONS, KEY, VALUE_BYTES, Generator, fill, median, percentile  # noqa: E402
-from servers import Client, Fleet, Server, free_port, tool  # noqa: E402
+from servers import Client, Server, free_port, tool  # noqa: E402
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 # Seconds between two small requests while a large one is under way.
 PACE = 0.002
 
-LOAD_ROWS = ["%s-p%d" % (test, depth) for test in ("set", "get") for depth in (1, 16, 64)]
+LOAD_ROWS = ["set-p1", "get-p1"]
 # Beside a plain SET at pipeline 16.
-BESIDE_SET = ["incr", "sadd", "hset", "zadd", "lpush"]
+BESIDE_SET = ["incr", "sadd", "zadd", "lpush"]
 OTHER_ROWS = ["set-p1-batch", "everysec", *BESIDE_SET, "failover", "detection", "non-owner", "large",
               "cluster-port"]
 
@@ -138,8 +138,6 @@ class Bench:
     def __init__(self, options):
         self.options, self.rows = options, []
         self.generator = Generator(options.benchmark, options.keys, options.seconds)
-        self.fleet = Fleet(options)
-        self.redis = None
 
     def say(self, row, value, unit, figure, holds):
         self.rows.append({"row": row, "value": value, "unit": unit, "figure": figure, "holds": holds})
@@ -193,16 +191,8 @@ class Bench:
                 self.large(cluster)
 
     def load(self, cluster, row, test, depth):
-        if self.redis is None:
-            self.redis = self.fleet.make("redis")
-            self.redis.start()
-            fill(self.redis, self.options.keys)
-        ours, theirs = [], []
-        for _ in range(self.options.rounds):
-            ours.append(self.generator.sample(cluster, test, depth))
-            theirs.append(self.generator.sample(self.redis, test, depth))
+        ours = [self.generator.sample(cluster, test, depth) for _ in range(self.options.rounds)]
         self.say(row, median([sample.rate for sample in ours]) / 1000, "thousand/s", "", None)
-        self.say(row + " redis", median([s.rate for s in theirs]) / 1000, "thousand/s", "", None)
         self.say(row + " CPU", median([sample.cpu_us for sample in ours]), "us/op", "", None)
         self.say(row + " p99", median([sample.p99_ms for sample in ours]), "ms", "", None)
 
@@ -365,7 +355,6 @@ def writes(port, stop, found):
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default=os.path.join(HERE, "..", "target", "release", "dynamo"))
-    parser.add_argument("--redis", default=tool("redis-server") or "redis-server")
     parser.add_argument("--benchmark", default=tool("redis-benchmark") or "redis-benchmark")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=5.0, help="of each run")
@@ -394,10 +383,7 @@ def main():
     print("%s, %d cores, %d connections, %d-byte values, %d keys, N=3 R=2 W=2"
           % (version.strip(), os.cpu_count(), CONNECTIONS, VALUE_BYTES, options.keys))
     bench = Bench(options)
-    try:
-        bench.run()
-    finally:
-        bench.fleet.close()
+    bench.run()
     if options.json:
         with open(options.json, "w") as file:
             json.dump(bench.rows, file, indent=1)

@@ -53,6 +53,7 @@ class Result:
     target: float | None = None
     tolerance: float = 0.1
     cpu_us: Sequence[float] = ()
+    p99_ms: Sequence[float] = ()
 
     @property
     def ratio(self) -> float:
@@ -72,8 +73,8 @@ class Result:
         bound = "at least" if self.unit == RATE else "at most"
         target = "" if self.target is None else f"{bound} {self.target}" + ("" if self.is_met else ": MISSED")
         figures = f"{ours:,.{digits}f} | {theirs:,.{digits}f} | {self.unit} | {self.ratio:.2f}"
-        cpu = " / ".join(f"{one:,.1f}" for one in self.cpu_us)
-        return f"| {self.work} | {self.peer} | {figures} | {target} | {cpu} |"
+        cpu, p99 = (" / ".join(f"{one:,.1f}" for one in pair) for pair in (self.cpu_us, self.p99_ms))
+        return f"| {self.work} | {self.peer} | {figures} | {target} | {cpu} | {p99} |"
 
 
 def take_turns(lab: Lab, systems: Sequence[System], run: Callable[[System, int], Sample]) -> list[list[Sample]]:
@@ -92,13 +93,14 @@ def benchmark(
     key_count, requests = keys or lab.options.keys, dict.fromkeys(systems, 200 * depth)
     for system in systems:
         for seconds in (lab.options.seconds / 3, lab.options.seconds):
-            rate = lab.rate(system, command, key_count, depth, requests[system])
+            rate, _ = lab.rate(system, command, key_count, depth, requests[system])
             requests[system] = max(200 * depth, int(rate * seconds))
         system.drain()
 
     def run(system: System, _: int) -> Sample:
         before = system.cpu_seconds()
-        return system.sample(lab.rate(system, command, key_count, depth, requests[system]), requests[system], before)
+        rate, p99_ms = lab.rate(system, command, key_count, depth, requests[system])
+        return system.sample(rate, requests[system], before)._replace(p99_ms=p99_ms)
 
     return take_turns(lab, systems, run)
 
@@ -109,7 +111,8 @@ def rates(work: str, peer: str, samples: list[list[Sample]], target: float | Non
     for theirs, (name, bound, tolerance) in zip(others, [(peer, target, 0.1), ("baseline", 0.95, 0)], strict=False):
         pairs = [(a.per_second, b.per_second) for a, b in zip(ours, theirs, strict=True)]
         cpu_us = [statistics.median(one.cpu_us for one in side) for side in (ours, theirs)]
-        yield Result(work, name, RATE, pairs, bound, tolerance, cpu_us)
+        p99_ms = [statistics.median(one.p99_ms or 0 for one in side) for side in (ours, theirs) if side[0].p99_ms]
+        yield Result(work, name, RATE, pairs, bound, tolerance, cpu_us, p99_ms)
 
 
 def bytes_per_key(lab: Lab, systems: Sequence[System], command: Sequence[str]) -> list[float]:
@@ -126,17 +129,24 @@ def bytes_per_key(lab: Lab, systems: Sequence[System], command: Sequence[str]) -
 def strings(lab: Lab) -> Iterator[Result]:
     systems = lab.contenders("memory")
     ours, valkey, *baseline = bytes_per_key(lab, systems, ["SET", VALUE])
-    yield Result("String of 64 bytes", "Valkey", MEMORY, [(ours, valkey)])
+    yield Result("String of 64 bytes", "Valkey", MEMORY, [(ours, valkey)], 1.3)
     for size in baseline:
         yield Result("String of 64 bytes", "baseline", MEMORY, [(ours, size)], 1.05, tolerance=0)
     for command in (["GET", KEY], ["SET", KEY, VALUE]):
-        for depth, how in ((1, ", no pipeline"), (16, "")):
-            yield from rates(command[0] + how, "Valkey", benchmark(lab, systems, command, depth))
+        for depth, how, target in ((1, ", no pipeline", 1.0), (16, "", 1.0), (64, ", pipeline of 64", 1.4)):
+            yield from rates(command[0] + how, "Valkey", benchmark(lab, systems, command, depth), target)
 
 
 def logged(lab: Lab) -> Iterator[Result]:
     systems = lab.contenders(DEFAULT_ENGINE)
     yield from rates("SET, default engine", "Valkey, AOF", benchmark(lab, systems, ["SET", KEY, VALUE]), 1.9)
+    bytes_per_key(lab, systems, ["SET", VALUE])
+    yield from rates("GET, default engine", "Valkey, AOF", benchmark(lab, systems, ["GET", KEY]), 1.0)
+
+
+def fsynced(lab: Lab) -> Iterator[Result]:
+    samples = benchmark(lab, lab.contenders("fjall-always"), ["SET", KEY, VALUE], depth=1)
+    yield from rates("SET with fsync, no pipeline", "Valkey, AOF always", samples, 1.0)
 
 
 def tls(lab: Lab) -> Iterator[Result]:
@@ -283,6 +293,7 @@ def rebuild(lab: Lab) -> Iterator[Result]:
 ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "strings": strings,
     "logged": logged,
+    "fsynced": fsynced,
     "tls": tls,
     "collections": collections,
     "hset": hset,
@@ -337,7 +348,7 @@ def main() -> int:
         del programs["kvrocks"]
     if absent := [path for flag in ("binary", *programs) if not shutil.which(path := getattr(options, flag))]:
         parser.error(f"not found: {', '.join(absent)}")
-    print("| Work | Peer | dynamo | Peer | Unit | Ratio | Target | Server CPU, µs/op |\n" + "|---" * 8 + "|")
+    print("| Work | Peer | dynamo | Peer | Unit | Ratio | Target | Server CPU, µs/op | p99, ms |\n" + "|---" * 9 + "|")
     results, has_failed, began = [], False, time.monotonic()
     for row in rows:
         try:

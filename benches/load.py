@@ -60,10 +60,6 @@ class Sample:
         self.rate, self.p99_ms = rate, p99_ms
         self.cpu_us, self.drained_us, self.drain_seconds = cpu_us, drained_us, drain_seconds
 
-    def plain(self):
-        return {"rate": self.rate, "p99_ms": self.p99_ms, "cpu_us_per_op": self.cpu_us,
-                "drained_cpu_us_per_op": self.drained_us, "drain_seconds": self.drain_seconds}
-
 
 class Generator:
     """redis-benchmark or valkey-benchmark, one thread, told a number of requests.

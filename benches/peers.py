@@ -17,7 +17,6 @@ from cluster import Cluster, fields
 from load import coprime_step
 from servers import Client, Fleet, Server, field, free_port
 
-AOF = ("--appendonly", "yes", "--appendfsync", "everysec")
 CONNECTIONS = 48
 RANDOM = "__rand_int__"  # redis-benchmark replaces each occurrence with twelve random digits.
 
@@ -29,6 +28,7 @@ def key(number: int) -> str:
 class Sample(NamedTuple):
     per_second: float
     cpu_us: float  # Of all servers, per operation.
+    p99_ms: float | None = None
 
 
 class System:
@@ -135,7 +135,7 @@ class Lab(contextlib.ExitStack):
     def contenders(self, engine: str, nodes: int = 1) -> list[System]:
         """dynamo, Valkey with as many copies and the same durability, and the baseline if there is one."""
         start = self.dynamo if nodes == 1 else self.three_nodes
-        flags = () if engine == "memory" else AOF
+        flags = () if engine == "memory" else ("--appendonly", "yes", "--appendfsync", engine.removeprefix("fjall-"))
         baseline = [start(engine, binary=self.options.baseline)] if self.options.baseline else []
         return [start(engine), self.valkey(*flags, replicas=nodes - 1), *baseline]
 
@@ -185,14 +185,15 @@ class Lab(contextlib.ExitStack):
         with self.requests(commands) as send:
             return send(system)
 
-    def rate(self, system: System, command: Sequence[str], keys: int, pipeline: int, requests: int) -> float:
-        """Commands per second by redis-benchmark, which fails at the first error reply."""
-        flags = {"-c": CONNECTIONS, "-P": pipeline, "-n": requests, "-r": keys}
+    def rate(self, system: System, command: Sequence[str], keys: int, depth: int, requests: int) -> tuple[float, float]:
+        """Commands per second and the p99 in ms, by redis-benchmark, which fails at the first error reply."""
+        flags = {"-c": CONNECTIONS, "-P": depth, "-n": requests, "-r": keys}
         words = [*system.benchmark_flags, *(str(word) for flag in flags.items() for word in flag)]
         done = subprocess.run([self.options.benchmark, *words, "--csv", *command], capture_output=True, text=True)
         if done.returncode != 0:
             raise RuntimeError(f"redis-benchmark failed: {done.stderr.strip()}")
-        return float(list(csv.DictReader(io.StringIO(done.stdout)))[-1]["rps"])
+        row = list(csv.DictReader(io.StringIO(done.stdout)))[-1]
+        return float(row["rps"]), float(row["p99_latency_ms"])
 
 
 def sets(first: int, count: int, value_bytes: int) -> Iterator[tuple[str, str, bytes]]:

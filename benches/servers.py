@@ -198,15 +198,8 @@ class Fleet:
 
     def make(self, name, settings=()):
         root = self.options.directory
-        if name in ("redis", "redis-everysec", "redis-always"):
+        if name == "redis":
             command = [self.options.redis, "--port", "{port}", "--dir", "{dir}", "--save", ""]
-            if name == "redis":
-                command += ["--appendonly", "no"]
-            else:
-                command += ["--appendonly", "yes", "--appendfsync", name.split("-")[1]]
-            server = Server(name, command, root=root)
-        elif name == "valkey":
-            command = [self.options.valkey, "--port", "{port}", "--dir", "{dir}", "--save", ""]
             server = Server(name, command + ["--appendonly", "no"], root=root)
         else:
             server = self.ours(name, self.options.binary, settings, root)
