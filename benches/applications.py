@@ -1,8 +1,9 @@
-"""Runs the real job libraries for compare.py. compat/setup.py installs them.
+"""Runs the real job and lock libraries for compare.py. compat/setup.py installs the job libraries.
 
 A driver prints `started` and `finished`. Only the work between the two is timed, so its own start does not count.
 """
 
+import os
 import subprocess
 import tempfile
 import threading
@@ -10,16 +11,20 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from peers import Lab, Sample, System
+from peers import CONNECTIONS, Lab, Sample, System
 
 HERE = Path(__file__).resolve().parent
 COMPAT = HERE.parent / "target" / "compat"
+LOCKS = HERE.parent / "target" / "bench-locks"
 TIMEOUT_S = 600
 
 
-def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
+def require_job_libraries() -> None:
     if not all((COMPAT / "stamps" / part).exists() for part in ("python", "node")):
         raise RuntimeError("the job libraries are missing: run compat/setup.py")
+
+
+def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
     seconds, cpu_seconds = {}, {}
     with tempfile.TemporaryFile("w+") as errors:
         with subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE, stderr=errors, text=True) as driver:
@@ -36,6 +41,7 @@ def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
 
 
 def bullmq(system: System, queue: str, jobs: int, worker_ports: Sequence[int]) -> Sample:
+    require_job_libraries()
     return drive(system, ["node", HERE / "jobs_bullmq.mjs", queue, jobs, system.port, *worker_ports], jobs)
 
 
@@ -52,6 +58,18 @@ def fill_bullmq(lab: Lab, system: System, queue: str, jobs: int) -> None:
     system.drain()
 
 
+def build_locks(go: str) -> None:
+    """The first build takes a few minutes, for etcd's client."""
+    command = [go, "build", "-buildvcs=false", "-o", str(LOCKS)]
+    if subprocess.run(command, cwd=HERE / "locks", env=dict(os.environ, CGO_ENABLED="0")).returncode:
+        raise RuntimeError("benches/locks does not build")
+
+
+def locks(system: System, protocol: str, rounds: int) -> Sample:
+    return drive(system, [LOCKS, protocol, "lock:", CONNECTIONS, rounds, *system.write_ports], CONNECTIONS * rounds)
+
+
 def python_library(system: System, library: str, queue: str, jobs: int) -> Sample:
+    require_job_libraries()
     python = COMPAT / "venv" / "bin" / "python"
     return drive(system, [python, HERE / "jobs_python.py", library, queue, jobs, system.port], jobs)

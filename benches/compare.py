@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Compares dynamo with Valkey and Kvrocks in one run, prints a table, and draws the README's chart.
+"""Compares dynamo with Valkey, Kvrocks and etcd in one run, prints a table, and draws the README's chart.
 
     benches/compare.py --binary target/dist/dynamo --chart benches/chart.svg
     benches/compare.py --binary NEW --baseline OLD --rows bullmq,transfer
 
-Both peers are in conda-forge, as valkey-server and kvrocks. Within 10 % of a target counts as met. The exit code is 1
-if a row misses its target.
+The peers are in conda-forge, as valkey-server, kvrocks and etcd. The row `locks` also needs Go. Within 10 % of a target
+counts as met. The exit code is 1 if a row misses its target.
 """
 
 import argparse
@@ -20,7 +20,7 @@ from functools import partial
 
 import applications
 import chart
-from peers import RANDOM, Lab, Sample, System, is_complete, key, sets, wait_until, wipe
+from peers import CONNECTIONS, RANDOM, Lab, Sample, System, is_complete, key, sets, wait_until, wipe
 from servers import tool
 
 KEY = f"key:{RANDOM}"
@@ -221,6 +221,26 @@ def transfer(lab: Lab) -> Iterator[Result]:
         yield from rates(f"EVAL on two keys{how}, 3 nodes", DURABLE_PEER, samples, target)
 
 
+def strong(lab: Lab) -> Iterator[Result]:
+    """Both clusters acknowledge a write once two nodes have fsynced it."""
+    keys = max(1, lab.options.keys // 10)
+    systems = [lab.with_policy(policy, keys) for policy in ("STRONG", "LWW DW 2")]
+    for command, target in ((["GET", KEY], 0.6), (["SET", KEY, VALUE], 0.25)):
+        for depth, how in ((1, ", no pipeline"), (16, "")):
+            samples = benchmark(lab, systems, command, depth, keys)
+            yield from rates(f"Strong {command[0]}{how}, 3 nodes", "ordinary keys, DW 2", samples, target)
+
+
+def locks(lab: Lab) -> Iterator[Result]:
+    applications.build_locks(lab.options.go)
+    protocols, rounds = {lab.with_policy("STRONG"): "redis", lab.etcd(): "etcd"}, {}
+    for system, protocol in protocols.items():
+        warm_up = applications.locks(system, protocol, 5)
+        rounds[system] = max(5, int(warm_up.per_second * lab.options.seconds / CONNECTIONS))
+    samples = take_turns(lab, list(protocols), lambda one, _: applications.locks(one, protocols[one], rounds[one]))
+    yield from rates("Taking and releasing a strong lock, 3 nodes", "etcd, 3 nodes", samples)
+
+
 def bullmq(lab: Lab, how: str, target: float, queue: str = "jobs%d", workers: int = 1) -> Iterator[Result]:
     """Each round has a new queue, so the rounds are alike and the queue's seats vary."""
 
@@ -301,6 +321,8 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "replicated": replicated,
     "scripts": scripts,
     "transfer": transfer,
+    "strong": strong,
+    "locks": locks,
     "bullmq": partial(bullmq, how="default names", target=0.4),
     "bullmq-spread": partial(bullmq, how="a worker per node", target=0.3, workers=3),
     "bullmq-backlog": bullmq_backlog,
@@ -315,7 +337,7 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
 
 def draw(results: Sequence[Result]) -> str:
     def bars(unit: str) -> list[tuple[str, float]]:
-        shown = (one for one in results if one.unit == unit and one.peer.startswith(("Valkey", "Kvrocks")))
+        shown = (one for one in results if one.unit == unit and one.peer.startswith(("Valkey", "Kvrocks", "etcd")))
         return [(f"{one.work} ({one.peer})", one.ratio) for one in shown]
 
     return chart.draw(
@@ -338,14 +360,16 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=1.5, help="length of one run")
     parser.add_argument("--directory", help="where the servers keep their data")
     programs = {"valkey": "valkey-server", "kvrocks": "kvrocks", "benchmark": "redis-benchmark", "cli": "redis-cli"}
+    programs |= {"etcd": "etcd", "go": "go"}
     for flag, program in programs.items():
         parser.add_argument(f"--{flag}", default=tool(program) or program, help=f"the path of {program}")
     options = parser.parse_args()
     rows = options.rows.split(",")
     if unknown := [row for row in rows if row not in ROWS]:
         parser.error(f"unknown rows: {', '.join(unknown)}")
-    if "cold" not in rows:
-        del programs["kvrocks"]
+    for flag, row in ("kvrocks", "cold"), ("etcd", "locks"), ("go", "locks"):
+        if row not in rows:
+            del programs[flag]
     if absent := [path for flag in ("binary", *programs) if not shutil.which(path := getattr(options, flag))]:
         parser.error(f"not found: {', '.join(absent)}")
     print("| Work | Peer | dynamo | Peer | Unit | Ratio | Target | Server CPU, µs/op | p99, ms |\n" + "|---" * 9 + "|")

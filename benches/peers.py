@@ -5,11 +5,13 @@ import contextlib
 import csv
 import io
 import os
+import pathlib
 import random
 import shutil
 import subprocess
 import tempfile
 import time
+import urllib.request
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -79,6 +81,16 @@ def is_complete(node: Server) -> bool:
     return bool(status["reachable"] == 3 and status["change"] == b"none" and status["partitions_lacking_data"] == 0)
 
 
+def is_healthy(etcd: Server) -> bool:
+    if etcd.process is not None and etcd.process.poll() is not None:
+        raise RuntimeError(f"etcd has exited: {pathlib.Path(etcd.directory, 'output').read_text()[-1000:]}")
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{etcd.port}/health", timeout=5) as reply:
+            return b"true" in reply.read()
+    except OSError:
+        return False
+
+
 def wipe(node: Server) -> None:
     """Kills a node and deletes its data, but not its identity."""
     node.kill()
@@ -118,6 +130,29 @@ class Lab(contextlib.ExitStack):
                 node.start()
         wait_until(lambda: all(map(is_complete, cluster.nodes)), "three nodes form a cluster")
         return System(cluster.nodes)
+
+    def with_policy(self, policy: str, keys: int = 0) -> System:
+        """Three nodes on the default engine, with this many strings, and one policy for all keys."""
+        cluster = self.three_nodes("fjall-everysec")
+        self.load(cluster, sets(0, keys, 64))
+        cluster.call("POLICY", "SET", "", *policy.split())
+        return cluster
+
+    def etcd(self) -> System:
+        """Three members with default settings, so each fsyncs its log before it acknowledges."""
+        members = [Server(f"etcd{number}", [], root=self.options.directory) for number in range(3)]
+        peers = {one.name: f"http://127.0.0.1:{free_port()}" for one in members}
+        cluster = ",".join(f"{name}={url}" for name, url in peers.items())
+        for one in members:
+            self.callback(one.close)
+            client, peer = f"http://127.0.0.1:{one.port}", peers[one.name]
+            command = [self.options.etcd, "--name", one.name, "--data-dir", f"{one.directory}/data"]
+            command += ["--listen-client-urls", client, "--advertise-client-urls", client, "--initial-cluster", cluster]
+            command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+            with open(os.path.join(one.directory, "output"), "wb") as output:
+                one.process = subprocess.Popen(command, stdout=output, stderr=output)
+        wait_until(lambda: all(map(is_healthy, members)), "etcd elects a leader")
+        return System(members)
 
     def valkey(self, *flags: str, replicas: int = 0) -> System:
         command = [self.options.valkey, "--port", "{port}", "--dir", "{dir}", "--save", "", *flags]
