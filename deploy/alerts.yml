@@ -57,6 +57,12 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} holds many or old hints for unreachable nodes"}
+      # Set both limits to what you can afford to lose with a zone.
+      - alert: DynamoZoneLag
+        expr: max by (job, from, to) (dynamo_zone_lag_seconds) > 30 or sum by (job, from, to) (dynamo_zone_lag_bytes) > 256 * 1024 * 1024
+        for: 2m
+        labels: {severity: ticket}
+        annotations: {summary: "zone {{ $labels.to }} lacks writes of zone {{ $labels.from }}"}
       - alert: DynamoDiskNearlyFull
         expr: dynamo_disk_free_bytes < dynamo_disk_reserve_bytes + dynamo_tree_bytes or dynamo_disk_free_bytes < 4 * dynamo_disk_reserve_bytes
         for: 15m

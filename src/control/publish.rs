@@ -167,6 +167,7 @@ impl Control {
         // A new number makes everything derived from the table be re-evaluated.
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));
+        self.node.zone_lag.adopt(&next);
         self.node.handovers.note(before, &next, now.0);
         let has_other_seats = next.has_other_seats(before);
         if has_other_seats {

@@ -31,6 +31,24 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_with_mode(path, bytes, None)
 }
 
+/// Runs [`replace`] on a thread of its own, for a file that may be lost. Returns the thread, if one was started.
+pub(crate) fn replace_in_background(
+    path: &Path,
+    bytes: Vec<u8>,
+) -> Option<std::thread::JoinHandle<()>> {
+    #[cfg(feature = "simulation")]
+    if simulated::replace(path, &bytes) {
+        return None;
+    }
+    let path = path.to_owned();
+    let write = move || {
+        if let Err(error) = replace(&path, &bytes) {
+            tracing::debug!(%error, path = %path.display(), "failed to write a file");
+        }
+    };
+    super::task::thread("file", write).ok()
+}
+
 /// [`replace`] with a file that only its owner can read.
 pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // The parent of a bare file name is empty, and cannot be synced.

@@ -6,6 +6,7 @@ use crate::acl::{DEFAULT, Reason};
 use crate::commands::Registry;
 use crate::metrics as catalog;
 use crate::metrics::{Metric, Page};
+use crate::node::replication::zone_lag::Lag;
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::memory;
 use crate::node::status::stats::CommandStats;
@@ -22,6 +23,7 @@ pub(super) fn page(node: &Node) -> String {
     users(node, &mut page);
     keyspace(node, &mut page);
     cluster(node, &mut page);
+    zone_lag(node, &mut page);
     transactions(node, &mut page);
     if let Some(durable) = &node.durable {
         storage(durable, &mut page);
@@ -202,6 +204,27 @@ fn cluster(node: &Node, page: &mut Page) {
         ("busy", &counts.busy),
     ] {
         page.sample(catalog::QUORUM_FAILURES, &[kind], counter.load(Relaxed));
+    }
+}
+
+fn zone_lag(node: &Node, page: &mut Page) {
+    let (from, mut lags) = (node.view.load().own_zone().to_owned(), node.zone_lags());
+    // With its own zone, the series exist in every cluster.
+    lags.push(Lag {
+        zone: from.clone(),
+        ..Lag::default()
+    });
+    page.head(catalog::ZONE_LAG);
+    for lag in &lags {
+        page.sample(
+            catalog::ZONE_LAG,
+            &[&from, &lag.zone],
+            lag.age_ms as f64 / 1_000.0,
+        );
+    }
+    page.head(catalog::ZONE_LAG_BYTES);
+    for lag in &lags {
+        page.sample(catalog::ZONE_LAG_BYTES, &[&from, &lag.zone], lag.bytes);
     }
 }
 

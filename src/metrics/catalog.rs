@@ -124,6 +124,9 @@ catalog! {
     LOCK_WAIT: Counter "transaction_lock_wait_seconds_total" [], "seconds", "Time that requests waited for locked keys.";
     INTENTS: Gauge "transaction_intents" [], "intents", "Prepared transactions that are not applied yet.";
     INTENTS_RECOVERED: Counter "transaction_intents_recovered_total" [], "intents", "Intents resolved without their executor.";
+    ZONE_LAG: Gauge "zone_lag_seconds" ["from", "to"], "seconds", "Age of this node's oldest write that a zone has not confirmed. 0 for its own zone.";
+    ZONE_LAG_BYTES: Gauge "zone_lag_bytes" ["from", "to"], "bytes", "Size of this node's writes that a zone has not confirmed.";
+
     HINTS: Gauge "hints" [], "hints", "Hints held for unreachable owners.";
     HINT_BYTES: Gauge "hint_bytes" [], "bytes", "Size of the hints held, as counted against their limit.";
     HINT_AGE: Gauge "hint_oldest_age_seconds" [], "seconds", "Age of the oldest hint, or 0 if there is none.";

@@ -15,6 +15,7 @@ use super::control::heartbeats::Pulses;
 use super::identity::{Identity, IdentityError};
 use super::keyspace::{Founding, Keyspace};
 use super::replication::routing_table::View;
+use super::replication::zone_lag::ZoneLag;
 use super::storage::{self, Durable, DurableConfig, OpenError, Storage};
 use super::{Conflict, Guesses, Monitors, Node, Policies, Policy, SlowLog, Stats, Wholeness};
 use crate::config::{Config, Engine};
@@ -123,6 +124,7 @@ impl Node {
         // The memory engine persists nothing, not even a loss marker.
         let keeps = durable.is_some();
         let transactions = super::transaction::Transactions::new(keyspace.partition_count());
+        let zone_lag = ZoneLag::open(keeps.then_some(directory), &keyspace.handoff, started);
         let node = Arc::new(Self {
             id: identity.node,
             cluster: identity.cluster,
@@ -156,6 +158,7 @@ impl Node {
             stats: Stats::default(),
             repairs: super::repair::anti_entropy::status::Repairs::default(),
             wholeness: Wholeness::new(keeps.then(|| directory.to_owned())),
+            zone_lag,
             monitors: Monitors::default(),
             receipts: super::replication::receipts::Receipts::default(),
             users: super::clients::users::Users::new(config.client.disabled_commands.clone()),

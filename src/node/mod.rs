@@ -141,6 +141,8 @@ pub struct Node {
     pub repairs: Repairs,
     /// Tracks whether the node has lost acknowledged data.
     pub wholeness: Wholeness,
+    /// How far other zones are behind this node.
+    pub(crate) zone_lag: replication::zone_lag::ZoneLag,
     /// Counters for INFO and /metrics.
     pub stats: Stats,
     /// Connections in MONITOR.

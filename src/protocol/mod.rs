@@ -27,3 +27,4 @@ pub(crate) mod snapshot;
 pub mod throttle;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
+pub(crate) mod zone_lag;

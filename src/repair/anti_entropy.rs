@@ -101,6 +101,8 @@ impl Exchanger {
                     if all {
                         self.gc.rising.borrow_mut().repairs(with, partition);
                         self.gc.rounds.note(with, [partition], Progress::Syncing);
+                        node.zone_lag
+                            .compared(with, &[partition], Progress::Syncing);
                     }
                     self.step(partition_sync::Input::Differs {
                         with,
@@ -118,6 +120,7 @@ impl Exchanger {
                     self.gc
                         .rounds
                         .note(with, equal.iter().copied(), Progress::Equal);
+                    node.zone_lag.compared(with, &equal, Progress::Equal);
                     node.repairs.comparisons.fetch_add(1, Relaxed);
                     let differences = &node.repairs.differences;
                     differences.fetch_add(leaves as u64, Relaxed);
@@ -242,7 +245,7 @@ impl Exchanger {
 
 /// Whether comparisons are enabled and the repair window is open. They never run with eviction,
 /// where replicas differ by design.
-fn may_compare(node: &Node) -> bool {
+pub(super) fn may_compare(node: &Node) -> bool {
     let config = node.config.load();
     config.repair.enabled
         && config.repair.window.has(node.clock.wall())

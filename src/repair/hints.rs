@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::Repair;
 use super::sender::{LOAD_ATTEMPTS, Operations, send_current};
+use super::zone_lag::ZoneLagDriver;
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::throttle::Work;
@@ -83,6 +84,7 @@ struct HandoffDriver {
     up: BTreeMap<NodeIndex, bool>,
     /// One lock per peer. Its batches are read one at a time, which bounds the bytes in flight.
     turns: BTreeMap<NodeId, Rc<Mutex<()>>>,
+    zone_lag: ZoneLagDriver,
 }
 
 /// The delivery loop. Runs for the lifetime of the worker.
@@ -93,6 +95,7 @@ pub(crate) async fn give_back(repair: Rc<Repair>) {
         sent: Vec::new(),
         up: BTreeMap::new(),
         turns: BTreeMap::new(),
+        zone_lag: ZoneLagDriver::default(),
     };
     let node = Rc::clone(&driver.worker).node.clone();
     loop {
@@ -131,6 +134,7 @@ impl HandoffDriver {
         let hlc = node.keyspace.clock.last();
         let mut due = node.keyspace.handoff.step(now, hlc, &view, &up);
         self.poll_deliveries(now, &mut due.hints, &mut due.missed);
+        self.zone_lag.step(&self.worker, &view, &mut due.missed);
         if due.hints.is_empty() && due.missed.is_empty() {
             return;
         }

@@ -8,6 +8,7 @@
 //! - `rebuild`: refills a replica after data loss.
 //! - `activation`: settles earlier writes when keys become strong.
 //! - `sender`: sends records with flow control.
+//! - `zone_lag`: prompt delivery to other sites, and checkpoints of their lag.
 
 pub(crate) mod activation;
 mod anti_entropy;
@@ -19,6 +20,7 @@ pub(crate) mod read_repair;
 mod rebuild;
 pub(crate) mod sender;
 pub(crate) mod writers;
+mod zone_lag;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;

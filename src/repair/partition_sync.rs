@@ -316,6 +316,10 @@ impl Exchanger {
             Progress::Failed
         };
         self.gc.rounds.note(with, [partition], progress);
+        self.worker
+            .node
+            .zone_lag
+            .compared(with, &[partition], progress);
     }
 
     /// Fsyncs a moved or rebuilt partition if there are strong keys, because this copy replaces a fsynced one. Returns

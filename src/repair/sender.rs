@@ -19,6 +19,9 @@ use crate::worker::large_records::Long;
 /// The bytes in flight to one peer at which reading more records pauses.
 const WINDOW_BYTES: usize = 1 << 20;
 
+/// A batch of missed keys waits while a link between sites has this many bytes in flight. Many batches can be open.
+const SITE_WINDOW_BYTES: usize = 8 << 20;
+
 /// The attempts to load a cold key. It can be evicted again before it is used, but rarely this
 /// often.
 pub(super) const LOAD_ATTEMPTS: usize = 8;
@@ -177,6 +180,15 @@ pub(super) async fn send_current(
     keys: &[MissedKey],
 ) -> Option<(NodeIndex, Operations)> {
     let index = worker.node.view.load().index_of(to)?;
+    let has_sites = worker.node.view.load().has_sites();
+    if has_sites && worker.plane.borrow().unacknowledged_bytes(index) > SITE_WINDOW_BYTES {
+        // Wait for the present operations only, so that client writes cannot starve the batch.
+        let last = worker.stage.borrow_mut().fanout.as_mut()?.batch(index).last;
+        let has_room = |plane: &Plane| {
+            plane.has_ended(index, last) || plane.unacknowledged_bytes(index) <= SITE_WINDOW_BYTES
+        };
+        worker.hears(index, 0, has_room).await.then_some(())?;
+    }
     let mut sending = Sending::new(worker, index);
     sending.writers = Writers::ask(worker, to, keys.iter().map(|it| (it.database, &*it.key))).await;
     let mut loaded = 0;

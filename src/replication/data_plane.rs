@@ -321,6 +321,9 @@ impl Plane {
                 return false;
             };
             link.flush(header, now_us);
+            if node.zone_lag.is_measured() {
+                link.update_gauge(now_us, || node.zone_lag.register(*to));
+            }
             let speaks = !link.out.is_empty();
             if speaks {
                 node.pulses.asked(*to, now_us);
@@ -354,6 +357,7 @@ impl Plane {
         if !self.refused.is_empty() {
             stage.parts.forget();
         }
+        let fresh = noted.len();
         noted.append(&mut self.refused);
         for owner in &self.flush_due {
             // Abandon a disconnected peer's operations if it is unreachable or no longer dialled.
@@ -366,6 +370,7 @@ impl Plane {
         }
         if !noted.is_empty() {
             self.node.keyspace.handoff.note(&view, &noted, stage);
+            self.measure_missed(&noted, fresh);
         }
     }
 

@@ -11,6 +11,7 @@ mod timer;
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::codec;
 use super::codec::epochs::{ABSTAINS, DISKLESS, Epochs};
@@ -21,6 +22,7 @@ use super::quorum::p99::Latency;
 use super::read_repair::Late;
 use super::read_repair::collections::Ahead;
 use crate::node::clients::script_cache::Name;
+use crate::node::replication::zone_lag::LinkGauge;
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::protocol::seat::Epoch;
 use crate::types::planted::{Wrong, is_planted};
@@ -39,6 +41,8 @@ struct Retained {
     ops: Vec<u8>,
     /// The earliest deadline of the forwarded writes in the group. No operation of the group is restamped after it.
     restamp_until_us: u64,
+    /// When the group was queued, or 0 if the lag is not measured.
+    queued_us: u64,
 }
 
 /// The state of the operations sent to a peer.
@@ -139,6 +143,7 @@ pub struct Link {
     /// The peer's read latency.
     pub(super) latency: Latency,
     pub(super) timer: timer::Timer,
+    pub(super) gauge: Option<Arc<LinkGauge>>,
     /// The peer was late with a read. Other replicas are asked first until it answers.
     pub(super) lags: bool,
     /// When the first request left since the last frame arrived, in microseconds.
@@ -269,6 +274,7 @@ impl Link {
             last,
             ops,
             restamp_until_us: u64::MAX,
+            queued_us: 0,
         });
     }
 
@@ -433,6 +439,17 @@ const REFUSED_KEPT: usize = 100_000;
 
 /// Numbers kept per link for tests and metrics.
 impl Link {
+    /// Dates the new groups, and publishes the age and size of all unacknowledged ones.
+    pub(super) fn update_gauge(&mut self, now_us: u64, register: impl FnOnce() -> Arc<LinkGauge>) {
+        let groups = &mut self.writes.retained;
+        let new = groups.iter_mut().rev().take_while(|it| it.queued_us == 0);
+        new.for_each(|group| group.queued_us = now_us.max(1));
+        let since_us = groups.front().map_or(0, |group| group.queued_us);
+        self.gauge
+            .get_or_insert_with(register)
+            .set(since_us, self.writes.retained_bytes as u64);
+    }
+
     /// Bytes of operations that the peer has not acknowledged.
     pub fn unacknowledged_bytes(&self) -> usize {
         self.writes.retained_bytes

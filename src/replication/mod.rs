@@ -42,6 +42,7 @@ mod shedding;
 mod stalls;
 pub(crate) mod transaction;
 mod wakeups;
+mod zone_lag;
 
 pub use codec::Malformed;
 pub use codec::forwarded::{Ask, NOT_SEAT_REPLY, TOO_LATE, put_answers, put_farewell};

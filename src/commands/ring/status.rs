@@ -1,6 +1,8 @@
-//! RING STATUS MAP HINTS LINKS: the whole cluster at a glance.
+//! RING STATUS MAP HINTS LINKS LAG: the whole cluster at a glance.
 
-use super::report::{Field as _, Health, Hints, IfAny, Link, Member, Partition, Quorum, Status};
+use super::report::{
+    Field as _, Health, Hints, IfAny, Lag, Link, Member, Partition, Quorum, Status,
+};
 use super::{age_ms, name, name_at, name_of};
 use crate::commands::{Context, Flow, Outcome};
 use crate::node::control::rebalance::{Held, Report, Step};
@@ -226,6 +228,19 @@ pub(super) fn links(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         round_trip_ms: known.condition.timing.round_trip_ms,
         jitter_ms: known.condition.timing.jitter_ms,
         via: known.condition.via.map(|relay| name_of(&view, relay)),
+    });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
+    Ok(Flow::Done)
+}
+
+pub(super) fn lag(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    let view = context.node.view.load_full();
+    let rows = context.node.zone_lags().into_iter().map(|lag| Lag {
+        from: view.own_zone().to_owned(),
+        to: lag.zone,
+        age_ms: lag.age_ms,
+        bytes: lag.bytes,
+        unverified: lag.is_unverified,
     });
     rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)

@@ -85,6 +85,15 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             ..RING
         },
         CommandSpec {
+            name: "lag",
+            arity: 2,
+            summary: "Returns how far each other zone is behind this node's writes.",
+            complexity: "O(Q), Q partitions",
+            traits: &[Trait::Report],
+            run: status::lag,
+            ..RING
+        },
+        CommandSpec {
             name: "settings",
             arity: 2,
             summary: "Returns this node's settings that should be equal on all nodes.",

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::client::Client;
 use super::failure::Failure;
 use crate::commands::ring::report::{
-    AntiEntropy, Compared, Hints, Link, Status, Transfer, Unanswered,
+    AntiEntropy, Compared, Hints, Lag, Link, Status, Transfer, Unanswered,
 };
 
 /// The maps are by the node that reports.
@@ -21,6 +21,8 @@ pub(super) struct Repair {
     /// For each partition, the age of the latest comparison that any owner has made.
     pub(super) compared_age_ms: Vec<Option<u64>>,
     pub(super) links: BTreeMap<String, Vec<Link>>,
+    /// One row for each pair of zones, over all nodes that answered.
+    pub(super) zone_lag: Vec<Lag>,
     pub(super) unanswered: Vec<Unanswered>,
 }
 
@@ -53,6 +55,9 @@ pub(super) async fn report(client: &mut Client) -> Result<Repair, Failure> {
             *age = age.iter().copied().chain(row.age_ms).min();
         }
     }
+    // Older releases do not know the command, and an ACL may not list it.
+    let lags = client.ask_all::<Vec<Lag>>("RING LAG", &[]).await;
+    let lags = lags.map(|it| it.answered).unwrap_or_default();
     Ok(Repair {
         change: status.change,
         hints: hints.into_iter().collect(),
@@ -60,6 +65,22 @@ pub(super) async fn report(client: &mut Client) -> Result<Repair, Failure> {
         anti_entropy: anti_entropy.into_iter().collect(),
         compared_age_ms,
         links: links.into_iter().collect(),
+        zone_lag: by_zones(lags.into_iter().flat_map(|(_, rows)| rows)),
         unanswered,
     })
+}
+
+/// Combines the rows of single nodes into one for each pair of zones.
+pub(super) fn by_zones(rows: impl Iterator<Item = Lag>) -> Vec<Lag> {
+    let mut pairs: BTreeMap<(String, String), Lag> = BTreeMap::new();
+    for row in rows {
+        let pair = pairs.entry((row.from.clone(), row.to.clone())).or_default();
+        *pair = Lag {
+            age_ms: pair.age_ms.max(row.age_ms),
+            bytes: pair.bytes.saturating_add(row.bytes),
+            unverified: pair.unverified || row.unverified,
+            ..row
+        };
+    }
+    pairs.into_values().collect()
 }

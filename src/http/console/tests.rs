@@ -174,6 +174,30 @@ fn the_overview_of_a_large_cluster_puts_the_worst_finding_first() {
 }
 
 #[test]
+fn the_repair_page_adds_up_the_lag_of_a_zones_nodes() {
+    let row = |(from, age_ms, bytes): (&str, u64, u64)| crate::commands::ring::report::Lag {
+        from: from.to_owned(),
+        to: "west".to_owned(),
+        age_ms,
+        bytes,
+        unverified: false,
+    };
+    let rows = [
+        ("east", 42_000, 1_000),
+        ("north", 80, 7),
+        ("east", 9_000, 500),
+    ];
+    let report = Repair {
+        zone_lag: super::repair::by_zones(rows.into_iter().map(row)),
+        ..Repair::default()
+    };
+    let page = html::repair::page(&report).content.into_string();
+    for shown in [">42 s<", ">1.5 kB<", ">80 ms<", ">7 B<"] {
+        assert!(page.contains(shown), "{shown}: {page}");
+    }
+}
+
+#[test]
 fn the_repair_page_of_a_large_cluster_shows_the_worst_rows() {
     let mut repair = Repair {
         transfers: vec![

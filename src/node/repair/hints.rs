@@ -3,6 +3,7 @@
 //! A fallback stores hints for an unreachable owner (Dynamo paper, section 4.6). Without a fallback, the coordinator
 //! lists the missed keys. Both state machines share one lock, which writes need only while an owner is unreachable.
 
+mod backlog;
 mod stored;
 
 use std::collections::BTreeMap;

@@ -10,4 +10,5 @@ pub mod outbox;
 pub(crate) mod receipts;
 mod restamp;
 pub mod routing_table;
+pub(crate) mod zone_lag;
 pub(crate) mod zone_table;

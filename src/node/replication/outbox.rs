@@ -95,6 +95,8 @@ pub struct Missed {
     pub token: Token,
     /// The key.
     pub key: Box<[u8]>,
+    /// The size of the record or delta.
+    pub bytes: usize,
 }
 
 /// Consecutive operations in one partition. Each of its targets receives all of them.
@@ -204,7 +206,7 @@ impl Fanout {
     /// Queues a record for all targets of its partition.
     #[inline]
     pub(in crate::node) fn record(&mut self, named: Named<'_>, record: &[u8]) {
-        self.spread(named, |batch, flags, _| {
+        self.spread(named, record.len(), |batch, flags, _| {
             append(&mut batch.ops, flags, named, record);
         });
     }
@@ -212,7 +214,7 @@ impl Fanout {
     /// Queues the patch for owners, which have its base version, and the full record for fallbacks.
     pub(in crate::node) fn patch(&mut self, named: Named<'_>, patch: &[u8], record: &[u8]) {
         let place = (named.partition, named.database, named.token);
-        self.spread(named, |batch, flags, is_owner| {
+        self.spread(named, patch.len(), |batch, flags, is_owner| {
             if is_owner {
                 append_delta(&mut batch.ops, flags, place, named.key, patch);
             } else {
@@ -223,13 +225,15 @@ impl Fanout {
 
     /// Like [`Self::record`], without copying the record.
     pub(in crate::node) fn shared(&mut self, named: Named<'_>, record: &Bytes) {
-        self.spread(named, |batch, flags, _| batch.share(flags, named, record));
+        self.spread(named, record.len(), |batch, flags, _| {
+            batch.share(flags, named, record)
+        });
     }
 
     /// Queues a delta for all targets of its partition.
     pub(in crate::node) fn delta(&mut self, named: Named<'_>, delta: &[u8]) {
         let place = (named.partition, named.database, named.token);
-        self.spread(named, |batch, flags, _| {
+        self.spread(named, delta.len(), |batch, flags, _| {
             append_delta(&mut batch.ops, flags, place, named.key, delta);
         });
     }
@@ -238,7 +242,7 @@ impl Fanout {
     /// as missed for unreachable owners without a fallback. `put` encodes the operation, given its flags and whether
     /// the target is an owner.
     #[inline]
-    fn spread(&mut self, named: Named<'_>, put: impl Fn(&mut Batch, u8, bool)) {
+    fn spread(&mut self, named: Named<'_>, bytes: usize, put: impl Fn(&mut Batch, u8, bool)) {
         if !self.on {
             return;
         }
@@ -294,6 +298,7 @@ impl Fanout {
                 database: named.database,
                 token: named.token,
                 key: named.key.into(),
+                bytes,
             });
         }
     }

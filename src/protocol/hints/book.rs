@@ -15,6 +15,7 @@ use super::lane::{Lane, Pace};
 use super::{
     Delivery, Entry, Hint, HintFaults, HintLimits, HintMetrics, Owners, Refusal, Removed, Taken,
 };
+use crate::protocol::zone_lag::Backlog;
 use crate::types::{Database, Hlc, MonoMs, NodeId, PartitionId, Token};
 
 /// Identifies a stored hint. IDs increase, so the lowest is the oldest.
@@ -297,6 +298,23 @@ impl HintBook {
     pub fn iter(&mut self) -> impl Iterator<Item = &Hint> + '_ {
         self.join_all();
         self.hints.values().map(|held| &held.hint)
+    }
+
+    /// The hints of each recipient. To avoid a scan, each counts with the average size, and those in flight with the age
+    /// of the oldest hint.
+    pub(crate) fn backlogs(&self) -> impl Iterator<Item = (NodeId, Backlog)> {
+        self.lanes.iter().filter_map(|(to, lane)| {
+            let oldest = match lane.sent {
+                0 => self.hints.get(lane.waiting.first()?)?,
+                _ => self.hints.values().next()?,
+            };
+            let count = (lane.waiting.len() + lane.sent) as u64;
+            let (since, bytes) = (
+                oldest.hint.taken.wall(),
+                self.bytes / self.hints.len() as u64 * count,
+            );
+            Some((*to, Backlog { since, bytes }))
+        })
     }
 
     /// The current metrics.

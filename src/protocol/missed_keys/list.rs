@@ -75,7 +75,8 @@ impl MissedList {
         match notes.queue.find(place, key) {
             Some(NoteState::Waiting) => return SmallVec::new(),
             Some(NoteState::Sent) if self.faults.ignore_while_sent => return SmallVec::new(),
-            _ => {}
+            Some(NoteState::Sent) => notes.has_duplicates = true,
+            None => {}
         }
         if notes.queue.bytes() + NoteQueue::cost(key) > self.limits.owner_bytes {
             self.collapsed += 1;
@@ -207,6 +208,7 @@ fn note_partitions<'a>(
     partitions: Vec<PartitionId>,
 ) -> Entry<'a> {
     let sequence = notes.allocate_sequence();
+    notes.ages.keep_until(sequence);
     for partition in &partitions {
         notes.partitions.insert(*partition, sequence);
     }

@@ -27,6 +27,7 @@
 //!   if this node was an owner itself, because rebalancing then syncs the partition.
 //! - One owner's notes take at most [`MissedLimits::owner_bytes`].
 
+mod ages;
 mod entry;
 mod list;
 mod notes;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+use super::ages::Ages;
 use super::queue::NoteQueue;
 use super::{Batch, Effect, Entry, MissedKey, Place};
 use crate::protocol::hints::{Owners, Pace};
@@ -17,6 +18,9 @@ pub const BATCH_BYTES: usize = 64 << 10;
 
 /// The maximum batches in flight to one owner. Having several lets reading overlap with sending.
 pub const BATCHES_MAX: usize = 4;
+
+/// The same for an owner in another site. With a round trip of 80 ms, it allows 100,000 keys a second.
+const REMOTE_BATCHES_MAX: usize = 32;
 
 /// A batch in flight. Batches are retired in order, so one sequence number records the progress.
 #[derive(Debug)]
@@ -38,6 +42,11 @@ pub(super) struct OwnerNotes {
     /// The partition whose sync is running.
     pub(super) exchanging: Option<(PartitionId, u64)>,
     pub(super) last_sequence: u64,
+    pub(super) ages: Ages,
+    /// Since the last pause, a key was noted again while in flight. After a failure, only its later note is sent.
+    pub(super) has_duplicates: bool,
+    /// The owner is in another site.
+    pub(super) is_remote: bool,
 }
 
 impl OwnerNotes {
@@ -71,6 +80,9 @@ impl OwnerNotes {
         self.pace = Pace::Held;
         self.sent.clear();
         self.queue.rewind();
+        if std::mem::take(&mut self.has_duplicates) {
+            self.ages.keep_until(self.last_sequence);
+        }
     }
 
     /// Removes the acknowledged batches at the front of the queue, and returns their number of
@@ -120,6 +132,7 @@ impl OwnerNotes {
             }
         }
         self.begin_exchange(owner, owners, effects);
+        self.trim_ages();
     }
 
     fn may_send(&self) -> bool {
@@ -128,6 +141,7 @@ impl OwnerNotes {
             // Keys never wait for a sync, which may take hours, or never end if a record is
             // unreadable.
             Pace::Probing => self.sent.is_empty(),
+            Pace::Flowing if self.is_remote => self.sent.len() < REMOTE_BATCHES_MAX,
             Pace::Flowing => self.sent.len() < BATCHES_MAX,
         }
     }
@@ -204,6 +218,7 @@ impl OwnerNotes {
             return false;
         };
         self.partitions.entry(partition).or_insert(sequence);
+        self.ages.keep_until(self.last_sequence);
         true
     }
 

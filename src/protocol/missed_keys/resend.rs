@@ -53,6 +53,16 @@ impl MissedList {
         }
     }
 
+    /// Starts delivery to a reachable owner in another site, ahead of the periodic attempt. Local writes skip a
+    /// congested link, so such an owner gets notes without ever being down.
+    pub(crate) fn resume_remote(&mut self, owner: NodeId, effects: &mut Vec<Effect>) {
+        if let Some(notes) = self.lists.get_mut(&owner).filter(|it| !it.is_empty()) {
+            notes.is_remote = true;
+            notes.pace.retry();
+            self.fill(owner, effects);
+        }
+    }
+
     /// When [`Input::Ticked`] is next due, or `None` before the start.
     pub fn deadline(&self) -> Option<MonoMs> {
         self.next_retry

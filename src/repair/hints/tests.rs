@@ -85,6 +85,7 @@ fn driver(worker: &Rc<Worker>) -> HandoffDriver {
         sent: Vec::new(),
         up: BTreeMap::new(),
         turns: BTreeMap::new(),
+        zone_lag: ZoneLagDriver::default(),
     }
 }
 
@@ -139,6 +140,7 @@ fn missed_by(worker: &Worker, owner: NodeIndex, key: &str) {
         database: Database(0),
         token,
         key: key.as_bytes().into(),
+        bytes: 0,
     };
     let (view, stage) = (worker.node.view.load(), &mut worker.stage.borrow_mut());
     worker.node.keyspace.handoff.note(&view, &[missed], stage);

@@ -195,17 +195,19 @@ pub(in crate::replication) fn given_up(
 ) {
     for entry in groups.iter().flat_map(|ops| Entries::new(ops)) {
         let Ok(entry) = entry else { continue };
-        let mut note = |owner, named: Named<'_>| {
+        let mut note = |owner, (named, payload): (Named<'_>, Payload<'_>)| {
+            let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
             noted.push(Missed {
                 owner,
                 partition: named.partition,
                 database: named.database,
                 token: named.token,
                 key: named.key.into(),
+                bytes: data.len(),
             });
         };
-        if let Some((named, _)) = key_entry(&entry) {
-            note(to, named);
+        if let Some(write) = key_entry(&entry) {
+            note(to, write);
             continue;
         }
         let Body::Opaque(bytes) = entry.body else {
@@ -216,8 +218,8 @@ pub(in crate::replication) fn given_up(
         };
         // The fallback never stored this hint, so the owner has missed the write.
         let owner = view.index_of(NodeId(u128::from_le_bytes(*owner)));
-        if let (Some(owner), Some((named, _))) = (owner, key_entry_of(bytes)) {
-            note(owner, named);
+        if let (Some(owner), Some(write)) = (owner, key_entry_of(bytes)) {
+            note(owner, write);
         }
     }
 }

@@ -64,5 +64,6 @@ impl Plane {
             let view = Arc::clone(&self.view);
             given_up(from, &view, &back, &mut self.refused);
         }
+        self.measure_acknowledged(from);
     }
 }

@@ -81,6 +81,15 @@ reports! {
         missed_partitions: u64,
     }
 
+    /// A row of RING LAG.
+    struct Lag {
+        from: String,
+        to: String,
+        age_ms: u64,
+        bytes: u64,
+        unverified: bool,
+    }
+
     /// A row of RING LINKS.
     struct Link {
         to: String,

@@ -24,6 +24,7 @@ pub(in crate::http::console) fn page(report: &Repair) -> Page {
     let content = html! {
         div.heading { h1 { "Repair" } }
         (unanswered(&report.unanswered))
+        @if !report.zone_lag.is_empty() { (zone_lag(report)) }
         (hints(report))
         (transfers(report))
         (comparisons(report))
@@ -31,6 +32,28 @@ pub(in crate::http::console) fn page(report: &Repair) -> Page {
     };
     let refresh = Some("");
     Page { content, refresh }
+}
+
+fn zone_lag(report: &Repair) -> Markup {
+    let mut all: Vec<_> = report.zone_lag.iter().collect();
+    all.sort_by_key(|lag| Reverse(lag.age_ms / 1_000));
+    let rows = html! {
+        @for lag in all.iter().take(ROWS_MAX) {
+            tr {
+                th scope="row" { (lag.from) }
+                td { (lag.to) @if lag.unverified { " " (pill("warn", "not compared since a restart")) } }
+                td.num { (millis(lag.age_ms)) }
+                td.num { (bytes(lag.bytes)) }
+            }
+        }
+    };
+    html! {
+        section.card #lag data-live {
+            h2 { "Lag between zones" small { "writes that another zone has not confirmed" } }
+            (table(&["From", "To", "#Oldest", "#Size"], &rows))
+            (omitted(all.len(), ROWS_MAX))
+        }
+    }
 }
 
 fn hints(report: &Repair) -> Markup {

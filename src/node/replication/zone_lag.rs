@@ -1,0 +1,261 @@
+//! Measures how far each other zone is behind this node's writes (`docs/internals/zone-lag.md`).
+//!
+//! Invariant: a write that an owner lacks is on a link, in a hint or in a missed list. A restart loses the links, so
+//! every partition is then *unverified* until anti-entropy has compared it with that owner.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use parking_lot::Mutex;
+
+use super::routing_table::{Known, NodeIndex, View};
+use crate::env::files;
+use crate::node::Node;
+use crate::node::repair::hints::Handoff;
+use crate::protocol::gc::retirement::{Pair, Progress};
+use crate::protocol::transaction::codec;
+use crate::protocol::zone_lag::{Backlog, Backlogs, Checkpoint, of_zone};
+use crate::types::{NodeId, PartitionId, WallMs};
+
+/// Holds the last [`Checkpoint`]. It affects only the reported lag, so a missing or damaged file is ignored.
+const FILE: &str = "zone-lag.bin";
+
+/// The unacknowledged operations of one worker's link, for other threads to read.
+#[derive(Debug, Default)]
+pub(crate) struct LinkGauge {
+    /// When the oldest was queued, in [`Node::mono_us`], or 0 if there is none.
+    since_us: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl LinkGauge {
+    pub(crate) fn set(&self, since_us: u64, bytes: u64) {
+        self.bytes.store(bytes, Release);
+        self.since_us.store(since_us, Release);
+    }
+
+    pub(crate) fn since_us(&self) -> Option<u64> {
+        Some(self.since_us.load(Acquire)).filter(|at| *at > 0)
+    }
+}
+
+/// How far one zone is behind this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lag {
+    pub(crate) zone: String,
+    pub(crate) age_ms: u64,
+    pub(crate) bytes: u64,
+    /// This node has restarted, and has not compared all its data with the zone since.
+    pub(crate) is_unverified: bool,
+}
+
+/// The state behind [`Node::zone_lags`].
+#[derive(Debug)]
+pub(crate) struct ZoneLag {
+    /// This process has seen a node of another zone. Until then, nothing is measured.
+    is_measured: AtomicBool,
+    has_view: AtomicBool,
+    links: Mutex<Vec<(NodeIndex, Arc<LinkGauge>)>>,
+    /// For each unverified pair, whether a sync of all its differences is running.
+    unverified: Mutex<BTreeMap<Pair, bool>>,
+    /// The last checkpoint of the previous process.
+    restored: Checkpoint,
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl ZoneLag {
+    /// Reads the checkpoint, and dates the recovered missed lists by it.
+    pub(crate) fn open(directory: Option<&Path>, handoff: &Handoff, now: WallMs) -> Self {
+        let file = directory.map(|directory| directory.join(FILE));
+        let bytes = file.as_deref().and_then(|file| files::read(file).ok()?);
+        let restored = bytes.and_then(|bytes| codec::decode::<Checkpoint>(&bytes).ok());
+        let restored = restored.unwrap_or(Checkpoint {
+            at: now,
+            peers: Vec::new(),
+        });
+        let undated = handoff
+            .backlogs()
+            .into_iter()
+            .filter(|(_, it)| it.is_none());
+        handoff.account(undated.map(|(owner, _)| (owner, restored.of(owner))));
+        Self {
+            is_measured: AtomicBool::new(false),
+            has_view: AtomicBool::new(false),
+            links: Mutex::default(),
+            unverified: Mutex::default(),
+            restored,
+            file,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_measured(&self) -> bool {
+        self.is_measured.load(Acquire)
+    }
+
+    /// Adopts a routing table before the workers see it. The first one with a layout names the unverified pairs.
+    pub(crate) fn adopt(&self, view: &View) {
+        let is_first = view.has_layout() && !self.has_view.swap(true, Release);
+        if view.remote_nodes().next().is_none() {
+            return;
+        }
+        self.is_measured.store(true, Release);
+        let others = |partition: PartitionId| {
+            let route = view.route(partition);
+            let is_kept = route.kept();
+            let others = route
+                .keepers()
+                .filter(move |it| is_kept && *it != NodeIndex::ME);
+            others.filter_map(move |it| Some((view.node(it)?.id, partition)))
+        };
+        let mut unverified = self.unverified.lock();
+        if is_first {
+            let pairs = (0..view.routes.len() as u16)
+                .map(PartitionId)
+                .flat_map(others);
+            unverified.extend(pairs.map(|pair| (pair, false)));
+        } else {
+            unverified.retain(|pair, _| others(pair.1).any(|it| it == *pair));
+        }
+    }
+
+    pub(crate) fn register(&self, to: NodeIndex) -> Arc<LinkGauge> {
+        let gauge = Arc::<LinkGauge>::default();
+        self.links.lock().push((to, Arc::clone(&gauge)));
+        gauge
+    }
+
+    /// For each link with unacknowledged operations: its peer, the time of the oldest, and their size. Read this before
+    /// the missed lists, because operations move from here to there.
+    pub(crate) fn in_flight(&self) -> Vec<(NodeIndex, u64, u64)> {
+        let links = self.links.lock();
+        let busy = links
+            .iter()
+            .filter_map(|(to, it)| Some((*to, it.since_us()?, it.bytes.load(Acquire))));
+        busy.collect()
+    }
+
+    /// Records the progress of anti-entropy.
+    pub(crate) fn compared(&self, with: NodeId, partitions: &[PartitionId], progress: Progress) {
+        let mut unverified = self.unverified.lock();
+        for pair in partitions.iter().map(|it| (with, *it)) {
+            let Some(is_syncing) = unverified.get_mut(&pair) else {
+                continue;
+            };
+            if progress == Progress::Equal || progress == Progress::Synced && *is_syncing {
+                unverified.remove(&pair);
+            } else {
+                *is_syncing = progress == Progress::Syncing;
+            }
+        }
+    }
+
+    pub(crate) fn unverified(&self) -> Vec<Pair> {
+        self.unverified.lock().keys().copied().collect()
+    }
+
+    pub(crate) fn unverified_peers(&self) -> BTreeSet<NodeId> {
+        self.unverified
+            .lock()
+            .keys()
+            .map(|(peer, _)| *peer)
+            .collect()
+    }
+}
+
+impl View {
+    /// The nodes of other zones that receive writes.
+    pub(crate) fn remote_nodes(&self) -> impl Iterator<Item = &Known> {
+        let linked = self
+            .nodes
+            .iter()
+            .filter(|it| it.linked && !it.name.is_empty());
+        linked.filter(|it| it.condition.is_in_other_zone)
+    }
+
+    /// Whether local writes are in use, and there is another zone to send them to.
+    pub(crate) fn has_sites(&self) -> bool {
+        self.zone.is_some() && self.remote_nodes().next().is_some()
+    }
+
+    /// The name of this node's zone.
+    pub(crate) fn own_zone(&self) -> &str {
+        self.nodes.first().map_or("", |me| &me.zone)
+    }
+}
+
+impl Node {
+    /// Converts a past [`Self::mono_us`] to wall time.
+    pub(crate) fn wall_at(&self, mono_us: u64) -> WallMs {
+        let ago_ms = self.mono_us().saturating_sub(mono_us) / 1_000;
+        WallMs(self.clock.wall().0.saturating_sub(ago_ms))
+    }
+
+    /// The writes that each peer has not confirmed.
+    pub(crate) fn backlogs(&self, view: &View) -> Backlogs {
+        let (lag, mut all) = (&self.zone_lag, Backlogs::new());
+        let mut add = |peer: NodeId, more: Backlog| {
+            all.entry(peer)
+                .and_modify(|it| *it = it.plus(more))
+                .or_insert(more);
+        };
+        for (to, since_us, bytes) in lag.in_flight() {
+            if let Some(known) = view.node(to) {
+                add(
+                    known.id,
+                    Backlog {
+                        since: self.wall_at(since_us),
+                        bytes,
+                    },
+                );
+            }
+        }
+        for (owner, backlog) in self.keyspace.handoff.backlogs() {
+            // Only notes that a layout change has passed to a new owner stay undated.
+            let since = self.wall_at(self.others.written_since().0 * 1_000);
+            add(owner, backlog.unwrap_or(Backlog { since, bytes: 0 }));
+        }
+        for peer in lag
+            .unverified_peers()
+            .into_iter()
+            .filter(|_| view.has_sites())
+        {
+            // The missed list may hold the same writes, so the sizes do not add up.
+            let old = lag.restored.of(peer);
+            let new = all.entry(peer).or_insert(old);
+            (new.since, new.bytes) = (new.since.min(old.since), new.bytes.max(old.bytes));
+        }
+        all
+    }
+
+    /// The lag of each other zone, by name.
+    pub(crate) fn zone_lags(&self) -> Vec<Lag> {
+        let view = self.view.load_full();
+        let zones: BTreeSet<&str> = view.remote_nodes().map(|it| it.zone.as_str()).collect();
+        let (backlogs, unverified) = (self.backlogs(&view), self.zone_lag.unverified_peers());
+        let now = self.clock.wall();
+        let lag = |zone: &str| {
+            let owners = view.routes.iter().map(|route| {
+                let owners = route.owners.iter().filter_map(|it| view.node(*it));
+                owners
+                    .filter(|it| it.zone == zone)
+                    .map(|it| it.id)
+                    .collect()
+            });
+            let backlog = of_zone(&backlogs, owners);
+            let mut nodes = view.remote_nodes().filter(|it| it.zone == zone);
+            Lag {
+                zone: zone.to_owned(),
+                age_ms: backlog.map_or(0, |it| now.0.saturating_sub(it.since.0)),
+                bytes: backlog.map_or(0, |it| it.bytes),
+                is_unverified: backlog.is_some()
+                    && view.has_sites()
+                    && nodes.any(|it| unverified.contains(&it.id)),
+            }
+        };
+        zones.into_iter().map(lag).collect()
+    }
+}

@@ -1,0 +1,44 @@
+//! Reports a worker's undelivered operations, for the lag between zones.
+//!
+//! Invariant: a refused or abandoned operation leaves its link's gauge only after it is in a missed list.
+
+use std::sync::Arc;
+
+use super::data_plane::Plane;
+use crate::node::replication::outbox::Missed;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::zone_lag::Backlog;
+
+impl Plane {
+    /// Updates a link's gauge after an acknowledgement. After a refusal, the next flush does that.
+    pub(super) fn measure_acknowledged(&mut self, from: NodeIndex) {
+        if !self.node.zone_lag.is_measured() {
+            return;
+        }
+        if self.refused.is_empty() {
+            let node = Arc::clone(&self.node);
+            self.link(from)
+                .update_gauge(node.mono_us(), || node.zone_lag.register(from));
+        } else {
+            // An idle worker would not flush.
+            self.is_asking |= self.view.has_sites();
+        }
+    }
+
+    /// Records the age and size of writes that have just been noted as missed. The first `fresh` were never queued on a
+    /// link. The others are as old as their link's gauge says.
+    pub(super) fn measure_missed(&self, noted: &[Missed], fresh: usize) {
+        if !self.node.zone_lag.is_measured() {
+            return;
+        }
+        let now = self.node.clock.wall();
+        let writes = noted.iter().enumerate().filter_map(|(number, missed)| {
+            let link = self.link_of(missed.owner).filter(|_| number >= fresh);
+            let queued_us = link.and_then(|link| link.gauge.as_ref()?.since_us());
+            let since = queued_us.map_or(now, |at| self.node.wall_at(at));
+            let bytes = (missed.key.len() + missed.bytes) as u64;
+            Some((self.view.node(missed.owner)?.id, Backlog { since, bytes }))
+        });
+        self.node.keyspace.handoff.account(writes);
+    }
+}
