@@ -160,6 +160,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         {
             return Err(self.refuse(session, Some(command), &error.into(), out));
         }
+        if command.write {
+            session.write_window.note_write(self.instant);
+        }
         if session.queue.is_some() && !command.is(Trait::NotQueued) {
             // In a cluster, EXEC checks memory on the nodes that hold the keys.
             let room = if self.elsewhere.is_none() {

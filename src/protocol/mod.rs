@@ -15,6 +15,7 @@
 pub(crate) mod activation;
 pub mod anti_entropy;
 pub mod collection_sync;
+pub(crate) mod copies;
 pub(crate) mod disk_limit;
 pub mod gc;
 pub mod hints;

@@ -88,6 +88,8 @@ pub const OWNERS: &[u8] = b"owners";
 pub const DISK: &[u8] = b"disk";
 /// Not a barrier level: asks whether the node has all the data that it owns, and none that it does not.
 pub const WHOLE: &[u8] = b"whole";
+/// Not a barrier level: asks for the node's undelivered writes. An older release answers 0.
+pub(crate) const DELIVERIES: &[u8] = b"deliveries";
 /// Adds a client to the wait queues of some keys.
 pub const ENTER: &[u8] = b"enter";
 /// Removes a client from those queues.

@@ -14,6 +14,7 @@
 //! - `watch`: WATCH at a node that is not yet seated.
 
 pub(crate) mod connection;
+mod copies;
 mod dialler;
 mod disk_limit;
 mod eviction;

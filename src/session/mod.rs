@@ -10,6 +10,7 @@ mod script_move;
 mod timing;
 mod tracker;
 mod turn;
+mod write_window;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -153,6 +154,7 @@ pub struct Session {
     pub quorum_once: Option<Quorum>,
     /// The lowest W ever chosen with QUORUM or QUORUM ONCE. WAIT assumes no more copies than this.
     pub least_w: u8,
+    pub(crate) write_window: write_window::WriteWindow,
     /// An EXEC or a forwarded command is running, so no command blocks.
     pub in_exec: bool,
     /// The commands of an EXEC are running atomically, so none can be restarted.
@@ -201,6 +203,7 @@ impl Session {
             quorum: Quorum::default(),
             quorum_once: None,
             least_w: u8::MAX,
+            write_window: write_window::WriteWindow::default(),
             in_exec: false,
             in_unit: false,
             script_since_us: None,

@@ -159,7 +159,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "An acknowledged write already has W copies, so up to W - 1 replicas count immediately, using the lowest \
              W of the cluster, any policy and the connection. For more, it waits until all writes of all nodes have \
-             reached their owners.",
+             reached their owners. With local writes, it counts the owners one by one.",
         ),
         run: wait::wait,
         ..CommandSpec::DEFAULT

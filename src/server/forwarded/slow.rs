@@ -12,10 +12,10 @@ use crate::commands::context::Walk;
 use crate::commands::dispatch::Ended;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::repair::writers;
-use crate::replication::{Ask, put_answers};
+use crate::replication::{Ask, put_answers, rpc};
 use crate::resp::Reply;
 use crate::server::suspend::walk_off_thread;
-use crate::server::{disk_limit, eviction, lost_writes, snapshot, transaction, watch};
+use crate::server::{copies, disk_limit, eviction, lost_writes, snapshot, transaction, watch};
 
 impl Forwarded {
     /// Serves one page of a partition sync. Answers once the peer has received the records that it lacks.
@@ -119,6 +119,11 @@ impl Forwarded {
     /// Serves the replication barrier.
     pub(super) async fn reached(self: Rc<Self>, ask: Ask) {
         let what = ask.words.argv().get(1).unwrap_or_default();
+        if what == rpc::DELIVERIES {
+            let mut out = Vec::new();
+            Reply::new(&mut out, protocol_of(&ask)).bulk(&copies::serve(&self.worker.node));
+            return self.send(ask.number, &out);
+        }
         let shipped = self.worker.node.view.load().request_timeout_ms;
         let within = Duration::from_millis(ask.quorum.timeout_ms.unwrap_or(shipped));
         let reached = Barrier(&self.worker).has_reached(what, within).await;

@@ -1,5 +1,5 @@
 //! WAIT and WAITAOF. An acknowledged write has W copies. For more, the client waits at a replication barrier, after
-//! which there are N.
+//! which there are N. With local writes, the copies are counted one by one instead (`server::copies`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use crate::node::Policies;
 use crate::node::replication::routing_table::View;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::rpc;
+use crate::server::copies::CopyCounter;
 use crate::server::socket::Woken;
 
 /// The pause between two attempts at the barrier.
@@ -35,14 +36,20 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
         least_copies(sub.session.least_w, &node.keyspace.policies.load(), &view)
     };
     let (mut copies, all) = (u64::from(sure), u64::from(view.n));
+    let mut counter = CopyCounter::new(sub.session.write_window.close(), node.clock.now());
     loop {
         let left = deadline.map(|at| at.saturating_duration_since(node.clock.now()));
         if wanted < copies || left.is_some_and(|left| left.is_zero()) {
             return copies - 1;
         }
-        if copies < all && is_fully_replicated(sub, left, on_disk).await {
-            copies = all;
-            continue;
+        if copies < all {
+            let Some(found) = confirmed(sub, &mut counter, left, on_disk).await else {
+                return copies - 1;
+            };
+            if found > copies {
+                copies = found;
+                continue;
+            }
         }
         // As in Redis, a client that asks for more replicas than exist waits for its timeout.
         let poll = (copies < all).then_some(POLL_INTERVAL);
@@ -57,20 +64,34 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
     }
 }
 
-/// Whether all writes so far have reached all their owners.
-async fn is_fully_replicated(sub: &Subrequests<'_>, left: Option<Duration>, on_disk: bool) -> bool {
+/// The number of copies that one attempt can confirm. `None`: no attempt can confirm any.
+async fn confirmed(
+    sub: &Subrequests<'_>,
+    counter: &mut CopyCounter,
+    left: Option<Duration>,
+    on_disk: bool,
+) -> Option<u64> {
     let timeout = sub.parent.timeout(sub.session);
     let timeout = left.map_or(timeout, |left| left.min(timeout));
-    let barrier = Barrier(&sub.worker);
-    barrier.is_everywhere(timeout).await
-        && (!on_disk || barrier.all_reached(rpc::DISK, timeout).await)
+    let (barrier, view) = (Barrier(&sub.worker), sub.worker.node.view.load_full());
+    let copies = if view.has_sites() {
+        counter.count(&sub.worker, timeout).await?
+    } else if barrier.is_everywhere(timeout).await {
+        view.n.into()
+    } else {
+        0
+    };
+    let counts = copies > 0 && (!on_disk || barrier.all_reached(rpc::DISK, timeout).await);
+    Some(if counts { copies } else { 0 })
 }
 
 /// The lowest W that an acknowledged write may have had. `chosen` is the lowest that the client asked for.
 fn least_copies(chosen: u8, policies: &Policies, view: &View) -> u8 {
     let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
     let least = by_policy.fold(chosen.min(view.w).min(view.n), u8::min);
-    least.max(1)
+    // The W of a local write is capped at the owners in its zone.
+    let in_zone = view.zone_routes().map(|route| route.owners.len() as u8);
+    in_zone.fold(least, u8::min).max(1)
 }
 
 #[cfg(test)]

@@ -1,0 +1,128 @@
+//! Counts the copies of a client's writes in a cluster with local writes. `protocol::copies` decides.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use crate::node::Node;
+use crate::node::replication::routing_table::{Known, NodeIndex, Route};
+use crate::protocol::copies::{Peer, Report, Round};
+use crate::protocol::transaction::codec;
+use crate::replication::{Pass, rpc};
+use crate::types::NodeId;
+use crate::worker::Worker;
+
+/// Answers [`rpc::DELIVERIES`].
+pub(super) fn serve(node: &Node) -> Vec<u8> {
+    codec::encode(&report(node))
+}
+
+fn steady_ms(node: &Node, peer: &Known) -> u64 {
+    node.mono_ms()
+        .saturating_sub(node.others.of(peer.id).since.0)
+}
+
+fn report(node: &Node) -> Report {
+    let view = node.view.load();
+    // The missed lists come last, because the other two move their entries there.
+    let (unverified, in_flight) = (node.zone_lag.unverified_peers(), node.zone_lag.in_flight());
+    let (owed, now_us) = (node.keyspace.handoff.backlogs(), node.mono_us());
+    let others = (0..).map(NodeIndex).zip(&view.nodes).skip(1);
+    let peers = others.filter(|(_, it)| it.linked).map(|(index, known)| {
+        let links = in_flight.iter().filter(|(to, ..)| *to == index);
+        Peer {
+            id: known.id,
+            is_reachable: known.reachable,
+            steady_ms: steady_ms(node, known),
+            in_flight_us: links
+                .map(|(_, since_us, _)| now_us.saturating_sub(*since_us))
+                .max(),
+            is_owed: owed.iter().any(|(owner, _)| *owner == known.id),
+        }
+    });
+    let peers: Vec<Peer> = peers.collect();
+    let is_pending = |it: &Peer| it.is_reachable && (it.is_owed || unverified.contains(&it.id));
+    Report {
+        node: node.id,
+        zone: view.own_zone().to_owned(),
+        uptime_ms: node.mono_ms(),
+        is_verified: view.has_layout()
+            && !node.wholeness.is_partial()
+            && !peers.iter().any(is_pending),
+        peers,
+    }
+}
+
+/// The state of one WAIT.
+pub(super) struct CopyCounter {
+    first_write: Instant,
+    began: Instant,
+    /// The holders of the previous round.
+    holders: BTreeSet<NodeId>,
+}
+
+impl CopyCounter {
+    pub(super) fn new(first_write: Option<Instant>, began: Instant) -> Self {
+        Self {
+            first_write: first_write.unwrap_or(began),
+            began,
+            holders: BTreeSet::new(),
+        }
+    }
+
+    /// Asks all nodes once. Returns how many copies each write has at least, or `None` if one may be lost.
+    pub(super) async fn count(&mut self, worker: &Worker, timeout: Duration) -> Option<u64> {
+        let node = &worker.node;
+        let asked = node.clock.now();
+        let reports = gather(worker, asked + timeout).await;
+        let view = node.view.load();
+        let round = Round {
+            zone: view.own_zone().to_owned(),
+            reports,
+            first_write_ms: node
+                .clock
+                .now()
+                .duration_since(self.first_write)
+                .as_millis() as u64
+                + 1,
+            waited_us: asked.duration_since(self.began).as_micros() as u64,
+        };
+        let mut removed = view
+            .nodes
+            .iter()
+            .filter(|it| it.gone && it.zone == round.zone);
+        if round.may_be_lost() || removed.any(|it| steady_ms(node, it) <= round.first_write_ms) {
+            return None;
+        }
+        let mut holders = round.holders();
+        let previous = std::mem::replace(&mut self.holders, holders.clone());
+        if round.may_miss_hints() {
+            holders.retain(|id| previous.contains(id));
+        }
+        let copies = |route: &Route| {
+            let owners = route.owners.iter().filter_map(|it| view.node(*it));
+            owners.filter(|it| holders.contains(&it.id)).count() as u64
+        };
+        view.routes.iter().map(copies).min()
+    }
+}
+
+/// The reports of this node, and of the others that answer in time.
+async fn gather(worker: &Worker, deadline: Instant) -> Vec<Report> {
+    let mut pass = Pass::default();
+    {
+        let mut plane = worker.refreshed();
+        for to in plane
+            .whom()
+            .up
+            .into_iter()
+            .filter(|to| *to != NodeIndex::ME)
+        {
+            plane.inquire(to, [rpc::REACHED, rpc::DELIVERIES].into_iter(), &mut pass);
+        }
+    }
+    worker.want_fan_out();
+    worker.settle(&mut pass, deadline).await;
+    let answers = pass.take_answers().into_iter().flatten();
+    let reports = answers.filter_map(|reply| codec::decode::<Report>(rpc::bulk(&reply)?).ok());
+    reports.chain([report(&worker.node)]).collect()
+}

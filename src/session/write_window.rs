@@ -1,0 +1,25 @@
+//! The span of a connection's writes that its next WAIT covers.
+
+use std::time::Instant;
+
+/// A window opens with the first write after a WAIT. A repeated WAIT covers the same window again.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WriteWindow {
+    since: Option<Instant>,
+    is_open: bool,
+}
+
+impl WriteWindow {
+    #[inline]
+    pub(crate) fn note_write(&mut self, now: Instant) {
+        if !self.is_open {
+            (self.since, self.is_open) = (Some(now), true);
+        }
+    }
+
+    /// Closes the window, and returns the time of its first write.
+    pub(crate) fn close(&mut self) -> Option<Instant> {
+        self.is_open = false;
+        self.since
+    }
+}
