@@ -136,7 +136,8 @@ fn describe_master(context: &mut Context<'_>, name: &str) {
         Some(master) => (Some(master), "s_down,master"),
         None => (view.nodes.first(), "s_down,o_down,master"),
     };
-    let others = sentinels.all().count().saturating_sub(1).to_string();
+    let others = sentinels.all().filter(|it| !sentinels.is_remote(it));
+    let others = others.count().saturating_sub(1).to_string();
     let fields = [
         ("name", name),
         ("flags", flags),
@@ -178,7 +179,10 @@ fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let (master_host, master_port) = sentinels.address(master);
     let master_port = master_port.to_string();
-    let replicas: Vec<_> = sentinels.all().filter(|it| it.id != master.id).collect();
+    let replicas: Vec<_> = sentinels
+        .all()
+        .filter(|it| it.id != master.id && !sentinels.is_remote(it))
+        .collect();
     context.reply.array(replicas.len());
     for known in replicas {
         let (flags, link) = if serving.iter().any(|it| it.id == known.id) {
@@ -209,7 +213,7 @@ fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let sentinels = sentinels(context, &view);
     let others: Vec<_> = sentinels
         .all()
-        .filter(|it| it.id != context.node.id)
+        .filter(|it| it.id != context.node.id && !sentinels.is_remote(it))
         .collect();
     context.reply.array(others.len());
     // Redisson drops sentinels that are down, and would keep only the one that is cut off.

@@ -14,6 +14,7 @@ use crate::control::routing_table::{Quorums, Sources, view};
 use crate::membership::{
     Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips, drained, refuses,
 };
+use crate::node::clients::isolation::serves_zone;
 use crate::node::clients::sentinel::announce_switches;
 use crate::node::replication::routing_table::{Condition, View};
 use crate::peer::FrameKind;
@@ -151,6 +152,7 @@ impl Control {
             known.drained = why.is_some_and(|why| *why > Drained::Warms);
             known.warms = why == Some(&Drained::Warms);
         }
+        next.serves_zone = serves_zone(&next, &self.node.keyspace.policies.load());
         next.request_timeout_ms += ROUND_TRIPS * next.round_trip_ms();
         let is_drained = next.nodes.first().is_some_and(|me| me.drained);
         self.node.drained.store(is_drained, Relaxed);

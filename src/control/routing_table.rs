@@ -156,6 +156,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
         unseated,
         seats: Arc::clone(sources.seats),
         zone: None,
+        serves_zone: false,
         capabilities,
     }
 }

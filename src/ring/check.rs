@@ -273,9 +273,12 @@ impl Layout {
         if members < usize::from(n) {
             found.push(Warning::FewNodes { members, n });
         }
-        let zones = Zones::new(&self.members, self.replicas).all.len();
+        let all = Zones::new(&self.members, self.replicas).all;
+        let zones = all.len();
+        // Two sites with half of the replicas each are a supported layout.
+        let is_two_sites = zones == 2 && all.iter().all(|zone| 2 * zone.most == self.replicas);
         // A single zone means that the cluster does not use zones.
-        if zones > 1 && zones < usize::from(n).min(members) {
+        if zones > 1 && zones < usize::from(n).min(members) && !is_two_sites {
             found.push(Warning::FewZones { zones, n });
         }
         let mut capacities = self.members.iter().map(|m| m.capacity.thousandths());

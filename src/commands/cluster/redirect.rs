@@ -6,7 +6,7 @@ use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::slot_map::{SlotMap, host_and_port};
 use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::resp::Argv;
-use crate::session::{Reads, Session};
+use crate::session::{Reads, Session, Writes};
 use crate::types::{Slot, slot_of};
 
 const CUT_OFF: CommandError =
@@ -36,7 +36,10 @@ pub(in crate::commands) fn redirect(
         return Err(owner.map_or(CUT_OFF, |owner| moved(&view, slot, owner)));
     }
     // A client would lose its own quorums with the connection.
-    if session.quorum.r.or(session.quorum.w).is_some() || session.quorum.reads.is_some() {
+    if session.quorum.r.or(session.quorum.w).is_some()
+        || session.quorum.reads.is_some()
+        || session.quorum.writes.is_some()
+    {
         return Ok(());
     }
     session.closing = true;
@@ -60,6 +63,8 @@ fn redirect_to_primary(
     if primary == NodeIndex::ME
         || command.has(Flag::Readonly) && view.route(partition).mine
         || !command.write && session.quorum.r == Some(1)
+        || session.quorum_once.unwrap_or(session.quorum).writes == Some(Writes::Local)
+            && view.condition(primary).is_in_other_zone
         || slots.any(|other| other != slot)
         || node.handovers.is_recent(partition, node.mono_ms())
     {
@@ -89,6 +94,17 @@ fn slot_without_quorum(
             view.route(node.keyspace.partition_of(key)),
             policies.of(key),
         );
+        if view.is_local(&node.keyspace, key, quorum.writes) {
+            let route = view.route_of_key(&node.keyspace, key, quorum.writes);
+            let asked = if writes {
+                quorum.w.or(policy.w).unwrap_or(view.w)
+            } else {
+                quorum.r.or(policy.r).unwrap_or(view.r)
+            };
+            // Without a zone table, the router creates one first.
+            let needed = usize::from(asked).min(route.owners.len()).max(1);
+            return view.zone.is_some() && view.owners_up(route) < needed;
+        }
         if writes {
             let w = quorum.w.or(policy.w).unwrap_or(view.w);
             return route.short_of(w.min(view.widest)).is_some();

@@ -10,9 +10,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 
-use crate::node::Node;
 use crate::node::replication::routing_table::{Route, View};
+use crate::node::{Node, Policies};
 use crate::session::{ClientHandle, ClientKind};
+use crate::types::Writes;
 
 /// A node closes connections only after this long. By then the other nodes no longer refer clients to it.
 const GRACE_MS: u64 = 2_000;
@@ -28,9 +29,28 @@ fn canonical(host: IpAddr) -> IpAddr {
     }
 }
 
+/// Whether the reachable nodes of this zone meet the quorums of some local policy, in every partition.
+pub(crate) fn serves_zone(view: &View, policies: &Policies) -> bool {
+    let local = policies
+        .iter()
+        .filter(|(_, it)| it.writes == Some(Writes::Local));
+    let mut quorums = local.map(|(_, it)| (it.r.unwrap_or(view.r), it.w.unwrap_or(view.w)));
+    view.has_sites()
+        && quorums.any(|(r, w)| {
+            view.zone_routes().all(|route| {
+                let needed = usize::from(r.max(w)).min(route.owners.len());
+                view.owners_up(route) >= needed.max(1)
+            })
+        })
+}
+
 /// Whether this node lacks a default quorum, and the members that it cannot reach would serve clients better. With
-/// exactly half of the members, that holds only if every partition lacks a quorum.
+/// exactly half of the members, that holds only if every partition lacks a quorum. A site that serves alone is not
+/// cut off.
 pub(crate) fn is_cut_off(view: &View) -> bool {
+    if view.serves_zone {
+        return false;
+    }
     let members = view.nodes.iter().filter(|it| it.member && !it.gone);
     let up = members.clone().filter(|it| it.reachable).count();
     let down = members.count() - up;

@@ -2,6 +2,7 @@
 //!
 //! Any node would do, but clients expect all sentinels to agree. Rendezvous hashing gives that without a message, and
 //! spreads different master names over the nodes.
+//! With a local policy, each site has its own master, for as long as it can serve alone.
 
 use siphasher::sip::SipHasher13;
 
@@ -63,9 +64,21 @@ impl<'a> Sentinels<'a> {
         ranked.sort_by_key(|known| {
             let is_unfit = known.read_rank().0 || known.condition.is_read_only;
             let hasher = SipHasher13::new_with_key(&known.id.0.to_le_bytes());
-            (is_unfit, hasher.hash(name.as_bytes()))
+            (
+                is_unfit,
+                self.is_remote(known),
+                hasher.hash(name.as_bytes()),
+            )
         });
+        if ranked.first().is_some_and(|it| !self.is_remote(it)) {
+            ranked.retain(|it| !self.is_remote(it));
+        }
         ranked
+    }
+
+    /// Whether clients should avoid a member because it is in another site.
+    pub(crate) fn is_remote(self, known: &Known) -> bool {
+        self.view.serves_zone && known.condition.is_in_other_zone
     }
 
     /// The master, followed by its replicas. This node is among them only if it is ready.

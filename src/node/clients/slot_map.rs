@@ -1,13 +1,14 @@
 //! The ring as a Redis Cluster client sees it: a primary and replicas for each range of slots.
 //!
 //! Every node can run every command, so the map only saves a hop. It never names a node that is down.
+//! With a local policy, each site shows only its own nodes, for as long as it can serve alone.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::node::replication::routing_table::{Known, NodeIndex, View};
-use crate::types::{PartitionId, SLOTS};
+use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
+use crate::types::{PartitionId, SLOTS, Writes};
 
 /// A node that has lost a slot keeps serving it for this long. The new primary may not know yet, and would send the
 /// client back.
@@ -30,18 +31,31 @@ impl<'a> SlotMap<'a> {
     /// The nodes that have a cluster port, reachable or not.
     pub(crate) fn nodes(self) -> impl Iterator<Item = (NodeIndex, &'a Known)> {
         let all = (0..).map(NodeIndex).zip(&self.0.nodes);
-        all.filter(|(_, known)| !known.gone && !known.cluster_address.is_empty())
+        all.filter(move |(_, known)| self.lists(known))
+    }
+
+    fn lists(self, known: &Known) -> bool {
+        let is_remote = self.0.serves_zone && known.condition.is_in_other_zone;
+        !known.gone && !known.cluster_address.is_empty() && !is_remote
+    }
+
+    fn route(self, partition: PartitionId) -> &'a Route {
+        if self.0.serves_zone {
+            self.0.route_for(Writes::Local, partition)
+        } else {
+            self.0.route(partition)
+        }
     }
 
     fn serves(self, index: NodeIndex) -> bool {
         let known = self.0.node(index);
-        known.is_some_and(|it| it.reachable && !it.gone && !it.cluster_address.is_empty())
+        known.is_some_and(|it| it.reachable && self.lists(it))
     }
 
     /// The node that cluster clients should use for a partition, normally its seat. If clients cannot reach the seat,
     /// it is an owner or any other node, which then forwards their commands.
     pub(crate) fn primary(self, partition: PartitionId) -> NodeIndex {
-        let route = self.0.route(partition);
+        let route = self.route(partition);
         // Only owners hear of claims. Any other node predicts the seat as the owners choose it.
         let seat = route.seat.filter(|seat| route.kept() && self.serves(*seat));
         let rank = |owner: &NodeIndex| {
@@ -173,7 +187,6 @@ pub(crate) fn redis_id(known: &Known) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::node::replication::routing_table::Route;
     use crate::types::NodeId;
 
     /// Three nodes that own all 16 partitions, and take turns as seats.
@@ -194,6 +207,19 @@ pub(crate) mod tests {
         };
         view.routes = (0..16).map(route).collect();
         view
+    }
+
+    #[test]
+    fn a_site_that_serves_alone_lists_only_its_own_nodes() {
+        let mut view = three_nodes();
+        view.nodes[2].condition.is_in_other_zone = true;
+        for serves_zone in [false, true] {
+            view.serves_zone = serves_zone;
+            let (map, remote) = (SlotMap(&view), NodeIndex(2));
+            let names = |it: &SlotRange| it.primary == remote || it.replicas.contains(&remote);
+            assert_ne!(map.ranges().iter().any(names), serves_zone);
+            assert_ne!(map.nodes().any(|(it, _)| it == remote), serves_zone);
+        }
     }
 
     #[test]

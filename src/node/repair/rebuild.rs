@@ -137,6 +137,27 @@ impl Wholeness {
             .collect()
     }
 
+    /// Whether each partition of this node has been synced with its other owners in this zone.
+    pub(crate) fn has_synced_zone(&self, view: &View) -> bool {
+        let guard = self.lost.lock();
+        let Some(lost) = &*guard else {
+            return true;
+        };
+        let routes = (0..).map(PartitionId).zip(view.zone_routes());
+        let mut lacking = routes.filter(|(id, route)| route.kept() && !lost.regained.contains(id));
+        lacking.all(|(id, route)| {
+            let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
+            let mut others = others.filter_map(|it| view.node(*it));
+            others.all(|it| {
+                it.gone
+                    || lost
+                        .exchanged
+                        .get(&id)
+                        .is_some_and(|with| with.contains(&it.id))
+            })
+        })
+    }
+
     /// Records that this node now has all that `with` held of a partition when their sync began.
     pub fn exchanged(&self, partition: PartitionId, with: NodeId) {
         if let Some(lost) = &mut *self.lost.lock() {

@@ -188,6 +188,8 @@ pub struct View {
     pub seats: Arc<SeatMap>,
     /// The routes of local keys, once a policy or a session has asked for `WRITES LOCAL`.
     pub(crate) zone: Option<Arc<ZoneTable>>,
+    /// This node's zone can serve a local policy alone, so its clients should stay in it.
+    pub(crate) serves_zone: bool,
     /// The capabilities that every node has announced, reachable or not. Removed nodes do not count.
     pub(crate) capabilities: Capabilities,
 }
@@ -237,6 +239,7 @@ impl View {
             unseated: false,
             seats: Arc::default(),
             zone: None,
+            serves_zone: false,
             capabilities: Capabilities::all(),
         }
     }

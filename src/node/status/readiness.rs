@@ -4,10 +4,19 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::Node;
 use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
+use crate::node::status::peers::STEADY_MS;
 use crate::node::storage::Durable;
 use crate::types::MonoMs;
 
 impl Node {
+    /// Whether a rebuild has fetched all that this site has, and no other site has been reachable for a while.
+    fn rebuild_waits_for_other_site(&self, view: &View) -> bool {
+        let is_away = |known: &Known| {
+            !known.reachable && self.mono_ms() >= self.others.of(known.id).since.0 + STEADY_MS
+        };
+        view.serves_zone && view.remote_nodes().all(is_away) && self.wholeness.has_synced_zone(view)
+    }
+
     /// Whether the node is still warming its cache or rebuilding lost data.
     pub fn warms(&self) -> bool {
         let is_warm = |durable: &Durable| durable.is_warm();
@@ -53,7 +62,7 @@ impl Node {
             return Err(format!("writes are refused: {why}"));
         }
         let lacking = self.wholeness.lacking(&view).len();
-        if lacking > 0 {
+        if lacking > 0 && !self.rebuild_waits_for_other_site(&view) {
             return Err(format!(
                 "repairing: {lacking} partitions are being rebuilt from other owners"
             ));
@@ -67,6 +76,9 @@ impl Node {
             return Err(
                 "warming up: other nodes coordinate while this node loads its data".to_owned(),
             );
+        }
+        if view.serves_zone {
+            return Ok(());
         }
         let now = MonoMs(self.mono_ms());
         let answers = |known: &Known| self.others.of(known.id).is_steadily_up(now);
@@ -161,7 +173,6 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
-    use crate::node::status::peers::STEADY_MS;
     use crate::node::status::stats::WorkerStats;
     use crate::types::NodeId;
 

@@ -407,6 +407,7 @@ impl World {
             unseated: false,
             seats: Arc::default(),
             zone: None,
+            serves_zone: false,
             capabilities: crate::membership::Capabilities::all(),
         };
         peer.node.view.store(Arc::new(view));

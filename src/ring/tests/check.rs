@@ -160,3 +160,21 @@ fn a_plan_warns_of_unmet_placement_goals() {
             .ends_with("holds 64 replicas, but its capacity calls for 186")
     );
 }
+
+#[test]
+fn two_sites_hold_half_of_the_copies_each_whatever_their_sizes() {
+    for (n, east, west) in [(2, 1, 1), (2, 1, 3), (4, 2, 2), (4, 2, 7), (4, 5, 3)] {
+        let zone = |id| if id <= east { "east" } else { "west" };
+        let members = (1..=east + west).map(|id| member(id, zone(id), 300 * id as u32));
+        let layout = grown(&members.collect::<Vec<_>>(), 64, n);
+        for partition in (0..64).map(PartitionId) {
+            let copies = layout.owners(partition).filter(|id| id.0 <= east).count();
+            assert_eq!(copies, usize::from(n / 2), "{east} and {west} nodes");
+        }
+        assert!(
+            !layout
+                .warnings()
+                .contains(&Warning::FewZones { zones: 2, n })
+        );
+    }
+}

@@ -38,6 +38,8 @@ catalog! {
     NO_OWNER: Critical "no-owner", "Start the unreachable nodes. Data that only they hold is unavailable until then.";
     BELOW_QUORUM: Critical "below-quorum", "Start the unreachable nodes. Until then, READONLY or QUORUM R 1 \
         reads from the remaining owners.";
+    ZONE_WITHOUT_OWNER: Critical "zone-without-owner", "Raise cluster.n to at least the number of zones and commit \
+        the plan, or move the clients of zone {} to another zone.";
     CERTIFICATE_EXPIRED: Critical "certificate-expired", "Replace the file on {} and send SIGHUP. New TLS \
         connections fail until then.";
 
@@ -72,6 +74,8 @@ catalog! {
         in both directions.";
     DATA_LACKING: Warning "data-lacking", "Keep the other owners running; the node rebuilds automatically. \
         `dynamo admin status` shows the progress.";
+    ZONE_LAG: Warning "zone-lag", "Check the link from {}, and the nodes of that zone. Until it catches up, losing \
+        the first zone can lose these writes.";
     HINTS_NEAR_BOUND: Warning "hints-near-bound", "Bring back the owners that the hints are for, or declare them \
         lost. At the limit, this node stops acting as a fallback.";
     HINTS_LATE: Warning "hints-late", "Check the server log of {}. It is reachable but does not accept the \
@@ -87,8 +91,8 @@ catalog! {
         cannot open connections or data files.";
     CLIENTS: Warning "clients-near-limit", "Raise client.max_clients, or use CLIENT LIST to find the source of \
         the connections.";
-    FEW_ZONES: Warning "few-zones", "Add a node in another zone. Losing one zone now would lose several copies \
-        of a key.";
+    FEW_ZONES: Warning "few-zones", "Add a node in another zone, or run two sites with cluster.n = 4 and at least two \
+        nodes in each. Losing one zone now would lose several copies of a key.";
     FEW_MEMBERS: Warning "few-members", "Add nodes with --seed. They receive their share of the data \
         automatically, and keys get their missing copies.";
 
@@ -100,6 +104,8 @@ catalog! {
         --hotkeys`.";
     UNTAGGED: Note "untagged-keys", "Give these keys a hash tag in the application, so that their commands need no \
         two-phase commit. One node then coordinates them all: tag a queue or a customer, not a whole data set.";
+    TWO_SITES: Note "two-sites", "Use WRITES LOCAL for keys that each site must serve alone. Strong keys need a \
+        third zone to survive the loss of one.";
     WEAK_QUORUM: Note "weak-quorum", "Unless you have chosen this for latency, raise cluster.r or cluster.w with \
         `dynamo admin config set`, so that R + W > N.";
     SETTINGS_DIFFER: Note "settings-differ", "Unless this is intended, run `dynamo admin --all config set {} VALUE` \

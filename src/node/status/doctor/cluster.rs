@@ -28,8 +28,13 @@ pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
         found.add(catalog::NO_OWNER, "cluster", what);
     }
     if ring.below_quorum > 0 {
+        let local = if facts.sites.serves_local {
+            " This zone still serves local keys."
+        } else {
+            ""
+        };
         let what = format!(
-            "{} of {} partitions have fewer reachable owners than R or W requires. Unreachable: {silent}.",
+            "{} of {} partitions have fewer reachable owners than R or W requires. Unreachable: {silent}.{local}",
             ring.below_quorum, ring.partitions
         );
         found.add(catalog::BELOW_QUORUM, "cluster", what);
@@ -238,13 +243,13 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     if members == 1 && n > 1 {
         let what = format!("Every key has one copy: there is one member, and cluster.n is {n}.");
         found.add(catalog::ONE_MEMBER, "cluster", what);
-    } else if members < n {
+    } else if members < n && !(facts.sites.are_two && facts.sites.has_local) {
         let what = format!(
             "Every key has {members} copies: there are {members} members, and cluster.n is {n}."
         );
         found.add(catalog::FEW_MEMBERS, "cluster", what);
     }
-    if (2..n.min(members)).contains(&zones) {
+    if (2..n.min(members)).contains(&zones) && !facts.sites.are_two {
         let what = format!(
             "The members are in {zones} zones, but every key has {} copies.",
             n.min(members)

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rustix::process::{Resource, getrlimit};
 
+use super::sites::Sites;
 use crate::membership::Impairment;
 use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
@@ -31,6 +32,7 @@ pub struct Facts {
     pub replicas: Replicas,
     /// The N, R and W in effect.
     pub(crate) quorums: [u8; 3],
+    pub(crate) sites: Sites,
     /// Partition counts.
     pub ring: Ring,
     /// Every other member.
@@ -192,6 +194,7 @@ impl Facts {
                 zones: zones.len() as u64,
             },
             quorums: [view.n, view.r, view.w],
+            sites: Sites::of(node, &view),
             ring: ring(node, &view),
             others: others(node, &view, now),
             outdated: outdated(&view),

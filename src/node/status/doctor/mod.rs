@@ -10,6 +10,7 @@ mod catalog;
 mod cluster;
 mod facts;
 mod machine;
+mod sites;
 pub(crate) mod words;
 
 pub use catalog::{AILMENTS, Ailment};
@@ -88,6 +89,8 @@ const CHECKS: &[Check] = &[
     cluster::layouts,
     cluster::wholeness,
     cluster::replicas,
+    sites::layout,
+    sites::lag,
     cluster::quorums,
     cluster::versions,
     cluster::second_clusters,

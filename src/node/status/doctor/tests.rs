@@ -292,6 +292,39 @@ fn lost_data_and_missing_copies_are_reported() {
 }
 
 #[test]
+fn two_sites_get_a_note_on_each_kind_of_key_and_no_warning() {
+    for (n, quorums, ordinary) in [
+        (4, [4_u8, 2, 2], "keep working"),
+        (4, [4, 2, 3], "can be read"),
+        (3, [2, 2, 2], "fail"),
+    ] {
+        let mut facts = healthy();
+        facts.replicas = Replicas {
+            n,
+            members: u64::from(quorums[0]),
+            zones: 2,
+        };
+        (facts.quorums, facts.sites.are_two, facts.sites.has_local) = (quorums, true, true);
+        let first = findings(&facts).remove(0);
+        assert_eq!(first.ailment.name, "two-sites");
+        assert!(
+            first.what.contains(&format!(") {ordinary}")),
+            "{}",
+            first.what
+        );
+    }
+}
+
+#[test]
+fn a_zone_needs_an_owner_of_every_partition_only_for_local_keys() {
+    let with = |has_local| {
+        after(move |facts| (facts.sites.has_local, facts.sites.unowned) = (has_local, 3))
+    };
+    assert_eq!(with(false), []);
+    assert_eq!(with(true), about("zone-without-owner", ""));
+}
+
+#[test]
 fn quorums_that_do_not_overlap_are_reported() {
     let with = |quorums| after(move |facts| facts.quorums = quorums);
     for weak in [[3, 1, 2], [5, 2, 2], [2, 1, 1]] {
