@@ -141,7 +141,11 @@ pub struct CheckArgs {
 pub struct DemoArgs {
     /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=16))]
+    #[arg(default_value_if("sites", "true", "4"))]
     nodes: u16,
+    /// Run two sites, east and west, of two nodes each by default. Keys that start with `site:` have local writes.
+    #[arg(long)]
+    sites: bool,
     /// The first node's client port; the others use the following ports. Peer ports are 10000 higher.
     #[arg(long, short, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=50_000))]
     port: u16,

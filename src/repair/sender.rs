@@ -20,7 +20,7 @@ use crate::worker::large_records::Long;
 const WINDOW_BYTES: usize = 1 << 20;
 
 /// A batch of missed keys waits while a link between sites has this many bytes in flight. Many batches can be open.
-const SITE_WINDOW_BYTES: usize = 8 << 20;
+const SITE_WINDOW_BYTES: usize = 4 << 20;
 
 /// The attempts to load a cold key. It can be evicted again before it is used, but rarely this
 /// often.

@@ -37,6 +37,7 @@ mod scenarios;
 mod sentinel;
 mod serializability;
 mod sessions;
+mod sites;
 mod snapshots;
 mod streams;
 mod strong;

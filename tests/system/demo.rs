@@ -1,4 +1,4 @@
-//! Runs the `dynamo demo` sessions of `docs/getting-started.md` and `examples/demo.md`, and checks their claims.
+//! Runs the `dynamo demo` sessions of the manual and of `examples/demo.md`, and checks their claims.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
@@ -10,6 +10,7 @@ use crate::common::ports::free_ports;
 fn story(begins: &str) -> String {
     let told = concat!(
         include_str!("../../docs/getting-started.md"),
+        include_str!("../../docs/sites.md"),
         include_str!("../../examples/demo.md")
     );
     let from = told
@@ -50,6 +51,20 @@ fn after<'s>(said: &'s str, command: &str) -> &'s str {
     let from = said.find(&format!("dynamo> {command}\n")).expect(command) + 8 + command.len();
     let rest = &said[from..];
     rest.find("\ndynamo> ").map_or(rest, |to| &rest[..to])
+}
+
+#[test]
+fn two_sites_count_on_while_they_are_apart() {
+    let said = demo_with(&["--sites"], 4, &story("dynamo demo --sites"));
+    assert!(said.contains("site east: 1,2\nsite west: 3,4"), "{said}");
+    for (command, reply) in [
+        ("\\on 1 INCRBY site:visits 2", "(integer) 2"),
+        ("\\on 3 INCRBY site:visits 3", "(integer) 3"),
+        ("\\lag", "age_ms"),
+        ("\\on 4 GET site:visits", "\"5\""),
+    ] {
+        assert!(after(&said, command).contains(reply), "{command}: {said}");
+    }
 }
 
 #[test]

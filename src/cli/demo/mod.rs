@@ -4,6 +4,7 @@ mod failover;
 mod fill;
 mod nodes;
 mod prompt;
+mod sites;
 mod watch;
 mod words;
 mod workload;
@@ -19,6 +20,7 @@ use anyhow::{Context as _, bail, ensure};
 
 use self::nodes::Nodes;
 use self::prompt::{HELP, Input, Prompt};
+use self::sites::Sites;
 use self::workload::Workload;
 use super::signals::Signals;
 use super::{DemoArgs, show};
@@ -37,7 +39,8 @@ const INTERRUPTED: u8 = 130;
 pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     let engine = if args.memory { "memory" } else { "fjall" };
     let script = args.exec.as_deref().map(script_of).transpose()?;
-    let nodes = Nodes::start(args.nodes, args.port, engine, args.tls)?;
+    let sites = args.sites.then(|| Sites::new(args.nodes)).transpose()?;
+    let nodes = Nodes::start(args.nodes, args.port, engine, args.tls, sites)?;
     end_on_interrupt(&nodes)?;
     let mut demo = Demo {
         nodes,
@@ -59,6 +62,9 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
         say(&format!(
             "connect with: redis-cli --tls --cacert {ca} -p {port}"
         ))?;
+    }
+    if let Some(sites) = sites {
+        demo.open_sites(sites)?;
     }
     match script {
         Some(commands) => {
@@ -219,6 +225,7 @@ impl Demo {
             "workload" => self.work(rest)?,
             "fill" => self.fill(rest)?,
             "watch" => self.watch(rest)?,
+            "lag" => self.lag()?,
             "doctor" => self.doctor()?,
             "status" => self.status()?,
             "ring" => self.ring(rest)?,

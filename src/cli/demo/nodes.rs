@@ -16,6 +16,7 @@ use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::sites::Sites;
 use crate::cli::client::{Client, Connector, TlsArgs};
 use crate::resp::Value;
 use crate::tls::Generated;
@@ -75,6 +76,7 @@ pub(super) struct Nodes {
     engine: &'static str,
     /// The certificates and a client that trusts them, if the nodes use TLS.
     pub(super) tls: Option<(Generated, Connector)>,
+    pub(super) sites: Option<Sites>,
     pub(super) remains: Arc<Remains>,
     /// Blocked links, as (sender, receiver).
     cuts: BTreeSet<(usize, usize)>,
@@ -96,6 +98,7 @@ impl Nodes {
         port: u16,
         engine: &'static str,
         tls: bool,
+        sites: Option<Sites>,
     ) -> anyhow::Result<Self> {
         let name = format!("dynamo-demo-{}", std::process::id());
         let directory = std::env::temp_dir().join(name);
@@ -105,6 +108,7 @@ impl Nodes {
             first_port: port,
             engine,
             tls: None,
+            sites,
             remains: Arc::new(Remains {
                 directory,
                 running: Mutex::default(),
@@ -220,7 +224,8 @@ impl Nodes {
         let other = runs.or_else(|| others.clone().next()).unwrap_or(1);
         let seed = self.port(other).unwrap_or_default() + 10_000;
         let engine = self.engine;
-        let tls = self.tls_settings(self.port(number).unwrap_or_default());
+        let mut settings = self.tls_settings(self.port(number).unwrap_or_default());
+        settings.extend(self.sites.into_iter().flat_map(|it| it.settings(number)));
         let node = self.node(number)?;
         ensure!(node.child.is_none(), "node {number} is already running");
         ensure!(!node.left, "node {number} has left the cluster permanently");
@@ -235,7 +240,7 @@ impl Nodes {
             .args(["--set", &format!("storage.engine={engine}")])
             .args(["--set", &format!("http.port={}", node.http_port)])
             .args(["--set", "node.workers=1"])
-            .args(tls.iter().flat_map(|setting| ["--set", setting]));
+            .args(settings.iter().flat_map(|setting| ["--set", setting]));
         if founds {
             command.arg("--found");
         } else {

@@ -27,6 +27,7 @@ a Redis command      runs on node 1; `$ctx` stands for the last context returned
 \\workload on|off     sends light traffic to every node; `off` checks that no acknowledged write was lost
 \\fill 10000          writes that many keys, which \\workload off checks too
 \\watch [1000]        follows layout changes and rebuilds until they finish, or for that many milliseconds
+\\lag                 with --sites, shows how far the other site is behind each node
 \\doctor              reports problems, as seen by every node
 \\status  \\ring KEY   shows the cluster as node 1 sees it; one key as every node sees it
 \\sleep 500           waits that many milliseconds

@@ -189,9 +189,10 @@ fn the_repair_page_adds_up_the_lag_of_a_zones_nodes() {
     ];
     let report = Repair {
         zone_lag: super::repair::by_zones(rows.into_iter().map(row)),
+        unanswered: unanswered(),
         ..Repair::default()
     };
-    let page = html::repair::page(&report).content.into_string();
+    let page = rendered(Screen::Repair, &html::repair::page(&report), 350);
     for shown in [">42 s<", ">1.5 kB<", ">80 ms<", ">7 B<"] {
         assert!(page.contains(shown), "{shown}: {page}");
     }

@@ -91,7 +91,7 @@ mod tests {
 
     /// A list of `count` keys in two partitions. Key `n` was written at second `n`, with ten bytes.
     fn missed(count: u64, owner_bytes: u64) -> MissedList {
-        let owners = Owners::new(1, (0..2).map(|_| [TO].into_iter().collect()));
+        let owners = Owners::new(1, (0..2).map(|_| vec![TO]));
         let mut list = MissedList::new(MissedLimits { owner_bytes }, owners);
         (0..count).for_each(|key| write(&mut list, key, key));
         list

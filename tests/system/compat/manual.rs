@@ -226,6 +226,10 @@ fn shell_blocks_work_when_pasted() {
     for (page, lines) in [
         ("README.md", &["members 3", "hello"][..]),
         ("docs/getting-started.md", &["hello again", "exit code 2"]),
+        (
+            "docs/deployment.md",
+            &["written in the east", "written while alone"],
+        ),
         ("docs/backup.md", &["taken 3", "3"]),
         (
             "docs/migration.md",
@@ -328,7 +332,9 @@ fn no_block_is_skipped_by_accident() {
         for (language, text) in all_blocks(&page) {
             let is_known = match language.as_str() {
                 "sh" | "toml" => true,
-                "" if text.starts_with("$ dynamo demo") => page == "docs/getting-started.md",
+                "" if text.starts_with("$ dynamo demo") => {
+                    ["docs/getting-started.md", "docs/sites.md"].contains(&page.as_str())
+                }
                 "" => text.starts_with("$ redis-cli\n") || text.starts_with(DEMO_PROMPT),
                 "console" | "ini" | "text" => page != "README.md",
                 _ => false,
