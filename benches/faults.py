@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 import hot_queue
 import outages
 import sentinel
+import sites
 from deployment import Clients, Deployment, Outcome, Recorder, write, write_and_read
 from load import percentile
 from servers import Client
@@ -259,6 +260,9 @@ ROWS: dict[str, Callable[[Bench], None]] = {
     "cut": lambda bench: bench.failover(lambda cluster: cluster.network.set_loss(cluster.links_of(0), 1)),
     "full-disk": Bench.full_disk,
     "zones": Bench.zones,
+    "site-speed": lambda bench: sites.latency(bench.binary, bench.seconds, bench.report),
+    "site-cut": lambda bench: sites.cut(bench.binary, bench.seconds, bench.report),
+    "site-hot": lambda bench: sites.hot_key(bench.binary, bench.seconds, bench.report),
     "carts": Bench.carts,
     **{name: functools.partial(Bench.outage, workload=workload) for name, workload in outages.WORKLOADS.items()},
     "sentinel": Bench.against_sentinel,
@@ -271,7 +275,7 @@ def main() -> int:
     parser.add_argument("--binary", default="target/dist/dynamo")
     parser.add_argument("--baseline", help="an earlier build, with which hot-queue compares its rates")
     parser.add_argument("--rows", default=",".join(ROWS), help="some of %(default)s")
-    parser.add_argument("--seconds", type=float, default=10.0, help="how long each fault is measured")
+    parser.add_argument("--seconds", type=float, default=10.0, help="how long a fault lasts; 6 times that in site-cut")
     outage_rows = ", ".join(outages.WORKLOADS)
     parser.add_argument(
         "--faults", nargs="+", choices=outages.FAULTS, default=outages.FAULTS, help=f"for {outage_rows} and sentinel"
