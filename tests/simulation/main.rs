@@ -41,6 +41,7 @@ mod sites;
 mod snapshots;
 mod streams;
 mod strong;
+mod strong_commands;
 mod tracking;
 mod transactions;
 mod unread_keys;
