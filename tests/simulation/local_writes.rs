@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cluster, Wrong, deployment, override_settings};
+use dynamo::sim::{Cache, Cluster, Wrong, deployment, override_settings};
 use dynamo::types::planted::plant;
 
 const ROUND_TRIP_MS: u64 = 80;
@@ -286,7 +286,7 @@ fn reads_own_writes_after_a_restart() -> bool {
         }
         let wanted = format!("{:?}", [1; 32]);
         replies.dedup();
-        println!("{replies:?}");
+
         replies == [wanted]
     })
 }
@@ -294,12 +294,109 @@ fn reads_own_writes_after_a_restart() -> bool {
 #[test]
 fn a_restarted_node_shows_the_writes_that_it_missed() {
     assert!(reads_own_writes_after_a_restart());
-    for wrong in [Wrong::LocalReadsUseAnyOwner, Wrong::ZoneSeatReadsNobody] {
-        plant(Some(wrong));
-        let is_correct = reads_own_writes_after_a_restart();
+    plant(Some(Wrong::LocalReadsUseAnyOwner));
+    let is_correct = reads_own_writes_after_a_restart();
+    plant(None);
+    assert!(!is_correct, "the injected bug is not caught");
+}
+
+#[test]
+fn a_stalled_zone_seat_reads_before_it_writes() {
+    for (wrong, wanted) in [(None, "2"), (Some(Wrong::ZoneSeatReadsNobody), "1")] {
+        plant(wrong);
+        let count = sites(TWO_BY_TWO, async |cluster| {
+            let owners = cluster.owners("l:n");
+            let seat = *owners.iter().find(|it| **it % 2 != owners[0] % 2).unwrap();
+            let explained = cluster.ask(seat ^ 2, "RING EXPLAIN l:n").await;
+            assert!(explained.contains(&format!("seat, n{seat}")), "{explained}");
+            let meanwhile = async {
+                cluster.wait_ms(2_000).await;
+                expect(cluster, seat ^ 2, "INCR l:n", "1").await;
+                cluster.ask(seat, "INCR l:n").await
+            };
+            tokio::join!(cluster.stand_still(seat, 2_500), meanwhile).1
+        });
         plant(None);
-        assert!(!is_correct, "{wrong:?} is not caught");
+        assert_eq!(count, wanted, "{wrong:?}");
     }
+}
+
+#[test]
+fn counts_stay_exact_while_a_node_joins_the_zone() {
+    sites(THREE_ZONES, async |cluster| {
+        let keys: Vec<String> = (0..6).map(|key| format!("l:{key}")).collect();
+        for other in [1, 2] {
+            cluster.set_round_trip(3, other, ROUND_TRIP_MS);
+        }
+        cluster.join(3);
+        let (mut count, mut rounds_left) = (0, 60);
+        while rounds_left > 0 {
+            count += 1;
+            assert!(count < 1_000, "no key has moved");
+            for key in &keys {
+                expect(cluster, 0, &format!("INCR {key}"), &count.to_string()).await;
+            }
+            rounds_left -= u32::from(keys.iter().any(|key| cluster.owners(key).contains(&3)));
+            cluster.wait_ms(40).await;
+        }
+        for key in &keys {
+            converges(
+                cluster,
+                1,
+                &format!("GET {key}"),
+                &count.to_string(),
+                simulated_ms(),
+            )
+            .await;
+        }
+    });
+}
+
+#[test]
+fn a_rate_limit_that_all_zones_count_adds_up_and_expires() {
+    sites(THREE_ZONES, async |cluster| {
+        let client = async |node: u8| {
+            for _ in 0..100 {
+                local(
+                    cluster,
+                    node,
+                    "MULTI; INCR l:sliding; EXPIRE l:sliding 2; EXEC",
+                )
+                .await;
+                if local(cluster, node, "INCR l:fixed").await == "1" {
+                    local(cluster, node, "PEXPIRE l:fixed 300").await;
+                }
+                cluster.wait_ms(5 + u64::from(node)).await;
+            }
+        };
+        tokio::join!(client(0), client(1), client(2));
+        cluster.wait_ms(400).await;
+        for node in 0..3 {
+            expect(cluster, node, "MGET l:sliding l:fixed", "[300, (nil)]").await;
+            let bytes = ["l:sliding", "l:fixed"].map(|key| cluster.record_bytes(node, key));
+            assert!(bytes.iter().all(|bytes| *bytes < 600), "{bytes:?}");
+        }
+        cluster.wait_ms(2_000).await;
+        expect(cluster, 0, "EXISTS l:sliding", "0").await;
+    });
+}
+
+#[test]
+fn a_caching_client_sees_the_writes_of_every_zone() {
+    sites(TWO_BY_TWO, async |cluster| {
+        for node in 0..4 {
+            let mut cache = Cache::tracking(node, "").await.unwrap();
+            for writer in 0..4 {
+                cache.get("l:n").await;
+                let count = local(cluster, writer, "INCR l:n").await;
+                cluster.wait_ms(ROUND_TRIP_MS).await;
+                assert_eq!(cache.get("l:n").await, count, "{writer} to {node}");
+            }
+            let began = simulated_ms();
+            cache.ask(&["INCR l:n"]).await;
+            assert!(simulated_ms() - began < ROUND_TRIP_MS / 2);
+        }
+    });
 }
 
 #[test]

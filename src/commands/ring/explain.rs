@@ -41,6 +41,8 @@ pub(super) fn explain(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let kept = node.keyspace.handoff.kept_of(&ids, database, key, place);
     let now = context.keys.now;
     let owners = route.owners.iter().map(|owner| name_at(&view, *owner));
+    // A local key has the same owners, and the seat of this zone.
+    let route = view.route_of_key(&node.keyspace, key, context.session.writes());
     let (targets, nobody_stands_in_for) = targets(&view, route);
     let explained = Explained {
         key: Bytes::copy_from_slice(key),
@@ -149,7 +151,8 @@ fn targets(view: &View, route: &Route) -> (Vec<String>, Vec<String>) {
         }
     });
     let missed = route.missed.iter().map(|owner| name_at(view, *owner));
-    (targets.collect(), missed.collect())
+    let remote = route.remote.iter().map(|owner| name_at(view, *owner));
+    (targets.chain(remote).collect(), missed.collect())
 }
 
 fn describe(

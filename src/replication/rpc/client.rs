@@ -123,10 +123,11 @@ impl Plane {
         pass.push(waits, Span::default());
     }
 
-    /// Sends an internal request and discards its answer.
+    /// Sends a request and discards its answer.
     pub fn tell(&mut self, session: &Session, question: &Question) {
         let words = question.words.iter().map(|word| &**word);
-        self.link(question.to).tell(&item(session, INNER), words);
+        let item = item(session, if question.inner { INNER } else { LOCAL });
+        self.link(question.to).tell(&item, words);
     }
 
     /// Sends a publishing command to the other nodes, and adds each node and request number to `told`. A request on

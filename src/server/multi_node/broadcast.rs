@@ -112,8 +112,12 @@ async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value
     Value::Map(named.collect())
 }
 
-/// Delivers the messages of a committed command on every node.
-pub(super) async fn publish(sub: &mut Subrequests<'_>, messages: &[OwnedArgv]) {
+/// Delivers the messages of a committed command on every node. With `has_local_keys`, it waits only for this zone.
+pub(super) async fn publish(
+    sub: &mut Subrequests<'_>,
+    messages: &[OwnedArgv],
+    has_local_keys: bool,
+) {
     if messages.is_empty() {
         return;
     }
@@ -128,6 +132,14 @@ pub(super) async fn publish(sub: &mut Subrequests<'_>, messages: &[OwnedArgv]) {
             inner: false,
             words: message.iter().map(Box::from).collect(),
         }));
+    }
+    if has_local_keys {
+        let mut plane = sub.worker.plane.borrow_mut();
+        let view = Arc::clone(&plane.view);
+        for question in questions.extract_if(.., |it| view.condition(it.to).is_in_other_zone) {
+            plane.tell(sub.session, &question);
+        }
+        sub.worker.want_fan_out();
     }
     sub.ask(&questions).await;
 }

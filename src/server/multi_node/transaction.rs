@@ -207,7 +207,7 @@ fn is_passing(error: &str) -> bool {
 pub(super) async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
     let worker = Rc::clone(&sub.worker);
     report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
-    broadcast::publish(sub, &executed.published).await;
+    broadcast::publish(sub, &executed.published, false).await;
     executed.reply
 }
 

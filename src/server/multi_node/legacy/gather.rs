@@ -17,6 +17,7 @@ use crate::commands::scratch::{
 };
 use crate::resp::{Argv, ErrorCode, Value, request};
 use crate::server::multi_node::broadcast::publish;
+use crate::server::multi_node::is_local;
 use crate::server::multi_node::per_key::PARTIAL_WRITE;
 use crate::server::multi_node::watch::{KEYS_AT_ONCE, watch_keys};
 use crate::session::Watched;
@@ -225,7 +226,8 @@ async fn on_copies(
         }
     }
     // Messages follow the writes, so that subscribers can read them.
-    publish(sub, &published).await;
+    let has_local_keys = command.keys(argv).any(|key| is_local(sub, key));
+    publish(sub, &published, has_local_keys).await;
     Ok(reply)
 }
 
