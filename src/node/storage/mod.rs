@@ -206,6 +206,8 @@ impl Durable {
     pub async fn fsynced(&self, timeout: Option<Duration>) -> bool {
         let target = self.appended.load(Ordering::Acquire);
         self.want_sync();
+        #[cfg(feature = "simulation")]
+        self.simulate_requested_fsync().await;
         let wait = self.wait_synced(target);
         match timeout {
             None => wait.await,

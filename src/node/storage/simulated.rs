@@ -20,6 +20,9 @@ const BETWEEN_CACHE_STEPS_MS: u64 = 500;
 const BEFORE_WARMING_MS: u64 = 5_000;
 const READ_MS: u64 = 3;
 
+/// The time that a requested fsync takes. Power can fail meanwhile.
+const FSYNC: Duration = Duration::from_millis(1);
+
 /// One in this many steps of the flusher is a flush, if anything is dirty.
 const STEPS_PER_FLUSH: u64 = 4;
 
@@ -41,6 +44,19 @@ impl Durable {
         self.loader.loads.is_simulated.store(true, Relaxed);
         task::local("flusher", Arc::clone(self).run_flusher());
         task::local("cache", Arc::clone(self).run_cache());
+    }
+
+    /// Does what the sync thread does for a waiting caller. A node with real threads returns at once.
+    pub(super) async fn simulate_requested_fsync(&self) {
+        if !self.loader.loads.is_simulated.load(Relaxed) || self.is_fsynced() {
+            return;
+        }
+        sleep(FSYNC).await;
+        if self.failure().is_none()
+            && let Err(reason) = self.sync_once(true, false)
+        {
+            self.fail(&reason);
+        }
     }
 
     async fn run_flusher(self: Arc<Self>) {

@@ -74,7 +74,11 @@ impl Durable {
         }
     }
 
-    fn sync_once(&self, asked: bool, second_is_over: bool) -> Result<(), String> {
+    pub(in crate::node::storage) fn sync_once(
+        &self,
+        asked: bool,
+        second_is_over: bool,
+    ) -> Result<(), String> {
         let mut periodic = second_is_over && *self.durability.lock() != Durability::Os;
         if second_is_over {
             self.watch_disk();
