@@ -1,5 +1,6 @@
 """A cluster of real node processes on this machine, with default settings."""
 
+import itertools
 import os
 import signal
 import time
@@ -9,6 +10,7 @@ from node import COMPANION_PORTS, Node, NodeFailed, free_port
 
 PEER_PORT_OFFSET = COMPANION_PORTS[-1]
 SETTLE_TIMEOUT_S = 60
+KEY_NUMBERS = itertools.count()
 
 
 class Member(Node):
@@ -84,6 +86,15 @@ class Cluster:
             if time.monotonic() > deadline:
                 raise NodeFailed(f"the cluster did not settle within {SETTLE_TIMEOUT_S} s")
             time.sleep(0.2)
+
+    def key_at(self, prefix: str, seat: Member, avoiding: Member | None = None) -> str:
+        """A fresh key with a hash tag. Its first owner is `seat`, and `avoiding` is not among its owners."""
+        for number in itertools.islice(KEY_NUMBERS, 10_000):
+            key = f"{prefix}{{{number}}}"
+            owners = [owner.text.decode() for owner in seat.call("RING", "OWNERS", key).items]
+            if owners[0] == seat.name and not (avoiding and avoiding.name in owners):
+                return key
+        raise NodeFailed(f"{seat.name} is the first owner of no such key")
 
     def partition(self, minority):
         """Cuts all links between the first `minority` nodes and the others."""

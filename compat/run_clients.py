@@ -30,7 +30,7 @@ def installed(root: Path, parts: dict[str, str], chosen: list[str] | None, tally
         command = [sys.executable, HERE / "setup.py", "--dir", root, "--only", part]
         setup = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
         if setup.returncode:
-            tally.record(f"dynamo-3/{library}", "skipped", "(suite)", " ".join(setup.stdout.splitlines()))
+            tally.record(library, "skipped", "(suite)", " ".join(setup.stdout.splitlines()))
         else:
             found.append(library)
     return found

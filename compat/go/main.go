@@ -1,6 +1,7 @@
 // Runs the cases of one Go library in one mode, and reports them as suites/harness.py does.
 //
 // Arguments: a library or `driver`, a mode (single, sentinel or cluster), and the ports of the nodes.
+// With the one argument `porcupine`, it checks a history instead.
 package main
 
 import (
@@ -24,6 +25,10 @@ type harness struct {
 }
 
 func main() {
+	if os.Args[1] == "porcupine" {
+		checkHistory()
+		return
+	}
 	h := harness{library: os.Args[1], mode: os.Args[2]}
 	for _, port := range os.Args[3:] {
 		h.addresses = append(h.addresses, "127.0.0.1:"+port)

@@ -27,11 +27,11 @@ final class RedissonSuite {
 
     RedissonSuite(Harness harness) {
         this.harness = harness;
-        one = connect(0);
-        other = connect(1);
+        one = connect(harness, 0);
+        other = connect(harness, 1);
     }
 
-    private RedissonClient connect(int number) {
+    static RedissonClient connect(Harness harness, int number) {
         var config = new Config();
         var all = harness.ports().stream().map(port -> "redis://" + Harness.HOST + ":" + port).toArray(String[]::new);
         switch (harness.mode()) {

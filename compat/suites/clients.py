@@ -20,6 +20,7 @@ class Client:
     """One connection that returns replies as the server sent them, raises errors, and never retries."""
 
     def __init__(self, number=0, port=None):
+        self.number = number
         self.connection = redis.Connection(
             host=HOST, port=port or port_of(number), protocol=2, decode_responses=True, socket_timeout=TIMEOUT_S
         )

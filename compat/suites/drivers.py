@@ -2,7 +2,10 @@
 
 import asyncio
 import subprocess
+import threading
 import time
+import traceback
+from collections.abc import Callable
 from pathlib import Path
 
 from harness import DIRECTORY, equal
@@ -16,6 +19,8 @@ DRIVERS = {
     "ioredis": ["node", str(Path(__file__).with_name("ioredis_driver.mjs"))],
     "lettuce": [*JAVA, "driver"],
     "go_redis": [*GO, "driver"],
+    "redisson": [*JAVA, "locks"],
+    "bullmq": ["node", str(Path(__file__).with_name("bullmq_driver.mjs"))],
 }
 
 
@@ -57,6 +62,41 @@ class Glide:
 
     def close(self):
         self.run(self.client.close())
+
+
+class Loops:
+    """Threads that each repeat a step until the `with` block ends. The block fails if a step has raised."""
+
+    def __init__(self) -> None:
+        self.stop = threading.Event()
+        self.threads: list[threading.Thread] = []
+        self.failures: list[str] = []
+
+    def start(self, step: Callable[[], object], pause_s: float) -> None:
+        def repeat() -> None:
+            while not self.stop.wait(pause_s):
+                try:
+                    step()
+                except Exception:
+                    self.failures.append(traceback.format_exc())
+
+        self.threads.append(threading.Thread(target=repeat))
+        self.threads[-1].start()
+
+    def __enter__(self) -> "Loops":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop.set()
+        for thread in self.threads:
+            thread.join()
+        assert not self.failures, self.failures[0]
+
+
+def wait_for_progress(subjects: list, count: Callable[..., int], more: int) -> None:
+    """Waits until the count of each subject has grown by `more`."""
+    goals = [(one, count(one) + more) for one in subjects]
+    eventually(lambda: equal([one for one, goal in goals if count(one) < goal], [], "those without progress"))
 
 
 def eventually(attempt):

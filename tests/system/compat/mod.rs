@@ -104,6 +104,19 @@ fn transactions_are_correct_on_five_nodes() {
     );
 }
 
+/// Porcupine accepts the histories of strong keys under faults, and rejects those of ordinary keys.
+#[test]
+fn strong_keys_are_linearizable() {
+    require!(Part("python"), Part("go"));
+    run_suites("run_strong.py", "--suite linearizability");
+}
+
+#[test]
+fn locks_and_job_queues_on_strong_keys_survive_a_split() {
+    require!(Part("python"));
+    run_suites("run_strong.py", "--suite strong_applications");
+}
+
 /// The programs of `examples/` print what their page says.
 #[test]
 fn examples_print_what_their_page_says() {
