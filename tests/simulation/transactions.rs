@@ -229,9 +229,13 @@ fn healthy(nodes: u8, seed: u64) -> Result<(), String> {
 /// Plain commands read two keys in turn, while a transaction reaches one seat much later than the other.
 fn reads_during_a_slow_commit() -> Result<(), String> {
     script(3, |cluster| async move {
+        // Until the layout has settled, both keys may have the same seat.
+        cluster.wait_ms(SETTLE_MS).await;
         let workload = Workload::new(&Rc::new(cluster), 0);
         workload.cluster.slow(0, 2, 60);
-        let reads = async {
+        // A read that uses the slow link takes as long as the seats differ. So a single reader can miss every commit.
+        let reads = async |after_ms: u64| {
+            workload.cluster.wait_ms(after_ms).await;
             for node in [1, 2].repeat(60) {
                 workload
                     .transact(node, Form::Single, vec![], vec![node.into()])
@@ -243,7 +247,7 @@ fn reads_during_a_slow_commit() -> Result<(), String> {
                 workload.transact(0, Form::Exec, vec![1, 2], vec![]).await;
             }
         };
-        tokio::join!(writes, reads);
+        tokio::join!(writes, reads(0), reads(15), reads(30), reads(45));
         workload.verdict(0).await
     })
 }
