@@ -183,12 +183,15 @@ def hot_key(binary: str, seconds: float, report: Report) -> None:
             for _ in range(20):
                 time.sleep(seconds / 40)
                 seen += records()
-        time.sleep(0.5)
+        # The DEL must see the last write of the other site.
+        ask(cluster.nodes[0], "WAIT", "3", "9000")
         ask(cluster.nodes[0], "DEL", *CONTESTED)
         deleted = time.monotonic()
         while (left := sum(bool(it["history"]) for it in records())) and time.monotonic() < deleted + 30:
             time.sleep(0.2)
         took = time.monotonic() - deleted
+        if left:
+            report(f"left on the first node: {records()[: len(CONTESTED)]}", "", True)
     versions, spans = max(it["versions"] for it in seen), max(len(it["history"]) for it in seen)
     writes = sum(not one.error for one in clients.of("write"))
     text = f"{writes} writes to two keys: at most {versions} versions and {spans} spans of history"

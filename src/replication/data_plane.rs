@@ -295,6 +295,7 @@ impl Plane {
             let mut filled = std::mem::take(&mut fanout.filled);
             for to in filled.drain(..) {
                 let batch = fanout.batch(to);
+                let repair_bytes = batch.repair_bytes;
                 let (count, ops) = batch.take();
                 batch.reuse(self.link(to).take_spare());
                 let stamps = stamps(&self.view, to, &ops);
@@ -305,6 +306,7 @@ impl Plane {
                 let marks = (&stamps, wants_disk);
                 link.push_ops(&header, &actors, marks, (batch.last, count), ops);
                 link.limit_restamps(restamp_until_us);
+                link.discount(repair_bytes);
             }
             fanout.filled = filled;
         }

@@ -43,6 +43,8 @@ struct Retained {
     restamp_until_us: u64,
     /// When the group was queued, or 0 if the lag is not measured.
     queued_us: u64,
+    /// The value of `Writes::repair_bytes` before this group.
+    repair_bytes_before: usize,
 }
 
 /// The state of the operations sent to a peer.
@@ -69,6 +71,8 @@ struct Writes {
     given_up: VecDeque<(u64, u64)>,
     retained: VecDeque<Retained>,
     retained_bytes: usize,
+    /// The bytes of all repairs so far.
+    repair_bytes: usize,
     /// The buffer of an acknowledged group, kept for reuse.
     spare: Vec<u8>,
 }
@@ -275,6 +279,7 @@ impl Link {
             ops,
             restamp_until_us: u64::MAX,
             queued_us: 0,
+            repair_bytes_before: self.writes.repair_bytes,
         });
     }
 
@@ -439,15 +444,24 @@ const REFUSED_KEPT: usize = 100_000;
 
 /// Numbers kept per link for tests and metrics.
 impl Link {
+    /// Excludes the repairs in the group that was pushed last from the gauge.
+    pub(super) fn discount(&mut self, repair_bytes: usize) {
+        self.writes.repair_bytes += repair_bytes;
+    }
+
     /// Dates the new groups, and publishes the age and size of all unacknowledged ones.
     pub(super) fn update_gauge(&mut self, now_us: u64, register: impl FnOnce() -> Arc<LinkGauge>) {
         let groups = &mut self.writes.retained;
         let new = groups.iter_mut().rev().take_while(|it| it.queued_us == 0);
         new.for_each(|group| group.queued_us = now_us.max(1));
         let since_us = groups.front().map_or(0, |group| group.queued_us);
-        self.gauge
-            .get_or_insert_with(register)
-            .set(since_us, self.writes.retained_bytes as u64);
+        let repairs = groups.front().map_or(0, |group| {
+            self.writes.repair_bytes - group.repair_bytes_before
+        });
+        self.gauge.get_or_insert_with(register).set(
+            since_us,
+            self.writes.retained_bytes.saturating_sub(repairs) as u64,
+        );
     }
 
     /// Bytes of operations that the peer has not acknowledged.

@@ -190,10 +190,12 @@ fn wait_counts_the_owners_that_have_the_write() {
 #[test]
 fn wait_confirms_nothing_after_a_possible_coordinator_has_restarted() {
     sites(4, FOUR_COPIES, async |cluster| {
+        cluster.part(&[1, 3]);
         let crash = async {
-            cluster.wait_ms(25).await;
+            cluster.wait_ms(2_000).await;
             cluster.lose_power(2);
             cluster.start(2);
+            cluster.heal();
         };
         let (copies, ()) = tokio::join!(write_and_wait(cluster, "l:a", "3 0"), crash);
         assert_eq!(copies, "0");

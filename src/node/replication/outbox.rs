@@ -42,6 +42,8 @@ pub struct Batch {
     left_out: LeftOut,
     /// The encoded receipts of the forwarded writes among the operations.
     pub(crate) receipts: Vec<u8>,
+    /// The bytes of keys and data in repairs. They are not new writes, so the lag does not count them again.
+    pub(crate) repair_bytes: usize,
     /// The number of queued operations.
     pub count: u32,
     /// The sequence number of the last operation queued. The first has number 1.
@@ -71,6 +73,7 @@ impl Batch {
         // The next group will be about as long.
         let next = Vec::with_capacity(self.ops.len().min(NEXT_BYTES));
         let ops = std::mem::replace(&mut self.ops, next);
+        self.repair_bytes = 0;
         (std::mem::take(&mut self.count), self.left_out.put_in(ops))
     }
 
@@ -95,7 +98,7 @@ pub struct Missed {
     pub token: Token,
     /// The key.
     pub key: Box<[u8]>,
-    /// The size of the record or delta.
+    /// The size of the key and its record or delta, or 0 for a repair.
     pub bytes: usize,
 }
 
@@ -185,6 +188,7 @@ impl Fanout {
     pub fn repair(&mut self, to: NodeIndex, named: Named<'_>, record: &[u8]) {
         let batch = batch(&mut self.batches, to);
         append(&mut batch.ops, PASSED_ON, named, record);
+        batch.repair_bytes += named.key.len() + record.len();
         count(batch, to, &mut self.filled);
     }
 
@@ -192,6 +196,7 @@ impl Fanout {
     pub fn repair_shared(&mut self, to: NodeIndex, named: Named<'_>, record: &Bytes) {
         let batch = batch(&mut self.batches, to);
         batch.share(PASSED_ON, named, record);
+        batch.repair_bytes += named.key.len() + record.len();
         count(batch, to, &mut self.filled);
     }
 
@@ -200,6 +205,7 @@ impl Fanout {
         let place = (named.partition, named.database, named.token);
         let batch = batch(&mut self.batches, to);
         append_delta(&mut batch.ops, PASSED_ON, place, named.key, delta);
+        batch.repair_bytes += named.key.len() + delta.len();
         count(batch, to, &mut self.filled);
     }
 
@@ -298,7 +304,7 @@ impl Fanout {
                 database: named.database,
                 token: named.token,
                 key: named.key.into(),
-                bytes,
+                bytes: named.key.len() + bytes,
             });
         }
     }

@@ -203,7 +203,11 @@ pub(in crate::replication) fn given_up(
                 database: named.database,
                 token: named.token,
                 key: named.key.into(),
-                bytes: data.len(),
+                bytes: if entry.flags & PASSED_ON == 0 {
+                    named.key.len() + data.len()
+                } else {
+                    0
+                },
             });
         };
         if let Some(write) = key_entry(&entry) {
