@@ -95,7 +95,13 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
         let entry = sources.members.get(*id);
         let linked = live().any(|layout| layout.member(*id).is_some());
         let belongs = (layout.member(*id).is_some(), linked);
-        known(*id, entry, belongs, is_up(*id))
+        let mut known = known(*id, entry, belongs, is_up(*id));
+        // RING STAGE ZONE changes the layout, but not the node's own entry.
+        let placed = live().find_map(|layout| layout.member(*id));
+        if let Some(member) = placed.filter(|it| !it.zone.is_empty()) {
+            known.zone = member.zone.to_string();
+        }
+        known
     });
     let mut nodes: Vec<Known> = nodes.collect();
     let present = nodes.iter().filter(|known| !known.gone);

@@ -214,3 +214,15 @@ fn wait_does_not_count_a_w_that_the_zone_cannot_have() {
         assert_eq!(write_and_wait(&cluster, "l:b", "1 1500").await, "0");
     });
 }
+
+#[test]
+fn a_staged_zone_replaces_the_configured_one() {
+    sites(2, FOUR_COPIES, async |cluster| {
+        let name = field(cluster, 1, "RING STATUS", "node").await;
+        let reply = cluster
+            .ask(0, &format!("RING STAGE ZONE {name} west NOW"))
+            .await;
+        cluster.wait_ms(10_000).await;
+        assert_eq!(field(cluster, 0, "RING LAG", "to").await, "west", "{reply}");
+    });
+}
