@@ -173,10 +173,13 @@ fn the_commands_of_sessions_and_rate_limiters_stay_in_the_zone() {
             (outside, "-ERR with WRITES LOCAL"),
             ("EXISTS l:a l:b", "0"),
         ];
-        // One node of a zone is the seat, and the other forwards to it. The keys differ only in their database.
-        for node in 0..4 {
+        // One node of a zone is the seat, and the other forwards to it. Each has a database of its own.
+        for node in [0, 2, 1, 3] {
+            if node == 1 {
+                assert_eq!(cluster.ask(0, "FLUSHALL").await, "OK");
+            }
             for (pipeline, wanted) in cases {
-                let pipeline = format!("SELECT {node}; {pipeline}");
+                let pipeline = format!("SELECT {}; {pipeline}", node / 2);
                 let reply = local(cluster, node, &pipeline).await;
                 let is_refused = wanted.starts_with('-') && reply.starts_with(wanted);
                 assert!(
@@ -356,7 +359,19 @@ fn counts_stay_exact_while_a_node_joins_the_zone() {
 fn a_rate_limit_that_all_zones_count_adds_up_and_expires() {
     sites(THREE_ZONES, async |cluster| {
         let client = async |node: u8| {
+            local(
+                cluster,
+                node,
+                "SET l:session ann EX 2; SET l:quota 0 NX EX 9",
+            )
+            .await;
             for _ in 0..100 {
+                local(
+                    cluster,
+                    node,
+                    "EXPIRE l:session 2; INCR l:quota; HINCRBY l:hash n 1; EXPIRE l:hash 2",
+                )
+                .await;
                 local(
                     cluster,
                     node,
@@ -372,12 +387,20 @@ fn a_rate_limit_that_all_zones_count_adds_up_and_expires() {
         tokio::join!(client(0), client(1), client(2));
         cluster.wait_ms(400).await;
         for node in 0..3 {
-            expect(cluster, node, "MGET l:sliding l:fixed", "[300, (nil)]").await;
-            let bytes = ["l:sliding", "l:fixed"].map(|key| cluster.record_bytes(node, key));
+            expect(
+                cluster,
+                node,
+                "MGET l:sliding l:quota l:fixed",
+                "[300, 300, (nil)]",
+            )
+            .await;
+            expect(cluster, node, "HGET l:hash n", "300").await;
+            let bytes = ["l:sliding", "l:fixed", "l:session", "l:hash"]
+                .map(|key| cluster.record_bytes(node, key));
             assert!(bytes.iter().all(|bytes| *bytes < 600), "{bytes:?}");
         }
         cluster.wait_ms(2_000).await;
-        expect(cluster, 0, "EXISTS l:sliding", "0").await;
+        expect(cluster, 0, "EXISTS l:sliding l:session l:hash", "0").await;
     });
 }
 

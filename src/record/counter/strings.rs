@@ -133,6 +133,47 @@ impl Record {
         cell.versions.sort_by_key(|version| version.dot);
     }
 
+    /// Removes the values that lose under `lww`, unless the sum depends on their notes. The caller must then write the
+    /// record under a new dot.
+    ///
+    /// Several nodes can do this concurrently. If each stored its sum as a value instead, only one sum would count,
+    /// while the notes of all would hide increments.
+    pub(crate) fn drop_shadowed(&mut self, actors: &ActorTable) {
+        self.drop_losers(actors, |_, _| true);
+    }
+
+    /// Like [`Self::drop_shadowed`], but only for the copies of the winner that concurrent EXPIREs have left.
+    pub(crate) fn drop_retimed_copies(&mut self, actors: &ActorTable) {
+        self.drop_losers(actors, |loser, shown| {
+            let has_expired = loser.value.is_none() && loser.expiry.is_some();
+            loser.stamp == shown.stamp && (has_expired || loser.value == shown.value)
+        });
+    }
+
+    fn drop_losers(&mut self, actors: &ActorTable, is_meant: impl Fn(&Version, &Version) -> bool) {
+        let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) else {
+            return;
+        };
+        let Some(shown) = cell.winner(actors).cloned() else {
+            return;
+        };
+        let run_of = |seen: &Seen| {
+            (seen.receipt().is_none() && !seen.is_mark()).then_some((seen.dot.actor, seen.began))
+        };
+        let is_redundant = |seen: &Seen| {
+            shown.counts.seen.iter().any(|kept| {
+                kept == seen
+                    || run_of(seen).is_some() && run_of(kept) == run_of(seen) && kept.dot > seen.dot
+            })
+        };
+        cell.versions.retain(|version| {
+            version.dot == shown.dot
+                || version.counts.run.is_some()
+                || !is_meant(&*version, &shown)
+                || !version.counts.seen.iter().all(is_redundant)
+        });
+    }
+
     /// A base value of 0 that carries the expiry time of a counter that has only runs. It ranks below every other
     /// value.
     pub(in crate::record) fn ground(mint: Mint, expiry: Option<WallMs>) -> Version {

@@ -193,8 +193,19 @@ impl Locked<'_> {
             // Send the seat the total. For an increment it would run the merge function, which may fail there.
             draft.replaced(self.database, key);
         }
+        // Other zones resolve the same siblings at the same time, so a local key keeps its runs.
+        let keeps_runs = siblings > 1
+            && !begins
+            && self.stage.has_local_keys()
+            && self
+                .keyspace
+                .merge_function(key, &record, self.now)
+                .is_none();
+        if keeps_runs {
+            record.drop_shadowed(&self.keyspace.actors.lock());
+        }
         // A TTL needs a base value to attach to. Siblings are resolved, as by any read-modify-write.
-        if (begins || folds) && expiry.is_some() || siblings > 1 {
+        if (begins || folds) && expiry.is_some() || siblings > 1 && !keeps_runs {
             let mint = self.mint_for(place, key, record.history());
             let value = Payload::value(before.to_vec()).expiring(expiry);
             record.overwrite(mint, Kind::String, Bytes::new(), value);
