@@ -354,7 +354,11 @@ impl SeatState {
             let seat = claim.former_non_owner.or(former).or_else(|| waiting.next());
             return seat.map_or(unseated, |seat| Standing::Elsewhere { seat });
         }
-        let seat = self.promise.seat().filter(|seat| *seat != me);
+        // With too few owners for a claim, the last seat stays, whatever its rank. The others still forward to it.
+        let seat = self
+            .promise
+            .seat()
+            .filter(|seat| *seat != me || self.cut_off);
         let seat = seat.filter(|seat| {
             let bit = self.bit(*seat);
             bit & up != 0 || (bit != 0 && self.holds(now))

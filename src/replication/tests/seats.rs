@@ -535,3 +535,19 @@ fn a_postponed_write_starts_its_quorum_read_early() {
     assert_eq!(run(&mut pass), Ended::Again);
     assert_eq!(run(&mut Pass::default()), Ended::Replied);
 }
+
+/// Regression: the last seat named the first owner, which still named the last seat.
+#[test]
+fn owners_that_are_too_few_to_claim_agree_on_a_coordinator() {
+    let mut world = World::seated();
+    let key = world.key_of(0);
+    let [a, b, c] = world.owners(&key);
+    world.isolate(c);
+    world.detect(c, false);
+    for me in [a, b] {
+        let live = vec![vec![[b, a, c].map(id).to_vec(); usize::from(PARTITIONS)]];
+        world.seat(me, Input::LayoutsChanged { live, n: 3, w: 3 });
+    }
+    assert_eq!(world.standing(b, &key), Standing::Elsewhere { seat: id(a) });
+    assert_eq!(world.standing(a, &key), Standing::Unseated { reads: 1 });
+}
