@@ -207,7 +207,7 @@ impl Hook<'_> {
         let here = |key| {
             let partition = self.plane.node.keyspace.partition_of(key);
             self.plane.view.route(partition).seat == Some(NodeIndex::ME)
-                && is_seated(&self.plane.view, partition)
+                && (!self.plane.view.unseated || is_seated(&self.plane.view, partition))
                 && !self
                     .plane
                     .view
