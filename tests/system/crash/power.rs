@@ -123,6 +123,11 @@ impl Volume {
             assert!(tries.next().is_some(), "{reason}");
             sleep(Duration::from_millis(10));
         }
+        // A mount namespace that another test has created keeps the aborted file system alive, and `mount` would
+        // reuse it. So the image gets a new inode.
+        let (copy, mut cp) = (self.image.with_extension("copy"), Command::new("cp"));
+        run(cp.arg("--sparse=always").arg(&self.image).arg(&copy)).unwrap();
+        fs::rename(&copy, &self.image).unwrap();
         self.mount().unwrap();
     }
 }
