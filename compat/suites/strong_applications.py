@@ -147,11 +147,17 @@ def a_lock_stays_with_its_holder_and_the_minority_writes_only_ordinary_keys() ->
         raises(FAILURES, "", inside.take, taken)
         return taken
 
-    held, refused = [one.take_new() for one in MINORITY], new_key("lock:")
+    def write_in_minority() -> str:
+        """Each attempt has a new key, because a write may have an unknown outcome until the node notices the split."""
+        key = new_key("lock:")
+        raises(redis.exceptions.ClusterDownError, "", client, "SET", key, "x")
+        return key
+
+    held = [one.take_new() for one in MINORITY]
     with split(), ThreadPoolExecutor() as pool:
         taken = list(pool.map(contest, MINORITY, MAJORITY, held))
         client = Client(port=PORTS[0])
-        eventually(lambda: raises(redis.exceptions.ClusterDownError, "", client, "SET", refused, "x"))
+        refused = eventually(write_in_minority)
         raises(redis.ResponseError, "", client, "GET", refused)
         # The control: both sides take the same lock on an ordinary key.
         eventually(lambda: equal(MAJORITY[0].take(MINORITY[0].take_new("ordinary:")), True))
