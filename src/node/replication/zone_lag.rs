@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::routing_table::{Known, NodeIndex, View};
 use crate::env::files;
+use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::repair::hints::Handoff;
 use crate::protocol::gc::retirement::{Pair, Progress};
@@ -178,7 +179,9 @@ impl View {
 
     /// Whether local writes are in use, and there is another zone to send them to.
     pub(crate) fn has_sites(&self) -> bool {
-        self.zone.is_some() && self.remote_nodes().next().is_some()
+        self.zone.is_some()
+            && self.supports(Capability::LocalWrites)
+            && self.remote_nodes().next().is_some()
     }
 
     /// The name of this node's zone.
@@ -257,5 +260,26 @@ impl Node {
             }
         };
         zones.into_iter().map(lag).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::Capabilities;
+    use crate::node::clients::slot_map::tests::three_nodes;
+    use crate::node::replication::zone_table::ZoneTable;
+
+    #[test]
+    fn an_older_member_ends_the_use_of_sites() {
+        let mut view = three_nodes();
+        let remote = &mut view.nodes[2];
+        remote.name = "west".into();
+        (remote.linked, remote.condition.is_in_other_zone) = (true, true);
+        let (routes, seats) = (Vec::new(), Arc::default());
+        view.zone = Some(Arc::new(ZoneTable { routes, seats }));
+        assert!(view.has_sites());
+        view.capabilities = Capabilities::default();
+        assert!(!view.has_sites());
     }
 }
