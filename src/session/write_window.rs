@@ -7,6 +7,8 @@ use std::time::Instant;
 pub(crate) struct WriteWindow {
     since: Option<Instant>,
     is_open: bool,
+    /// The connection has chosen `WRITES LOCAL` at some time.
+    pub(crate) has_chosen_local: bool,
 }
 
 impl WriteWindow {

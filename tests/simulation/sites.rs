@@ -216,6 +216,21 @@ fn wait_does_not_count_a_w_that_the_zone_cannot_have() {
 }
 
 #[test]
+fn the_local_writes_of_one_connection_do_not_lower_the_wait_of_another() {
+    deployment(3, 3, |cluster| async move {
+        let local = ["QUORUM WRITES LOCAL", "SET a v", "WAIT 1 300"];
+        cluster.wait_ms(2_000).await;
+        assert_eq!(cluster.ask_all(0, &local).await, ["OK", "OK", "2"]);
+        let mut keys = (0..100).map(|number| format!("k{number}"));
+        let key = keys.find(|key| cluster.owners(key)[0] == 0).unwrap();
+        cluster.part(&[2]);
+        assert_eq!(write_and_wait(&cluster, &key, "1 300").await, "1");
+        cluster.part(&[0]);
+        assert_eq!(cluster.ask_all(0, &local).await, ["OK", "OK", "0"]);
+    });
+}
+
+#[test]
 fn a_staged_zone_replaces_the_configured_one() {
     sites(2, FOUR_COPIES, async |cluster| {
         let name = field(cluster, 1, "RING STATUS", "node").await;

@@ -78,6 +78,8 @@ pub(super) fn quorum(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let once = session.quorum_once.and_then(|once| once.w);
     let chosen = session.quorum.w.into_iter().chain(once);
     session.least_w = chosen.fold(session.least_w, u8::min);
+    let writes = [session.quorum.writes, session.writes()];
+    session.write_window.has_chosen_local |= writes.contains(&Some(Writes::Local));
     context.reply.ok();
     Ok(Flow::Done)
 }

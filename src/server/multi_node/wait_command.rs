@@ -33,7 +33,12 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
     let sure = if on_disk {
         1
     } else {
-        least_copies(sub.session.least_w, &node.keyspace.policies.load(), &view)
+        let policies = node.keyspace.policies.load();
+        let may_be_local = policies.has_local() || sub.session.write_window.has_chosen_local;
+        // The W of a local write is capped at the owners in its zone.
+        let routes = view.zone_routes().filter(|_| may_be_local);
+        let owners = routes.map(|route| route.owners.len() as u8);
+        least_copies(owners.fold(sub.session.least_w, u8::min), &policies, &view)
     };
     let (mut copies, all) = (u64::from(sure), u64::from(view.n));
     let mut counter = CopyCounter::new(sub.session.write_window.close(), node.clock.now());
@@ -89,9 +94,7 @@ async fn confirmed(
 fn least_copies(chosen: u8, policies: &Policies, view: &View) -> u8 {
     let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
     let least = by_policy.fold(chosen.min(view.w).min(view.n), u8::min);
-    // The W of a local write is capped at the owners in its zone.
-    let in_zone = view.zone_routes().map(|route| route.owners.len() as u8);
-    in_zone.fold(least, u8::min).max(1)
+    least.max(1)
 }
 
 #[cfg(test)]
