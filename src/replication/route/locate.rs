@@ -40,7 +40,10 @@ impl Plane {
     pub(crate) fn runs_here(&self, command: &Command, partition: PartitionId) -> bool {
         let route = self.view.route(partition);
         if command.write {
+            // The key may be local.
             route.seat == Some(NodeIndex::ME)
+                || self.view.zone.is_some()
+                    && self.view.route_for(Writes::Local, partition).seat == Some(NodeIndex::ME)
         } else {
             route.mine
         }
