@@ -48,6 +48,14 @@ wire_struct!(Report {
     peers
 });
 
+impl Report {
+    /// The age of the oldest write that this node has not delivered to a peer. `None`: it can have any age.
+    pub(crate) fn lag_us(&self, to: NodeId) -> Option<u64> {
+        let peer = self.peers.iter().find(|it| it.id == to && !it.is_owed)?;
+        Some(peer.in_flight_us.unwrap_or(0))
+    }
+}
+
 /// One round of reports.
 #[derive(Debug)]
 pub(crate) struct Round {
@@ -164,6 +172,16 @@ mod tests {
             it[1].peers[3].steady_ms = 50;
         });
         assert_eq!(hinted, [0, 1]);
+    }
+
+    #[test]
+    fn the_lag_to_a_peer_has_no_bound_while_it_has_missed_keys() {
+        holders(|reports| {
+            reports[2].peers[1].is_owed = true;
+            reports[2].peers[3].in_flight_us = None;
+            let lags = [0, 1, 3, 9].map(|id| reports[2].lag_us(NodeId(id)));
+            assert_eq!(lags, [Some(80_000), None, Some(0), None]);
+        });
     }
 
     #[test]

@@ -85,9 +85,12 @@ impl Plane {
         if !view.is_local(&node.keyspace, &one.key, None) {
             return grace_ms;
         }
+        node.zone_lag.wants_arrivals.notify_one();
+        let received_until_ms = node.zone_lag.received_until_ms.load(Ordering::Relaxed);
+        let lag_ms = node.clock.wall().0.saturating_sub(received_until_ms);
         let rerouted_ms = node.transactions.rerouted_ms.load(Ordering::Relaxed);
         if view.reaches_every_zone(one.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
-            grace_ms.max(ZONE_GRACE_MS)
+            grace_ms.max(ZONE_GRACE_MS).max(lag_ms)
         } else {
             u64::MAX
         }

@@ -1,8 +1,12 @@
 //! Counts the copies of a client's writes in a cluster with local writes. `protocol::copies` decides.
+//! The same reports tell expiry how far the writes of other zones have arrived.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::replication::routing_table::{Known, NodeIndex, Route};
 use crate::protocol::copies::{Peer, Report, Round};
@@ -10,6 +14,9 @@ use crate::protocol::transaction::codec;
 use crate::replication::{Pass, rpc};
 use crate::types::NodeId;
 use crate::worker::Worker;
+
+/// The least time between two polls of [`track_arrivals`].
+const ARRIVALS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Answers [`rpc::DELIVERIES`].
 pub(super) fn serve(node: &Node) -> Vec<u8> {
@@ -103,6 +110,30 @@ impl CopyCounter {
             owners.filter(|it| holders.contains(&it.id)).count() as u64
         };
         view.routes.iter().map(copies).min()
+    }
+}
+
+/// Finds out on demand up to what time this node has the writes of the other zones. Runs for the life of the worker.
+pub(super) async fn track_arrivals(worker: Rc<Worker>) {
+    let node = &worker.node;
+    loop {
+        node.zone_lag.wants_arrivals.notified().await;
+        sleep(ARRIVALS_INTERVAL).await;
+        let (asked, view) = (node.clock.wall(), node.view.load_full());
+        let deadline = node.clock.now() + Duration::from_millis(view.request_timeout_ms);
+        let reports = gather(&worker, deadline).await;
+        let mut remote = view.remote_nodes().filter(|it| !it.gone);
+        let lag_us = remote.try_fold(0_u64, |most, known| {
+            if let Some(report) = reports.iter().find(|it| it.node == known.id) {
+                return Some(most.max(report.lag_us(node.id)?));
+            }
+            // The rest of its zone has taken over from an unreachable node.
+            (!known.reachable && reports.iter().any(|it| it.zone == known.zone)).then_some(most)
+        });
+        if let Some(lag_us) = lag_us {
+            let until_ms = asked.0.saturating_sub(lag_us / 1_000);
+            node.zone_lag.received_until_ms.store(until_ms, Relaxed);
+        }
     }
 }
 

@@ -369,6 +369,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
                 // Start the sync task even if no peer is left to repair from.
                 repair.exchanger();
                 task::local("handoff", give_back(Rc::clone(repair)));
+                task::local("arrivals", super::copies::track_arrivals(Rc::clone(worker)));
                 if worker.node.is_logged() {
                     task::local("disk limit", super::disk_limit::enforce(Rc::clone(worker)));
                 } else {

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::routing_table::{Known, NodeIndex, View};
 use crate::env::files;
@@ -65,6 +66,10 @@ pub(crate) struct ZoneLag {
     /// The last checkpoint of the previous process.
     restored: Checkpoint,
     pub(crate) file: Option<PathBuf>,
+    /// This node has received the writes that other zones made before this wall time.
+    pub(crate) received_until_ms: AtomicU64,
+    /// Asks for an update of `received_until_ms`.
+    pub(crate) wants_arrivals: Notify,
 }
 
 impl ZoneLag {
@@ -89,6 +94,8 @@ impl ZoneLag {
             unverified: Mutex::default(),
             restored,
             file,
+            received_until_ms: AtomicU64::new(0),
+            wants_arrivals: Notify::new(),
         }
     }
 
