@@ -72,13 +72,25 @@ impl Locked<'_> {
             // Hidden data must be deleted too: elements that survive a collection's expiry, and siblings that currently
             // merge to nil. Both could become visible later.
             let place = self.place(key);
-            if self.collection_at(place, key).is_some() || self.needs_merge(key) {
+            if self.collection_at(place, key).is_some()
+                || self.needs_merge(key)
+                || self.hides_local_value(key)
+            {
                 self.overwrite(key, None, None, None)?;
             }
             return Ok(false);
         }
         self.overwrite(key, None, None, None)?;
         Ok(true)
+    }
+
+    /// Whether a deleted local key still has the value of a concurrent write, which keeps it from being collected.
+    fn hides_local_value(&mut self, key: &[u8]) -> bool {
+        let now = self.now;
+        self.stage.has_local_keys()
+            && self
+                .record(key)
+                .is_ok_and(|record| record.live_siblings(now).count() > 0)
     }
 
     pub(super) fn note_received_sibling(&self, key: &[u8]) {
