@@ -77,3 +77,51 @@ fn a_single_node_keeps_a_strong_write_through_a_power_cut() {
         assert_eq!(cluster.ask(0, "INCR s:n").await, "2");
     });
 }
+
+#[test]
+fn a_connection_cannot_lower_the_quorums() {
+    const OPTIONS: [&str; 5] = [
+        "QUORUM R 1 W 1 DW 0",
+        "QUORUM ONCE R 1 W 1 DW 0",
+        "QUORUM READS AVAILABLE",
+        "QUORUM WRITES LOCAL",
+        "READONLY",
+    ];
+    script(3, |cluster| async move {
+        activate(&cluster).await;
+        for node in 0..3 {
+            assert_eq!(cluster.ask(node, "CONFIG SET appendfsync os").await, "OK");
+        }
+        let owners = cluster.owners("s:n");
+        let (seat, write) = (owners[0], [OPTIONS[0], "INCR s:n"]);
+        assert_eq!(cluster.ask_all(seat, &write).await, ["OK", "1"]);
+        // The seat still considers the others reachable.
+        cluster.part(&[seat]);
+        let read = [OPTIONS[0], "GET s:n"];
+        let (written, read) =
+            tokio::join!(cluster.ask_all(seat, &write), cluster.ask_all(seat, &read));
+        for replies in [written, read] {
+            assert!(replies.concat().starts_with("OK-"), "{replies:?}");
+        }
+        cluster.wait_ms(NOTICED_MS).await;
+        for option in OPTIONS {
+            for command in ["GET s:n", "INCR s:n"] {
+                let replies = cluster.ask_all(seat, &[option, command]).await.concat();
+                assert!(
+                    replies.starts_with("OK-CLUSTERDOWN"),
+                    "{option}, {command}: {replies}"
+                );
+            }
+        }
+        assert_eq!(cluster.ask_all(owners[1], &write).await, ["OK", "2"]);
+        (0..3).for_each(|node| cluster.lose_power(node));
+        cluster.heal();
+        cluster.start(seat);
+        cluster.start(owners[2]);
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        assert_eq!(
+            cluster.ask_all(seat, &["READONLY", "GET s:n"]).await,
+            ["OK", "2"]
+        );
+    });
+}
