@@ -125,3 +125,19 @@ fn a_connection_cannot_lower_the_quorums() {
         );
     });
 }
+
+#[test]
+fn a_blocked_client_of_a_replaced_seat_is_not_told_that_the_list_is_empty() {
+    script(3, |cluster| async move {
+        activate(&cluster).await;
+        let owners = cluster.owners("s:l");
+        // The second client queues behind the first, so it makes no attempt when it arrives.
+        tokio::join!(cluster.ask(owners[0], "BLPOP s:l 4"), async {
+            cluster.wait_ms(100).await;
+            cluster.part(&owners[..1]);
+            assert_eq!(cluster.ask(owners[1], "RPUSH s:l job").await, "1");
+            let reply = cluster.ask(owners[0], "BLPOP s:l 0.1").await;
+            assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
+        });
+    });
+}

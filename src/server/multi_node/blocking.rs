@@ -146,6 +146,7 @@ async fn wait_in_queues(
     // In a cluster the command has not run yet. It joins the queues first, because attempts differ in duration and
     // would change the order. Its first attempt reports a wrong type or an unreachable key.
     let (mut is_first, mut refused) = (!is_alone(sub), false);
+    let mut was_empty = false;
     loop {
         // A push after this call wakes the client. An earlier push shows in `found`.
         let found = enter(sub, awaited, None).await;
@@ -162,11 +163,15 @@ async fn wait_in_queues(
                 Woken::Due if !refused => continue,
                 Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
                 Woken::Due => {}
+                Woken::TimedOut if !was_empty => {
+                    return time_out(sub, awaited, deadline, argv).await;
+                }
                 ended => return give_up(sub, &ended),
             }
         }
         let reply = attempt(sub, argv).await;
         let code = ErrorCode::of_reply(&reply);
+        was_empty |= is_null(&reply);
         if std::mem::take(&mut is_first) {
             if !is_null(&reply) && code != Some(ErrorCode::TryAgain) {
                 return reply;
@@ -180,6 +185,26 @@ async fn wait_in_queues(
             return reply;
         }
     }
+}
+
+/// Ends a wait in which no attempt has found the keys empty. Strong keys get a last attempt, because a replaced seat
+/// may have queued the client although they have elements.
+async fn time_out(
+    sub: &mut Subrequests<'_>,
+    awaited: &Awaited,
+    deadline: Option<Instant>,
+    argv: Argv<'_>,
+) -> Vec<u8> {
+    let policies = sub.worker.node.keyspace.policies.load_full();
+    let is_strong = awaited.keys.iter().any(|key| policies.is_strong(key));
+    // CLIENT UNBLOCK ends a wait before its deadline, and must take no element.
+    if is_strong && !is_alone(sub) && deadline.is_some_and(|at| at <= sub.now()) {
+        let reply = attempt(sub, argv).await;
+        if !is_null(&reply) && ErrorCode::of_reply(&reply) != Some(ErrorCode::WrongType) {
+            return reply;
+        }
+    }
+    give_up(sub, &Woken::TimedOut)
 }
 
 /// The reply to a wait that has ended without a result.

@@ -5,7 +5,9 @@
 
 use std::time::Instant;
 
-use super::{Found, RENEW_INTERVAL, Subrequests, With, Woken, attempt, enter, give_up, is_null};
+use super::{
+    Found, RENEW_INTERVAL, Subrequests, With, Woken, attempt, enter, give_up, is_null, time_out,
+};
 use crate::commands::blocking::{Awaited, claim_interval, consumer_group};
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Value};
 
@@ -31,11 +33,12 @@ pub(super) async fn run(
         *id = first_id(&entries).unwrap_or(b"0").into();
     }
     let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
-    let (mut is_first, mut was_wrong_type) = (true, false);
+    let (mut is_first, mut was_wrong_type, mut was_empty) = (true, false, false);
     loop {
         let found = enter(sub, awaited, group).await;
         let reply = attempt(sub, words.argv()).await;
         let code = ErrorCode::of_reply(&reply);
+        was_empty |= is_null(&reply);
         // The stream that the client found may have been replaced just before the attempt, so it looks once more.
         was_wrong_type = !was_wrong_type
             && is_plain
@@ -62,6 +65,9 @@ pub(super) async fn run(
         {
             Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
             Woken::Due => {}
+            Woken::TimedOut if !was_empty => {
+                return time_out(sub, awaited, deadline, words.argv()).await;
+            }
             ended => return give_up(sub, &ended),
         }
     }
