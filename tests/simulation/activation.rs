@@ -203,6 +203,7 @@ fn the_activation_outlives_each_node() {
             cluster.wait_ms(NOTICED_MS).await;
             let reason = format!("STRONG is pending: n{victim} does not answer");
             expect(&cluster, other, &[(GET, "pending"), (SET, &reason)]).await;
+            expect(&cluster, other, &[("RING DOCTOR", "strong-pending")]).await;
             cluster.wipe(victim);
             cluster.start(victim);
             until(&cluster, victim, GET, ACTIVE).await;
@@ -305,6 +306,30 @@ fn a_policy_from_the_file_binds_every_node_that_joins() {
             "-ERR STRONG needs the disk engine, but n4 uses the memory engine",
         )
         .await;
+    });
+    override_settings(None);
+}
+
+#[test]
+fn the_doctor_reports_a_policy_that_only_a_joining_node_has() {
+    override_settings(Some(|config| {
+        if config.node.name == "n2" {
+            let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+            std::fs::write(&file, "[policy.'s:']\nconflict = 'strong'\n").unwrap();
+            let loaded = load(Some(file.path()), std::iter::empty(), &[]).unwrap();
+            config.policies = loaded.config.policies;
+        }
+    }));
+    script(3, |cluster| async move {
+        cluster.wait_ms(NOTICED_MS).await;
+        let cases = [
+            (GET, "(nil)"),
+            ("RING DOCTOR", "strong-ignored"),
+            (SET, "OK"),
+        ];
+        expect(&cluster, 2, &cases).await;
+        let findings = cluster.ask(2, "RING DOCTOR").await;
+        assert!(!findings.contains("strong-"), "{findings}");
     });
     override_settings(None);
 }

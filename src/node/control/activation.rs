@@ -88,6 +88,13 @@ impl Activation {
         self.is_pending.load(Ordering::Acquire)
     }
 
+    /// The strong prefixes that are not active yet.
+    pub(crate) fn pending(&self) -> Vec<Box<[u8]>> {
+        let all = self.by_prefix.lock();
+        let pending = all.iter().filter(|(_, status)| !status.is_active);
+        pending.map(|(prefix, _)| Box::from(&**prefix)).collect()
+    }
+
     /// Whether the facts have a strong policy for exactly this prefix.
     pub(crate) fn is_known(&self, prefix: &[u8]) -> bool {
         self.by_prefix.lock().contains_key(prefix)

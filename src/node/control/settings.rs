@@ -197,6 +197,19 @@ impl Node {
         Ok(())
     }
 
+    /// The strong prefixes in this node's file for which the cluster has never had a policy.
+    pub(crate) fn ignored_strong_prefixes(&self) -> Vec<String> {
+        if !self.facts.compared.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        let (config, ever) = (self.config.load(), self.facts.policies.lock());
+        let strong = config.policies.iter().filter(|it| it.strong);
+        strong
+            .filter(|it| !ever.contains([POLICY, it.prefix.as_bytes()].concat().as_slice()))
+            .map(|it| it.prefix.clone())
+            .collect()
+    }
+
     /// Queues a prefix's new policy, or its removal.
     pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
         self.say_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
@@ -255,6 +268,12 @@ impl Node {
         *self.facts.policies.lock() = ever;
         if has_settings(facts) && !self.facts.compared.swap(true, Ordering::AcqRel) {
             warn_of_differences(&before, &config, &policies);
+            for prefix in self.ignored_strong_prefixes() {
+                tracing::error!(
+                    "policy {prefix:?}: the file's STRONG policy is not in effect. Run POLICY SET {prefix:?} STRONG \
+                     or remove the section, or this node will refuse to restart"
+                );
+            }
         }
         // Eviction is off while a strong policy exists.
         let concerns_strong = policies.has_strong() || !self.facts.activation.versions().is_empty();

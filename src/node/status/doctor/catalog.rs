@@ -58,6 +58,10 @@ catalog! {
         node without keys only needs a restart. To keep them apart, remove the seed.";
     INTENTS: Warning "intents-pending", "Start the nodes that are down, or repair the network. The transactions then \
         finish by themselves. If a node will never return, run `dynamo admin lost NODE`.";
+    STRONG_PENDING: Warning "strong-pending", "Repeat POLICY SET: it waits, or names the member that holds up the \
+        activation. Start the nodes that are down, or declare them lost.";
+    STRONG_IGNORED: Warning "strong-ignored", "Run POLICY SET PREFIX STRONG, or remove the section from the file of \
+        {}. Until then, that node refuses to restart.";
     SLOW_DISK: Warning "slow-disk", "Check the disk of {} (iostat, the kernel log, other users of the device), or \
         replace it. The node takes its seats back by itself.";
     SLOW_CPU: Warning "slow-cpu", "Check the CPU quota of {}, swapping, and other processes on its machine. The node \

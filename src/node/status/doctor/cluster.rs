@@ -304,6 +304,23 @@ pub(super) fn intents(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// Strong policies whose guarantee does not hold.
+pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
+    for prefix in &facts.pending_strong {
+        let prefix = Printable::new(prefix);
+        let what = format!(
+            "STRONG is pending for prefix '{prefix}', so an earlier write can still appear."
+        );
+        found.add(catalog::STRONG_PENDING, "cluster", what);
+    }
+    for prefix in &facts.ignored_strong {
+        let what = format!(
+            "The file makes prefix '{prefix}' strong, but the cluster has no policy for it."
+        );
+        found.add(catalog::STRONG_IGNORED, &facts.node, what);
+    }
+}
+
 /// Key prefixes that would gain from a hash tag.
 pub(super) fn hash_tags(facts: &Facts, found: &mut Findings) {
     let describe = |(count, prefix): &(u64, Box<[u8]>)| {

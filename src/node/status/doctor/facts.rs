@@ -47,6 +47,10 @@ pub struct Facts {
     pub second_clusters: Vec<String>,
     /// Intents that have lost their executor, and how long the oldest has waited, in milliseconds.
     pub orphaned_intents: (u64, u64),
+    /// Strong prefixes that are not active yet.
+    pub(crate) pending_strong: Vec<Box<[u8]>>,
+    /// Prefixes that are strong only in this node's file.
+    pub(crate) ignored_strong: Vec<String>,
     /// Key prefixes without a hash tag, as (number of transactions caused, prefix).
     pub(crate) untagged: Vec<(u64, Box<[u8]>)>,
     /// The current size of the hints and its limit, in bytes.
@@ -209,6 +213,8 @@ impl Facts {
                 node.transactions.stats.orphans.load(Relaxed),
                 node.transactions.stats.oldest_orphan_ms.load(Relaxed),
             ),
+            pending_strong: node.facts.activation.pending(),
+            ignored_strong: node.ignored_strong_prefixes(),
             untagged: node.stats.untagged.frequent(node.mono_ms()),
             dead: node.keyspace.sums.dead.load(Relaxed),
             hint_bytes: (hints.bytes, HintLimits::default().max_bytes),

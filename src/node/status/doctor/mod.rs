@@ -95,6 +95,7 @@ const CHECKS: &[Check] = &[
     cluster::versions,
     cluster::second_clusters,
     cluster::intents,
+    cluster::strong_policies,
     cluster::hash_tags,
 ];
 
