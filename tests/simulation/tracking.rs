@@ -31,6 +31,8 @@ fn catches<F: Future<Output = String> + 'static>(wrong: Wrong, scenario: fn(Clus
 #[test]
 fn a_healthy_cluster_invalidates_each_write_once() {
     script(5, |cluster| async move {
+        // Seats still move in a new cluster. Replicas would then report their echoes too.
+        cluster.wait_ms(5_000).await;
         let key = key(&cluster);
         let other = key_of(&cluster, |owners| owners[0] == 3);
         // The first read follows CLIENT TRACKING at once, before any other node has had a tracking client.
