@@ -6,7 +6,7 @@ use super::number::Number;
 use super::{Counts, Increment, Receipts, Seen, Versions, added_up, noted, winner};
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::{Hlc, WallMs};
-use crate::version::{ActorTable, Floor, History, Mint};
+use crate::version::{ActorTable, Dot, Floor, History, Mint};
 
 impl Cell {
     /// Whether any version has counter state.
@@ -133,29 +133,52 @@ impl Record {
         cell.versions.sort_by_key(|version| version.dot);
     }
 
-    /// Removes the values that lose under `lww`, unless the sum depends on their notes. The caller must then write the
-    /// record under a new dot.
+    /// Removes the values that lose under `lww`. The sum depends on their notes, so those move to the run `by`, which
+    /// must not yet have reached the commit log or another node.
     ///
     /// Several nodes can do this concurrently. If each stored its sum as a value instead, only one sum would count,
     /// while the notes of all would hide increments.
-    pub(crate) fn drop_shadowed(&mut self, actors: &ActorTable) {
-        self.drop_losers(actors, |_, _| true);
+    pub(crate) fn drop_shadowed(&mut self, by: Dot, actors: &ActorTable) {
+        let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) else {
+            return;
+        };
+        let values = cell.versions.iter().filter(|it| it.counts.run.is_none());
+        let Some(shown) = winner(values, actors).cloned() else {
+            return;
+        };
+        let loses = |it: &Version| it.counts.run.is_none() && it.dot != shown.dot;
+        let mut sources: Versions = cell
+            .versions
+            .iter()
+            .filter(|it| loses(it))
+            .cloned()
+            .collect();
+        cell.versions.retain(|it| !loses(&*it));
+        // The copies that concurrent EXPIREs leave have the winner's notes.
+        sources.retain(|it| it.counts.seen != shown.counts.seen);
+        if !sources.is_empty()
+            && let Some(run) = cell.versions.iter_mut().find(|it| it.dot == by)
+        {
+            // The run continues. It keeps its entries, and gets no note on its present state.
+            let mut own = run.clone();
+            own.counts.run = None;
+            sources.push(own);
+            run.counts.seen = noted(Kind::String, &sources, &History::default(), by, Floor::NONE);
+        }
     }
 
-    /// Like [`Self::drop_shadowed`], but only for the copies of the winner that concurrent EXPIREs have left.
+    /// Removes the copies of the winner that concurrent EXPIREs have left, unless the sum depends on their notes. The
+    /// caller must write the record under a new dot.
     pub(crate) fn drop_retimed_copies(&mut self, actors: &ActorTable) {
-        self.drop_losers(actors, |loser, shown| {
-            let has_expired = loser.value.is_none() && loser.expiry.is_some();
-            loser.stamp == shown.stamp && (has_expired || loser.value == shown.value)
-        });
-    }
-
-    fn drop_losers(&mut self, actors: &ActorTable, is_meant: impl Fn(&Version, &Version) -> bool) {
         let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) else {
             return;
         };
         let Some(shown) = cell.winner(actors).cloned() else {
             return;
+        };
+        let is_copy = |loser: &Version| {
+            let has_expired = loser.value.is_none() && loser.expiry.is_some();
+            loser.stamp == shown.stamp && (has_expired || loser.value == shown.value)
         };
         let run_of = |seen: &Seen| {
             (seen.receipt().is_none() && !seen.is_mark()).then_some((seen.dot.actor, seen.began))
@@ -169,7 +192,7 @@ impl Record {
         cell.versions.retain(|version| {
             version.dot == shown.dot
                 || version.counts.run.is_some()
-                || !is_meant(&*version, &shown)
+                || !is_copy(&*version)
                 || !version.counts.seen.iter().all(is_redundant)
         });
     }

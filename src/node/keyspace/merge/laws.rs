@@ -173,6 +173,7 @@ const INCR: u8 = 4;
 const ADD: u8 = 9;
 const PUSH: u8 = 13;
 const POP: u8 = 15;
+const EXPIRE: u8 = 16;
 const FLUSH: u8 = 17;
 const HEAR: u8 = 18;
 
@@ -396,4 +397,99 @@ fn a_deleted_counter_is_collected_once_all_nodes_have_seen_the_delete() {
         forget(node);
         assert_eq!(held(node), [""; 0]);
     }
+}
+
+/// Three nodes that write one counter, and exchange their writes only when told to.
+struct Sides(Vec<Fixture>);
+
+impl Sides {
+    fn new() -> Self {
+        Self((1..=3).map(owner).collect())
+    }
+
+    /// SET writes 100.
+    fn run(&mut self, at: usize, writes: &[u8]) {
+        for what in writes {
+            self.0.iter_mut().for_each(|node| node.now.0 += 1);
+            self.0[at]
+                .run(|l| write(l, b"n", *what, "100"))
+                .expect("writes");
+        }
+    }
+
+    fn exchange(&mut self) {
+        let said: Vec<Heard> = self.0.iter_mut().flat_map(staged).collect();
+        for node in &mut self.0 {
+            for heard in &said {
+                hear(node, heard);
+            }
+        }
+    }
+
+    /// Each node's sum and number of siblings.
+    fn read(&mut self) -> Vec<(i64, usize)> {
+        let read = |l: &mut Locked<'_>| {
+            let sum = parse_integer(l.peek(b"n").unwrap().unwrap().value).unwrap();
+            (sum, l.record(b"n").unwrap().sibling_count())
+        };
+        self.0.iter_mut().map(|node| node.run(read)).collect()
+    }
+}
+
+#[test]
+fn increments_count_when_both_sides_resolve_the_same_siblings() {
+    for (conflict, before) in [(EXPIRE, 3), (SET, 100), (DELETE, 0)] {
+        let mut sides = Sides::new();
+        for at in 0..3 {
+            sides.run(at, &[INCR]);
+        }
+        sides.exchange();
+        sides.run(0, &[conflict]);
+        sides.run(1, &[conflict]);
+        sides.run(2, &[INCR]);
+        // Node 2 gets the siblings, but the others miss its increment.
+        let unsent = std::mem::take(&mut sides.0[2].stage.log);
+        sides.run(0, &[INCR]);
+        sides.exchange();
+        sides.0[2].stage.log = unsent;
+        sides.run(2, &[INCR]);
+        sides.run(1, &[INCR]);
+        sides.exchange();
+        assert_eq!(sides.read(), [(before + 4, 1); 3], "write {conflict}");
+    }
+}
+
+#[test]
+fn increments_that_only_a_losing_set_had_seen_stay_replaced() {
+    for resolver in 0..3 {
+        let mut sides = Sides::new();
+        sides.run(2, &[INCR, INCR]);
+        for heard in staged(&mut sides.0[2]) {
+            hear(&mut sides.0[0], &heard);
+        }
+        sides.run(0, &[SET]);
+        sides.run(1, &[SET]);
+        sides.run(2, &[INCR]);
+        sides.exchange();
+        assert_eq!(sides.read(), [(101, 2); 3]);
+        sides.run(resolver, &[INCR, INCR]);
+        sides.exchange();
+        assert_eq!(sides.read(), [(103, 1); 3], "node {resolver}");
+    }
+}
+
+#[test]
+fn expire_replaces_the_copies_of_its_value_but_no_other_sibling() {
+    let mut sides = Sides::new();
+    sides.run(0, &[SET]);
+    sides.run(1, &[SET]);
+    sides.exchange();
+    for at in 0..3 {
+        sides.run(at, &[EXPIRE]);
+    }
+    sides.exchange();
+    assert_eq!(sides.read(), [(100, 4); 3]);
+    sides.run(0, &[EXPIRE]);
+    sides.exchange();
+    assert_eq!(sides.read(), [(100, 2); 3]);
 }

@@ -184,28 +184,16 @@ impl Locked<'_> {
                 .filter(is_others)
                 .all(|dot| settled.covers(dot));
         let (siblings, mut begins) = (record.sibling_count(), shown.is_none());
-        if let Some(draft) = &mut self.stage.draft
-            && self
-                .keyspace
-                .merge_function(key, &record, self.now)
-                .is_some()
-        {
+        let is_merged = self
+            .keyspace
+            .merge_function(key, &record, self.now)
+            .is_some();
+        if is_merged && let Some(draft) = &mut self.stage.draft {
             // Send the seat the total. For an increment it would run the merge function, which may fail there.
             draft.replaced(self.database, key);
         }
-        // Other zones resolve the same siblings at the same time, so a local key keeps its runs.
-        let keeps_runs = siblings > 1
-            && !begins
-            && self.stage.has_local_keys()
-            && self
-                .keyspace
-                .merge_function(key, &record, self.now)
-                .is_none();
-        if keeps_runs {
-            record.drop_shadowed(&self.keyspace.actors.lock());
-        }
-        // A TTL needs a base value to attach to. Siblings are resolved, as by any read-modify-write.
-        if (begins || folds) && expiry.is_some() || siblings > 1 && !keeps_runs {
+        // A TTL needs a base value to attach to. A value also replaces siblings whose winner is not what readers see.
+        if (begins || folds) && expiry.is_some() || siblings > 1 && (begins || is_merged) {
             let mint = self.mint_for(place, key, record.history());
             let value = Payload::value(before.to_vec()).expiring(expiry);
             record.overwrite(mint, Kind::String, Bytes::new(), value);
@@ -221,6 +209,9 @@ impl Locked<'_> {
             is_unconfirmed: &|intent| self.keyspace.unconfirmed.contains(intent),
         };
         record.increment_with(mint, total, begins, (settled, receipts), &actors);
+        if siblings > 1 {
+            record.drop_shadowed(mint.dot, &actors);
+        }
         drop(actors);
         self.note_siblings(key, siblings, record.sibling_count());
         self.trim(place, &mut record, &seen);

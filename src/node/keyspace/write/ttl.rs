@@ -50,8 +50,8 @@ impl Locked<'_> {
             if !record.expire(mint, expiry, now, &self.keyspace.actors.lock()) {
                 return Ok(false);
             }
-            if self.stage.has_local_keys() {
-                // Zones that all extend a TTL would otherwise add a sibling with each round trip.
+            if record.sibling_count() > 1 {
+                // Nodes that all extend a TTL would otherwise add a sibling with each round trip.
                 record.drop_retimed_copies(&self.keyspace.actors.lock());
             }
             self.trim(place, &mut record, &seen);
