@@ -110,6 +110,34 @@ fn tracking_on(redirect: i64, options: &str) -> String {
     command.trim_end().to_owned()
 }
 
+/// A connection that is subscribed to one channel.
+pub struct Subscription(Rc<RefCell<Vec<String>>>);
+
+impl Subscription {
+    /// Subscribes to `channel` at `node`.
+    pub async fn to(node: Host, channel: &str) -> Option<Self> {
+        let stream = Stream::connect(&client_address(node)).await.ok()?;
+        let mut subscriber = Subscriber {
+            stream,
+            arrived: Vec::new(),
+        };
+        subscriber.ask(&format!("SUBSCRIBE {channel}")).await?;
+        let messages = Rc::new(RefCell::new(Vec::<String>::new()));
+        let subscription = Self(Rc::clone(&messages));
+        tokio::task::spawn_local(async move {
+            while let Some(Reply::Array(message)) = subscriber.next().await {
+                messages.borrow_mut().extend(message.last().map(shown));
+            }
+        });
+        Some(subscription)
+    }
+
+    /// The messages since the last call.
+    pub fn messages(&self) -> Vec<String> {
+        self.0.take()
+    }
+}
+
 struct Subscriber {
     stream: Stream,
     arrived: Vec<u8>,

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cache, Cluster, Wrong, deployment, override_settings};
+use dynamo::sim::{Cache, Cluster, Subscription, Wrong, deployment, override_settings};
 use dynamo::types::planted::plant;
 
 const ROUND_TRIP_MS: u64 = 80;
@@ -562,5 +562,125 @@ fn a_node_that_has_lost_its_data_serves_while_the_other_zone_is_away() {
             expect(cluster, node, "QUORUM R 2; GET l:missing", "(nil)").await;
             expect(cluster, node, "QUORUM W 2; INCR l:n", count).await;
         }
+    });
+}
+
+#[test]
+fn strong_and_local_keys_of_one_partition_keep_their_guarantees_through_a_cut() {
+    // The isolated node is the partition's seat, and then another owner.
+    for rank in 0..2 {
+        sites(THREE_ZONES, async move |cluster| {
+            assert_eq!(cluster.ask(0, "POLICY SET s: STRONG").await, "OK");
+            let isolated = cluster.owners("{t}")[rank];
+            let majority = [(isolated + 1) % 3, (isolated + 2) % 3];
+            let is_over = Cell::new(false);
+            let count_locally = async |node: u8| {
+                let (mut sent, mut last) = (0_u64, 0);
+                while !is_over.get() {
+                    let reply = local(cluster, node, "INCR l:{t}").await;
+                    let count = reply.parse::<u64>().expect(&reply);
+                    assert!(count > last, "{count} after {last} at {node}");
+                    (sent, last) = (sent + 1, count);
+                    cluster.wait_ms(100).await;
+                }
+                sent
+            };
+            let count_strongly = async {
+                let mut count = 0_u64;
+                let mut increment = async |nodes: &[u8]| {
+                    for node in nodes {
+                        count += 1;
+                        let reply = cluster.ask(*node, "INCR s:{t}").await;
+                        assert_eq!(reply, count.to_string(), "at {node}, rank {rank}");
+                    }
+                };
+                increment(&[0, 1, 2]).await;
+                cluster.part(&[isolated]);
+                cluster.wait_ms(4_000).await;
+                increment(&majority).await;
+                for command in ["GET s:{t}", "INCR s:{t}"] {
+                    let reply = cluster.ask(isolated, command).await;
+                    let is_refused =
+                        reply.starts_with("-NOQUORUM") || reply.starts_with("-CLUSTERDOWN");
+                    assert!(is_refused, "{command}: {reply}");
+                }
+                cluster.heal();
+                cluster.wait_ms(4_000).await;
+                increment(&[0, 1, 2]).await;
+                is_over.set(true);
+            };
+            let sent = tokio::join!(
+                count_locally(0),
+                count_locally(1),
+                count_locally(2),
+                count_strongly
+            );
+            let sums = format!("[{}, 8]", sent.0 + sent.1 + sent.2);
+            for node in 0..3 {
+                converges(cluster, node, "MGET l:{t} s:{t}", &sums, simulated_ms()).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn a_notification_reaches_every_reachable_zone_once() {
+    const CHANNEL: &str = "__keyspace@0__:l:k";
+    sites(TWO_BY_TWO, async |cluster| {
+        assert_eq!(
+            cluster.ask(0, "CONFIG SET notify-keyspace-events KA").await,
+            "OK"
+        );
+        let mut subscriptions = Vec::new();
+        for node in 0..4 {
+            subscriptions.push(Subscription::to(node, CHANNEL).await.unwrap());
+        }
+        cluster.wait_ms(500).await;
+        let received = async |after_ms: u64| {
+            cluster.wait_ms(after_ms).await;
+            subscriptions
+                .iter()
+                .map(|it| it.messages().join(" "))
+                .collect::<Vec<_>>()
+        };
+        let exec = format!("MULTI; GET l:k; PUBLISH {CHANNEL} exec; EXEC");
+        let script = format!("EVAL return\tredis.call('PUBLISH','{CHANNEL}','script') 1 l:k");
+        for node in 0..4 {
+            // PUBLISH counts only the zone seat's subscriber.
+            for (pipeline, reply, messages) in [
+                ("SET l:k 1", "OK", "set"),
+                (
+                    "MULTI; INCR l:k; EXPIRE l:k 99; EXEC",
+                    "[2, 1]",
+                    "incrby expire",
+                ),
+                (exec.as_str(), "[2, 1]", "exec"),
+                (script.as_str(), "1", "script"),
+                ("DEL l:k", "1", "del"),
+            ] {
+                expect(cluster, node, pipeline, reply).await;
+                assert_eq!(
+                    received(2 * ROUND_TRIP_MS).await,
+                    [messages; 4],
+                    "{pipeline} at {node}"
+                );
+            }
+            expect(cluster, node, "SET l:k 1 PX 300", "OK").await;
+            assert_eq!(
+                received(2_500).await,
+                ["set expire expired"; 4],
+                "at {node}"
+            );
+        }
+        cluster.part(&[0, 2]);
+        cluster.wait_ms(3_000).await;
+        expect(cluster, 0, "SET l:k 1", "OK").await;
+        expect(cluster, 1, "APPEND l:k 1", "1").await;
+        assert_eq!(
+            received(ROUND_TRIP_MS).await,
+            ["set", "append", "set", "append"]
+        );
+        cluster.heal();
+        assert_eq!(received(5_000).await, [""; 4], "a merge is not an event");
     });
 }
