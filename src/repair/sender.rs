@@ -3,10 +3,13 @@
 //! Missed keys and partition syncs both use this. It limits the bytes in flight, because client
 //! writes share the link.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::collection_sync::send_cells;
 use super::writers::Writers;
+use crate::env::clock::sleep;
 use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
@@ -21,6 +24,9 @@ const WINDOW_BYTES: usize = 1 << 20;
 
 /// A batch of missed keys waits while a link between sites has this many bytes in flight. Many batches can be open.
 const SITE_WINDOW_BYTES: usize = 4 << 20;
+
+/// The pause before each such batch, in which the worker serves its clients.
+const SITE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The attempts to load a cold key. It can be evicted again before it is used, but rarely this
 /// often.
@@ -181,6 +187,9 @@ pub(super) async fn send_current(
 ) -> Option<(NodeIndex, Operations)> {
     let index = worker.node.view.load().index_of(to)?;
     let has_sites = worker.node.view.load().has_sites();
+    if has_sites {
+        sleep(SITE_PAUSE).await;
+    }
     if has_sites && worker.plane.borrow().unacknowledged_bytes(index) > SITE_WINDOW_BYTES {
         // Wait for the present operations only, so that client writes cannot starve the batch.
         let last = worker.stage.borrow_mut().fanout.as_mut()?.batch(index).last;
