@@ -105,6 +105,14 @@ pub(crate) enum Content {
 }
 
 impl Content {
+    /// At most how many of these bytes the effect's intent holds again. A new TTL repeats a string's whole record.
+    pub(crate) fn bytes_repeated_by(&self, effect: &Effect) -> usize {
+        match self {
+            Self::Record { bytes } if !effect.replaces() => bytes.len(),
+            _ => 0,
+        }
+    }
+
     pub(crate) fn digest(&self) -> Option<u64> {
         match self {
             Self::Digest { digest, .. } => Some(*digest),

@@ -695,6 +695,24 @@ fn an_intent_with_deltas_keeps_its_encoding() {
 }
 
 #[test]
+fn a_new_ttl_repeats_a_string_and_a_delete_does_not() {
+    let content = Content::Record {
+        bytes: vec![0; 900].into(),
+    };
+    let expire = Operation::Expire {
+        at: None,
+        is_changed: true,
+    };
+    for (operation, bytes) in [(expire, 900), (Operation::Delete, 0)] {
+        let effect = Effect {
+            operations: vec![operation],
+            ..every_operation()
+        };
+        assert_eq!(content.bytes_repeated_by(&effect), bytes);
+    }
+}
+
+#[test]
 fn the_ttl_of_a_hash_field_keeps_its_encoding() {
     let operation = Operation::ExpireField {
         name: b"f"[..].into(),

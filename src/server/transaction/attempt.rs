@@ -184,7 +184,11 @@ impl Attempt {
     async fn commit(&mut self, workspace: Workspace, effects: Vec<Effect>, plan: Plan) -> Outcome {
         let worker = Rc::clone(&self.worker);
         let keyspace = &worker.node.keyspace;
-        let extra_ms = travel_ms(effects.iter().map(Effect::bytes).sum());
+        let bytes = |effect: &Effect| {
+            let snapshot = workspace.snapshots.get(&effect.key);
+            effect.bytes() + snapshot.map_or(0, |it| it.content.bytes_repeated_by(effect))
+        };
+        let extra_ms = travel_ms(effects.iter().map(bytes).sum());
         self.terms.wait_ms = self.patience_ms + extra_ms;
         self.terms.lease_ms += extra_ms;
         let mut plan = Plan {
