@@ -154,7 +154,7 @@ impl Access {
         if matches!(client.call(&["HELLO", "3"])?, Value::Error(text) if text == PLAIN_TEXT_ERROR) {
             bail!(Failure::new(PLAIN_TEXT_ERROR));
         }
-        client.set_patience(COMMAND_TIMEOUT)?;
+        client.set_timeouts(COMMAND_TIMEOUT)?;
         Ok(client)
     }
 
@@ -225,7 +225,7 @@ pub(super) fn admin(args: &AdminArgs) -> anyhow::Result<ExitCode> {
 
 /// Prints an error for `--json`.
 pub(super) fn fail_as_json(error: String) -> anyhow::Result<ExitCode> {
-    say(&show::json(&Value::Error(error)))?;
+    print_line(&show::json(&Value::Error(error)))?;
     Ok(ExitCode::FAILURE)
 }
 
@@ -240,7 +240,7 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
     let node = Target { args, url, access };
     let report = |answer: &Value, is_degraded: bool| -> anyhow::Result<ExitCode> {
         let format = if args.json { show::json } else { show::table };
-        say(&format(answer))?;
+        print_line(&format(answer))?;
         Ok(degraded(is_degraded))
     };
     match &args.verb {
@@ -258,7 +258,7 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
             if args.json {
                 return report(&diagnosis.answer(), diagnosis.is_degraded());
             }
-            say(&diagnosis.text())?;
+            print_line(&diagnosis.text())?;
             Ok(degraded(diagnosis.is_degraded()))
         }
         Verb::Top(it) => top::top(&node, it),
@@ -314,10 +314,10 @@ fn print_with_summary(args: &AdminArgs, mut figures: Value, summary: &str) -> st
         progress::note(&text);
         return Ok(());
     }
-    say(&text)
+    print_line(&text)
 }
 
-fn say(text: &str) -> std::io::Result<()> {
+fn print_line(text: &str) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())?;
     if !text.ends_with('\n') {

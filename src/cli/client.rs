@@ -115,14 +115,14 @@ impl Client {
     pub(super) fn connect(
         address: &str,
         tls: Option<&Connector>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> anyhow::Result<Self> {
         let failed = || format!("cannot reach {address}");
         let stream = if address.starts_with('/') {
             Socket::from(UnixStream::connect(address).with_context(failed)?)
         } else {
             let found = address.to_socket_addrs().with_context(failed)?;
-            let stream = connect_to_any(found, patience).with_context(failed)?;
+            let stream = connect_to_any(found, time_limit).with_context(failed)?;
             stream.set_nodelay(true)?;
             Socket::from(stream)
         };
@@ -131,7 +131,7 @@ impl Client {
             tls: None,
             arrived: Vec::new(),
         };
-        client.set_patience(patience)?;
+        client.set_timeouts(time_limit)?;
         if let Some(tls) = tls {
             let connection = tls.handshake(&client.stream, address);
             let failed = || format!("the TLS handshake with {address} failed");
@@ -141,9 +141,9 @@ impl Client {
     }
 
     /// Sets the timeout for reads and writes.
-    pub(super) fn set_patience(&self, patience: Duration) -> std::io::Result<()> {
-        self.stream.set_read_timeout(Some(patience))?;
-        self.stream.set_write_timeout(Some(patience))
+    pub(super) fn set_timeouts(&self, time_limit: Duration) -> std::io::Result<()> {
+        self.stream.set_read_timeout(Some(time_limit))?;
+        self.stream.set_write_timeout(Some(time_limit))
     }
 
     /// Sets the timeout of reads alone.
@@ -204,8 +204,8 @@ impl Client {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
                 {
-                    let patience = self.stream.read_timeout()?.unwrap_or_default();
-                    bail!("no answer within {patience:?}: the process is hung or stopped");
+                    let time_limit = self.stream.read_timeout()?.unwrap_or_default();
+                    bail!("no answer within {time_limit:?}: the process is hung or stopped");
                 }
                 read => read.context("no answer")?,
             };

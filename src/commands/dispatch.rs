@@ -10,8 +10,8 @@ mod cold;
 mod count;
 pub(crate) mod foresee;
 mod guard;
-mod known;
 mod locking;
+mod lookup;
 mod tracked;
 mod unknown;
 
@@ -140,11 +140,11 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         argv: Argv<'_>,
         out: &mut Vec<u8>,
     ) -> Result<&'static Command, Ended> {
-        let command = match known::look_up(argv) {
+        let command = match lookup::look_up(argv) {
             Ok(command) => command,
             Err(error) => return Err(self.refuse(session, None, &error, out)),
         };
-        if let Err(mut error) = known::check(session, command, argv) {
+        if let Err(mut error) = lookup::check(session, command, argv) {
             if transaction::is_exec(command) {
                 error = transaction::abort(session, &error);
             }

@@ -1,11 +1,11 @@
 //! Runs a multi-node command on copies of its keys, in a temporary keyspace with one partition. The caller then writes
 //! the changes back and sends the reply.
 
-mod again;
 pub(crate) mod replaced;
+mod restart;
 
-pub use again::Again;
 pub use replaced::{replaced, stand_in};
+pub use restart::Again;
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -158,8 +158,8 @@ impl Scratch {
         keyspace.adopt_policies(real);
         let mut stage = Stage::unlogged();
         let now = node.clock.wall();
-        let before = fill(&keyspace, now, &mut stage, (held, again.chance))?;
-        stage.sampler = Sampler::seeded(again.chance);
+        let before = fill(&keyspace, now, &mut stage, (held, again.random_seed))?;
+        stage.sampler = Sampler::seeded(again.random_seed);
         let mut reply = Vec::new();
         let mut keys = Locked::new(&keyspace, session.database, now, &mut stage);
         keys.lock_all();
@@ -184,7 +184,7 @@ impl Scratch {
             return Ok(None);
         }
         drop(context);
-        let then = (held, &*before, again.chance);
+        let then = (held, &*before, again.random_seed);
         Ok(Some(Made {
             reply,
             touched: changed(&keyspace, now, &mut stage, then, command.is(Trait::Unites)),

@@ -89,15 +89,15 @@ impl Bench {
     /// Merges each node's new writes into the other.
     pub(super) fn meet([a, b]: &mut [Self; 2]) {
         let (from_a, from_b) = (a.stage.log.clone(), b.stage.log.clone());
-        b.take_in(&from_a, a);
-        a.take_in(&from_b, b);
+        b.merge_log(&from_a, a);
+        a.merge_log(&from_b, b);
         for bench in [a, b] {
             bench.stage.log.clear();
         }
     }
 
     /// Merges the log entries that `from` has written.
-    pub(super) fn take_in(&mut self, log: &[u8], from: &Self) {
+    pub(super) fn merge_log(&mut self, log: &[u8], from: &Self) {
         let keyspace = &self.node.keyspace;
         let theirs = from.node.keyspace.actors.lock().clone();
         let actors: Vec<ActorIndex> = (0..)

@@ -3,8 +3,8 @@
 mod buffers;
 mod data;
 mod logging;
+mod node_and_client;
 mod ports;
-mod reach;
 mod tls;
 
 use super::settings::Setting;
@@ -27,7 +27,7 @@ const PLAIN: Setting = Setting {
 };
 
 const PARTS: &[&[Setting]] = &[
-    reach::ROWS,
+    node_and_client::ROWS,
     buffers::ROWS,
     ports::ROWS,
     tls::ROWS,

@@ -216,7 +216,7 @@ impl Control {
         });
         let said = changes
             .iter()
-            .map(|(node, change)| self.said(*node, change))
+            .map(|(node, change)| self.describe_change(*node, change))
             .chain(copies);
         let warnings = next
             .warnings()
@@ -278,7 +278,7 @@ impl Control {
     }
 
     /// Describes a staged change for the operator.
-    fn said(&self, node: NodeId, change: &Staged) -> String {
+    fn describe_change(&self, node: NodeId, change: &Staged) -> String {
         let name = self.name(node);
         match change {
             Staged::Join => format!("{name} joins"),
@@ -374,7 +374,7 @@ impl Control {
         let heard = self.node.others.of(node).heard;
         let ago = self.node.mono_ms().saturating_sub(heard.0);
         let link = self.links.get(&node);
-        let answers = ago < ANSWERS_MS && link.is_some_and(Outgoing::stands);
+        let answers = ago < ANSWERS_MS && link.is_some_and(Outgoing::is_connected);
         if node == self.node.id || answers || self.up.contains(&node) {
             return Err(format!(
                 "ERR {name} is reachable; remove a running member with RING STAGE LEAVE"

@@ -48,9 +48,9 @@ impl Control {
     }
 
     /// Tells the seat state machine which partitions lack data on this node.
-    pub(super) fn tell_wholeness(&mut self) {
+    pub(super) fn report_rebuild_state(&mut self) {
         let wholeness = &self.node.wholeness;
-        self.wholeness_told = wholeness.changes();
+        self.reported_rebuild_version = wholeness.changes();
         let ids = self.node.keyspace.partition_ids();
         let lacking: Partitions = ids.filter(|id| wholeness.lacks(*id)).collect();
         let is_rebuilt = !wholeness.is_partial() && !wholeness.may_vote();

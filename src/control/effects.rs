@@ -20,7 +20,7 @@ use crate::protocol::seat::Input as SeatInput;
 use crate::types::{Hlc, MonoMs, NodeId, hex};
 
 /// The interval between attempts to save the state after a failure.
-const KEEP_AGAIN_MS: u64 = 1_000;
+const SAVE_RETRY_MS: u64 = 1_000;
 
 impl Control {
     pub(super) fn gossip(&mut self, input: GossipInput) {
@@ -53,7 +53,7 @@ impl Control {
         for effect in effects {
             match effect {
                 GossipEffect::LivedSince(_) | GossipEffect::Persist(_) => {}
-                GossipEffect::Send { to, .. } if self.memory.lags() => self.tell_refusal(to),
+                GossipEffect::Send { to, .. } if self.memory.lags() => self.send_write_refusal(to),
                 GossipEffect::SendSeed { .. } if self.memory.lags() => {}
                 GossipEffect::Send { to, message } => {
                     self.node.stats.peers.gossip_messages.fetch_add(1, Relaxed);
@@ -61,7 +61,12 @@ impl Control {
                 }
                 GossipEffect::SendSeed { address, message } => {
                     let body = gossip_bytes(&message);
-                    super::seed_gossip::tell_seed(&self.node, address, body, self.events.clone());
+                    super::seed_gossip::gossip_with_seed(
+                        &self.node,
+                        address,
+                        body,
+                        self.events.clone(),
+                    );
                 }
                 GossipEffect::MembersChanged(_) => members = true,
                 GossipEffect::FactsChanged(names) => {
@@ -283,12 +288,12 @@ impl Control {
             _ => {}
         }
         self.node.facts.set_unsaved(self.memory.lags());
-        self.keeps_at = MonoMs(self.now().0 + KEEP_AGAIN_MS);
+        self.save_retry_at = MonoMs(self.now().0 + SAVE_RETRY_MS);
     }
 
     /// Retries a failed save.
     pub(super) fn retry_failed_save(&mut self) {
-        if self.memory.lags() && self.now() >= self.keeps_at {
+        if self.memory.lags() && self.now() >= self.save_retry_at {
             self.persist();
         }
     }

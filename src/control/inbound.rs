@@ -2,7 +2,7 @@
 
 use tokio::sync::mpsc;
 
-use super::{Control, IDLE_PULSE};
+use super::{Control, IDLE_HEARTBEAT_POLL};
 use crate::membership::{DetectorInput, Input as GossipInput, Message};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
@@ -24,7 +24,7 @@ impl Control {
     ) {
         // A probe answer usually arrives on this node's own connection, so it offers no new return path.
         if kind != FrameKind::PROBE_ANSWER {
-            self.backs.insert(from, back.clone());
+            self.return_paths.insert(from, back.clone());
         }
         match kind {
             FrameKind::GOSSIP => match Message::decode(body) {
@@ -76,7 +76,7 @@ impl Control {
             if asked != told.0 && asked > heard {
                 // The wait for a reply began with the request, up to one polling interval ago.
                 let age_ms = self.node.mono_us().saturating_sub(asked) / 1_000;
-                let age_ms = age_ms.min(IDLE_PULSE.as_millis() as u64);
+                let age_ms = age_ms.min(IDLE_HEARTBEAT_POLL.as_millis() as u64);
                 let at = MonoMs(self.now().0.saturating_sub(age_ms));
                 self.detect_at(at, DetectorInput::Asked(known.id));
             }

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::policy_checks::restart_problem;
 use super::rebalance::ring_member;
-use super::seeds::{Seeds, Told};
-use super::state_file::{Memory, MemoryError};
+use super::seeds::{SeedAnswer, Seeds};
+use super::state_file::{Memory, StateFileError};
 use crate::config::{Config, Engine, quorum_problems};
 use crate::env::clock::sleep;
 use crate::env::{Clock, rng, service};
@@ -29,7 +29,7 @@ pub(crate) enum JoinError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
-    Memory(#[from] MemoryError),
+    Memory(#[from] StateFileError),
     #[error("{0}")]
     Refused(String),
 }
@@ -65,7 +65,7 @@ pub(crate) async fn enter(
     let me = entry(config, id);
     let hlc = Hlc::from_wall(clock.wall());
     let remembered = match &known {
-        Some(known) => memory_of(config, known, &me, hlc)?,
+        Some(known) => load_cluster_state(config, known, &me, hlc)?,
         None => None,
     };
     let saved = saved(known.as_ref(), remembered.as_ref(), id);
@@ -122,7 +122,7 @@ pub(crate) async fn enter(
                 let (from, answer) = (told.from, told.answer);
                 Input::SeedAnswered { from, answer }
             }
-            None if way.seeds.have_met() => Input::SeedMet,
+            None if way.seeds.have_reached_member() => Input::SeedMet,
             None => Input::Ticked,
         };
         lifecycle.step(way.now(), view, input, &mut effects);
@@ -154,7 +154,7 @@ pub(crate) fn check_identity(directory: &Path) -> Result<(), JoinError> {
 
 /// Loads the cluster state of a node with an identity. Without a layout or seeds, the node forms a one-node cluster:
 /// its data predates layouts, or its state file was lost.
-fn memory_of(
+fn load_cluster_state(
     config: &Config,
     known: &Identity,
     me: &MemberEntry,
@@ -272,7 +272,7 @@ impl JoinDriver<'_> {
     }
 
     /// Waits for the next answer from a seed, at most until `until`.
-    async fn answer(&mut self, until: MonoMs) -> Option<Told> {
+    async fn answer(&mut self, until: MonoMs) -> Option<SeedAnswer> {
         let wait = Duration::from_millis(until.0.saturating_sub(self.now().0));
         tokio::select! {
             biased;

@@ -19,7 +19,7 @@ use crate::peer::{
     encode_extended, parse,
 };
 use crate::types::{MonoMs, NodeId};
-use crate::worker::net::fault_injection::{not_heard, not_sent, until_sent};
+use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
 pub(crate) use crate::worker::net::path::local_of;
 use crate::worker::net::path::{self, Dialled};
 use crate::worker::net::reconnect;
@@ -29,7 +29,7 @@ const QUEUE: usize = 256;
 
 /// Probes are still answered while the control task is blocked on the disk for up to this long. After that, peers
 /// should treat the node as down.
-pub(super) const AT_WORK_US: u64 = 2_000_000;
+pub(super) const BLOCKED_MAX_US: u64 = 2_000_000;
 
 /// Frame extension: the sender's wall clock, in milliseconds (8 bytes).
 const CLOCK: u64 = 2;
@@ -55,7 +55,7 @@ pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
 pub(super) struct Outgoing {
     pub(super) address: String,
     frames: mpsc::Sender<Vec<u8>>,
-    stands: Arc<AtomicBool>,
+    is_connected: Arc<AtomicBool>,
     tasks: [tokio::task::JoinHandle<()>; 2],
 }
 
@@ -72,24 +72,24 @@ impl Outgoing {
         events: mpsc::Sender<Event>,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let stands = Arc::new(AtomicBool::new(false));
+        let is_connected = Arc::new(AtomicBool::new(false));
         let paths = relay::choose_paths(
             Arc::clone(node),
             member.id,
-            Arc::clone(&stands),
+            Arc::clone(&is_connected),
             events.clone(),
         );
-        let run = talk(
+        let run = maintain_connection(
             Arc::clone(node),
             (member.id, member.peer_address.clone()),
-            Arc::clone(&stands),
+            Arc::clone(&is_connected),
             receiver,
             events,
         );
         Self {
             address: member.peer_address.clone(),
             frames: sender,
-            stands,
+            is_connected,
             tasks: [
                 task::local("control link", run),
                 task::local("paths", paths),
@@ -98,8 +98,8 @@ impl Outgoing {
     }
 
     /// Whether the connection is open.
-    pub(super) fn stands(&self) -> bool {
-        self.stands.load(Ordering::Relaxed)
+    pub(super) fn is_connected(&self) -> bool {
+        self.is_connected.load(Ordering::Relaxed)
     }
 
     pub(super) fn send(&self, frame: Vec<u8>) {
@@ -110,10 +110,10 @@ impl Outgoing {
 
 /// Keeps a connection to one member open: dials it, sends the queued `frames`, and redials after a failure or a change
 /// of path (direct or relayed).
-async fn talk(
+async fn maintain_connection(
     node: Arc<Node>,
     (to, address): (NodeId, String),
-    stands: Arc<AtomicBool>,
+    is_connected: Arc<AtomicBool>,
     mut frames: mpsc::Receiver<Vec<u8>>,
     events: mpsc::Sender<Event>,
 ) {
@@ -138,20 +138,20 @@ async fn talk(
                 path,
             }) if established.peer == to => {
                 backoff.connected(elapsed());
-                let _ = events.send(Event::Lives(to, established.actor)).await;
+                let _ = events.send(Event::Incarnation(to, established.actor)).await;
                 let _ = events.send(Event::Connected(to)).await;
-                stands.store(true, Ordering::Relaxed);
+                is_connected.store(true, Ordering::Relaxed);
                 node.others.dialled(to, None);
                 tokio::select! {
                     biased;
                     () = exchange(&node, to, stream, &mut frames, &events) => {}
-                    () = not_sent(&node, to) => {}
+                    () = until_send_cut(&node, to) => {}
                     next = path::successor(&node, (to, path), (Class::Control, 0)) => {
                         successor = Some(next);
                         continue;
                     }
                 }
-                stands.store(false, Ordering::Relaxed);
+                is_connected.store(false, Ordering::Relaxed);
                 let _ = events.send(Event::Unlinked(to)).await;
             }
             Ok(_) => {
@@ -226,8 +226,8 @@ pub(crate) async fn accepted(
 ) {
     if established.peer_belongs {
         // Report the peer's incarnation before any of its frames.
-        let lives = Event::Lives(established.peer, established.actor);
-        let _ = events.send(lives).await;
+        let incarnation = Event::Incarnation(established.peer, established.actor);
+        let _ = events.send(incarnation).await;
     }
     let (back, mut backwards) = mpsc::channel::<Vec<u8>>(QUEUE);
     let mut bytes = Vec::new();
@@ -241,7 +241,7 @@ pub(crate) async fn accepted(
                     return;
                 }
             }
-            () = not_heard(&node, established.peer) => return,
+            () = until_receive_cut(&node, established.peer) => return,
             read = stream.read_buf(&mut bytes) => match read {
                 Ok(0) | Err(_) => return,
                 Ok(_) => {
@@ -257,10 +257,10 @@ pub(crate) async fn accepted(
 
 /// Whether the control task ran recently and the disk accepts writes. If the disk stalls, writes for this node pile up
 /// at their senders.
-fn is_at_work(node: &Node) -> bool {
+fn is_responsive(node: &Node) -> bool {
     let (_, last_us) = node.pulses.of(NodeIndex::ME);
     let now_us = node.mono_us();
-    now_us.saturating_sub(last_us) < AT_WORK_US && !node.stats.waits_for_disk(now_us)
+    now_us.saturating_sub(last_us) < BLOCKED_MAX_US && !node.stats.waits_for_disk(now_us)
 }
 
 /// Handles and removes the complete frames in `bytes`. `belongs` says whether the peer named a cluster in its
@@ -296,7 +296,7 @@ async fn heard(
             if !node.observe(frame.header.hlc) {
                 return false;
             }
-            if kind == FrameKind::PROBE && is_at_work(node) {
+            if kind == FrameKind::PROBE && is_responsive(node) {
                 // The answer depends on no state, so send it at once. If the queue is full, the peer is not reading.
                 let echo = frame.body.get(..probes::TIME_BYTES).unwrap_or_default();
                 let _ = back.try_send(framed(node, FrameKind::PROBE_ANSWER, echo));

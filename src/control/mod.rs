@@ -52,7 +52,7 @@ pub(crate) use join::{JoinError, Joined, check_identity, enter};
 pub(crate) use links::{accepted, local_of};
 pub(crate) use state_file::Memory;
 
-use self::links::{AT_WORK_US, Outgoing};
+use self::links::{BLOCKED_MAX_US, Outgoing};
 use crate::control::routing_table::Indexes;
 use crate::control::seat::effects::Seating;
 use crate::control::seat::zone::ZoneSeating;
@@ -76,13 +76,13 @@ use rebalance::Layouts;
 const EVENTS: usize = 1024;
 
 /// How often heartbeats are polled during traffic.
-const PULSE: Duration = Duration::from_millis(20);
+const HEARTBEAT_POLL: Duration = Duration::from_millis(20);
 
 /// How often they are polled while idle. The first request can go unnoticed for this long.
-const IDLE_PULSE: Duration = Duration::from_millis(100);
+const IDLE_HEARTBEAT_POLL: Duration = Duration::from_millis(100);
 
 /// A longer sleep counts as a stall, because peers mark a node down after about this time.
-const ASLEEP_US: u64 = 400_000;
+const STALL_US: u64 = 400_000;
 
 /// The control task's state machines and connections.
 pub(crate) struct Control {
@@ -116,11 +116,11 @@ pub(crate) struct Control {
     unlinked: BTreeSet<NodeId>,
     /// Return paths on incoming connections. They are used while the peer is not a known member, or the outgoing
     /// connection is down.
-    backs: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
+    return_paths: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
     /// The cluster state as saved on disk.
     memory: Memory,
     /// When to retry a failed save of the cluster state.
-    keeps_at: MonoMs,
+    save_retry_at: MonoMs,
     events: mpsc::Sender<Event>,
     seating: Seating,
     /// The seats of this node's zone, once `WRITES LOCAL` is in use.
@@ -130,15 +130,15 @@ pub(crate) struct Control {
     /// The W last passed to the seat state machine.
     quorum_of_seats: u8,
     /// The version of the rebuild state last passed to the seat state machine.
-    wholeness_told: u64,
+    reported_rebuild_version: u64,
     /// Whether the cache is still warming. `None` before the first check.
     warms: Option<bool>,
     /// The last incarnation seen of each member.
-    lives: BTreeMap<NodeId, Actor>,
+    incarnations: BTreeMap<NodeId, Actor>,
     workers: Vec<mpsc::Sender<WorkerMessage>>,
     /// Each peer's request and response times as last reported to the failure detector, in microseconds.
     told: BTreeMap<NodeId, (u64, u64)>,
-    /// Poll at the [`PULSE`] rate until this time.
+    /// Poll at the [`HEARTBEAT_POLL`] rate until this time.
     busy_until: MonoMs,
     /// The earliest time at which `skip_unseen_timestamps` may skip again.
     skips_from: MonoMs,
@@ -205,9 +205,9 @@ impl Control {
             up: BTreeSet::new(),
             links: BTreeMap::new(),
             unlinked: BTreeSet::new(),
-            backs: BTreeMap::new(),
+            return_paths: BTreeMap::new(),
             memory,
-            keeps_at: MonoMs(0),
+            save_retry_at: MonoMs(0),
             events: sender,
             told: BTreeMap::new(),
             busy_until: MonoMs(0),
@@ -216,13 +216,13 @@ impl Control {
             zone: None,
             auto_join: config.cluster.auto_join,
             quorum_of_seats: 0,
-            wholeness_told: 0,
-            lives: BTreeMap::new(),
+            reported_rebuild_version: 0,
+            incarnations: BTreeMap::new(),
             workers,
             node,
         };
         control.gossiped(effects);
-        control.take_facts(begins);
+        control.load_facts(begins);
         control.check_warming();
         control.members_changed();
         control.refresh_layouts();
@@ -250,7 +250,7 @@ impl Control {
         loop {
             // Connection tasks answer probes only while this heartbeat is recent.
             node.pulses.heard(NodeIndex::ME, node.mono_us());
-            self.renew_stall_deadline(ASLEEP_US);
+            self.renew_stall_deadline(STALL_US);
             let now = self.now();
             let due = [
                 self.gossip.deadline(),
@@ -261,7 +261,11 @@ impl Control {
             ];
             let next = due.into_iter().flatten().min();
             let is_busy = now < self.busy_until || self.layouts.is_changing();
-            let pulse = if is_busy { PULSE } else { IDLE_PULSE };
+            let pulse = if is_busy {
+                HEARTBEAT_POLL
+            } else {
+                IDLE_HEARTBEAT_POLL
+            };
             let wait = next.map_or(pulse, |at| {
                 Duration::from_millis(at.0.saturating_sub(now.0)).min(pulse)
             });
@@ -279,9 +283,9 @@ impl Control {
                 () = sleep(wait) => {}
             }
             self.woke_late(node.clock.now().saturating_duration_since(due));
-            self.renew_stall_deadline(AT_WORK_US);
+            self.renew_stall_deadline(BLOCKED_MAX_US);
             if !heard.is_empty() {
-                self.hear_all(heard.drain(..));
+                self.handle_events(heard.drain(..));
             }
             self.tick();
         }
@@ -316,7 +320,7 @@ impl Control {
         self.poll_catch_up();
         self.seats_ticked();
         for input in self.node.transfers.take_ended() {
-            self.transit(input);
+            self.step_rebalance(input);
         }
         self.serve_admin_queue();
         self.retry_failed_save();
@@ -329,7 +333,7 @@ impl Control {
 
     /// Handles a batch of events. Gossip goes last and together: it tolerates delay, and one save then covers all its
     /// messages.
-    fn hear_all(&mut self, events: impl IntoIterator<Item = Event>) {
+    fn handle_events(&mut self, events: impl IntoIterator<Item = Event>) {
         let mut gossip = Vec::new();
         for event in events {
             self.hear(event, &mut gossip);
@@ -371,9 +375,9 @@ impl Control {
                 }
                 self.detect(DetectorInput::ConnectRefused(peer));
             }
-            Event::Lives(peer, life) => self.lives(peer, life),
+            Event::Incarnation(peer, life) => self.note_incarnation(peer, life),
             Event::HandedOver(scope, ticket) => self.handed_over(scope, ticket),
-            Event::Settled(ticket) => self.transit(Input::Settled(ticket)),
+            Event::Settled(ticket) => self.step_rebalance(Input::Settled(ticket)),
         }
     }
 
@@ -382,9 +386,9 @@ impl Control {
     fn send(&self, to: NodeId, kind: FrameKind, body: &[u8]) {
         let frame = links::framed(&self.node, kind, body);
         let link = self.links.get(&to);
-        match (link, self.backs.get(&to)) {
+        match (link, self.return_paths.get(&to)) {
             (Some(link), None) => link.send(frame),
-            (Some(link), Some(_)) if link.stands() => link.send(frame),
+            (Some(link), Some(_)) if link.is_connected() => link.send(frame),
             // The frame is dropped if the queue is full, which gossip tolerates.
             (link, Some(back)) => {
                 if let (Err(mpsc::error::TrySendError::Closed(frame)), Some(link)) =

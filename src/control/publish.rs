@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::Control;
 use super::links::{Outgoing, framed};
-use super::rebalance::stand_in;
+use super::rebalance::placeholder_layout;
 use crate::control::routing_table::zone::ZoneSources;
 use crate::control::routing_table::{Quorums, Sources, view};
 use crate::membership::{
@@ -66,7 +66,7 @@ impl Control {
         self.detect(DetectorInput::PeersSet(ids.clone()));
         let is_up = |id: &NodeId| self.detector.belief(*id) != Belief::Down;
         self.up = ids.into_iter().filter(is_up).collect();
-        self.give_up_removed();
+        self.mark_removed_down();
     }
 
     /// Starts a gossip round with a peer whose member entry is from an earlier incarnation. The peer may have restarted
@@ -74,7 +74,7 @@ impl Control {
     pub(super) fn refresh_entry(&self, peer: NodeId) {
         let state = self.gossip.state();
         let announced = state.members().get(peer).map(|entry| &entry.actor);
-        if announced != self.lives.get(&peer)
+        if announced != self.incarnations.get(&peer)
             && let Some(link) = self.links.get(&peer)
         {
             let summary = Message::Summary(state.summary()).encode();
@@ -97,7 +97,7 @@ impl Control {
         let seats = self.seating.map();
         let reads = self.layouts.reads().cloned();
         let is_placed = reads.is_some();
-        let layout = reads.unwrap_or_else(|| Arc::new(stand_in(&self.node)));
+        let layout = reads.unwrap_or_else(|| Arc::new(placeholder_layout(&self.node)));
         let others = self.layouts.live().iter();
         let others: Vec<_> = others
             .filter(|other| other.id() != layout.id())

@@ -12,7 +12,7 @@ use crate::types::{MonoMs, NodeId};
 
 /// How long the node must accept writes before it reclaims its seats. A nearly full disk can change state many times a
 /// minute.
-const WRITES_FOR: Duration = Duration::from_secs(10);
+const WRITABLE_BEFORE_RECLAIM: Duration = Duration::from_secs(10);
 
 impl Control {
     /// Gossips whether this node refuses writes, if the cluster's record differs. That record may come from an earlier
@@ -24,7 +24,9 @@ impl Control {
             self.refused_at = Some(now);
         }
         let told = refuses(self.gossip.state().facts()).contains(&me);
-        let rests = |at: MonoMs| u128::from(now.0.saturating_sub(at.0)) < WRITES_FOR.as_millis();
+        let rests = |at: MonoMs| {
+            u128::from(now.0.saturating_sub(at.0)) < WRITABLE_BEFORE_RECLAIM.as_millis()
+        };
         let tells = cannot || told && self.refused_at.is_some_and(rests);
         if tells != told {
             self.set_fact(refuses_fact(me, tells));
@@ -33,7 +35,7 @@ impl Control {
 
     /// Sends a peer only the "refuses writes" setting, although it is unsaved. Peers need it most when the disk has
     /// failed, and no later incarnation depends on remembering it.
-    pub(super) fn tell_refusal(&self, to: NodeId) {
+    pub(super) fn send_write_refusal(&self, to: NodeId) {
         let (name, _) = refuses_fact(self.node.id, true);
         if let Some(fact) = self.gossip.state().item(&Key::Fact(name)) {
             let body = gossip_bytes(&Message::Items(vec![fact]));

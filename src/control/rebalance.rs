@@ -113,12 +113,12 @@ impl Control {
         let partitions = self.node.keyspace.partition_count();
         while std::mem::take(&mut self.look) {
             self.layouts.refresh(self.gossip.state(), partitions);
-            self.transit(Input::Looked);
+            self.step_rebalance(Input::Looked);
         }
     }
 
     /// Steps the rebalance state machine and executes its effects.
-    pub(super) fn transit(&mut self, input: Input) {
+    pub(super) fn step_rebalance(&mut self, input: Input) {
         let mut effects = Vec::new();
         let was_changing = self.layouts.is_changing();
         let world = World {
@@ -145,8 +145,8 @@ impl Control {
                     let purpose = Purpose::Move { ticket, gives };
                     self.send_to_first_worker(WorkerMessage::Move(purpose, partition, with));
                 }
-                Effect::Say(progress) => self.say(&progress),
-                Effect::TakeBack(read) => self.take_back(read),
+                Effect::Say(progress) => self.gossip_progress(&progress),
+                Effect::TakeBack(read) => self.roll_back(read),
             }
         }
         if was_changing && !self.layouts.is_changing() {
@@ -159,7 +159,7 @@ impl Control {
 
     /// Rolls back to layout `read`. Each of its members commits the same result. Non-members do not, because they may
     /// have missed later layouts.
-    fn take_back(&mut self, read: LayoutId) {
+    fn roll_back(&mut self, read: LayoutId) {
         let (me, kept) = (self.node.id, &self.layouts.kept);
         let read = kept.iter().find(|layout| layout.id() == read);
         let read = read.filter(|layout| layout.member(me).is_some());
@@ -175,7 +175,7 @@ impl Control {
     }
 
     /// Gossips this node's rebalance progress.
-    fn say(&mut self, progress: &Progress) {
+    fn gossip_progress(&mut self, progress: &Progress) {
         let change = Change::FactSet {
             name: fact_name(self.node.id),
             value: progress.encode(),
@@ -323,7 +323,7 @@ pub(super) fn ring_member(entry: &MemberEntry) -> Member {
 }
 
 /// A placeholder layout for a node that knows none. No request is routed by it.
-pub(super) fn stand_in(node: &Node) -> Layout {
+pub(super) fn placeholder_layout(node: &Node) -> Layout {
     let member = Member {
         id: node.id,
         zone: "".into(),

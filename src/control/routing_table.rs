@@ -238,7 +238,7 @@ impl Part {
         Self { owners, chosen }
     }
 
-    fn has_the_owners_of(&self, other: &Layout, partition: PartitionId) -> bool {
+    fn has_same_owners(&self, other: &Layout, partition: PartitionId) -> bool {
         let mut theirs = other.owners(partition);
         other.replicas() == self.owners.len() && theirs.all(|owner| self.owners.contains(&owner))
     }
@@ -272,7 +272,7 @@ fn route(
     for other in others.filter(|other| other.owners(partition).any(is_there)) {
         if !parts
             .iter()
-            .any(|part| part.has_the_owners_of(other, partition))
+            .any(|part| part.has_same_owners(other, partition))
         {
             parts.push(part(other));
         }

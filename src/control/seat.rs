@@ -145,8 +145,8 @@ impl Control {
         if self.quorum_of_seats != self.write_quorum() {
             self.layouts_changed();
         }
-        if self.wholeness_told != self.node.wholeness.changes() {
-            self.tell_wholeness();
+        if self.reported_rebuild_version != self.node.wholeness.changes() {
+            self.report_rebuild_state();
         }
     }
 
@@ -172,7 +172,7 @@ impl Control {
     pub(super) fn layouts_changed(&mut self) {
         let w = self.write_quorum();
         self.quorum_of_seats = w;
-        self.give_up_removed();
+        self.mark_removed_down();
         let live = self.layouts.live();
         if live.is_empty() {
             return self.publish();
@@ -199,13 +199,13 @@ impl Control {
         let n = live.iter().map(|layout| layout.replicas() as u8).max();
         let (live, n) = (live.iter().map(table).collect(), n.unwrap_or(1));
         self.seat(Input::LayoutsChanged { live, n, w });
-        self.tell_wholeness();
+        self.report_rebuild_state();
         self.publish();
     }
 
     /// Marks removed members as down, so that no seat waits for them. They own partitions until their layouts retire,
     /// but the failure detector no longer watches them.
-    pub(super) fn give_up_removed(&mut self) {
+    pub(super) fn mark_removed_down(&mut self) {
         let live = self.layouts.live().iter();
         let members = live.flat_map(|layout| layout.members());
         let ids = members.map(|member| member.id);
@@ -221,13 +221,13 @@ impl Control {
 
     /// Records a peer's incarnation from a handshake. A restarted peer has forgotten its promises, even if it was never
     /// marked down.
-    pub(super) fn lives(&mut self, peer: NodeId, life: Actor) {
+    pub(super) fn note_incarnation(&mut self, peer: NodeId, life: Actor) {
         if let Some(index) = self.node.view.load().index_of(peer) {
             self.node.pulses.lives(index, life, Hlc(0));
         }
         self.send_last_incarnation(peer, life);
         self.detect(DetectorInput::Contacted(peer));
-        let before = self.lives.insert(peer, life);
+        let before = self.incarnations.insert(peer, life);
         if before.is_some_and(|before| before != life) {
             self.detect(DetectorInput::Restarted(peer));
             self.seat(Input::BelievedDown(peer));

@@ -17,10 +17,15 @@ use crate::peer::{Class, FrameKind, HANDSHAKE_TIMEOUT, dial};
 use crate::types::NodeId;
 
 /// The time limit of a gossip round with a seed.
-const SEED_TALK: Duration = Duration::from_secs(2);
+const SEED_ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a gossip message to the node at a seed's address, and reads its answers on the same connection.
-pub(super) fn tell_seed(node: &Arc<Node>, seed: String, body: Bytes, events: mpsc::Sender<Event>) {
+pub(super) fn gossip_with_seed(
+    node: &Arc<Node>,
+    seed: String,
+    body: Bytes,
+    events: mpsc::Sender<Event>,
+) {
     let node = Arc::clone(node);
     let run = async move {
         if let Some((mut stream, peer)) = dial_any(&node, &seed).await
@@ -32,7 +37,7 @@ pub(super) fn tell_seed(node: &Arc<Node>, seed: String, body: Bytes, events: mps
                 let (_none, mut frames) = mpsc::channel(1);
                 tokio::select! {
                     () = exchange(&node, peer, stream, &mut frames, &events) => {}
-                    () = sleep(SEED_TALK) => {}
+                    () = sleep(SEED_ROUND_TIMEOUT) => {}
                 }
             }
         }

@@ -26,7 +26,7 @@ use crate::types::{ClusterId, Hlc, NodeId};
 const ANSWER: Duration = Duration::from_secs(1);
 
 /// What a seed has answered.
-pub(super) struct Told {
+pub(super) struct SeedAnswer {
     pub(super) from: NodeId,
     pub(super) answer: JoinAnswer,
     /// The cluster's partition count and keys.
@@ -54,7 +54,7 @@ pub(super) struct Seeds {
 enum Progress {
     /// A name has these addresses. Each is to be asked, with this entry and this identity.
     Resolved(Vec<String>, Box<(MemberEntry, Local)>),
-    Answered(Told),
+    Answered(SeedAnswer),
 }
 
 /// Why there is no answer.
@@ -78,7 +78,7 @@ impl Seeds {
     }
 
     /// Whether a cluster member was reached since the last call, even if it has not answered.
-    pub(super) fn have_met(&self) -> bool {
+    pub(super) fn have_reached_member(&self) -> bool {
         self.met.take()
     }
 
@@ -115,7 +115,7 @@ impl Seeds {
     }
 
     /// Waits for the next answer. Never completes while no request is in progress.
-    pub(super) async fn told(&mut self) -> Told {
+    pub(super) async fn told(&mut self) -> SeedAnswer {
         loop {
             let Some(asked) = self.asked.join_next().await else {
                 return std::future::pending().await;
@@ -167,7 +167,7 @@ async fn ask(
     local: &Local,
     of: Option<ClusterId>,
     met: &Cell<bool>,
-) -> Result<Told, SeedFailure> {
+) -> Result<SeedAnswer, SeedFailure> {
     let dialled = dial(address, local, Class::Control, 0, HANDSHAKE_TIMEOUT).await;
     let (stream, established) = match dialled {
         Ok(both) => both,
@@ -193,7 +193,7 @@ pub(super) async fn request_join(
     established: &Established,
     entry: MemberEntry,
     local: &Local,
-) -> Option<Told> {
+) -> Option<SeedAnswer> {
     let header = Header {
         kind: FrameKind::JOIN,
         cluster: established.cluster,
@@ -203,7 +203,7 @@ pub(super) async fn request_join(
     send(&mut stream, &header, &Message::Ask(entry).encode()).await?;
     let (header, body) = receive(&mut stream, FrameKind::JOIN_ANSWER).await?;
     let (answer, founded, items) = read_join_answer(&body)?;
-    Some(Told {
+    Some(SeedAnswer {
         from: established.peer,
         answer,
         founded,

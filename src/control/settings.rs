@@ -16,7 +16,7 @@ use crate::types::Hlc;
 impl Control {
     /// At startup, applies the saved facts. If there are none and this node has just created the cluster (`begins`),
     /// gossips the node's configuration as the first facts.
-    pub(super) fn take_facts(&mut self, begins: bool) {
+    pub(super) fn load_facts(&mut self, begins: bool) {
         self.node.facts.listen();
         if self
             .gossip
@@ -27,7 +27,7 @@ impl Control {
         {
             self.learn(Namespace::ALL);
         } else if begins {
-            self.say_facts(self.node.first_facts());
+            self.publish_facts(self.node.first_facts());
             self.activate_at_once();
         }
     }
@@ -36,7 +36,7 @@ impl Control {
     pub(super) fn facts_ticked(&mut self) {
         let (said, ticket) = self.node.facts.take();
         if !said.is_empty() {
-            self.say_facts(said);
+            self.publish_facts(said);
             if self.links.is_empty() && self.node.view.load().alone {
                 self.activate_at_once();
             }
@@ -49,12 +49,12 @@ impl Control {
         let activation = &self.node.facts.activation;
         if activation.is_pending() {
             let fact = active_fact(&activation.versions());
-            self.say_facts(vec![fact]);
+            self.publish_facts(vec![fact]);
         }
     }
 
     /// Timestamps, saves and gossips these facts.
-    pub(super) fn say_facts(&mut self, facts: Vec<Said>) {
+    pub(super) fn publish_facts(&mut self, facts: Vec<Said>) {
         let node = Arc::clone(&self.node);
         let mut hlc = Hlc::default();
         self.gossip_all(facts.into_iter().map(|(name, value)| {

@@ -27,7 +27,7 @@ const ROOM: &str = "cluster.room";
 
 /// Why the state file could not be read or written.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum MemoryError {
+pub(crate) enum StateFileError {
     #[error("{path}: {source}")]
     Io {
         path: PathBuf,
@@ -69,12 +69,12 @@ impl Memory {
     }
 
     /// Loads the state file of a directory, if it has one.
-    pub(crate) fn of(directory: &Path, node: NodeId) -> Result<Option<Self>, MemoryError> {
+    pub(crate) fn of(directory: &Path, node: NodeId) -> Result<Option<Self>, StateFileError> {
         let path = directory.join(FILE);
         let bytes = match files::read(&path) {
             Ok(Some(bytes)) => bytes,
             Ok(None) => return Ok(None),
-            Err(source) => return Err(MemoryError::Io { path, source }),
+            Err(source) => return Err(StateFileError::Io { path, source }),
         };
         match Persisted::decode(&bytes) {
             Ok(kept) if kept.node == node => Ok(Some(Self {
@@ -86,7 +86,7 @@ impl Memory {
                 #[cfg(test)]
                 times: 0,
             })),
-            _ => Err(MemoryError::Damaged(path)),
+            _ => Err(StateFileError::Damaged(path)),
         }
     }
 
@@ -141,7 +141,7 @@ impl Memory {
         &mut self,
         me: &MemberEntry,
         founds: Option<&Layout>,
-    ) -> Result<(), MemoryError> {
+    ) -> Result<(), StateFileError> {
         let mut state = self.state.clone();
         state.merge_item(Item::Member(me.clone()));
         if let Some(layout) = founds {
@@ -170,14 +170,14 @@ impl Memory {
     }
 
     /// Saves a new state.
-    pub(crate) fn keep(&mut self, state: State) -> Result<(), MemoryError> {
+    pub(crate) fn keep(&mut self, state: State) -> Result<(), StateFileError> {
         let kept = Persisted {
             cluster: self.cluster,
             node: self.node,
             state,
         };
         if let Some(path) = &self.path {
-            let io = |source| MemoryError::Io {
+            let io = |source| StateFileError::Io {
                 path: path.clone(),
                 source,
             };

@@ -108,11 +108,11 @@ fn lose(control: &mut Control, node: NodeId) {
         status: Status::Lost,
         ..known.expect("a member").clone()
     };
-    control.hear_all([told(NodeId(9), Item::Member(lost))]);
+    control.handle_events([told(NodeId(9), Item::Member(lost))]);
 }
 
 /// A gossip frame with one fact.
-fn said(by: u128, name: &'static str) -> Event {
+fn fact_frame(by: u128, name: &'static str) -> Event {
     let from = NodeId(by);
     let fact = Fact {
         stamp: (Hlc(1), from),
@@ -126,7 +126,7 @@ fn said(by: u128, name: &'static str) -> Event {
 fn a_batch_of_gossip_is_saved_once() {
     with_control(|control| {
         let before = control.memory.times;
-        control.hear_all([said(2, "a"), said(3, "b"), said(4, "c")]);
+        control.handle_events([fact_frame(2, "a"), fact_frame(3, "b"), fact_frame(4, "c")]);
         assert_eq!(control.memory.times, before + 1);
         let facts = control.memory.state().facts();
         for name in ["a", "b", "c"] {
@@ -143,11 +143,11 @@ fn gossip_from_a_third_node_updates_a_peers_incarnation() {
         let (peer, third) = (NodeId(2), NodeId(3));
         let mut entry = control.gossip.me().clone();
         (entry.id, entry.name, entry.actor) = (peer, "other".to_owned(), Actor(1));
-        control.hear_all([told(third, Item::Member(entry.clone()))]);
+        control.handle_events([told(third, Item::Member(entry.clone()))]);
         let index = control.indexes.of(peer);
         control.node.pulses.lives(index, Actor(1), Hlc(5));
         (entry.incarnation, entry.actor) = (entry.incarnation + 1, Actor(2));
-        control.hear_all([told(third, Item::Member(entry))]);
+        control.handle_events([told(third, Item::Member(entry))]);
         let minted = control.node.pulses.minted(index);
         assert_eq!(minted, Some((Actor(2), Hlc(0))));
     });
@@ -158,7 +158,7 @@ fn gossip_from_a_third_node_updates_a_peers_incarnation() {
 fn the_second_of_two_concurrent_layout_changes_is_refused() {
     with_control(|control| {
         // The first layout is in effect.
-        control.transit(Input::Settled(1));
+        control.step_rebalance(Input::Settled(1));
         let node = Arc::clone(&control.node);
         let weigh = |thousandths| {
             node.desk.ask(Request::Stage {
@@ -219,7 +219,7 @@ fn a_layout_whose_members_are_all_removed_is_rolled_back() {
                 status: Status::Member,
                 ..control.gossip.me().clone()
             };
-            control.hear_all([told(id, Item::Member(other))]);
+            control.handle_events([told(id, Item::Member(other))]);
         }
         control.claim(&others);
         control.refresh_layouts();
@@ -248,7 +248,7 @@ fn a_leaving_node_stays_while_all_new_owners_are_unreachable() {
     with_memory(
         |state| remember_two(state, Status::Member, false),
         |control| {
-            control.transit(Input::Settled(1));
+            control.step_rebalance(Input::Settled(1));
             control.leave_when_done();
             assert!(control.leaves_at.is_some() && control.non_owner_refusal().is_some());
             lose(control, OTHER);
@@ -275,7 +275,7 @@ fn a_node_that_cannot_save_state_still_announces_that_it_refuses_writes() {
         assert!(control.memory.lags());
         let (back, mut heard) = mpsc::channel(8);
         // This summary would normally start a full gossip round.
-        control.hear_all([Event::Frame {
+        control.handle_events([Event::Frame {
             from: peer,
             kind: FrameKind::GOSSIP,
             body: Message::Summary(0).encode(),
@@ -297,7 +297,7 @@ fn a_writable_node_clears_a_stale_refusal() {
         let me = control.node.id;
         let (name, value) = refuses_fact(me, true);
         let stamp = (Hlc(1), me);
-        control.hear_all([told(NodeId(2), Item::Fact(name, Fact { stamp, value }))]);
+        control.handle_events([told(NodeId(2), Item::Fact(name, Fact { stamp, value }))]);
         assert!(refuses(control.gossip.state().facts()).contains(&me));
         control.check_read_only();
         assert!(refuses(control.gossip.state().facts()).is_empty());
@@ -314,7 +314,7 @@ fn a_node_outside_the_layout_refers_commits_to_an_owner() {
         let newest = control.layouts.newest().expect("it has founded one");
         let next = claim(newest, &[ring_member(&owner)], 1).expect("one member owns all");
         let (from, layout) = (owner.id, Item::Layout(to_gossip_layout(&next)));
-        control.hear_all([told(from, Item::Member(owner)), told(from, layout)]);
+        control.handle_events([told(from, Item::Member(owner)), told(from, layout)]);
         control.refresh_layouts();
         let why = control.non_owner_refusal().expect("the other one owns all");
         assert!(why.contains("send COMMIT to other at "), "{why}");
@@ -331,8 +331,8 @@ fn announce(control: &mut Control, incarnation: u64, later_fields: Bytes) {
         later_fields,
         ..control.gossip.me().clone()
     };
-    control.hear_all([told(OTHER, Item::Member(entry))]);
-    control.hear_all([Event::Refused(OTHER)]);
+    control.handle_events([told(OTHER, Item::Member(entry))]);
+    control.handle_events([Event::Refused(OTHER)]);
 }
 
 #[test]

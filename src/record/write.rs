@@ -149,7 +149,7 @@ impl Record {
         let value = self.version(shown).filter(|v| v.counts.run.is_none());
         let Some(mut version) = value.cloned() else {
             if let Some(cell) = self.cells.iter_mut().find(|c| c.kind == Kind::String) {
-                cell.insert(Self::ground(mint, expiry));
+                cell.insert(Self::zero_base(mint, expiry));
             }
             return true;
         };

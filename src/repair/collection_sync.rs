@@ -47,7 +47,7 @@ pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) 
                 let mut body = Vec::new();
                 let of = (key.database, &*key.key);
                 encode_question(of, question, &actors, &mut body);
-                let reply = worker.ask_inner(to, &[rpc::CELLS, &body]).await?;
+                let reply = worker.call_rpc(to, &[rpc::CELLS, &body]).await?;
                 bytes += body.len() + reply.len();
                 let mut intern = |actor: Actor| node.intern_actor(actor).ok();
                 answer = Some(decode_answer(&reply, &mut intern).ok()?);

@@ -67,7 +67,7 @@ impl Exchanger {
         let held = rpc::summaries(node, ids());
         let reply = self
             .worker
-            .ask_inner(with, &[rpc::FLOORS, &wanted, &held])
+            .call_rpc(with, &[rpc::FLOORS, &wanted, &held])
             .await;
         let floors = reply.and_then(|bytes| rpc::take_floors(node, &bytes).ok());
         let mut rising = self.gc.rising.borrow_mut();

@@ -88,7 +88,7 @@ struct HandoffDriver {
 }
 
 /// The delivery loop. Runs for the lifetime of the worker.
-pub(crate) async fn give_back(repair: Rc<Repair>) {
+pub(crate) async fn deliver_hints(repair: Rc<Repair>) {
     let mut driver = HandoffDriver {
         worker: Rc::clone(&repair.worker),
         repair,
@@ -281,9 +281,9 @@ impl HandoffDriver {
         if !hint.is_delta && self.worker.uses_bulk_link(hint.record.len()) {
             let long = Long::new(to, named, hint.record.clone());
             let worker = Rc::clone(&self.worker);
-            return in_background(
-                async move { DeliveryState::Finished(worker.hand_on(long).await) },
-            );
+            return in_background(async move {
+                DeliveryState::Finished(worker.send_via_large_worker(long).await)
+            });
         }
         let operations = self.push(index, named, hint);
         operations.map_or(DeliveryState::Finished(false), |all| {

@@ -8,7 +8,7 @@ use crate::replication::Late;
 use crate::worker::Worker;
 
 /// Starts a task for each new reply from a peer that is waiting for a cold key.
-pub(crate) fn take_in(worker: &Rc<Worker>, from: NodeIndex) {
+pub(crate) fn spawn_cold_repairs(worker: &Rc<Worker>, from: NodeIndex) {
     let late = worker.plane.borrow_mut().take_late(from);
     for answer in late {
         task::local("late answer", read(Rc::clone(worker), from, answer));

@@ -89,7 +89,7 @@ impl<'w> Sending<'w> {
         if self.bytes > WINDOW_BYTES {
             let last = self.operations.last();
             let has_ended = |plane: &Plane| plane.has_ended(self.to, last);
-            let ended = self.worker.hears(self.to, self.bytes, has_ended);
+            let ended = self.worker.wait_for_peer(self.to, self.bytes, has_ended);
             if !ended.await {
                 return false;
             }
@@ -138,7 +138,7 @@ impl<'w> Sending<'w> {
                         let all = locked.floor_at(key.partition);
                         let needed = self.writers.needed((key.database, &*key.key), &all);
                         locked
-                            .spelled_under(place, &key.key, needed.as_ref().unwrap_or(&*all))
+                            .materialized_under(place, &key.key, needed.as_ref().unwrap_or(&*all))
                             .map(Bytes::from)
                     }
                     None => locked.shared_at(place, &key.key),
@@ -157,7 +157,7 @@ impl<'w> Sending<'w> {
                 if worker.uses_bulk_link(bytes) {
                     let to = worker.node.view.load().node(to)?.id;
                     let arrived = worker
-                        .hand_on(Long::new(to, named, record).knowing(floor))
+                        .send_via_large_worker(Long::new(to, named, record).with_floor(floor))
                         .await;
                     return arrived.then_some(bytes);
                 }
@@ -173,7 +173,9 @@ impl<'w> Sending<'w> {
         // Check every operation, because a peer with a full disk accepts some and refuses others.
         let fate = |plane: &Plane| self.operations.fate(plane, self.to);
         let is_known = |plane: &Plane| fate(plane) != Fate::OnTheirWay;
-        self.worker.hears(self.to, self.bytes, is_known).await
+        self.worker
+            .wait_for_peer(self.to, self.bytes, is_known)
+            .await
             && fate(&self.worker.plane.borrow()) == Fate::Committed
     }
 }
@@ -196,7 +198,10 @@ pub(super) async fn send_current(
         let has_room = |plane: &Plane| {
             plane.has_ended(index, last) || plane.unacknowledged_bytes(index) <= SITE_WINDOW_BYTES
         };
-        worker.hears(index, 0, has_room).await.then_some(())?;
+        worker
+            .wait_for_peer(index, 0, has_room)
+            .await
+            .then_some(())?;
     }
     let mut sending = Sending::new(worker, index);
     sending.writers = Writers::ask(worker, to, keys.iter().map(|it| (it.database, &*it.key))).await;

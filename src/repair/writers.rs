@@ -46,7 +46,7 @@ impl Writers {
             .collect();
         for keys in keys.chunks(REQUEST_KEYS).map(<[Key]>::to_vec) {
             let body = codec::encode(&keys);
-            let reply = worker.ask_inner(peer, &[rpc::WRITERS, &body]).await;
+            let reply = worker.call_rpc(peer, &[rpc::WRITERS, &body]).await;
             let Some(answer) = reply.and_then(|bytes| codec::decode::<Answer>(&bytes).ok()) else {
                 break;
             };

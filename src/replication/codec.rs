@@ -184,7 +184,7 @@ pub(crate) enum Outcome {
 
 /// A replica's answer to a digest read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum DigestReply {
     /// The same versions.
     Equal = 0,
     /// Different versions. The replica's record follows.
@@ -337,17 +337,17 @@ pub(super) fn take_answer<'a>(
     Ok((number, outcome, take_bytes(reader)?))
 }
 
-pub(super) fn put_said(out: &mut Vec<u8>, number: u64, said: Said) {
+pub(super) fn put_digest_reply(out: &mut Vec<u8>, number: u64, said: DigestReply) {
     put_varint(out, number << 2 | said as u64);
 }
 
-pub(super) fn take_said(reader: &mut Reader<'_>) -> Result<(u64, Said), Malformed> {
+pub(super) fn take_digest_reply(reader: &mut Reader<'_>) -> Result<(u64, DigestReply), Malformed> {
     let both = reader.varint()?;
     let said = match both & 3 {
-        0 => Said::Equal,
-        1 => Said::Differs,
-        2 => Said::Nothing,
-        _ => Said::Heard,
+        0 => DigestReply::Equal,
+        1 => DigestReply::Differs,
+        2 => DigestReply::Nothing,
+        _ => DigestReply::Heard,
     };
     Ok((both >> 2, said))
 }

@@ -9,7 +9,7 @@ use super::codec::Malformed;
 use super::codec::operations::{given_up, name_actors, stamps, take_ack};
 use super::early_replies::EarlyReplies;
 use super::link::in_flight::Standing;
-use super::link::{Fate, Link, Told};
+use super::link::{Fate, Link, ReplicaAnswer};
 use super::quorum::acks::Held;
 use super::quorum::restamp::Again;
 use super::route::reroute::Refusals;
@@ -39,7 +39,7 @@ pub struct Plane {
     pub(super) refused: Vec<Missed>,
     /// Injected bugs: write while unseated without reading first, and count acknowledgements of shadowed writes.
     #[cfg(test)]
-    pub(super) is_blind: bool,
+    pub(super) has_injected_bugs: bool,
     /// When the current pipeline batch began.
     pub(super) pass_us: u64,
     /// New requests are queued, so the worker must flush another group.
@@ -74,7 +74,7 @@ impl Plane {
             wants_disk: false,
             refused: Vec::new(),
             #[cfg(test)]
-            is_blind: false,
+            has_injected_bugs: false,
             pass_us: 0,
             is_asking: false,
             held: Vec::new(),
@@ -201,9 +201,9 @@ impl Plane {
     }
 
     /// Whether none of these operations was refused, shadowed or abandoned.
-    pub(super) fn is_sound(&self, to: NodeIndex, (first, last): (u64, u64)) -> bool {
+    pub(super) fn all_count(&self, to: NodeIndex, (first, last): (u64, u64)) -> bool {
         self.link_of(to)
-            .is_some_and(|link| link.is_sound(first, last))
+            .is_some_and(|link| link.all_count(first, last))
     }
 
     /// Whether a connection to this peer is established.
@@ -229,7 +229,7 @@ impl Plane {
     /// Whether the peer was recently slow to answer a read, or gave an answer that did not count.
     pub(super) fn lags(&self, to: NodeIndex) -> bool {
         let link = self.link_of(to);
-        link.is_some_and(|link| link.lags || link.lacks_until_us > self.pass_us)
+        link.is_some_and(|link| link.lags || link.rebuilding_until_us > self.pass_us)
     }
 
     pub(super) fn is_full(&self, to: NodeIndex) -> bool {
@@ -243,7 +243,7 @@ impl Plane {
         to: NodeIndex,
         number: u64,
         last: bool,
-    ) -> Standing<Told> {
+    ) -> Standing<ReplicaAnswer> {
         self.link(to).reads.take(number, last)
     }
 
@@ -407,7 +407,7 @@ impl Plane {
                 }
             }
             FrameKind::READ_ANSWER => self.compared(from, frame, stage)?,
-            FrameKind::FAREWELL => self.link(from).parted(),
+            FrameKind::FAREWELL => self.link(from).handle_farewell(),
             _ => {}
         }
         Ok(())

@@ -31,7 +31,7 @@ use in_flight::{Answered, Requests};
 use request_age::PeerClock;
 
 /// A peer that reports lost data is asked last for this long.
-const LACKS_US: u64 = 1_000_000;
+const REBUILDING_US: u64 = 1_000_000;
 
 /// Operations of one group, kept until the peer has them.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ pub(crate) enum Compared {
 
 /// A replica's answer to a digest read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ReplicaAnswer {
     pub(super) compared: Compared,
     /// The replica's causal history of a large collection. The read waits until the local copy covers it.
     pub(super) ahead: Option<Box<Ahead>>,
@@ -141,7 +141,7 @@ pub struct Link {
     /// Bytes that the driver has taken but not yet written, including those of abandoned requests.
     pub unwritten: Rc<Cell<usize>>,
     writes: Writes,
-    pub(super) reads: Requests<Told>,
+    pub(super) reads: Requests<ReplicaAnswer>,
     /// Read answers that wait for a key to load from this node's disk.
     pub(super) late: Vec<Late>,
     /// The peer's read latency.
@@ -157,7 +157,7 @@ pub struct Link {
     /// When more bytes of an incomplete large frame last arrived.
     pub(super) grew_us: Option<u64>,
     /// The peer has lost data. Other replicas are asked first until this time.
-    pub(super) lacks_until_us: u64,
+    pub(super) rebuilding_until_us: u64,
     /// The peer has refused a command. Until this time, writes get the full window to begin instead of the brief one.
     pub(super) refused_until_us: u64,
     /// A pending read needs the peer's promised epoch.
@@ -166,7 +166,7 @@ pub struct Link {
     pub(super) clock: PeerClock,
     /// Identifies this link in request IDs. It is assigned at the first forwarded write that gets a receipt.
     pub(super) origin: Option<u64>,
-    dates: outgoing::Dates,
+    dates: outgoing::FrameTiming,
     /// Scripts sent on this connection, each with this node's count of script flushes at the time.
     pub(super) scripts: BTreeSet<(u64, Name)>,
     /// Our index of each of the peer's actors.
@@ -334,7 +334,7 @@ impl Link {
 
     /// Whether the peer's copies of these operations can count towards a majority.
     pub(super) fn may_vote_for(&self, first: u64, last: u64) -> bool {
-        first > self.writes.abstained && self.is_sound(first, last)
+        first > self.writes.abstained && self.all_count(first, last)
     }
 
     /// Whether the peer has this operation, and cannot lose it without noticing.
@@ -356,7 +356,7 @@ impl Link {
 
     /// The outcome of the operations `first..=last`. Refused and abandoned operations stay lost after a reconnect.
     pub(super) fn fate(&self, first: u64, last: u64) -> Fate {
-        if !self.is_sound(first, last) {
+        if !self.all_count(first, last) {
             Fate::Lost
         } else if last <= self.writes.committed {
             Fate::Committed
@@ -368,7 +368,7 @@ impl Link {
     }
 
     /// Whether none of these operations was refused, shadowed or abandoned.
-    pub(super) fn is_sound(&self, first: u64, last: u64) -> bool {
+    pub(super) fn all_count(&self, first: u64, last: u64) -> bool {
         let writes = &self.writes;
         let mut given_up = writes.given_up.iter();
         first > writes.void
@@ -429,7 +429,7 @@ impl Link {
 
     /// The peer found nothing, and has lost data: others are asked first for a while.
     pub(super) fn lacks(&mut self, now_us: u64) {
-        self.lacks_until_us = now_us + LACKS_US;
+        self.rebuilding_until_us = now_us + REBUILDING_US;
     }
 }
 

@@ -180,7 +180,7 @@ impl Pass {
         for item in &mut given_up.items {
             item.waits.forget(plane);
         }
-        given_up.forget_told(plane);
+        given_up.discard_publish_answers(plane);
     }
 
     /// Replaces `replies`, which must be sorted, with errors because the commit log has failed. Other replies stay
@@ -295,11 +295,11 @@ impl Pass {
                 Waits::Lock(ticket) => ticket.ends(last).then_some(Settled::Stands),
                 Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),
                 Waits::Anew { .. } if last => Some(Settled::Error(TOO_LATE.to_owned())),
-                Waits::Unable { error, .. } if last => {
+                Waits::TooFewNodes { error, .. } if last => {
                     plane.fail_fast();
                     Some(Settled::Error(std::mem::take(error)))
                 }
-                Waits::Anew { .. } | Waits::Unable { .. } => Some(Settled::Retry),
+                Waits::Anew { .. } | Waits::TooFewNodes { .. } => Some(Settled::Retry),
                 Waits::Unlogged => Some(Settled::Error(LOG_FAILED.to_owned())),
                 Waits::Sent {
                     to,
@@ -334,7 +334,7 @@ impl Pass {
                 None => return false,
             }
         }
-        self.is_told(plane, last)
+        self.is_publish_done(plane, last)
     }
 
     /// The replacement replies that are errors or null. An error that the pass itself produced is given as `-`.
@@ -380,7 +380,7 @@ impl Pass {
                 from = to;
                 let refused = matches!(item.waits, Waits::Sent { .. });
                 let (silent, consulted) = match item.waits {
-                    Waits::Sent { silent, .. } | Waits::Unable { silent, .. } => {
+                    Waits::Sent { silent, .. } | Waits::TooFewNodes { silent, .. } => {
                         (silent, Consulted::default())
                     }
                     Waits::Anew { consulted, silent } => (silent, consulted),

@@ -8,9 +8,9 @@ pub(crate) mod collections;
 use super::codec::epochs::{LOCKED, PROMISES, UNHEARD, take_hidden, take_promises};
 use super::codec::operations::record_entry;
 use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, take_floors};
-use super::codec::{self, Malformed, Said};
+use super::codec::{self, DigestReply, Malformed};
 use super::data_plane::Plane;
-use super::link::{Compared, Told};
+use super::link::{Compared, ReplicaAnswer};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Absorbed, Incoming, Locked, Stage, translated_clock};
 use crate::peer::Parsed;
@@ -23,7 +23,7 @@ use collections::Ahead;
 #[derive(Debug)]
 pub struct Late {
     number: u64,
-    told: Told,
+    told: ReplicaAnswer,
     database: Database,
     key: Box<[u8]>,
     entry: Box<[u8]>,
@@ -34,7 +34,7 @@ pub struct Late {
 
 impl Late {
     fn of(
-        (number, told): (u64, Told),
+        (number, told): (u64, ReplicaAnswer),
         (entry, actors): (&[u8], &[ActorIndex]),
         floor: &Floor,
     ) -> Result<Self, Malformed> {
@@ -74,7 +74,7 @@ impl Plane {
         let Some(compared) = compared.unwrap_or(Some(Compared::Behind)) else {
             return false;
         };
-        let told = Told {
+        let told = ReplicaAnswer {
             compared,
             ..late.told.clone()
         };
@@ -120,8 +120,8 @@ impl Plane {
         let mut answered = 0;
         while !reader.is_empty() {
             let promised = promises.next();
-            let (number, said) = codec::take_said(&mut reader)?;
-            let mut told = Told {
+            let (number, said) = codec::take_digest_reply(&mut reader)?;
+            let mut told = ReplicaAnswer {
                 compared: Compared::Equal,
                 ahead: None,
                 promised,
@@ -129,9 +129,9 @@ impl Plane {
             };
             match said {
                 // A transaction has locked the key. The read runs again, at the seat.
-                Said::Equal if locked.contains(&number) => told.compared = Compared::Grown,
-                Said::Equal => {}
-                Said::Nothing | Said::Differs => {
+                DigestReply::Equal if locked.contains(&number) => told.compared = Compared::Grown,
+                DigestReply::Equal => {}
+                DigestReply::Nothing | DigestReply::Differs => {
                     let entry = codec::take_bytes(&mut reader)?;
                     let (floor, link) = (floor_of(number), self.link_of(from));
                     let actors: &[ActorIndex] = link.map_or(&[], |link| link.actors.as_slice());
@@ -143,7 +143,7 @@ impl Plane {
                     };
                     told.compared = compared;
                 }
-                Said::Heard => {
+                DigestReply::Heard => {
                     let entry = codec::take_bytes(&mut reader)?;
                     let ahead = self.ahead(from, entry, floor_of(number))?;
                     told.compared = Compared::Grown;

@@ -29,7 +29,7 @@ use crate::peer::{FrameKind, Parsed};
 use crate::store::log::{Body, Entries, EntryKind, EntryRef};
 use crate::types::{ActorIndex, NodeId, WallMs};
 use crate::version::wire::Reader;
-use atomic_batch::pass_united;
+use atomic_batch::skip_atomic_batch;
 use prefetch::glance;
 use seat_check::Observed;
 
@@ -144,7 +144,7 @@ impl Served {
             let before = entries.len() - left.left();
             let Some(entry) = left.next() else { break };
             let entry = entry.map_err(|_| Malformed)?;
-            let united = pass_united(&entry, &mut left);
+            let united = skip_atomic_batch(&entry, &mut left);
             let after = entries.len() - left.left();
             let bytes = entries.get(before..after).unwrap_or_default();
             self.operation(node, &entry, bytes, number..=number + united, stage, now)?;

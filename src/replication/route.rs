@@ -9,7 +9,7 @@
 mod atomicity;
 mod locate;
 mod locks;
-mod patience;
+mod postpone;
 mod precheck;
 mod quorum;
 pub(crate) mod reroute;
@@ -47,7 +47,7 @@ use crate::protocol::transaction::message::CONTENDED;
 use crate::resp::Argv;
 use crate::session::{Queue, Quorum, ReplyMode, Session, Watched};
 use crate::types::{Database, PartitionId, Writes};
-use locate::{Places, asks_here_only};
+use locate::{Places, is_local_getversions};
 
 /// The router for one pipeline batch of one connection.
 pub struct Hook<'a> {
@@ -88,7 +88,7 @@ pub struct Hook<'a> {
     /// For a forwarded command, the time after which it must not begin to write.
     deadline_us: Option<u64>,
     /// The command was forwarded here with half the usual time to begin (see `link::request_age`).
-    came_brief: bool,
+    has_short_window: bool,
     /// The ID that a forwarded command keeps on its second hop.
     id: Option<RequestId>,
     /// Set if the command is the second run of a lost write.
@@ -96,7 +96,7 @@ pub struct Hook<'a> {
     /// The command is a repeat that must not run, because the first run may have arrived or the peer cannot check that.
     declines_repeat: bool,
     /// A write that cannot run now is retried.
-    is_patient: bool,
+    may_postpone: bool,
     /// Whether the current command goes to the seat of the cluster or of the zone.
     writes: Writes,
     /// The command was forwarded here as one on local keys.
@@ -129,11 +129,11 @@ impl<'a> Hook<'a> {
             is_strict: None,
             safe_writes: None,
             deadline_us: None,
-            came_brief: false,
+            has_short_window: false,
             id: None,
             repeat: None,
             declines_repeat: false,
-            is_patient: false,
+            may_postpone: false,
             writes: Writes::Global,
             came_local: false,
             reads_strong: false,
@@ -148,7 +148,7 @@ impl<'a> Hook<'a> {
             passed_on: ask.passed_on,
             anyway: ask.local,
             left_ms,
-            came_brief: ask.is_brief,
+            has_short_window: ask.is_brief,
             came_local: ask.has_local_keys,
             id: ask.id,
             repeat: ask.repeat.as_deref().copied(),
@@ -291,7 +291,9 @@ impl<'a> Hook<'a> {
             return Routed::Again;
         }
         if to == NodeIndex::ME {
-            let unable = write.then(|| self.unable(session, &send.what)).flatten();
+            let unable = write
+                .then(|| self.precheck_error(session, &send.what))
+                .flatten();
             if self.forwarded && write && self.is_losing_seat(unable.is_some()) {
                 return self.refuse(places, write);
             }
@@ -360,7 +362,7 @@ impl<'a> Hook<'a> {
         }
         // At most two hops: the second recipient must run or refuse the command.
         let hop = if self.forwarded { PASSED_ON } else { 0 };
-        self.tell_scripts(session, to, &send.what);
+        self.send_scripts(session, to, &send.what);
         let (mut flags, words) = match send.what {
             What::Command(_, argv) if user.is_none() && writer.is_none() && !is_marked => {
                 self.send_words(session, (to, places), hop, write, argv.iter());
@@ -432,7 +434,7 @@ impl Elsewhere for Hook<'_> {
         if command.spec.keys == KeySpec::None {
             return Routed::Here;
         }
-        if !command.write && asks_here_only(command, argv) {
+        if !command.write && is_local_getversions(command, argv) {
             self.local_only = true;
             return Routed::Here;
         }

@@ -116,7 +116,7 @@ pub(crate) struct Participant {
 }
 
 /// The worker's state that a step borrows for one attempt.
-pub(crate) struct Bench<'a> {
+pub(crate) struct StepContext<'a> {
     pub(crate) plane: &'a mut Plane,
     pub(crate) stage: &'a mut Stage,
     pub(crate) stats: &'a WorkerStats,
@@ -164,13 +164,18 @@ impl Participant {
 
     /// Tries the step, and returns what the driver must wait for. `index` is the step's position in the slice that
     /// `settle` gets.
-    pub(crate) fn attempt(&mut self, bench: Bench<'_>, terms: &Terms, index: usize) -> Pending {
-        let Bench {
+    pub(crate) fn attempt(
+        &mut self,
+        step_context: StepContext<'_>,
+        terms: &Terms,
+        index: usize,
+    ) -> Pending {
+        let StepContext {
             plane,
             stage,
             stats,
             pass,
-        } = bench;
+        } = step_context;
         let (node, view) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
         let mut hook = Hook::new(plane, pass);
         hook.set_deadline(self.deadline_us);

@@ -134,7 +134,7 @@ impl Plane {
         let now_us = self.pass_us;
         let may_hedge = |from_us: u64| now_us >= from_us;
         self.wake_those(|plane, one| {
-            one.hedges_from_us.is_some_and(may_hedge) || plane.has_come(&one.awaited)
+            one.hedges_from_us.is_some_and(may_hedge) || plane.has_arrived(&one.awaited)
         });
     }
 
@@ -145,7 +145,7 @@ impl Plane {
         let timeout_extension = self.timeout_extension();
         self.wake_those(|plane, one| {
             let is_due = one.hedges_from_us.is_some() || now >= one.deadline + timeout_extension;
-            is_due || plane.has_come(&one.awaited)
+            is_due || plane.has_arrived(&one.awaited)
         });
     }
 
@@ -164,7 +164,7 @@ impl Plane {
         self.waiting = waiting;
     }
 
-    fn has_come(&self, awaited: &Awaited) -> bool {
+    fn has_arrived(&self, awaited: &Awaited) -> bool {
         match awaited {
             Awaited::Anything => true,
             Awaited::Answer(to, number) => self.link_of(*to).is_none_or(|link| {

@@ -51,7 +51,7 @@ impl Layout {
                 });
             }
         }
-        fallbacks.sort_unstable_by(Fallback::by_draw);
+        fallbacks.sort_unstable_by(Fallback::cmp_weighted_score);
         for fallback in &mut fallbacks {
             if let Some(count) = before.get_mut(usize::from(fallback.zone)) {
                 fallback.round = *count;
@@ -74,7 +74,7 @@ struct Fallback {
 }
 
 impl Fallback {
-    fn by_draw(&self, other: &Self) -> std::cmp::Ordering {
+    fn cmp_weighted_score(&self, other: &Self) -> std::cmp::Ordering {
         // Compare score / capacity by cross-multiplying.
         let ours = u128::from(self.rendezvous_score) * u128::from(other.capacity);
         let theirs = u128::from(other.rendezvous_score) * u128::from(self.capacity);

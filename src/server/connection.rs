@@ -60,7 +60,7 @@ impl Connection {
                 tracing::debug!(client = self.session.handle.id, %error, "connection ended");
             }
         }
-        super::goodbye(&self.worker.node, &mut self.session).await;
+        super::unregister_connection(&self.worker.node, &mut self.session).await;
     }
 
     async fn serve(&mut self) -> std::io::Result<Exit> {

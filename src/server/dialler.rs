@@ -6,7 +6,7 @@ use std::rc::Rc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::peers::{Broken, talk};
+use super::peers::{Broken, run_outgoing};
 use crate::control::Event;
 use crate::env::{rng, task};
 use crate::node::replication::routing_table::NodeIndex;
@@ -73,7 +73,7 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
                     .pulses
                     .lives(to, established.actor, established.peer_hlc);
                 backoff.connected(elapsed());
-                let broken = talk(&worker, (to, id, path), stream).await;
+                let broken = run_outgoing(&worker, (to, id, path), stream).await;
                 tracing::debug!(%id, %broken, "a connection to a peer broke");
                 if let Broken::Replaced(next) = broken {
                     successor = Some(next);

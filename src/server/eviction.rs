@@ -16,7 +16,7 @@ use crate::types::{Database, NodeId};
 use crate::worker::Worker;
 
 /// A seat that needs longer than this, apart from the round trip, counts as having declined.
-const PATIENCE_MS: u64 = 250;
+const SEAT_TIMEOUT_MS: u64 = 250;
 
 /// Runs rounds whenever the node is over its limit, for as long as the worker lives.
 pub(super) async fn evict(worker: Rc<Worker>) {
@@ -61,8 +61,10 @@ async fn round(worker: &Worker) -> Option<bool> {
         }
     }
     worker.want_fan_out();
-    let patience = Duration::from_millis(PATIENCE_MS + node.view.load().round_trip_ms());
-    worker.settle(&mut pass, node.clock.now() + patience).await;
+    let time_limit = Duration::from_millis(SEAT_TIMEOUT_MS + node.view.load().round_trip_ms());
+    worker
+        .settle(&mut pass, node.clock.now() + time_limit)
+        .await;
     for (keys, reply) in asked.into_iter().zip(pass.take_answers()) {
         let mut bytes = reply
             .as_deref()

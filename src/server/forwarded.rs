@@ -354,7 +354,7 @@ impl Forwarded {
                 .fetch_max(now.0, Ordering::Relaxed);
         }
         stage.fan_out(true);
-        let mut hook = Hook::forwarded(tools.plane, pass, ask).patient();
+        let mut hook = Hook::forwarded(tools.plane, pass, ask).allow_postponing();
         hook.set_consulted(std::mem::take(consulted));
         hook.set_compared(compared);
         let writes = stage.writes;

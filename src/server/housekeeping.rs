@@ -40,11 +40,11 @@ const ALONE_AFTER: usize = 10;
 
 /// How long the cluster must be stable before this node releases partitions that it does not own. By then a fallback
 /// has delivered its writes to the owners, or knows that it has not.
-const CALM: Duration = Duration::from_secs(10);
+const STABLE_BEFORE_RELEASE: Duration = Duration::from_secs(10);
 
 /// How long the cluster must be stable before collections expire without a grace period, and deleted increments are
 /// collected. By then a recovered node has exchanged its TTL changes and deletes with the others.
-const CALM_TO_END: Duration = Duration::from_mins(1);
+const STABLE_BEFORE_EXPIRY: Duration = Duration::from_mins(1);
 
 /// Tracks how long the routing table has been unchanged.
 struct StablePeriod {
@@ -74,12 +74,12 @@ impl StablePeriod {
     /// Whether all nodes must have seen the earlier deletes by now. False while hints or missed keys remain, which can
     /// take longer after a long outage.
     fn have_all_heard(&mut self, node: &Node) -> bool {
-        self.is_for(CALM_TO_END, node) && node.keyspace.handoff.is_empty()
+        self.is_for(STABLE_BEFORE_EXPIRY, node) && node.keyspace.handoff.is_empty()
     }
 
     /// Releases one partition that this node does not own, if the cluster is stable. Returns whether it did.
     fn let_go(&mut self, node: &Node) -> bool {
-        if !self.is_for(CALM, node) {
+        if !self.is_for(STABLE_BEFORE_RELEASE, node) {
             return false;
         }
         let (_, missed) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
@@ -376,7 +376,7 @@ mod tests {
     fn a_missed_list_delays_collecting_deletes() {
         let worker = Worker::alone();
         let node = &worker.node;
-        let since = node.clock.now().checked_sub(CALM_TO_END);
+        let since = node.clock.now().checked_sub(STABLE_BEFORE_EXPIRY);
         let mut calm = StablePeriod {
             number: node.view.load().number,
             since: since.expect("time goes back that far"),
@@ -424,7 +424,9 @@ mod tests {
         let now = node.clock.now();
         let calm = |number| StablePeriod {
             number,
-            since: now.checked_sub(CALM).expect("the machine runs for longer"),
+            since: now
+                .checked_sub(STABLE_BEFORE_RELEASE)
+                .expect("the machine runs for longer"),
         };
         let mut before = calm(view.number);
         let mut stage = Stage::unlogged();

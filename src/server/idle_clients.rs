@@ -16,7 +16,7 @@ use crate::worker::Worker;
 const UNAUTHENTICATED_MS: u64 = 10_000;
 
 /// Clients checked between yields, which takes well under a millisecond.
-const TOGETHER: usize = 500;
+const CLIENTS_PER_YIELD: usize = 500;
 
 /// Closes connections that have not authenticated in time, and those idle for `timeout`.
 pub(super) async fn close_silent(worker: Rc<Worker>) {
@@ -32,7 +32,7 @@ pub(super) async fn close_silent(worker: Rc<Worker>) {
             if let Some(handle) = clients.get(id) {
                 judge(&handle, now, &config.client);
             }
-            if number.is_multiple_of(TOGETHER) {
+            if number.is_multiple_of(CLIENTS_PER_YIELD) {
                 yield_now().await;
             }
         }
@@ -86,7 +86,7 @@ mod tests {
             let worker = Worker::alone();
             let nowhere = "127.0.0.1:1".parse().expect("an address");
             let stranger = |id| Arc::new(ClientHandle::new(id, nowhere, nowhere, 0, 1));
-            let strangers: Vec<_> = (0..2 * TOGETHER as u64).map(stranger).collect();
+            let strangers: Vec<_> = (0..2 * CLIENTS_PER_YIELD as u64).map(stranger).collect();
             for stranger in &strangers {
                 worker.node.clients.add(Arc::clone(stranger));
             }
@@ -106,7 +106,10 @@ mod tests {
             };
             assert_eq!(go_on(), 0);
             sleep(Duration::from_secs(2)).await;
-            assert_eq!([go_on(), go_on()], [TOGETHER, 2 * TOGETHER]);
+            assert_eq!(
+                [go_on(), go_on()],
+                [CLIENTS_PER_YIELD, 2 * CLIENTS_PER_YIELD]
+            );
         });
     }
 

@@ -20,7 +20,7 @@ use super::connection::Connection;
 use super::housekeeping::housekeeping;
 use super::idle_clients::close_silent;
 use super::peers;
-use super::{goodbye, welcome};
+use super::{unregister_connection, welcome};
 use crate::commands::begin_worker;
 use crate::env::clock::sleep;
 use crate::env::net::{self, Stream};
@@ -28,7 +28,7 @@ use crate::env::task;
 use crate::node::Node;
 use crate::repair::Repair;
 use crate::repair::gc::replication_barrier::follow;
-use crate::repair::hints::give_back;
+use crate::repair::hints::deliver_hints;
 use crate::session::ClientHandle;
 use crate::worker::Worker;
 use crate::worker::inbox::WorkerMessage;
@@ -314,7 +314,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
                 tracing::debug!(%error, "connection lost while moving between workers");
                 let worker = Rc::clone(worker);
                 task::local("goodbye", async move {
-                    goodbye(&worker.node, &mut connection_state.session).await;
+                    unregister_connection(&worker.node, &mut connection_state.session).await;
                 });
             }
         },
@@ -368,7 +368,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
             if worker.number == 0 {
                 // Start the sync task even if no peer is left to repair from.
                 repair.exchanger();
-                task::local("handoff", give_back(Rc::clone(repair)));
+                task::local("handoff", deliver_hints(Rc::clone(repair)));
                 task::local("arrivals", super::copies::track_arrivals(Rc::clone(worker)));
                 if worker.node.is_logged() {
                     task::local("disk limit", super::disk_limit::enforce(Rc::clone(worker)));

@@ -20,7 +20,7 @@ use crate::repair::read_repair;
 use crate::replication::{Malformed, put_farewell};
 use crate::types::{Actor, Hlc, NodeId};
 use crate::worker::Worker;
-use crate::worker::net::fault_injection::{not_heard, not_sent, until_sent};
+use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
 use crate::worker::net::path::{Dialled, Path};
 use crate::worker::net::reconnect;
 use crate::worker::net::shared_writer::Wire;
@@ -83,7 +83,7 @@ impl Drop for Attached<'_> {
 }
 
 /// Runs an outgoing connection from the end of its handshake until it breaks.
-pub(crate) async fn talk(
+pub(crate) async fn run_outgoing(
     worker: &Rc<Worker>,
     (to, id, path): (NodeIndex, NodeId, Path),
     stream: Stream,
@@ -106,7 +106,7 @@ pub(crate) async fn talk(
         biased;
         error = listen(worker, to, &wire) => error,
         error = wire.drain() => error.map_or_else(Broken::from, |()| Broken::Closed),
-        () = not_sent(&worker.node, id) => Broken::Cut,
+        () = until_send_cut(&worker.node, id) => Broken::Cut,
         () = needless(worker, to) => Broken::Needless,
         () = reconnect::silent(&worker.node, to) => Broken::Silent,
         next = worker.next_connection(to, (id, path)) => Broken::Replaced(Box::new(next)),
@@ -129,7 +129,7 @@ pub(crate) async fn talk(
 /// Waits until the peer is in no layout and has answered all requests.
 async fn needless(worker: &Worker, to: NodeIndex) {
     /// How often to check for unanswered requests.
-    const LOOK: Duration = Duration::from_millis(50);
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
     loop {
         // Subscribe before the check, so that no update is missed.
         let viewed = worker.node.viewed.notified();
@@ -140,7 +140,7 @@ async fn needless(worker: &Worker, to: NodeIndex) {
         if view.node(to).is_some_and(|known| known.linked) {
             viewed.await;
         } else {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -155,7 +155,7 @@ async fn listen(worker: &Rc<Worker>, to: NodeIndex, wire: &Wire) -> Broken {
         if let Err(broken) = answers(worker, to, &mut reader) {
             return broken;
         }
-        read_repair::take_in(worker, to);
+        read_repair::spawn_cold_repairs(worker, to);
     }
 }
 
@@ -200,7 +200,7 @@ pub(crate) async fn serve(
         error = requests.serve() => error,
         error = write_answers(&wire, &forwarded) => error,
         () = mute(worker, peer, &wire) => Broken::Cut,
-        () = not_heard(&worker.node, peer) => Broken::Cut,
+        () = until_receive_cut(&worker.node, peer) => Broken::Cut,
         () = part(worker, &wire) => Broken::Closed,
         () = connected.replaced() => Broken::Closed,
     };
@@ -237,7 +237,7 @@ async fn part(worker: &Worker, wire: &Wire) {
 /// Holds back the answers to a peer while fault injection cuts the link.
 async fn mute(worker: &Worker, peer: NodeId, wire: &Wire) {
     loop {
-        not_sent(&worker.node, peer).await;
+        until_send_cut(&worker.node, peer).await;
         wire.mute(true);
         until_sent(&worker.node, peer).await;
         wire.mute(false);

@@ -194,7 +194,7 @@ impl Pipeline {
         }
         self.has_used_strong |= has_intents;
         let mut pass = std::mem::take(&mut self.pass);
-        let mut hook = Hook::new(plane, &mut pass).patient();
+        let mut hook = Hook::new(plane, &mut pass).allow_postponing();
         hook.set_consulted(consulted);
         dispatch.elsewhere = Some(&mut hook);
         let step = self.run_all(session, worker, dispatch);
@@ -205,7 +205,7 @@ impl Pipeline {
         step
     }
 
-    /// Parses and dispatches requests in order. `coming` holds requests that were parsed early to prefetch their keys.
+    /// Parses and dispatches requests in order. `lookahead` holds those parsed early to prefetch their keys.
     fn run_all(
         &mut self,
         session: &mut Session,
@@ -214,15 +214,15 @@ impl Pipeline {
     ) -> Step {
         let mut limits = self.limits(session);
         let mut trusted = session.authenticated;
-        let coming = &mut *worker.coming.borrow_mut();
-        coming.forget();
+        let lookahead = &mut *worker.lookahead.borrow_mut();
+        lookahead.forget();
         loop {
             let pending = self.input.get(self.executed..).unwrap_or_default();
             let Due {
                 argv,
                 consumed,
                 place,
-            } = if let Some(due) = coming.next(pending) {
+            } = if let Some(due) = lookahead.next(pending) {
                 due
             } else {
                 let consumed = match self.read_request(session, &limits) {
@@ -234,8 +234,8 @@ impl Pipeline {
                 let behind = pending.get(consumed..).filter(|behind| !behind.is_empty());
                 let place = behind.and_then(|behind| {
                     let (hook, database) = (dispatch.elsewhere.as_deref(), session.database);
-                    coming.read(behind, &limits);
-                    coming.look(&worker.node.keyspace, (argv, behind), database, hook)
+                    lookahead.read(behind, &limits);
+                    lookahead.look(&worker.node.keyspace, (argv, behind), database, hook)
                 });
                 Due {
                     argv,
@@ -295,7 +295,7 @@ impl Pipeline {
             if trusted != session.authenticated {
                 trusted = session.authenticated;
                 limits = self.limits(session);
-                coming.forget();
+                lookahead.forget();
             }
         }
     }

@@ -26,7 +26,7 @@ const ROUND_TRIPS: u64 = 6;
 
 /// The coordinator retries for this long, which outlasts a failover. Writes run for at least `RETRY_MS` between two
 /// attempts.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_MS: u64 = 300;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(25);
@@ -141,7 +141,7 @@ fn participants(worker: &Worker) -> Result<Vec<NodeIndex>, String> {
 /// Takes a snapshot, in place of the client's previous one. The error is the client's reply.
 pub(super) async fn take(worker: &Rc<Worker>, client: u64) -> Result<Taken, String> {
     let node = &worker.node;
-    let deadline = node.clock.now() + PATIENCE;
+    let deadline = node.clock.now() + RETRY_TIMEOUT;
     let refusal = |reason: String| format!("{NO_INSTANT}{reason}");
     node.snapshots.cursors.lock().remove(&client);
     loop {

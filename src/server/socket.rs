@@ -138,7 +138,7 @@ impl Socket {
     /// now, so that an idle connection holds none. A short read tells tokio that the socket is drained, which saves a
     /// second system call.
     async fn read(&mut self, input: &mut Vec<u8>) -> Option<io::Result<usize>> {
-        if let Some(bytes) = self.backlog.hand_on(input) {
+        if let Some(bytes) = self.backlog.move_chunk_to(input) {
             // Reading the backlog never waits, so yield to the worker's other clients.
             tokio::task::yield_now().await;
             return Some(Ok(bytes));

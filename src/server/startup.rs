@@ -24,7 +24,7 @@ use crate::worker::inbox::WorkerMessage;
 use crate::worker::pool::Workers;
 
 /// The capacity of the queue of authenticated peer connections.
-const PROVEN: usize = 256;
+const AUTHENTICATED_QUEUE: usize = 256;
 
 /// Why a node cannot join its cluster. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -162,7 +162,7 @@ fn hear(
         return;
     };
     let door = Door::new(listener);
-    let (proven, peers) = mpsc::channel(PROVEN);
+    let (proven, peers) = mpsc::channel(AUTHENTICATED_QUEUE);
     let local = {
         let node = Arc::clone(node);
         move || local_of(&node)
@@ -176,11 +176,14 @@ fn hear(
     task::local("peer door", async move {
         door.run_reporting(local, proven, other_cluster).await;
     });
-    task::local("peers", deal(Arc::clone(node), peers, workers, events));
+    task::local(
+        "peers",
+        dispatch_peers(Arc::clone(node), peers, workers, events),
+    );
 }
 
 /// Dispatches authenticated peer connections to the control task, a relay or a worker.
-async fn deal(
+async fn dispatch_peers(
     node: Arc<Node>,
     mut peers: mpsc::Receiver<(Stream, crate::peer::Established)>,
     workers: Workers,

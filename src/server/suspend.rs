@@ -16,17 +16,17 @@ use crate::session::Session;
 use crate::types::Database;
 
 /// A half-closed client looks disconnected but may still read, so its scan continues for this long.
-const HALF_SHUT: Duration = Duration::from_secs(10);
+const HALF_CLOSED_GRACE: Duration = Duration::from_secs(10);
 
 /// The error for such a client, in case it still reads.
-pub(super) const DESERTED: &str = "ERR the client has disconnected or closed its sending side";
+pub(super) const CLIENT_GONE: &str = "ERR the client has disconnected or closed its sending side";
 
 const UNSAVED: &str = "ERR this node cannot save the cluster's state, so the change applies only here and a restart \
                        would undo it; repeat it on another node";
 
 /// Whether to abandon a command that has run for `waited`, because its client is gone.
-pub(super) fn is_deserted(session: &Session, stream: &Stream, waited: Duration) -> bool {
-    session.handle.killed.load(Ordering::Acquire) || waited > HALF_SHUT && has_ended(stream)
+pub(super) fn is_client_gone(session: &Session, stream: &Stream, waited: Duration) -> bool {
+    session.handle.killed.load(Ordering::Acquire) || waited > HALF_CLOSED_GRACE && has_ended(stream)
 }
 
 /// Waits, then writes the command's reply. For WAIT and WAITAOF, `copies` is the number of other nodes that have the
@@ -64,8 +64,8 @@ pub(crate) async fn wait(
         Wait::Walk { walk, database } => {
             let since = node.clock.now();
             let waited = || node.clock.now().saturating_duration_since(since);
-            let is_deserted = || is_deserted(session, stream, waited());
-            walk_off_thread(node, (walk, database), is_deserted, reply).await;
+            let is_client_gone = || is_client_gone(session, stream, waited());
+            walk_off_thread(node, (walk, database), is_client_gone, reply).await;
         }
         Wait::Kept { ticket, count } => {
             node.facts.until_kept(ticket).await;
@@ -113,7 +113,7 @@ pub(crate) async fn wait(
 pub(super) async fn walk_off_thread(
     node: &Arc<Node>,
     (mut walk, database): (Walk, Database),
-    is_deserted: impl Fn() -> bool,
+    is_client_gone: impl Fn() -> bool,
     reply: &mut Reply<'_>,
 ) {
     let (protocol, now) = (reply.protocol(), node.clock.wall());
@@ -131,7 +131,7 @@ pub(super) async fn walk_off_thread(
         };
         walk = match durable.run_blocking(job).await {
             Some((_, Some(out))) => return reply.raw(&out),
-            Some((_, None)) if is_deserted() => return reply.error(DESERTED),
+            Some((_, None)) if is_client_gone() => return reply.error(CLIENT_GONE),
             Some((rest, None)) => rest,
             None => return reply.error("ERR the node is stopping"),
         };

@@ -67,7 +67,7 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
     while tracking.has_clients() && node.tracked_peers().contains(&peer) {
         let waiting = std::mem::take(&mut *source.waiting.lock());
         let request = rpc::feed_request(node.id, cursor.position());
-        let answer = worker.ask_inner(peer, &[rpc::CHANGES, &request]).await;
+        let answer = worker.call_rpc(peer, &[rpc::CHANGES, &request]).await;
         let notices = cursor.advance(answer.as_deref());
         if notices.is_some() || !is_planted(Wrong::FeedGapsAreIgnored) {
             tracking.invalidate(notices.as_deref());

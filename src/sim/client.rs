@@ -3,11 +3,11 @@
 //! A key's prefix selects its workload: `c:` has writes with contexts, `p:` plain writes, `n:` counters, `e:` expiring
 //! values, and `f:` keys that clients flush. `s:`, `l:`, `h:` and `z:` are sets, lists, hashes and sorted sets.
 
-mod again;
 mod bursts;
 mod expiring;
 mod owned;
 mod sets;
+mod shared_members;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ use crate::env::rng::Sampler;
 pub(super) struct Notes {
     pub(super) events: Vec<Event>,
     /// Invalid replies, and requests that never got a reply.
-    pub(super) strange: Vec<String>,
+    pub(super) bad_replies: Vec<String>,
     /// Requests sent.
     pub(super) asked: u64,
     /// The counter that gives each value and delete a unique name.
@@ -45,7 +45,7 @@ pub(super) struct Client {
     /// The number of nodes that it may connect to.
     machines: u8,
     pub(super) link: Link,
-    pub(super) chance: Sampler,
+    pub(super) rng: Sampler,
     pub(super) notes: Rc<RefCell<Notes>>,
     /// For each key, the last context and the writes that it covers.
     contexts: BTreeMap<String, (String, BTreeSet<String>)>,
@@ -62,7 +62,7 @@ impl Client {
             id,
             machines: node + 1,
             link: Link::to(node),
-            chance: Sampler::seeded(seed),
+            rng: Sampler::seeded(seed),
             notes,
             contexts: BTreeMap::new(),
             fields: BTreeMap::new(),
@@ -74,23 +74,23 @@ impl Client {
         self.machines = machines;
         while simulated_ms() < until_ms {
             self.act().await;
-            let pause = if self.chance.below(10) < 7 {
-                self.chance.below(100)
+            let pause = if self.rng.below(10) < 7 {
+                self.rng.below(100)
             } else {
-                800 + self.chance.below(2_500)
+                800 + self.rng.below(2_500)
             };
             sleep(Duration::from_millis(pause as u64)).await;
-            if self.chance.below(20) == 0 {
-                self.link = Link::to(self.chance.below(usize::from(machines)) as u8);
+            if self.rng.below(20) == 0 {
+                self.link = Link::to(self.rng.below(usize::from(machines)) as u8);
             }
         }
     }
 
     /// Runs one random operation.
     async fn act(&mut self) {
-        let key = self.chance.below(KEYS);
+        let key = self.rng.below(KEYS);
         let one = key % EACH;
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0..33 => self.with_context(&format!("c:{key}")).await,
             33..49 => self.plain(&format!("p:{key}")).await,
             49..55 if key < EACH => self.count(&format!("n:{one}")).await,
@@ -103,8 +103,8 @@ impl Client {
             76..82 => self.in_a_collection(&format!("s:{one}")).await,
             82..88 => self.in_a_collection(&format!("l:{one}")).await,
             88..94 => self.again(&format!("s:{}", EACH + one)).await,
-            94..97 => self.of_its_own(&format!("h:{one}")).await,
-            _ => self.of_its_own(&format!("z:{one}")).await,
+            94..97 => self.write_own_key(&format!("h:{one}")).await,
+            _ => self.write_own_key(&format!("z:{one}")).await,
         }
     }
 
@@ -125,13 +125,13 @@ impl Client {
                 let queues = requests.iter().any(|words| words == &["MULTI"]);
                 for reply in replies {
                     if *reply == Reply::Simple("QUEUED".to_owned()) && !queues {
-                        notes.strange.push(format!("{requests:?} is queued"));
+                        notes.bad_replies.push(format!("{requests:?} is queued"));
                     }
                     if let Reply::Error(text) = reply
                         && (text.starts_with("ERR") || text.starts_with("BADCTX"))
                     {
                         notes
-                            .strange
+                            .bad_replies
                             .push(format!("{requests:?} is answered {text}"));
                     }
                 }
@@ -139,7 +139,7 @@ impl Client {
             Err(Silence::Endless) => {
                 let at = simulated_ms();
                 let node = self.link.node;
-                notes.strange.push(format!(
+                notes.bad_replies.push(format!(
                     "node {node} never answered {requests:?}, by {at} ms"
                 ));
             }
@@ -182,7 +182,7 @@ impl Client {
     /// Runs GETVERSIONS, PUTCTX or DELCTX on a key.
     async fn with_context(&mut self, key: &str) {
         let from = simulated_ms();
-        match self.chance.below(20) {
+        match self.rng.below(20) {
             0..7 => {
                 let reply = self.command(&["GETVERSIONS", key]).await;
                 if let Ok(reply) = reply
@@ -206,9 +206,9 @@ impl Client {
                 };
                 let name = self.name();
                 let is_put = !(15..=18).contains(&chosen);
-                let is_passing = is_put && self.chance.below(8) == 0;
+                let is_passing = is_put && self.rng.below(8) == 0;
                 let reply = if is_passing {
-                    let ms = (200 + self.chance.below(3_000)).to_string();
+                    let ms = (200 + self.rng.below(3_000)).to_string();
                     self.command(&["PUTCTX", key, &token, &name, "PX", &ms])
                         .await
                 } else if is_put {
@@ -246,13 +246,13 @@ impl Client {
     }
 
     async fn plain(&mut self, key: &str) {
-        match self.chance.below(20) {
+        match self.rng.below(20) {
             0..8 => self.get(key).await,
             8..10 => self.delete(key).await,
             10..13 => self.set_if_absent(key).await,
             _ => {
                 self.set(key).await;
-                if self.chance.below(2) == 0 {
+                if self.rng.below(2) == 0 {
                     self.get_elsewhere(key).await;
                 }
             }
@@ -261,7 +261,7 @@ impl Client {
 
     /// Reads a key through a random node.
     async fn get_elsewhere(&mut self, key: &str) {
-        let other = self.chance.below(usize::from(self.machines)) as u8;
+        let other = self.rng.below(usize::from(self.machines)) as u8;
         let home = std::mem::replace(&mut self.link, Link::to(other));
         self.get(key).await;
         self.link = home;
@@ -285,7 +285,7 @@ impl Client {
 
     pub(super) async fn set(&mut self, key: &str) {
         let (from, value) = (simulated_ms(), self.name());
-        let reply = if self.chance.below(8) == 0 {
+        let reply = if self.rng.below(8) == 0 {
             let requests = [
                 words("QUORUM ONCE W 3"),
                 words(&format!("SET {key} {value}")),
@@ -336,7 +336,7 @@ impl Client {
     /// Sets two keys in one transaction.
     async fn several(&mut self) {
         let from = simulated_ms();
-        let (a, b) = (self.chance.below(KEYS), self.chance.below(KEYS));
+        let (a, b) = (self.rng.below(KEYS), self.rng.below(KEYS));
         let names = [self.name(), self.name()];
         let keys = [format!("p:{a}"), format!("p:{b}")];
         let requests = [

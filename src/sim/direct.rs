@@ -11,8 +11,8 @@ use super::history::{Ended, Event};
 use super::machine::Machine;
 use super::operate::{Operator, present};
 use super::oracle::Violation;
-use super::plan::{BROKEN, Fault, LEAST_FAULTS, Plan, QUIET, Strike};
-use super::strike::{mend, strike};
+use super::plan::{BROKEN, FAULTS_MIN, Fault, Plan, QUIET, Strike};
+use super::strike::{end_fault, strike};
 use super::world::{Machines, is_flooded, panics, run, wrong_copy};
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Host, with};
@@ -101,10 +101,10 @@ impl Director {
         self.outcome.violations.extend(wrong_copy());
         let mut notes = self.notes.borrow_mut();
         self.outcome.requests = notes.asked;
-        for strange in notes.strange.drain(..) {
+        for bad_replies in notes.bad_replies.drain(..) {
             self.outcome.violations.push(Violation {
                 invariant: "every request is answered sensibly",
-                text: strange,
+                text: bad_replies,
             });
         }
         for event in &notes.events {
@@ -185,7 +185,7 @@ impl Director {
         let machines = self.plan.shape.machines + self.plan.shape.spares;
         let operator = Operator {
             machines: Rc::clone(&self.machines),
-            chance: Sampler::seeded(self.seed ^ 0x0b0e),
+            rng: Sampler::seeded(self.seed ^ 0x0b0e),
             notes: Rc::clone(&self.notes),
             leaving: Rc::clone(&self.leaving),
         };
@@ -217,10 +217,10 @@ impl Director {
             let machines = Rc::clone(&self.machines);
             until_all.push(tokio::task::spawn_local(async move {
                 sleep(lasts).await;
-                mend(&machines, &fault);
+                end_fault(&machines, &fault);
             }));
         }
-        self.make_up();
+        self.add_missing_faults();
         if let Some(lost) = self.plan.lost.clone() {
             let left = until.saturating_sub(simulated_ms() + lost.cut_ms);
             sleep(Duration::from_millis(left)).await;
@@ -240,12 +240,12 @@ impl Director {
         self.end_faults();
     }
 
-    /// Adds connection resets up to `LEAST_FAULTS`, in case planned faults came too late or hit no member.
-    fn make_up(&mut self) {
+    /// Adds connection resets up to `FAULTS_MIN`, in case planned faults came too late or hit no member.
+    fn add_missing_faults(&mut self) {
         let struck: u64 = self.outcome.faults.values().sum();
         let there = present(&self.machines);
         let pairs = there.iter().zip(there.iter().cycle().skip(1)).cycle();
-        for (one, other) in pairs.take(LEAST_FAULTS.saturating_sub(struck as usize)) {
+        for (one, other) in pairs.take(FAULTS_MIN.saturating_sub(struck as usize)) {
             self.strike(&Fault::Reset(*one, *other), ", to make up");
         }
     }
@@ -292,7 +292,7 @@ impl Director {
         }
         for host in 0..count {
             self.machine(host, |machine| {
-                machine.go_on();
+                machine.resume();
                 let failed = machine.node().is_some_and(|node| {
                     let durable = node.durable.as_ref();
                     durable.is_some_and(|durable| durable.failure().is_some())

@@ -49,7 +49,7 @@ pub(super) struct Dots {
     /// The greatest offset of any wall clock from simulated time so far.
     ahead_ms: u64,
     /// The last incarnation checked on each host.
-    lives: BTreeMap<Host, Weak<Node>>,
+    incarnations: BTreeMap<Host, Weak<Node>>,
     /// The first violation. Later ones may be its consequences.
     pub(super) broken: Option<Violation>,
 }
@@ -82,7 +82,7 @@ impl Dots {
                 Happened::Flushed => self.note_markers(&node),
             }
         }
-        let life = self.lives.entry(machine.host).or_default();
+        let life = self.incarnations.entry(machine.host).or_default();
         if life.as_ptr() != Arc::as_ptr(&node) {
             *life = Arc::downgrade(&node);
             changed = self.books.keys().cloned().collect();

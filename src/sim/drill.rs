@@ -82,7 +82,7 @@ drills! {
 /// A running drill.
 struct Drill<'d> {
     director: &'d mut Director,
-    chance: Sampler,
+    rng: Sampler,
     client: Client,
     /// `first` is the first owner of all the drill's keys. `second` is another node, which owns some of them.
     first: Host,
@@ -96,9 +96,9 @@ struct Drill<'d> {
 impl Director {
     /// Runs this seed's drill, heals the cluster and checks the result.
     pub(super) async fn drill(&mut self) {
-        let mut chance = Sampler::seeded(self.seed ^ 0xd1_11);
+        let mut rng = Sampler::seeded(self.seed ^ 0xd1_11);
         let mut others = self.staying();
-        let mut draw = || others.remove(chance.below(others.len()));
+        let mut draw = || others.remove(rng.below(others.len()));
         let (first, second) = (draw(), draw());
         let Some(&(name, is_strict)) = DRILLS.get(self.seed as usize % DRILLS.len()) else {
             return;
@@ -106,10 +106,10 @@ impl Director {
         self.outcome.faults.insert(name, 1);
         let line = format!("{:>7} ms: {name}: {first}, {second}", simulated_ms());
         self.outcome.log.push(line);
-        let client = Client::new(103, first, chance.bits(), Rc::clone(&self.notes));
+        let client = Client::new(103, first, rng.bits(), Rc::clone(&self.notes));
         let mut drill = Drill {
             director: self,
-            chance,
+            rng,
             client,
             first,
             second,

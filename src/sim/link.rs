@@ -10,7 +10,7 @@ use super::reply::{Reply, request};
 use crate::env::net::Stream;
 
 /// The client's timeout, longer than any request timeout or node pause.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The connect timeout.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -72,7 +72,7 @@ impl Link {
                 }
             }
         };
-        match tokio::time::timeout(PATIENCE, exchange).await {
+        match tokio::time::timeout(REPLY_TIMEOUT, exchange).await {
             Ok(Some(replies)) => {
                 self.stream = Some(stream);
                 Ok(replies)

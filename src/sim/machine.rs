@@ -100,7 +100,7 @@ pub(super) struct Machine {
     /// Paused, as by SIGSTOP.
     pub(super) stopped: bool,
     /// Powered off.
-    pub(super) dark: bool,
+    pub(super) is_powered_off: bool,
     /// A commit log failure is armed or has occurred.
     pub(super) log_breaks: bool,
     disks: Disks,
@@ -136,7 +136,7 @@ impl Machine {
             waker: Waker::from(Arc::clone(&alarm)),
             alarm,
             stopped: false,
-            dark: false,
+            is_powered_off: false,
             log_breaks: false,
             disks: Disks::default(),
             backup: None,
@@ -234,7 +234,7 @@ impl Machine {
     /// Cuts the power without closing connections. `survival` decides the fate of unsynced data.
     pub(super) fn lose_power(&mut self, survival: Survival) {
         with(|network| network.lose_power(self.host));
-        self.dark = true;
+        self.is_powered_off = true;
         self.end();
         self.disks.crash(survival);
     }
@@ -248,7 +248,7 @@ impl Machine {
 
     /// Restores power and starts the node.
     pub(super) fn restart(&mut self) {
-        if std::mem::take(&mut self.dark) {
+        if std::mem::take(&mut self.is_powered_off) {
             let wakers = with(|network| network.regain_power(self.host));
             wakers.into_iter().for_each(Waker::wake);
         }
@@ -302,7 +302,7 @@ impl Machine {
     }
 
     /// Resumes after a pause.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn resume(&mut self) {
         self.stopped = false;
         self.alarm.wake_by_ref();
     }

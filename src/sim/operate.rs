@@ -57,7 +57,7 @@ const TRIES: usize = 60;
 /// The task that applies a plan's membership changes.
 pub(super) struct Operator {
     pub(super) machines: Machines,
-    pub(super) chance: Sampler,
+    pub(super) rng: Sampler,
     pub(super) notes: Rc<RefCell<Notes>>,
     /// The nodes that may have been asked to leave.
     pub(super) leaving: Rc<RefCell<BTreeSet<Host>>>,
@@ -133,7 +133,7 @@ impl Operator {
                 let there = machines.iter().filter(|machine| machine.node().is_some());
                 there.map(|machine| machine.host).collect()
             };
-            let chosen = there.get(self.chance.below(there.len())).copied();
+            let chosen = there.get(self.rng.below(there.len())).copied();
             if let Some(host) = chosen
                 && let Ok(replies) = Link::to(host).ask(std::slice::from_ref(&words)).await
             {

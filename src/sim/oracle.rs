@@ -61,7 +61,7 @@ pub fn judge(told: &Told) -> Vec<Violation> {
             Some("c" | "m") => key.with_contexts(&mut violations),
             Some("p" | "f" | "e") => key.plain(&mut violations),
             Some("n") => key.counter(&mut violations),
-            Some("g") => key.comes_and_goes(&mut violations),
+            Some("g") => key.check_added_and_removed(&mut violations),
             Some("o") => key.has_one_writer(&mut violations),
             _ => {}
         }

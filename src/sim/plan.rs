@@ -99,7 +99,7 @@ pub(super) const QUIET: Duration = Duration::from_secs(10);
 pub(super) const BROKEN: Duration = Duration::from_mins(1);
 
 /// The minimum number of faults per run.
-pub(super) const LEAST_FAULTS: usize = 10;
+pub(super) const FAULTS_MIN: usize = 10;
 
 /// A small count, which keeps scans of all partitions short.
 pub(super) const PARTITIONS: u16 = 64;
@@ -119,9 +119,9 @@ pub(super) fn cache_bytes(seed: u64) -> u64 {
 impl Plan {
     /// The plan of a seed.
     pub(super) fn of(seed: u64) -> Self {
-        let mut chance = Sampler::seeded(seed ^ 0x5eed);
+        let mut rng = Sampler::seeded(seed ^ 0x5eed);
         let machines = 5;
-        let durability = if chance.below(2) == 0 {
+        let durability = if rng.below(2) == 0 {
             Durability::Always
         } else {
             Durability::Everysec
@@ -132,13 +132,13 @@ impl Plan {
             machines,
             spares: joining,
             durability,
-            sloppy: chance.below(4) != 0,
+            sloppy: rng.below(4) != 0,
             partitions: PARTITIONS,
             cache_bytes: cache_bytes(seed),
         };
         let usual = Delay {
             least_ms: 1,
-            more_ms: match chance.below(4) {
+            more_ms: match rng.below(4) {
                 0 => 0,
                 1 => 2,
                 2 => 10,
@@ -146,38 +146,38 @@ impl Plan {
             },
         };
         let skews_ms = (0..machines)
-            .map(|_| match chance.below(4) {
+            .map(|_| match rng.below(4) {
                 0 => 0,
-                1 => chance.below(1_200_000) as i64 - 600_000,
-                _ => chance.below(4_000) as i64 - 2_000,
+                1 => rng.below(1_200_000) as i64 - 600_000,
+                _ => rng.below(4_000) as i64 - 2_000,
             })
             .collect();
-        let count = LEAST_FAULTS + chance.below(8);
+        let count = FAULTS_MIN + rng.below(8);
         let each = BROKEN.as_millis() as usize / count;
         // W = 2 survives one lost disk, but not two.
         let mut losses = 1;
         let strikes = (0..count)
             .map(|_| Strike {
-                after: Duration::from_millis((each / 2 + chance.below(each)) as u64),
-                fault: fault(&mut chance, machines + joining, durability, &mut losses),
-                lasts: Duration::from_millis(match chance.below(4) {
-                    0 => 100 + chance.below(900),
-                    1 => 1_000 + chance.below(3_000),
-                    _ => 2_000 + chance.below(8_000),
+                after: Duration::from_millis((each / 2 + rng.below(each)) as u64),
+                fault: fault(&mut rng, machines + joining, durability, &mut losses),
+                lasts: Duration::from_millis(match rng.below(4) {
+                    0 => 100 + rng.below(900),
+                    1 => 1_000 + rng.below(3_000),
+                    _ => 2_000 + rng.below(8_000),
                 } as u64),
             })
             .collect();
-        let lost = (losses > 0 && chance.below(2) == 0).then(|| {
-            let host = chance.below(usize::from(machines)) as Host;
-            let other = (host + 1 + chance.below(4) as Host) % machines;
+        let lost = (losses > 0 && rng.below(2) == 0).then(|| {
+            let host = rng.below(usize::from(machines)) as Host;
+            let other = (host + 1 + rng.below(4) as Host) % machines;
             Lost {
-                side: match chance.below(3) {
+                side: match rng.below(3) {
                     0 => vec![host],
                     _ => vec![host, other],
                 },
-                cut_ms: if chance.below(3) == 0 { 500 } else { 6_000 },
-                kills: chance.below(2) == 0,
-                breaks_log: chance.below(4) == 0,
+                cut_ms: if rng.below(3) == 0 { 500 } else { 6_000 },
+                kills: rng.below(2) == 0,
+                breaks_log: rng.below(4) == 0,
             }
         });
         Self {
@@ -194,55 +194,55 @@ impl Plan {
 
 /// The membership changes, which half of the runs have. With N = 3, two members may leave while another loses its data.
 pub(super) fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
-    let mut chance = Sampler::seeded(seed ^ 0x00c4_a26e);
-    let one = chance.below(usize::from(machines)) as Host;
-    let other = (one + 1 + chance.below(usize::from(machines) - 1) as Host) % machines;
+    let mut rng = Sampler::seeded(seed ^ 0x00c4_a26e);
+    let one = rng.below(usize::from(machines)) as Host;
+    let other = (one + 1 + rng.below(usize::from(machines) - 1) as Host) % machines;
     let (new, newer) = (machines, machines + 1);
-    let changes = match chance.below(14) {
+    let changes = match rng.below(14) {
         0 => vec![Change::Join(new)],
         1 => vec![Change::Leave(one)],
         2 => vec![Change::Join(new), Change::Leave(one)],
         3 => vec![Change::Replace(one, new)],
         4 => vec![Change::Replace(one, new), Change::Replace(other, newer)],
         5 => {
-            let percent = 30 + chance.below(200) as u32;
+            let percent = 30 + rng.below(200) as u32;
             vec![Change::Weight(one, percent), Change::Join(new)]
         }
         6 => vec![
-            Change::Drain(one, 2_000 + chance.below(8_000) as u64),
+            Change::Drain(one, 2_000 + rng.below(8_000) as u64),
             Change::Leave(one),
         ],
         _ => Vec::new(),
     };
     // Some changes begin before the faults, while reads are checked strictly.
-    let mut wait = match chance.below(2) {
+    let mut wait = match rng.below(2) {
         0 => QUIET.as_millis() as usize,
         _ => 0,
     };
     let changes = changes.into_iter().map(|change| {
-        let after = std::mem::replace(&mut wait, 0) + chance.below(10_000);
+        let after = std::mem::replace(&mut wait, 0) + rng.below(10_000);
         (Duration::from_millis(after as u64), change)
     });
     changes.collect()
 }
 
 pub(super) fn fault(
-    chance: &mut Sampler,
+    rng: &mut Sampler,
     machines: u8,
     durability: Durability,
     losses: &mut u32,
 ) -> Fault {
-    let host = chance.below(usize::from(machines)) as u8;
-    let other = (host + 1 + chance.below(usize::from(machines) - 1) as u8) % machines;
-    match chance.below(22) {
-        0..3 if durability == Durability::Always => Fault::PowerLoss(host, chance.bits()),
+    let host = rng.below(usize::from(machines)) as u8;
+    let other = (host + 1 + rng.below(usize::from(machines) - 1) as u8) % machines;
+    match rng.below(22) {
+        0..3 if durability == Durability::Always => Fault::PowerLoss(host, rng.bits()),
         0..5 => Fault::Kill(host),
         5..7 => Fault::Stop(host),
         7..9 => Fault::Split(vec![host]),
         9..12 => Fault::Split(vec![host, other]),
         12..14 => Fault::OneWay(host, other),
-        14..16 => Fault::Slow(host, other, 20 + chance.below(400) as u64),
-        18 => Fault::Clock(host, chance.below(7_200_000) as i64 - 3_600_000),
+        14..16 => Fault::Slow(host, other, 20 + rng.below(400) as u64),
+        18 => Fault::Clock(host, rng.below(7_200_000) as i64 - 3_600_000),
         19 => Fault::BrokenLog(host),
         20 if *losses > 0 => {
             *losses -= 1;

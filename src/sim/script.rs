@@ -199,7 +199,7 @@ impl Cluster {
     pub async fn stand_still(&self, node: Host, ms: u64) {
         self.at(node, |machine| machine.stopped = true);
         self.wait_ms(ms).await;
-        self.at(node, Machine::go_on);
+        self.at(node, Machine::resume);
     }
 
     /// Cuts a node's power, which loses its unsynced data.

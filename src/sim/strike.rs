@@ -78,7 +78,7 @@ fn finds(machines: &[Machine], fault: &Fault) -> bool {
 }
 
 /// Ends a fault.
-pub(super) fn mend(machines: &Machines, fault: &Fault) {
+pub(super) fn end_fault(machines: &Machines, fault: &Fault) {
     let mut machines = machines.borrow_mut();
     let count = machines.len() as Host;
     let mut at = |host: Host, act: &mut dyn FnMut(&mut Machine)| {
@@ -90,7 +90,7 @@ pub(super) fn mend(machines: &Machines, fault: &Fault) {
         Fault::Kill(host) | Fault::PowerLoss(host, _) | Fault::Wipe(host) => {
             at(*host, &mut Machine::restart);
         }
-        Fault::Stop(host) => at(*host, &mut Machine::go_on),
+        Fault::Stop(host) => at(*host, &mut Machine::resume),
         Fault::Split(side) => {
             for (one, other) in across(side, count) {
                 with(|network| {

@@ -139,14 +139,14 @@ impl Director {
     }
 
     /// Reads keys with R = N, each from two nodes.
-    async fn read(&mut self, keys: &BTreeSet<String>, chance: &mut Sampler) {
+    async fn read(&mut self, keys: &BTreeSet<String>, rng: &mut Sampler) {
         let there = self.staying();
         let real =
             |key: &String| part_of(key).map_or_else(|| key.clone(), |(name, _)| name.to_owned());
         let keys: BTreeSet<String> = keys.iter().map(real).collect();
         for key in &keys {
             for _ in 0..2 {
-                let host = there.get(chance.below(there.len())).copied();
+                let host = there.get(rng.below(there.len())).copied();
                 let mut link = Link::to(host.unwrap_or_default());
                 let once = words("QUORUM ONCE R 3");
                 let is_collection = key.starts_with(['s', 'l', 'h', 'z']);
@@ -173,7 +173,7 @@ impl Director {
     /// Runs the final check on the healed cluster.
     pub(super) async fn judge(&mut self) {
         let healed = simulated_ms();
-        let mut chance = Sampler::seeded(self.seed ^ 0x0dd);
+        let mut rng = Sampler::seeded(self.seed ^ 0x0dd);
         sleep(HEALED).await;
         for host in 0..self.plan.shape.machines + self.plan.shape.spares {
             let refused = self.machine(host, |machine| machine.refused.borrow().clone());
@@ -185,21 +185,21 @@ impl Director {
             }
         }
         let read = self.half();
-        self.read(&read, &mut chance).await;
+        self.read(&read, &mut rng).await;
         sleep(Duration::from_millis(500)).await;
         let settled_from_ms = (!self.plan.shape.sloppy).then(simulated_ms);
-        self.look(&read, &mut chance).await;
+        self.look(&read, &mut rng).await;
         let broken_from_ms = self.broken_from_ms();
         let whole_from_ms = simulated_ms();
         let held = self.held(&read).await;
         self.verdict(held, (broken_from_ms, whole_from_ms, settled_from_ms));
-        self.write_all(&read, &mut chance).await;
+        self.write_all(&read, &mut rng).await;
         self.rest(healed + DRAINED.as_millis() as u64).await;
         self.drained();
         let all = self.keys();
         let held = self.held(&all).await;
         // Read only after collecting the owners' copies, because reads repair them.
-        self.look(&all, &mut chance).await;
+        self.look(&all, &mut rng).await;
         self.verdict(held, (broken_from_ms, whole_from_ms, settled_from_ms));
         self.write_everywhere().await;
     }
@@ -234,14 +234,14 @@ impl Director {
     }
 
     /// Adds a GET of each plain key to the history.
-    async fn look(&self, keys: &BTreeSet<String>, chance: &mut Sampler) {
+    async fn look(&self, keys: &BTreeSet<String>, rng: &mut Sampler) {
         let there = self.staying();
         for key in keys {
-            if let Some(node) = there.get(chance.below(there.len()))
+            if let Some(node) = there.get(rng.below(there.len()))
                 && matches!(key.split(':').next(), Some("p" | "e"))
             {
                 let notes = Rc::clone(&self.notes);
-                let mut client = Client::new(102, *node, chance.bits(), notes);
+                let mut client = Client::new(102, *node, rng.bits(), notes);
                 client.get(key).await;
             }
         }
@@ -249,31 +249,31 @@ impl Director {
 
     /// Overwrites the plain keys that were already read, and reads them back through every node. The other keys stay as
     /// the faults left them.
-    async fn write_all(&mut self, read: &BTreeSet<String>, chance: &mut Sampler) {
+    async fn write_all(&mut self, read: &BTreeSet<String>, rng: &mut Sampler) {
         let there = self.staying();
         for key in read.iter().filter(|key| key.starts_with("p:")) {
             for turn in 0..2 {
-                let node = there.get(chance.below(there.len())).copied();
+                let node = there.get(rng.below(there.len())).copied();
                 let node = node.unwrap_or_default();
                 let notes = Rc::clone(&self.notes);
-                let mut client = Client::new(100, node, chance.bits(), notes);
-                if turn == 1 && chance.below(3) == 0 {
+                let mut client = Client::new(100, node, rng.bits(), notes);
+                if turn == 1 && rng.below(3) == 0 {
                     client.delete(key).await;
                 } else {
                     client.set(key).await;
                 }
             }
-            self.read_everywhere(key, chance).await;
+            self.read_everywhere(key, rng).await;
         }
         sleep(Duration::from_millis(500)).await;
     }
 
     /// Reads a key and increments a counter through all nodes at once.
-    async fn read_everywhere(&self, key: &str, chance: &mut Sampler) {
+    async fn read_everywhere(&self, key: &str, rng: &mut Sampler) {
         let clients: Vec<_> = (self.staying().into_iter())
             .map(|node| {
                 let notes = Rc::clone(&self.notes);
-                let mut client = Client::new(101, node, chance.bits(), notes);
+                let mut client = Client::new(101, node, rng.bits(), notes);
                 let key = key.to_owned();
                 tokio::task::spawn_local(async move {
                     client.get(&key).await;

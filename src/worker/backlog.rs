@@ -45,7 +45,7 @@ impl Ahead {
     }
 
     /// Appends the next chunk to `input`, and returns its length.
-    pub(crate) fn hand_on(&mut self, input: &mut Vec<u8>) -> Option<usize> {
+    pub(crate) fn move_chunk_to(&mut self, input: &mut Vec<u8>) -> Option<usize> {
         let piece = self.pieces.pop_front()?;
         let bytes = piece.len();
         self.bytes -= bytes;

@@ -16,7 +16,7 @@ use crate::replication::put_synced;
 pub(crate) type Waiting = Option<Vec<(Weak<Wire>, u64)>>;
 
 /// Tells the peer once operations up to this number are fsynced.
-pub(crate) fn tell_once_synced(worker: &Rc<Worker>, wire: &Rc<Wire>, number: u64) {
+pub(crate) fn ack_when_synced(worker: &Rc<Worker>, wire: &Rc<Wire>, number: u64) {
     let mut waiting = worker.disk_waiting.borrow_mut();
     let is_first = waiting.is_none();
     let all = waiting.get_or_insert_default();

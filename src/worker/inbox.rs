@@ -84,7 +84,7 @@ pub(crate) enum Event {
     /// The peer's address did not accept a connection.
     Refused(NodeId),
     /// A handshake has shown the peer's current incarnation.
-    Lives(NodeId, Actor),
+    Incarnation(NodeId, Actor),
     /// The workers have sent all writes made before a handover.
     HandedOver(Writes, u64),
     /// Workers route by the view that was published for this ticket.

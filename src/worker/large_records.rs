@@ -46,7 +46,7 @@ impl Long {
 
     /// Adds a floor to materialize in the record. That copies it twice, so the worker for large requests does it,
     /// outside any lock.
-    pub(crate) fn knowing(self, floor: Option<Arc<Floor>>) -> Self {
+    pub(crate) fn with_floor(self, floor: Option<Arc<Floor>>) -> Self {
         let floor = floor.filter(|floor| !floor.is_empty());
         Self { floor, ..self }
     }
@@ -62,12 +62,12 @@ impl Long {
 impl Worker {
     /// Does another worker send records of this length?
     pub(crate) fn uses_bulk_link(&self, record_bytes: usize) -> bool {
-        record_bytes > AHEAD_BYTES && self.spread.large_beside(self.number).is_some()
+        record_bytes > AHEAD_BYTES && self.spread.large_worker_inbox(self.number).is_some()
     }
 
     /// Sends a record through the worker for large requests. Returns true once the recipient has it.
-    pub(crate) async fn hand_on(&self, long: Long) -> bool {
-        let Some(way) = self.spread.large_beside(self.number) else {
+    pub(crate) async fn send_via_large_worker(&self, long: Long) -> bool {
+        let Some(way) = self.spread.large_worker_inbox(self.number) else {
             return false;
         };
         let (done, arrived) = oneshot::channel();
@@ -97,6 +97,6 @@ impl Worker {
             fanout.batch(to).last
         };
         let has_it = |plane: &Plane| plane.has(to, last, false);
-        self.hears(to, long.record.len(), has_it).await
+        self.wait_for_peer(to, long.record.len(), has_it).await
     }
 }

@@ -98,9 +98,9 @@ mod tests {
 
     /// The number of requests that the lookahead parses from these bytes.
     fn read(bytes: &[u8]) -> usize {
-        let mut coming = RequestLookahead::default();
-        coming.read(bytes, &Limits::unauthenticated());
-        coming.left.len()
+        let mut lookahead = RequestLookahead::default();
+        lookahead.read(bytes, &Limits::unauthenticated());
+        lookahead.left.len()
     }
 
     #[test]
@@ -122,11 +122,11 @@ mod tests {
         let keyspace = &worker.node.keyspace;
         let present = crate::resp::OwnedArgv::from_words([b"GET".as_slice(), b"a"]);
         let behind = [GET, b"ECHO c\n\n", GET, b"set d 1\n"].concat();
-        let mut coming = RequestLookahead::default();
-        coming.read(&behind, &Limits::unauthenticated());
-        let first = coming.look(keyspace, (present.argv(), &behind), Database(0), None);
+        let mut lookahead = RequestLookahead::default();
+        lookahead.read(&behind, &Limits::unauthenticated());
+        let first = lookahead.look(keyspace, (present.argv(), &behind), Database(0), None);
         let (mut places, mut pending) = (vec![first], behind.as_slice());
-        while let Some(due) = coming.next(pending) {
+        while let Some(due) = lookahead.next(pending) {
             places.push(due.place);
             pending = &pending[due.consumed..];
         }

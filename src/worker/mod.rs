@@ -51,7 +51,7 @@ pub(super) struct Worker {
     /// Writes since the last group.
     pub(super) stage: RefCell<Stage>,
     /// The requests parsed ahead of the running one.
-    pub(super) coming: RefCell<RequestLookahead>,
+    pub(super) lookahead: RefCell<RequestLookahead>,
     /// The group now being filled; committed groups have smaller numbers.
     group: Cell<u64>,
     /// Groups up to here are committed.
@@ -119,7 +119,7 @@ impl Worker {
             spread,
             stats,
             stage,
-            coming: RefCell::default(),
+            lookahead: RefCell::default(),
             group: Cell::new(1),
             committed: Cell::new(0),
             refused: Cell::new(0),

@@ -14,7 +14,7 @@ use crate::types::NodeId;
 pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for an acknowledgement, in addition to the transfer time on a slow network.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Worker {
     /// Borrows the data plane and updates its routing table, which may be stale on an idle worker.
@@ -25,7 +25,7 @@ impl Worker {
     }
 
     /// Sends an internal request, and returns the bulk string of its answer.
-    pub(crate) async fn ask_inner(&self, to: NodeId, words: &[&[u8]]) -> Option<Vec<u8>> {
+    pub(crate) async fn call_rpc(&self, to: NodeId, words: &[&[u8]]) -> Option<Vec<u8>> {
         let to = self.node.view.load().index_of(to)?;
         let mut pass = Pass::default();
         {
@@ -42,30 +42,30 @@ impl Worker {
         rpc::bulk(&reply).map(<[u8]>::to_vec)
     }
 
-    /// Waits until `has_said` holds. The timeout allows for `bytes` plus the data in flight. Returns false if the peer
+    /// Waits for `is_answered`. The timeout allows for `bytes` plus the data in flight. Returns false if the peer
     /// is down or too slow.
-    pub(crate) async fn hears(
+    pub(crate) async fn wait_for_peer(
         &self,
         from: NodeIndex,
         bytes: usize,
-        has_said: impl Fn(&Plane) -> bool,
+        is_answered: impl Fn(&Plane) -> bool,
     ) -> bool {
-        const LOOK: Duration = Duration::from_millis(1);
+        const POLL_INTERVAL: Duration = Duration::from_millis(1);
         let before = self.plane.borrow().unacknowledged_bytes(from);
         self.want_fan_out();
         let travel = Duration::from_millis(travel_ms(before + bytes));
-        let deadline = self.node.clock.now() + PATIENCE + travel;
+        let deadline = self.node.clock.now() + ACK_TIMEOUT + travel;
         loop {
             {
                 let plane = self.refreshed();
-                if has_said(&plane) {
+                if is_answered(&plane) {
                     return true;
                 }
                 if !plane.is_up(from) || self.node.clock.now() > deadline {
                     return false;
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -162,7 +162,7 @@ impl WorkerPool {
     }
 
     /// The inbox of the worker for large requests, unless that is worker `number` itself.
-    pub(crate) fn large_beside(&self, number: usize) -> Option<Sender<WorkerMessage>> {
+    pub(crate) fn large_worker_inbox(&self, number: usize) -> Option<Sender<WorkerMessage>> {
         let large = self.large.as_ref().filter(|_| !self.is_large(number));
         large?.upgrade()
     }
@@ -203,17 +203,17 @@ impl WorkerPool {
 
     /// A worker's inbox, unless it has stopped.
     pub(crate) fn to(&self, worker: usize) -> Option<Sender<WorkerMessage>> {
-        self.ways().nth(worker)?.upgrade()
+        self.inboxes().nth(worker)?.upgrade()
     }
 
     /// All inboxes, by worker number.
-    fn ways(&self) -> impl Iterator<Item = &WeakSender<WorkerMessage>> {
+    fn inboxes(&self) -> impl Iterator<Item = &WeakSender<WorkerMessage>> {
         self.workers.iter().chain(&self.large).chain(&self.scripts)
     }
 
     /// The inboxes of all running workers.
     pub(crate) fn all(&self) -> Vec<Sender<WorkerMessage>> {
-        self.ways().filter_map(WeakSender::upgrade).collect()
+        self.inboxes().filter_map(WeakSender::upgrade).collect()
     }
 
     /// Samples the load and adjusts the number of active workers. One worker runs this for the pool.

@@ -20,7 +20,7 @@ pub(crate) struct Quorums {
     pub(crate) r: u8,
     pub(crate) w: u8,
     pub(crate) dw: u8,
-    pub(crate) patience_ms: u64,
+    pub(crate) request_timeout_ms: u64,
     /// The job declares a strong key, so it needs majorities too.
     pub(crate) is_strong: bool,
 }

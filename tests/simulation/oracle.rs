@@ -308,7 +308,7 @@ fn of_two_plain_writes_the_later_is_shown_in_the_end() {
 }
 
 #[test]
-fn a_member_that_was_taken_out_does_not_return() {
+fn a_removed_member_does_not_return() {
     let events = vec![
         put("m:s:0/a", 0, "a", Some(&[]), OK),
         delete("m:s:0/a", 10, "d", Some(&["a"]), OK),

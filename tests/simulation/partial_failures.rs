@@ -54,7 +54,7 @@ fn long_links_cause_no_errors() {
 }
 
 #[test]
-fn a_node_with_a_slow_disk_gives_up_its_seats_until_it_is_well() {
+fn a_node_with_a_slow_disk_yields_its_seats_until_it_recovers() {
     deployment(3, 1, |cluster| async move {
         (0..3).for_each(|node| cluster.set_fsync(node, 5));
         let healthy = load(&[0, 1], Pace::Clients(2), 1_000).await;

@@ -6,7 +6,7 @@ use anyhow::bail;
 use clap::{Args as _, Command};
 
 use super::url::Url;
-use super::{Access, AdminArgs, degraded, nodes, say};
+use super::{Access, AdminArgs, degraded, nodes, print_line};
 use crate::cli::client::Client;
 use crate::cli::{arguments, show};
 use crate::commands::ring::report::Field as _;
@@ -58,7 +58,7 @@ impl Target<'_> {
             return Ok(ExitCode::SUCCESS);
         };
         let is_json = self.args.json;
-        say(&match &answer {
+        print_line(&match &answer {
             _ if is_json => show::json(&structured(&words, &answer)),
             Value::Error(text)
                 if name.is_empty() && ErrorCode::of(text) == ErrorCode::UnknownCommand =>
@@ -72,7 +72,7 @@ impl Target<'_> {
             && starts_with(&words, &["ring", "plan"])
             && let Some(hash) = answer.field("hash")
         {
-            say(&self.how_to_commit(&hash.plain()))?;
+            print_line(&self.how_to_commit(&hash.plain()))?;
         }
         Ok(match &answer {
             Value::Error(_) => ExitCode::FAILURE,
@@ -100,7 +100,7 @@ impl Target<'_> {
         if self.args.json {
             let named = replies.answered.iter();
             let named = named.map(|(name, it)| (name.to_value(), structured(words, it)));
-            say(&show::json(&Value::Map(vec![
+            print_line(&show::json(&Value::Map(vec![
                 (
                     Value::Bulk(b"replies".to_vec()),
                     Value::Map(named.collect()),
@@ -113,7 +113,7 @@ impl Target<'_> {
         } else {
             for (name, answer) in &replies.answered {
                 for line in as_text(words, answer).lines() {
-                    say(format!("{name}: {line}").trim_end())?;
+                    print_line(format!("{name}: {line}").trim_end())?;
                 }
             }
             nodes::print_unanswered(&replies.unanswered)?;

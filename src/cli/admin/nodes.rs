@@ -44,5 +44,5 @@ pub(super) fn on_each<T: Send>(
 pub(super) fn print_unanswered(nodes: &[Unanswered]) -> std::io::Result<()> {
     nodes
         .iter()
-        .try_for_each(|it| super::say(&format!("{}: no answer: {}", it.name, it.why)))
+        .try_for_each(|it| super::print_line(&format!("{}: no answer: {}", it.name, it.why)))
 }

@@ -11,7 +11,7 @@ use clap::{Args, value_parser};
 
 use super::command::Target;
 use super::progress::Progress;
-use super::{degraded, nodes, say};
+use super::{degraded, nodes, print_line};
 use crate::cli::client::{Client, request};
 use crate::cli::show;
 use crate::commands::ring::report::{
@@ -97,7 +97,7 @@ pub(super) fn top(target: &Target<'_>, args: &TopArgs) -> anyhow::Result<ExitCod
         counts.retain(|(name, _)| started.iter().any(|it| it.0 == *name));
         top.rank(client, &counts, args)?;
         if is_text {
-            say(&format!(
+            print_line(&format!(
                 "Hottest keys in {} s\n{}",
                 (top.window_ms + 500) / 1_000,
                 show::table(&top.hottest.to_value())
@@ -112,16 +112,16 @@ pub(super) fn top(target: &Target<'_>, args: &TopArgs) -> anyhow::Result<ExitCod
                 if args.largest { "" } else { "\n" },
                 counted(top.measured, "key"),
             );
-            say(&format!(
+            print_line(&format!(
                 "{gap}Largest of {all}\n{}",
                 show::table(&top.largest.to_value())
             ))?;
         }
     }
     if !is_text {
-        say(&show::json(&top.to_value()))?;
+        print_line(&show::json(&top.to_value()))?;
     } else if top.failed > 0 {
-        say(&format!(
+        print_line(&format!(
             "{} could not be read.",
             counted(top.failed, "key")
         ))?;

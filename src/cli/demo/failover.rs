@@ -87,6 +87,6 @@ impl Failover {
 fn connect(port: u16, tls: Option<&Connector>, timeout: Duration) -> anyhow::Result<Client> {
     let mut client = Client::connect(&format!("127.0.0.1:{port}"), tls, timeout)?;
     client.call(&["PING"])?;
-    client.set_patience(TIMEOUT)?;
+    client.set_timeouts(TIMEOUT)?;
     Ok(client)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::{Demo, say};
+use super::{Demo, print_line};
 use crate::cli::client::request;
 use crate::resp::Value;
 
@@ -34,7 +34,7 @@ impl Demo {
             other => bail!("{}", other.plain()),
         })?;
         self.filled = from + count;
-        Ok(say(&format!("{count} keys"))?)
+        Ok(print_line(&format!("{count} keys"))?)
     }
 
     /// Checks that node `number` can read all the keys.

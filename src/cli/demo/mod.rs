@@ -31,7 +31,7 @@ use crate::resp::Value;
 const REPLICAS: usize = 3;
 
 /// The time that nodes need to detect a link that is cut in one direction.
-const FELT: Duration = Duration::from_secs(2);
+const CUT_DETECTION_TIME: Duration = Duration::from_secs(2);
 
 /// The exit code after Ctrl-C or SIGTERM.
 const INTERRUPTED: u8 = 130;
@@ -52,14 +52,14 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
         failed: false,
     };
     let scheme = if args.tls { "rediss" } else { "redis" };
-    say(&format!(
+    print_line(&format!(
         "{} nodes on {scheme}://127.0.0.1:{} and the following ports; type \\help for commands",
         args.nodes, args.port
     ))?;
-    say(&format!("console: {}", demo.nodes.console()))?;
+    print_line(&format!("console: {}", demo.nodes.console()))?;
     if let Some((files, _)) = &demo.nodes.tls {
         let (ca, port) = (files.ca.display(), args.port);
-        say(&format!(
+        print_line(&format!(
             "connect with: redis-cli --tls --cacert {ca} -p {port}"
         ))?;
     }
@@ -69,7 +69,7 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     match script {
         Some(commands) => {
             for command in commands {
-                say(&format!("dynamo> {command}"))?;
+                print_line(&format!("dynamo> {command}"))?;
                 if !demo.take(&command)? {
                     break;
                 }
@@ -111,7 +111,7 @@ fn end_on_interrupt(nodes: &Nodes) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn say(text: &str) -> std::io::Result<()> {
+fn print_line(text: &str) -> std::io::Result<()> {
     writeln!(std::io::stdout().lock(), "{text}")
 }
 
@@ -152,7 +152,7 @@ impl Demo {
         let lower = line.trim_start_matches('\\').to_ascii_lowercase();
         match lower.split_whitespace().next() {
             Some("exit" | "quit" | "q") => return Ok(false),
-            Some("help" | "?") => return Ok(say(HELP).map(|()| true)?),
+            Some("help" | "?") => return Ok(print_line(HELP).map(|()| true)?),
             _ => {}
         }
         let done = match line.strip_prefix('\\') {
@@ -161,7 +161,7 @@ impl Demo {
         };
         if let Err(error) = done {
             self.failed = true;
-            say(&format!("(failed) {error:#}"))?;
+            print_line(&format!("(failed) {error:#}"))?;
         }
         Ok(true)
     }
@@ -188,9 +188,9 @@ impl Demo {
         }
         if let Some(hash) = answer.field("hash") {
             self.plan = hash.plain();
-            return Ok(say(&show::table(&answer))?);
+            return Ok(print_line(&show::table(&answer))?);
         }
-        say(&show::like_redis_cli(&answer, 0))?;
+        print_line(&show::like_redis_cli(&answer, 0))?;
         Ok(())
     }
 
@@ -209,7 +209,7 @@ impl Demo {
                 self.settle()?;
             }
             "start" => {
-                self.nodes.go_on(number()?)?;
+                self.nodes.resume(number()?)?;
                 self.settle()?;
             }
             "wipe" => {
@@ -253,7 +253,7 @@ impl Demo {
         }
         for number in 1..=self.nodes.len() {
             if self.nodes.state(number) == "runs" {
-                say(&format!("node {number}:"))?;
+                print_line(&format!("node {number}:"))?;
                 self.ask(number, &typed)?;
             }
         }
@@ -272,7 +272,7 @@ impl Demo {
             } else {
                 state.to_owned()
             };
-            say(&format!("node {number} {believes}"))?;
+            print_line(&format!("node {number} {believes}"))?;
         }
         Ok(())
     }
@@ -301,7 +301,7 @@ impl Demo {
         let mut cuts = self.nodes.cuts().clone();
         cuts.insert(pair.context("\\cut 1>2")?);
         self.nodes.set_cuts(cuts)?;
-        sleep(FELT);
+        sleep(CUT_DETECTION_TIME);
         Ok(())
     }
 
@@ -317,7 +317,7 @@ impl Demo {
             "off" => {
                 let mut workload = self.workload.take().context("no workload is running")?;
                 workload.end();
-                say(&workload.report())?;
+                print_line(&workload.report())?;
                 self.check(&workload)?;
             }
             _ => bail!("\\workload on|off"),
@@ -327,8 +327,8 @@ impl Demo {
 
     /// Checks through every node that no acknowledged write of the workload is lost.
     fn check(&mut self, workload: &Workload) -> anyhow::Result<()> {
-        if !self.nodes.are_whole() {
-            return Ok(say("not checked: a node is down or a link is cut")?);
+        if !self.nodes.are_healthy() {
+            return Ok(print_line("not checked: a node is down or a link is cut")?);
         }
         self.nodes.settle()?;
         let replicas = self.nodes.members().min(REPLICAS).to_string();
@@ -341,7 +341,7 @@ impl Demo {
             self.nodes.call(number, &["QUORUM", "DEFAULT"])?;
             let (keys, lost) = checked?;
             for lost in &lost {
-                say(lost)?;
+                print_line(lost)?;
             }
             ensure!(
                 lost.is_empty(),
@@ -350,7 +350,7 @@ impl Demo {
             );
             self.check_filled(number)?;
             let keys = keys as u64 + self.filled;
-            say(&format!(
+            print_line(&format!(
                 "node {number}: {keys} keys, nothing acknowledged is lost"
             ))?;
         }
@@ -364,13 +364,13 @@ impl Demo {
             .find(|number| self.nodes.state(*number) == "runs");
         if let Some(number) = first {
             let status = self.nodes.call(number, &["RING", "STATUS"])?;
-            say(&show::table(&status))?;
+            print_line(&show::table(&status))?;
         }
         for (from, to) in self.nodes.cuts().clone() {
-            say(&format!("cut: {from}>{to}"))?;
+            print_line(&format!("cut: {from}>{to}"))?;
         }
         if let Some(workload) = &self.workload {
-            say(&format!("workload: {}", workload.report()))?;
+            print_line(&format!("workload: {}", workload.report()))?;
         }
         Ok(())
     }
@@ -379,7 +379,7 @@ impl Demo {
         for number in 1..=self.nodes.len() {
             if self.nodes.state(number) == "runs" {
                 let explained = self.nodes.call(number, &["RING", "EXPLAIN", key])?;
-                say(&format!("node {number}:\n{}", show::table(&explained)))?;
+                print_line(&format!("node {number}:\n{}", show::table(&explained)))?;
             }
         }
         Ok(())

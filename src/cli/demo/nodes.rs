@@ -22,13 +22,13 @@ use crate::resp::Value;
 use crate::tls::Generated;
 
 /// Timeout for a command.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Polling interval.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Polls before giving up. A node can be slow to start on a busy machine.
-const LOOKS: usize = 1_200;
+const POLLS_MAX: usize = 1_200;
 
 /// This file and `MEMBERS` hold a node's identity and its known peers.
 const IDENTITY: &str = "node.toml";
@@ -36,12 +36,12 @@ const MEMBERS: &str = "cluster.bin";
 
 /// The processes and the directory to clean up on exit.
 #[derive(Debug, Default)]
-pub(super) struct Remains {
+pub(super) struct Cleanup {
     directory: PathBuf,
     running: Mutex<BTreeMap<usize, Pid>>,
 }
 
-impl Remains {
+impl Cleanup {
     /// Kills all nodes and removes their directories.
     pub(super) fn clear(&self) {
         for pid in std::mem::take(&mut *self.running.lock()).into_values() {
@@ -53,7 +53,7 @@ impl Remains {
             if fs::remove_dir_all(&self.directory).is_ok() || !self.directory.exists() {
                 return;
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
     }
 }
@@ -77,7 +77,7 @@ pub(super) struct Nodes {
     /// The certificates and a client that trusts them, if the nodes use TLS.
     pub(super) tls: Option<(Generated, Connector)>,
     pub(super) sites: Option<Sites>,
-    pub(super) remains: Arc<Remains>,
+    pub(super) remains: Arc<Cleanup>,
     /// Blocked links, as (sender, receiver).
     cuts: BTreeSet<(usize, usize)>,
 }
@@ -109,7 +109,7 @@ impl Nodes {
             engine,
             tls: None,
             sites,
-            remains: Arc::new(Remains {
+            remains: Arc::new(Cleanup {
                 directory,
                 running: Mutex::default(),
             }),
@@ -259,7 +259,7 @@ impl Nodes {
     }
 
     fn until_up(&mut self, number: usize) -> anyhow::Result<()> {
-        for _ in 0..LOOKS {
+        for _ in 0..POLLS_MAX {
             let node = self.node(number)?;
             if let Some(child) = &mut node.child
                 && let Some(status) = child.try_wait()?
@@ -274,7 +274,7 @@ impl Nodes {
             if self.call(number, &["PING"]).is_ok() {
                 return Ok(());
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
         bail!("node {number} does not answer")
     }
@@ -301,7 +301,7 @@ impl Nodes {
             Some(client) => client,
             none => {
                 let address = format!("127.0.0.1:{}", node.port);
-                let mut client = Client::connect(&address, tls.as_ref(), PATIENCE)?;
+                let mut client = Client::connect(&address, tls.as_ref(), COMMAND_TIMEOUT)?;
                 client.call(&["HELLO", "3"])?;
                 none.insert(client)
             }
@@ -329,7 +329,7 @@ impl Nodes {
     }
 
     /// Restarts a killed node, or resumes a paused one.
-    pub(super) fn go_on(&mut self, number: usize) -> anyhow::Result<()> {
+    pub(super) fn resume(&mut self, number: usize) -> anyhow::Result<()> {
         let node = self.node(number)?;
         if let Some(child) = &node.child {
             ensure!(node.paused, "node {number} is already running");
@@ -359,11 +359,11 @@ impl Nodes {
                 fs::remove_file(path)?;
             }
         }
-        self.go_on(number)
+        self.resume(number)
     }
 
     /// Whether all members are running and no link is cut.
-    pub(super) fn are_whole(&self) -> bool {
+    pub(super) fn are_healthy(&self) -> bool {
         let mut all = 1..=self.len();
         self.cuts.is_empty() && all.all(|number| self.answers(number) || self.has_left(number))
     }

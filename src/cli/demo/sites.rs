@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 
-use super::{Demo, say};
+use super::{Demo, print_line};
 use crate::cli::show;
 use crate::resp::Value;
 
@@ -58,9 +58,9 @@ impl Demo {
         for zone in ["east", "west"] {
             let numbers = (1..=sites.count).filter(|it| sites.zone(*it) == zone);
             let numbers: Vec<String> = numbers.map(|it| it.to_string()).collect();
-            say(&format!("site {zone}: {}", numbers.join(",")))?;
+            print_line(&format!("site {zone}: {}", numbers.join(",")))?;
         }
-        Ok(say(&format!("local keys: {POLICY}"))?)
+        Ok(print_line(&format!("local keys: {POLICY}"))?)
     }
 
     fn until_policy(&mut self, number: usize) -> anyhow::Result<()> {
@@ -81,7 +81,7 @@ impl Demo {
         for number in 1..=self.nodes.len() {
             if self.nodes.state(number) == "runs" {
                 let lag = self.nodes.call(number, &["RING", "LAG"])?;
-                say(&format!("node {number}:\n{}", show::table(&lag)))?;
+                print_line(&format!("node {number}:\n{}", show::table(&lag)))?;
             }
         }
         Ok(())

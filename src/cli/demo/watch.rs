@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 
-use super::{Demo, say};
+use super::{Demo, print_line};
 use crate::cli::admin::{Access, Diagnosis};
 use crate::resp::Value;
 
 /// Polling interval.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum polls if no duration is given. Enough for a demo's data to move.
-const LOOKS: u32 = 1_200;
+const POLLS_MAX: u32 = 1_200;
 
 impl Demo {
     /// Prints the status whenever it changes, until the cluster is stable or the given time has passed.
@@ -29,19 +29,19 @@ impl Demo {
             ),
         };
         let mut last = String::new();
-        for _ in 0..looks.unwrap_or(LOOKS) {
+        for _ in 0..looks.unwrap_or(POLLS_MAX) {
             let (now, is_done) = self.look()?;
             if now != last {
-                say(&now)?;
+                print_line(&now)?;
                 last = now;
             }
             if is_done {
                 return Ok(());
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
         if looks.is_none() {
-            bail!("not finished after {} s", LOOKS / 10);
+            bail!("not finished after {} s", POLLS_MAX / 10);
         }
         Ok(())
     }
@@ -91,6 +91,6 @@ impl Demo {
         let access = Access::over(self.nodes.connector());
         let client = self.nodes.client(runs.context("no node is running")?)?;
         let diagnosis = Diagnosis::ask(client, &access)?;
-        Ok(say(&diagnosis.text())?)
+        Ok(print_line(&diagnosis.text())?)
     }
 }

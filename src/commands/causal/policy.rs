@@ -107,7 +107,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
-    let ticket = context.node.say_policy_text(prefix, text);
+    let ticket = context.node.publish_policy_text(prefix, text);
     Ok(context.once_kept(ticket, None))
 }
 

@@ -306,7 +306,7 @@ fn written(context: &mut Context<'_>, key: &[u8], history: &History, siblings: u
 }
 
 /// Runs DELCTX on a large collection. Some elements may survive, and the returned context does not cover them.
-fn delete_of_many(context: &mut Context<'_>, key: &[u8], mut seen: History) -> Flow {
+fn delctx_large_collection(context: &mut Context<'_>, key: &[u8], mut seen: History) -> Flow {
     let deleted = if context.session.may_begin_again() {
         context.keys.delete_seen(key, &seen)
     } else {
@@ -331,7 +331,7 @@ fn write(
 ) -> Outcome {
     let seen = seen(context, key, token_bytes)?;
     if value.is_none() && !full && context.keys.is_partly_seen_by(key, &seen) {
-        return Ok(delete_of_many(context, key, seen));
+        return Ok(delctx_large_collection(context, key, seen));
     }
     let (record, dot) = context.keys.write_with_context(key, &seen, value, expiry)?;
     if token_bytes.is_empty() {

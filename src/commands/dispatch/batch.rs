@@ -3,7 +3,7 @@
 //! Such a request skips dispatch. So it joins only if dispatch would accept it, and it can run as a transaction.
 //! Any other request ends the batch, and dispatch handles it as usual.
 
-use super::{guard, known};
+use super::{guard, lookup};
 use crate::commands::{Command, Group, Placement, Plan, is_script, placement, resolve, scripting};
 use crate::node::Node;
 use crate::resp::Argv;
@@ -33,7 +33,7 @@ pub(crate) fn admit_to_batch(
     let (Some(command), Some(leader)) = (resolve(argv), resolve(first)) else {
         return false;
     };
-    if known::check(session, command, argv).is_err() {
+    if lookup::check(session, command, argv).is_err() {
         return false;
     }
     let policies = node.keyspace.policies.load();

@@ -5,7 +5,7 @@ mod walked;
 use std::collections::BTreeMap;
 
 use self::walked::{first_unwalked, limit};
-use super::known;
+use super::lookup;
 use crate::commands::args::has_word;
 use crate::commands::registry::Command;
 use crate::commands::scratch::replaced;
@@ -62,7 +62,7 @@ pub(crate) fn add_cold_keys(
     (database, argv): (Database, Argv<'_>),
     runs_here: impl Fn(&Command, &[u8]) -> bool,
 ) {
-    let command = known::look_up(argv).ok();
+    let command = lookup::look_up(argv).ok();
     let Some(command) = command.filter(|it| it.spec.fits(argv.len())) else {
         return;
     };

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::Instant;
 
 use super::unknown::unknown_command;
-use super::{Dispatch, Ended, known};
+use super::{Dispatch, Ended, lookup};
 use crate::acl::Reason;
 use crate::commands::acl::{self, Origin};
 use crate::commands::elsewhere::Elsewhere;
@@ -37,8 +37,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         // Dispatch rejects an unknown or malformed call itself.
         let refusal = if self.node.users.is_disabled(argv) {
             Some((None, unknown_command(argv)))
-        } else if let Ok(command) = known::look_up(argv)
-            && known::check(session, command, argv).is_ok()
+        } else if let Ok(command) = lookup::look_up(argv)
+            && lookup::check(session, command, argv).is_ok()
             && let Err(mut error) = admit(self.node, session, (command, argv), is_within_rate)
         {
             if transaction::is_exec(command) {

@@ -16,8 +16,8 @@ const BOUND: u64 = i32::MAX as u64;
 
 /// Sets the generator's state.
 pub(super) fn seed(lua: &Lua, state: u64) {
-    if let Some(chance) = lua.app_data_ref::<Rand48>() {
-        chance.0.set(state);
+    if let Some(rng) = lua.app_data_ref::<Rand48>() {
+        rng.0.set(state);
     }
 }
 
@@ -35,10 +35,10 @@ fn random_seed(lua: &Lua, number: Value) -> mlua::Result<()> {
 }
 
 fn random(lua: &Lua, bounds: Variadic<Value>) -> mlua::Result<f64> {
-    let state = lua.app_data_ref::<Rand48>().map_or(0, |chance| {
-        let next = chance.0.get().wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB);
-        chance.0.set(next & ((1 << 48) - 1));
-        chance.0.get()
+    let state = lua.app_data_ref::<Rand48>().map_or(0, |rng| {
+        let next = rng.0.get().wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB);
+        rng.0.set(next & ((1 << 48) - 1));
+        rng.0.get()
     });
     let share = ((state >> 17) % BOUND) as f64 / BOUND as f64;
     let bounds = (1..).zip(bounds);

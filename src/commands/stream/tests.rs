@@ -18,13 +18,9 @@ pub(in crate::commands) fn filling(length: usize) -> impl Iterator<Item = String
 }
 
 /// A random command on that stream. None fails.
-pub(in crate::commands) fn by_chance(length: usize, chance: &mut Sampler) -> String {
-    let (any, few, near) = (
-        chance.below(length),
-        1 + chance.below(5),
-        chance.below(length / 10),
-    );
-    let read = length / 3 + chance.below(40);
+pub(in crate::commands) fn random_command(length: usize, rng: &mut Sampler) -> String {
+    let (any, few, near) = (rng.below(length), 1 + rng.below(5), rng.below(length / 10));
+    let read = length / 3 + rng.below(40);
     let all = format!(
         "XADD x * f v|XADD x MAXLEN {} * f v|XADD x MAXLEN ~ {} * f v|XADD x MINID ~ {near} * f v|XTRIM x MINID {few}|\
          XDEL x {any}-1 {read}-1|XLEN x|XRANGE x {any} + COUNT {few}|XRANGE x ({any}-1 {}|\
@@ -42,7 +38,7 @@ pub(in crate::commands) fn by_chance(length: usize, chance: &mut Sampler) -> Str
         any + near,
     );
     let all: Vec<&str> = all.split('|').collect();
-    all[chance.below(all.len())].to_owned()
+    all[rng.below(all.len())].to_owned()
 }
 
 #[test]

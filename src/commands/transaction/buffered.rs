@@ -198,11 +198,15 @@ impl Workspace {
         (node, stats): (&Node, &WorkerStats),
         jobs: impl Iterator<Item = &'j Job>,
     ) -> Result<Trial, Refusal> {
-        let (keyspace, mut stage) =
-            Copies::keyspace(&node.keyspace, self.replica.as_ref(), self.again.chance);
+        let (keyspace, mut stage) = Copies::keyspace(
+            &node.keyspace,
+            self.replica.as_ref(),
+            self.again.random_seed,
+        );
         let (now, budget_end) = (self.now(), node.clock.now() + RUN_BUDGET);
         let snapshots = Arc::clone(&self.snapshots);
-        stage.draft().sources = Sources::new(snapshots, self.replica.clone(), self.again.chance);
+        stage.draft().sources =
+            Sources::new(snapshots, self.replica.clone(), self.again.random_seed);
         stage.draft().audiences.clone_from(&self.audiences);
         let (mut results, mut lacking, mut is_whole) = (Vec::new(), BTreeSet::new(), true);
         let mut has_joined_scripts = false;

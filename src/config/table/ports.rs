@@ -1,6 +1,6 @@
 //! The peer port and the HTTP port.
 
-use super::reach::{ADDRESS, ADVERTISED, PORT, unless_from_file};
+use super::node_and_client::{ADDRESS, ADVERTISED, PORT, unless_from_file};
 use super::{PLAIN, YES_NO};
 use crate::config::PeerTls;
 use crate::config::settings::Setting;

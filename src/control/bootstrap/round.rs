@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 
 use super::Admission;
 use crate::config::Config;
-use crate::control::seeds::{Told, is_client_port, receive, request_join, send};
+use crate::control::seeds::{SeedAnswer, is_client_port, receive, request_join, send};
 use crate::env::net::resolve;
 use crate::membership::bootstrap::{Round, Vote, encode_roster};
 use crate::membership::{Item, JoinAnswer, MemberEntry, Refusal};
@@ -25,7 +25,7 @@ enum Reply {
     Vote(Vote),
     /// The node there already belongs to a cluster. Holds its answer to the join request, or `None` if no answer
     /// arrived, as happens while this node must wait.
-    Member(Option<Told>),
+    Member(Option<SeedAnswer>),
     Failed(String),
 }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::config::Config;
 use crate::control::JoinError;
 use crate::control::seeds::{receive, send};
-use crate::control::state_file::MemoryError;
+use crate::control::state_file::StateFileError;
 use crate::env::files;
 use crate::env::net::{Listener, Stream};
 use crate::membership::MemberEntry;
@@ -29,12 +29,12 @@ pub(super) struct Voter {
 }
 
 /// The roster that the node of a data directory has voted for. Empty: it has not voted.
-pub(in crate::control) fn saved_vote(directory: &Path) -> Result<Roster, MemoryError> {
+pub(in crate::control) fn saved_vote(directory: &Path) -> Result<Roster, StateFileError> {
     let path = directory.join(FILE);
     match files::read(&path) {
         Ok(None) => Ok(Vec::new()),
-        Ok(Some(bytes)) => decode_roster(&bytes).ok_or(MemoryError::Damaged(path)),
-        Err(source) => Err(MemoryError::Io { path, source }),
+        Ok(Some(bytes)) => decode_roster(&bytes).ok_or(StateFileError::Damaged(path)),
+        Err(source) => Err(StateFileError::Io { path, source }),
     }
 }
 

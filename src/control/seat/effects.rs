@@ -98,7 +98,7 @@ impl Seating {
                 self.waiting.push_back(effect);
             }
         }
-        self.go_on(now, acts);
+        self.drain_effects(now, acts);
     }
 
     /// Handles a seat frame. A malformed one is logged and ignored.
@@ -119,7 +119,7 @@ impl Seating {
     pub fn ticked(&mut self, now: MonoMs, hlc: Hlc, acts: &mut Vec<Act>) {
         if self.handing.is_some_and(|(_, until)| until <= now) {
             self.handing = None;
-            self.go_on(now, acts);
+            self.drain_effects(now, acts);
         }
         if self.seats.deadline().is_some_and(|due| due <= now) {
             self.step(now, hlc, Input::Ticked, acts);
@@ -130,12 +130,12 @@ impl Seating {
     pub fn handed_over(&mut self, now: MonoMs, ticket: u64, acts: &mut Vec<Act>) {
         if self.handing.is_some_and(|(number, _)| number == ticket) {
             self.handing = None;
-            self.go_on(now, acts);
+            self.drain_effects(now, acts);
         }
     }
 
     /// Turns queued effects into actions, up to and including the next handover.
-    fn go_on(&mut self, now: MonoMs, acts: &mut Vec<Act>) {
+    fn drain_effects(&mut self, now: MonoMs, acts: &mut Vec<Act>) {
         while self.handing.is_none()
             && let Some(effect) = self.waiting.pop_front()
         {

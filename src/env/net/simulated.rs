@@ -47,7 +47,7 @@ pub struct Port {
 
 /// Data or a control signal in transit.
 #[derive(Debug)]
-enum Parcel {
+enum Packet {
     Bytes(Vec<u8>),
     Closed,
     Reset,
@@ -57,7 +57,7 @@ enum Parcel {
 #[derive(Debug, Default)]
 struct Direction {
     /// The parcels in transit, in order. The first `late` are overdue, and wait for a cut to heal.
-    flight: VecDeque<Parcel>,
+    flight: VecDeque<Packet>,
     late: usize,
     /// The latest scheduled arrival. Later parcels must not overtake it.
     last_ms: u64,
@@ -293,14 +293,14 @@ impl Network {
             return;
         };
         let mark = match &parcel {
-            Parcel::Bytes(bytes) => crc32fast::hash(bytes),
-            Parcel::Closed => 1,
-            Parcel::Reset => 2,
+            Packet::Bytes(bytes) => crc32fast::hash(bytes),
+            Packet::Closed => 1,
+            Packet::Reset => 2,
         };
         match parcel {
-            Parcel::Bytes(bytes) => direction.arrived.extend_from_slice(&bytes),
-            Parcel::Closed => direction.closed = true,
-            Parcel::Reset => connection.reset[1 - side] = true,
+            Packet::Bytes(bytes) => direction.arrived.extend_from_slice(&bytes),
+            Packet::Closed => direction.closed = true,
+            Packet::Reset => connection.reset[1 - side] = true,
         }
         wakers.append(&mut connection.directions[side].wakers);
         self.note(&[now, id, side as u64, u64::from(mark)]);

@@ -109,7 +109,7 @@ fn record_covering(names: &BTreeSet<&Name>) -> Option<Vec<u8>> {
     for (actor, hlc) in names {
         past.insert_dot(Dot::new(actors.intern(*actor).0, *hlc));
     }
-    portable::encode_past(past, &actors)
+    portable::encode_bare_history(past, &actors)
 }
 
 #[cfg(test)]
@@ -151,7 +151,7 @@ mod tests {
     /// Sets a floor that covers the actor's writes up to `to`.
     fn know(claims: &mut Claims, actor: u64, to: u64) {
         let (actors, dot) = only(actor, to);
-        let floor = portable::encode_past(History::up_to(dot), &actors);
+        let floor = portable::encode_bare_history(History::up_to(dot), &actors);
         claims.know(&floor.expect("a past"));
     }
 

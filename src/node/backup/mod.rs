@@ -133,7 +133,7 @@ impl Node {
                 open.ok_or("ERR this connection has no open backup, or it has timed out")?
             }
             Ask::Partition(id) => {
-                let standing = (self.vouches(id), self.wholeness.lacks(id));
+                let standing = (self.is_authoritative(id), self.wholeness.lacks(id));
                 self.begin(|| Reading::of_partition(self, id), standing)?
             }
             Ask::Hints => self.begin(|| Reading::of_hints(self), (true, false))?,
@@ -165,7 +165,7 @@ impl Node {
     }
 
     /// Whether this copy is authoritative. A seated replica has every acknowledged write (`docs/internals/seats.md`).
-    fn vouches(&self, id: PartitionId) -> bool {
+    fn is_authoritative(&self, id: PartitionId) -> bool {
         let view: Arc<View> = self.view.load_full();
         let is_seated = matches!(view.seats.standing(id), Standing::Seated { .. });
         (view.alone || is_seated) && !self.wholeness.lacks(id)

@@ -56,7 +56,7 @@ pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<
 }
 
 /// Encodes a history without versions, which represents deleted versions or a floor.
-pub(in crate::node) fn encode_past(past: History, actors: &ActorTable) -> Option<Vec<u8>> {
+pub(in crate::node) fn encode_bare_history(past: History, actors: &ActorTable) -> Option<Vec<u8>> {
     let (mut bytes, mut out) = (Vec::new(), Vec::new());
     record::encode(&Record::from_parts(past, Vec::new()), &mut bytes);
     encode(&bytes, actors, &mut out)?;

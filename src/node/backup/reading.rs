@@ -34,7 +34,7 @@ impl Reading {
         let context = Arc::new(Context::of(&node.keyspace));
         let mut known = History::default();
         known.join_floor(&partition.floor);
-        let floor = portable::encode_past(known, &context.actors).unwrap_or_default();
+        let floor = portable::encode_bare_history(known, &context.actors).unwrap_or_default();
         Self::Partition(
             Box::new(Frozen::new(node, id, &mut partition, context)),
             floor,

@@ -149,7 +149,10 @@ impl Node {
 
     fn authoritative_seats(&self) -> Seats {
         let view = self.view.load();
-        let ids = self.keyspace.partition_ids().filter(|id| self.vouches(*id));
+        let ids = self
+            .keyspace
+            .partition_ids()
+            .filter(|id| self.is_authoritative(*id));
         ids.map(|id| (id, view.seats.promised(id))).collect()
     }
 

@@ -212,11 +212,11 @@ impl Node {
 
     /// Queues a prefix's new policy, or its removal.
     pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
-        self.say_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
+        self.publish_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
     }
 
     /// Like [`Self::say_policy`], for the [text](Policies::text) of a policy, which can name a merge function.
-    pub(crate) fn say_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
+    pub(crate) fn publish_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
         self.facts.say(vec![policy_fact(prefix, text)])
     }
 

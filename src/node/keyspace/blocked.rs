@@ -263,7 +263,7 @@ impl Locked<'_> {
     /// `renews` means that the client renews periodically, and is removed if it stops.
     pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
         self.take_place(key, (kind, None), waiter, renews);
-        self.has_some(key, kind)
+        self.has_elements(key, kind)
     }
 
     /// Like [`Self::enter_line`], but does not read the key, which may be cold.
@@ -315,7 +315,9 @@ impl Locked<'_> {
         };
         // An evicted key may have elements, and the woken client will load it. Only a consumer's own read can tell
         // whether its group has more entries, or has been destroyed.
-        if group.is_some() || self.has_some(key, kind) || self.lacks_cells(key, std::iter::empty())
+        if group.is_some()
+            || self.has_elements(key, kind)
+            || self.lacks_cells(key, std::iter::empty())
         {
             let now = self.now;
             let next = self.line_of(key).invite(key, (kind, group.as_deref()), now);
@@ -328,7 +330,7 @@ impl Locked<'_> {
         &mut self.partition_mut(partition).space_mut(database).waiting
     }
 
-    pub(crate) fn has_some(&mut self, key: &[u8], kind: Kind) -> bool {
+    pub(crate) fn has_elements(&mut self, key: &[u8], kind: Kind) -> bool {
         matches!(self.collection(key, kind), Ok(Some(_)))
     }
 }
@@ -460,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_leaves_the_elements_to_those_before_it_while_the_line_moves() {
+    fn a_new_waiter_does_not_overtake_a_moving_queue() {
         let mut fixture = Fixture::new(4, true);
         let is_behind =
             |fixture: &mut Fixture, who| fixture.run(|l| l.is_behind(KEY, Kind::List, client(who)));
@@ -494,7 +496,7 @@ mod tests {
 
     /// With a linear search, this would hold the partition's lock for seconds.
     #[test]
-    fn a_long_line_keeps_its_order() {
+    fn a_long_wait_queue_keeps_its_order() {
         const MANY: u64 = 20_000;
         let mut waiting = Waiting::default();
         let now = WallMs(1);

@@ -259,7 +259,11 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
                     .retirement
                     .want_covered(record.history(), &floor);
             }
-            is_known && keyspace.floors.is_long_past(record.last_deadline()) || by_age.is_some()
+            is_known
+                && keyspace
+                    .floors
+                    .has_passed_everywhere(record.last_deadline())
+                || by_age.is_some()
         };
         for (_, space) in partition.spaces_mut() {
             while looked < budget
@@ -295,7 +299,7 @@ pub(super) fn forget_first(
     until: Hlc,
 ) -> bool {
     /// The most queue entries to check per database. The queue also holds keys that have been written again.
-    const LOOKS: usize = 8;
+    const CHECKED_ENTRIES_MAX: usize = 8;
     let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
         return false;
     };
@@ -303,7 +307,7 @@ pub(super) fn forget_first(
     for (_, space) in partition.spaces_mut() {
         let mut looked = 0;
         while forgotten == 0
-            && looked < LOOKS
+            && looked < CHECKED_ENTRIES_MAX
             && let Some(token) = space.dead.pop(until)
         {
             looked += 1;

@@ -20,7 +20,7 @@ pub(super) const START: WallMs = WallMs(1_700_000_000_000);
 
 impl Keyspace {
     /// Marks a key as unreadable, as after a disk error.
-    pub(crate) fn spoil(&self, key: &str) {
+    pub(crate) fn make_unreadable(&self, key: &str) {
         let (place, record) = (self.place(key.as_bytes()), record::UNREADABLE);
         let fill = |to: &mut [u8]| to.copy_from_slice(record);
         let entry = Entry::new(key.as_bytes(), 0, record.len(), fill);

@@ -85,9 +85,9 @@ impl Ahead {
 
 /// The large records omitted from a buffer of encoded entries, with their offsets.
 #[derive(Debug, Default)]
-pub(in crate::node) struct LeftOut(Vec<(usize, Bytes)>);
+pub(in crate::node) struct OmittedRecords(Vec<(usize, Bytes)>);
 
-impl LeftOut {
+impl OmittedRecords {
     /// Adds a record. Offsets must not decrease.
     pub(in crate::node) fn add(&mut self, at: usize, record: Bytes) {
         self.0.push((at, record));
@@ -104,7 +104,7 @@ impl LeftOut {
     }
 
     /// Returns `entries` with the omitted records inserted.
-    pub(in crate::node) fn put_in(&mut self, entries: Vec<u8>) -> Vec<u8> {
+    pub(in crate::node) fn insert_omitted(&mut self, entries: Vec<u8>) -> Vec<u8> {
         if self.0.is_empty() {
             return entries;
         }
@@ -203,12 +203,15 @@ mod tests {
 
     #[test]
     fn omitted_records_are_inserted_at_their_offsets() {
-        let mut left_out = LeftOut::default();
+        let mut left_out = OmittedRecords::default();
         left_out.add(2, Bytes::from_static(b"one"));
         left_out.add(2, Bytes::from_static(b"two"));
         left_out.add(4, Bytes::from_static(b"three"));
-        assert_eq!(left_out.put_in(b"abcd".to_vec()), b"abonetwocdthree");
+        assert_eq!(
+            left_out.insert_omitted(b"abcd".to_vec()),
+            b"abonetwocdthree"
+        );
         assert!(left_out.is_empty());
-        assert_eq!(left_out.put_in(b"abcd".to_vec()), b"abcd");
+        assert_eq!(left_out.insert_omitted(b"abcd".to_vec()), b"abcd");
     }
 }

@@ -81,12 +81,12 @@ impl Locked<'_> {
             }
             Known::Partly(_) => {
                 let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
-                return self.absorb_into_part(incoming, theirs);
+                return self.merge_into_partial(incoming, theirs);
             }
             Known::Absent => (None, false),
             Known::Here(found) if found.is(entry::COLLECTION) => {
                 let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
-                return self.absorb_whole(incoming, theirs);
+                return self.merge_full_record(incoming, theirs);
             }
             Known::Here(found) => (Some(record::peek(found.record())?), found.is(entry::MINE)),
         };
@@ -105,7 +105,7 @@ impl Locked<'_> {
                 Some(_) => None,
             };
             if let Some(top) = top.filter(|_| actor == self.keyspace.actor()) {
-                self.recall(place, top, Some(simple.dot.hlc));
+                self.detect_rollback(place, top, Some(simple.dot.hlc));
             }
             let flushed = self.is_flushed_dot(simple.dot);
             match present {
@@ -134,7 +134,7 @@ impl Locked<'_> {
                 Some(_) => {}
             }
         }
-        self.absorb_general(incoming, mine)
+        self.merge_general(incoming, mine)
     }
 
     /// Like [`Self::absorb`], with the sender's floor as part of the record's history. An empty record means that the
@@ -220,18 +220,18 @@ impl Locked<'_> {
         Ok(record::decode(bytes)?.dots().collect())
     }
 
-    fn absorb_general(
+    fn merge_general(
         &mut self,
         incoming: &Incoming<'_>,
         mine: bool,
     ) -> Result<Absorbed, NotAbsorbed> {
-        if let Some(absorbed) = self.absorb_plain(incoming, mine)? {
+        if let Some(absorbed) = self.merge_plain(incoming, mine)? {
             return Ok(absorbed);
         }
         let Incoming { place, key, .. } = *incoming;
         let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
         if Collection::is_needed_for(&theirs) {
-            return self.absorb_whole(incoming, theirs);
+            return self.merge_full_record(incoming, theirs);
         }
         let Some(theirs) = self
             .keyspace
@@ -247,7 +247,7 @@ impl Locked<'_> {
             None => Record::default(),
         };
         let me = self.keyspace.actor();
-        self.recall(place, ours.history().top(me), theirs.history().top(me));
+        self.detect_rollback(place, ours.history().top(me), theirs.history().top(me));
         let floor = &self.partition(place.partition).floor;
         let siblings = ours.live_siblings(self.now).count().max(1);
         let before = super::write::dots(&ours);
@@ -268,7 +268,12 @@ impl Locked<'_> {
     /// If the peer has a later one, and the record was never dropped here, this process has lost state, for example in
     /// a restored VM snapshot. Its gapless histories could supersede writes that are still live elsewhere, so it needs
     /// a new actor (counterexample F1).
-    pub(in crate::node) fn recall(&self, place: Place, ours: Option<Hlc>, theirs: Option<Hlc>) {
+    pub(in crate::node) fn detect_rollback(
+        &self,
+        place: Place,
+        ours: Option<Hlc>,
+        theirs: Option<Hlc>,
+    ) {
         let Some(theirs) = theirs.filter(|theirs| ours.is_none_or(|ours| *theirs > ours)) else {
             return;
         };
@@ -276,7 +281,7 @@ impl Locked<'_> {
         // Dropped, collected and flushed writes may legitimately return. A history within a floor that we have reported
         // only echoes that floor.
         let is_expected = is_planted(Wrong::ActorIsReused)
-            || self.keyspace.floors.has_said(theirs)
+            || self.keyspace.floors.may_have_reported(theirs)
             || self.partition(place.partition).last_dropped.is_some()
             || self.floor_covers(place, dot)
             || self.is_flushed_dot(dot)

@@ -53,7 +53,7 @@ use super::storage::wal::barrier::Staged;
 use super::transaction::{LedgerKeys, Unconfirmed};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
-use collection::incremental_delete::Sieves;
+use collection::incremental_delete::IncrementalDeletes;
 use events::Events;
 use eviction::victims::{Eviction, Use};
 use hlc::HybridClock;
@@ -144,7 +144,7 @@ pub struct Keyspace {
     /// Hints and missed lists for unreachable owners.
     pub handoff: Handoff,
     /// The running incremental deletes.
-    pub(super) sieves: Sieves,
+    pub(super) incremental_deletes: IncrementalDeletes,
     /// The key under which each partition stores its transaction ledger: the intents and decisions.
     pub(in crate::node) ledgers: LedgerKeys,
     /// Legacy intents that a later seat could apply again.
@@ -188,7 +188,7 @@ impl Keyspace {
             may_be_cold: AtomicBool::new(!founding.complete),
             sums: Sums::default(),
             handoff: Handoff::default(),
-            sieves: Sieves::default(),
+            incremental_deletes: IncrementalDeletes::default(),
             ledgers: LedgerKeys::default(),
             unconfirmed: Unconfirmed::default(),
             opened_intents: AtomicU64::new(0),

@@ -83,7 +83,7 @@ impl Floors {
 
     /// Whether an expiry time has passed on every node, so that its tombstone may be collected. Otherwise a peer's late
     /// increment would create a new counter without a TTL.
-    pub(in crate::node) fn is_long_past(&self, deadline: Option<WallMs>) -> bool {
+    pub(in crate::node) fn has_passed_everywhere(&self, deadline: Option<WallMs>) -> bool {
         let until = Hlc(self.until.load(Ordering::Relaxed)).wall();
         let ended = WallMs(self.ended.load(Ordering::Relaxed));
         deadline.is_none_or(|at| at <= until.min(ended))
@@ -109,7 +109,7 @@ impl Floors {
     }
 
     /// Whether this node may have reported a floor that covers its own writes up to `hlc`.
-    pub(in crate::node) fn has_said(&self, hlc: Hlc) -> bool {
+    pub(in crate::node) fn may_have_reported(&self, hlc: Hlc) -> bool {
         hlc.0 <= self.settled.load(Ordering::Acquire)
     }
 
@@ -276,7 +276,7 @@ mod tests {
         keyspace.raise_own_floor(said);
         keyspace.floors.have_company();
         keyspace.begin_period(&keyspace.moment(), std::iter::empty());
-        assert!(keyspace.floors.has_said(said));
+        assert!(keyspace.floors.may_have_reported(said));
     }
 
     #[test]

@@ -31,7 +31,7 @@ const TEXT: &str = "This node has lost data and is rebuilding from the other own
 #[derive(Debug, Default)]
 struct Lost {
     /// The partitions that have been rebuilt.
-    regained: BTreeSet<PartitionId>,
+    rebuilt: BTreeSet<PartitionId>,
     /// For each other partition, the owners that it has been synced with since the loss.
     exchanged: BTreeMap<PartitionId, BTreeSet<NodeId>>,
 }
@@ -118,7 +118,7 @@ impl Wholeness {
         self.is_partial() && !is_planted(Wrong::LostIsWhole) && {
             let lost = self.lost.lock();
             lost.as_ref()
-                .is_some_and(|lost| !lost.regained.contains(&partition))
+                .is_some_and(|lost| !lost.rebuilt.contains(&partition))
         }
     }
 
@@ -144,7 +144,7 @@ impl Wholeness {
             return true;
         };
         let routes = (0..).map(PartitionId).zip(view.zone_routes());
-        let mut lacking = routes.filter(|(id, route)| route.kept() && !lost.regained.contains(id));
+        let mut lacking = routes.filter(|(id, route)| route.kept() && !lost.rebuilt.contains(id));
         lacking.all(|(id, route)| {
             let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
             let mut others = others.filter_map(|it| view.node(*it));
@@ -175,10 +175,10 @@ impl Wholeness {
         let Some(lost) = &mut *guard else {
             return Ok(wanted);
         };
-        let (mut left, before) = (0, lost.regained.len());
+        let (mut left, before) = (0, lost.rebuilt.len());
         for id in (0..view.routes.len() as u16).map(PartitionId) {
             let route = view.route(id);
-            if !route.kept() || lost.regained.contains(&id) {
+            if !route.kept() || lost.rebuilt.contains(&id) {
                 continue;
             }
             let others = route.owners.iter().filter(|owner| **owner != NodeIndex::ME);
@@ -188,7 +188,7 @@ impl Wholeness {
             let exchanged = lost.exchanged.entry(id).or_default();
             let mut missing = others.filter(|known| !exchanged.contains(&known.id));
             if missing.clone().next().is_none() {
-                lost.regained.insert(id);
+                lost.rebuilt.insert(id);
                 lost.exchanged.remove(&id);
                 continue;
             }
@@ -197,7 +197,7 @@ impl Wholeness {
                 wanted.push((id, next.id));
             }
         }
-        let mut changed = lost.regained.len() > before;
+        let mut changed = lost.rebuilt.len() > before;
         if left == 0 && view.routes.iter().any(Route::kept) {
             if let Some(file) = &self.file {
                 files::remove(file)?;

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::routing_table::{NodeIndex, View};
 use crate::node::keyspace::Place;
-use crate::node::keyspace::large_values::LeftOut;
+use crate::node::keyspace::large_values::OmittedRecords;
 use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
 };
@@ -39,7 +39,7 @@ pub struct Batch {
     /// The encoded log entries, without the bytes of large records.
     ops: Vec<u8>,
     /// The large records, held by reference, with their positions in `ops`.
-    left_out: LeftOut,
+    left_out: OmittedRecords,
     /// The encoded receipts of the forwarded writes among the operations.
     pub(crate) receipts: Vec<u8>,
     /// The bytes of keys and data in repairs. They are not new writes, so the lag does not count them again.
@@ -74,7 +74,10 @@ impl Batch {
         let next = Vec::with_capacity(self.ops.len().min(NEXT_BYTES));
         let ops = std::mem::replace(&mut self.ops, next);
         self.repair_bytes = 0;
-        (std::mem::take(&mut self.count), self.left_out.put_in(ops))
+        (
+            std::mem::take(&mut self.count),
+            self.left_out.insert_omitted(ops),
+        )
     }
 
     /// Adopts an empty buffer, if the batch has none.

@@ -94,13 +94,13 @@ pub fn take() -> Vec<Happened> {
 }
 
 #[inline]
-fn is_heard() -> bool {
+fn is_observing() -> bool {
     cfg!(feature = "simulation") && HAPPENED.with_borrow(Option::is_some)
 }
 
 #[inline]
 pub(in crate::node) fn tell(what: impl FnOnce() -> Happened) {
-    if is_heard() {
+    if is_observing() {
         let what = what();
         HAPPENED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(what)));
     }
@@ -122,7 +122,7 @@ impl Locked<'_> {
     /// A key is about to change.
     #[inline]
     pub(in crate::node) fn changing(&self, place: Place, key: &[u8]) {
-        if is_heard() && self.stage.is_writing() {
+        if is_observing() && self.stage.is_writing() {
             self.tell(key, Change::Writing(self.copy_at(place, key)));
         }
     }
@@ -130,7 +130,7 @@ impl Locked<'_> {
     /// A key has changed.
     #[inline]
     pub(in crate::node) fn changed(&self, place: Place, key: &[u8]) {
-        if is_heard() {
+        if is_observing() {
             let written = self.stage.is_writing().then(|| self.copy_at(place, key));
             self.tell(key, written.map_or(Change::Merged, Change::Written));
         }
@@ -139,7 +139,7 @@ impl Locked<'_> {
     /// The write that follows has come with a context.
     #[inline]
     pub(in crate::node) fn has_seen(&self, key: &[u8], context: &History) {
-        if is_heard() {
+        if is_observing() {
             let seen = stretches(context, Floor::NONE, &self.keyspace.actors.lock());
             self.tell(key, Change::Seen(seen));
         }
@@ -147,7 +147,7 @@ impl Locked<'_> {
 
     /// A dry run that began at this time has produced these writes.
     pub(in crate::node) fn prepared(&mut self, id: TransactionId, began: Hlc, writes: &[Write]) {
-        if !is_heard() {
+        if !is_observing() {
             return;
         }
         let mut joined: BTreeMap<&Key, Record> = BTreeMap::new();
@@ -193,7 +193,7 @@ impl Keyspace {
     /// Reports the dots that joining `to` will add to a floor.
     #[inline]
     pub(in crate::node) fn rising(&self, id: PartitionId, floor: &Floor, to: &Floor) {
-        if !is_heard() {
+        if !is_observing() {
             return;
         }
         let actors = self.actors.lock();
@@ -207,7 +207,7 @@ impl Keyspace {
 
     /// Reports the floors that a round of retirement is about to adopt.
     pub(crate) fn retiring(&self, floors: &crate::protocol::gc::Floors) {
-        for (id, floor) in floors.iter().filter(|_| is_heard()) {
+        for (id, floor) in floors.iter().filter(|_| is_observing()) {
             for stretch in stretches(&History::default(), floor, &self.actors.lock()) {
                 tell(|| Happened::Retiring(*id, stretch));
             }

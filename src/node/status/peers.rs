@@ -11,7 +11,7 @@ use crate::node::replication::routing_table::View;
 use crate::types::{MonoMs, NodeId};
 
 /// Clock samples kept per peer. With gossip every second, they span ten to thirty seconds.
-const LOOKS: usize = 8;
+const CLOCK_SAMPLES: usize = 8;
 
 /// For readiness, a change of a peer's reachability counts only after this long, so that load balancers do not flap.
 pub(super) const STEADY_MS: u64 = 2_000;
@@ -89,7 +89,7 @@ impl Others {
         }
         if let Some(ahead_ms) = ahead_ms {
             noticed.ahead_ms.push_back(ahead_ms);
-            if noticed.ahead_ms.len() > LOOKS {
+            if noticed.ahead_ms.len() > CLOCK_SAMPLES {
                 noticed.ahead_ms.pop_front();
             }
         }
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(noticed.ahead_ms(), Some(99));
         assert_eq!(noticed.layout, (4, MonoMs(3)));
         // After the peer's clock is changed, new samples replace the old ones.
-        (0..LOOKS).for_each(|_| others.heard(peer, 4, Some(-8_000), MonoMs(9_000)));
+        (0..CLOCK_SAMPLES).for_each(|_| others.heard(peer, 4, Some(-8_000), MonoMs(9_000)));
         assert_eq!(others.of(peer).ahead_ms(), Some(-8_000));
     }
 

@@ -272,7 +272,7 @@ impl Gathered {
 
 /// Applies the FLUSHDB marker to a stored record or header, and returns what survives. A collection's cells are checked
 /// later, when they are read.
-pub(in crate::node) fn unflushed<'a>(
+pub(in crate::node) fn surviving_flushdb<'a>(
     keyspace: &Keyspace,
     database: Database,
     bytes: &'a [u8],

@@ -40,7 +40,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Semaphore, watch};
 
 pub use cache::CacheHold;
-pub(super) use cells::unflushed;
+pub(super) use cells::surviving_flushdb;
 pub use data_dir::Storage;
 pub(crate) use load::load_batch::{LoadBatch, Searches};
 pub use recovery::rebuild_tree::{adopt, read_through, salvage};
@@ -62,7 +62,7 @@ use crate::store::tree::Tree;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, WallMs};
 use flush::flusher::Applier;
-use metadata::watermarks::Known;
+use metadata::watermarks::LoggedFloors;
 use wal::batch::Change;
 
 /// A larger group is written in pieces, so that it does not block other workers for several milliseconds.
@@ -82,7 +82,7 @@ const DISK_FULL: &str = "MISCONF the disk is nearly full (see storage.reserve_by
 struct Writer {
     log: Log<NodeDisk>,
     counts: Counts,
-    known: Known,
+    known: LoggedFloors,
 }
 
 /// The disk engine of one node: the commit log, the LSM tree and their background threads.

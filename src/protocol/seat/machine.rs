@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::batch::Batch;
 use super::map::Entry;
 use super::partitions::{MAX_PARTITIONS, Partitions};
-use super::place::{Claim, SeatState, partition_ids};
+use super::state::{Claim, SeatState, partition_ids};
 use super::{Effect, Epoch, Input, SeatMap, Standing};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 

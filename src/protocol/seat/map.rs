@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::place::LayoutQuorum;
+use super::state::LayoutQuorum;
 use super::{Epoch, Notice};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};

@@ -70,13 +70,13 @@
 
 mod batch;
 mod codec;
-mod heard;
 mod interface;
 mod machine;
 mod map;
 mod message;
 mod partitions;
-mod place;
+mod peer_events;
+mod state;
 
 pub use codec::{BadMessage, MAX_MESSAGE_BYTES, decode, encode};
 pub use interface::{Effect, Input};

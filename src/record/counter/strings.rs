@@ -199,7 +199,7 @@ impl Record {
 
     /// A base value of 0 that carries the expiry time of a counter that has only runs. It ranks below every other
     /// value.
-    pub(in crate::record) fn ground(mint: Mint, expiry: Option<WallMs>) -> Version {
+    pub(in crate::record) fn zero_base(mint: Mint, expiry: Option<WallMs>) -> Version {
         Version {
             dot: mint.dot,
             stamp: Hlc(0),

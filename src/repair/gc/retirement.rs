@@ -176,7 +176,7 @@ impl Exchanger {
             .skip(1)
             .filter(|known| !known.gone && known.reachable)
         {
-            let answer = self.worker.ask_inner(known.id, &[rpc::CENSUS]).await?;
+            let answer = self.worker.call_rpc(known.id, &[rpc::CENSUS]).await?;
             census.insert(known.id, codec::decode(&answer).ok()?);
         }
         let (barrier, within) = (

@@ -246,7 +246,7 @@ fn an_unreadable_key_fails_the_page() {
         let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
         let answer = || repair.answer_offer(OTHER, &body, rpc::URGENT, None, None);
         assert!(answer().await.is_some(), "there is nothing to send");
-        worker.node.keyspace.spoil("k");
+        worker.node.keyspace.make_unreadable("k");
         assert_eq!(answer().await, None);
     });
 }
@@ -356,7 +356,7 @@ fn an_unreadable_missed_key_schedules_a_partition_sync() {
     run(|worker| async move {
         set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
-        worker.node.keyspace.spoil("k");
+        worker.node.keyspace.make_unreadable("k");
         miss(&worker, "k");
         finish(&mut driver(&worker)).await;
         let kept = worker.node.keyspace.handoff.kept();

@@ -64,7 +64,7 @@ impl Exchanger {
         let mut body = Vec::new();
         encode_rows(rows, &mut body);
         self.repair.note_compared(&body);
-        let reply = self.worker.ask_inner(with, &[rpc::HASHES, &body]).await;
+        let reply = self.worker.call_rpc(with, &[rpc::HASHES, &body]).await;
         reply.and_then(|body| decode_hashes(&body).ok())
     }
 

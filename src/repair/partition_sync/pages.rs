@@ -94,7 +94,7 @@ impl Exchanger {
             let floor = rpc::abridge(&self.worker.node, &known, summary);
             let mut words = vec![rpc::EXCHANGE, &body, how, &floor];
             words.extend(leaves);
-            let reply = self.worker.ask_inner(to, &words).await;
+            let reply = self.worker.call_rpc(to, &words).await;
             if summary.is_none() || !reply.as_ref().is_some_and(Vec::is_empty) {
                 break reply;
             }

@@ -99,7 +99,7 @@ pub const TOO_LATE: &str = "TRYAGAIN the command could not be run in time; nothi
 pub const NOT_SEAT_REPLY: &[u8] = b"-TRYAGAIN not the seat\r\n";
 
 /// The minimum size of an item: flags, protocol, database, quorums, timeout and argument count.
-const LEAST_ITEM_BYTES: u64 = 8;
+const ITEM_BYTES_MIN: u64 = 8;
 
 /// Decodes the commands of a frame that arrived at `now_us`.
 pub(in crate::replication) fn commands(
@@ -117,7 +117,7 @@ pub(in crate::replication) fn commands(
     let (first, count) = (reader.varint()?, reader.varint()?);
     let mut rest = reader.rest();
     // The frame's size bounds the allocation, whatever count the peer claims.
-    let fit = rest.len() as u64 / LEAST_ITEM_BYTES;
+    let fit = rest.len() as u64 / ITEM_BYTES_MIN;
     asks.reserve(count.min(fit) as usize);
     for number in first..first.saturating_add(count) {
         let mut item: CommandItem<'_> = codec::take_command(&mut rest)?;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use smallvec::SmallVec;
 
 use super::in_flight::Answered;
-use super::{Link, Told};
+use super::{Link, ReplicaAnswer};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::protocol::receipts::RequestId;
 use crate::replication::codec::epochs::PROMISES;
@@ -32,7 +32,7 @@ const REFUSED_US: u64 = 1_000_000;
 
 /// State for dating frames of commands (see [`super::request_age`]).
 #[derive(Debug, Default)]
-pub(super) struct Dates {
+pub(super) struct FrameTiming {
     /// The pending frame must be due by this time, because it passes on a write that has a deadline.
     due_by_us: Option<u64>,
     /// Bodies of frames that wait for a reading of the peer's clock, each with the time at which it was due.
@@ -116,7 +116,7 @@ impl Link {
 
     /// Records the peer's clock from an answer. Ignores answers to abandoned requests, which may be minutes old, and
     /// large answers, which may take seconds to arrive.
-    pub(in crate::replication) fn hear_clock(
+    pub(in crate::replication) fn record_peer_clock(
         &mut self,
         number: u64,
         shown_us: Option<u64>,
@@ -226,7 +226,7 @@ impl Link {
     pub(in crate::replication) fn disconnected(&mut self) {
         self.commands.lose_all();
         self.replaced();
-        self.dates = Dates::default();
+        self.dates = FrameTiming::default();
     }
 
     /// Holds new commands back. Returns whether all earlier ones are answered.
@@ -272,15 +272,15 @@ impl Link {
         self.out.clear();
         self.unwritten = Rc::default();
         self.clock = PeerClock::default();
-        self.dates = Dates {
+        self.dates = FrameTiming {
             due_by_us: self.dates.due_by_us,
-            ..Dates::default()
+            ..FrameTiming::default()
         };
         self.reads.lose_all();
     }
 
     /// Handles the peer's farewell: it is stopping, and has not run the unanswered requests.
-    pub(crate) fn parted(&mut self) {
+    pub(crate) fn handle_farewell(&mut self) {
         self.up = false;
         self.reads.decline_all();
         self.commands.decline_all();
@@ -295,7 +295,7 @@ impl Link {
     }
 
     /// Stores the answer to a digest read.
-    pub(crate) fn compared(&mut self, number: u64, told: Told) {
+    pub(crate) fn compared(&mut self, number: u64, told: ReplicaAnswer) {
         self.reads.answer(number, told);
     }
 
@@ -319,11 +319,11 @@ impl Link {
                 Outcome::Busy => Answered::Busy,
                 Outcome::Logged => {
                     logged.extend(self.origin.map(|origin| RequestId { origin, number }));
-                    self.hear_clock(number, shown_us, now_us);
+                    self.record_peer_clock(number, shown_us, now_us);
                     continue;
                 }
             };
-            self.hear_clock(number, shown_us, now_us);
+            self.record_peer_clock(number, shown_us, now_us);
             self.answered(number, answered);
         }
         Ok(logged)

@@ -20,7 +20,7 @@ use crate::replication::travel_ms;
 pub(in crate::replication) const CLOCK: u64 = 1;
 
 /// How long a clock reading stays valid, given that clocks drift.
-const TELLS_FOR_US: u64 = 60_000_000;
+const READING_VALID_US: u64 = 60_000_000;
 
 /// Two monotonic clocks drift apart by at most one part in this many. NTP slews by half as much.
 const DRIFT_PARTS: u64 = 1_000;
@@ -59,7 +59,7 @@ impl PeerClock {
     /// Estimates the peer's clock. Returns `None` without a recent reading.
     pub(super) fn shows(self, now_us: u64) -> Option<u64> {
         let (shown_us, told_us) = self.0?;
-        let is_fresh = now_us.saturating_sub(told_us) < TELLS_FOR_US;
+        let is_fresh = now_us.saturating_sub(told_us) < READING_VALID_US;
         is_fresh.then(|| shown_us.saturating_add(now_us).saturating_sub(told_us))
     }
 
@@ -73,7 +73,7 @@ impl PeerClock {
         let age_us = self
             .0
             .map_or(0, |(_, told_us)| now_us.saturating_sub(told_us));
-        age_us.min(TELLS_FOR_US) / DRIFT_PARTS
+        age_us.min(READING_VALID_US) / DRIFT_PARTS
     }
 
     /// Records a reading. A delay makes the clock seem behind, so the least delayed reading is kept.

@@ -115,7 +115,7 @@ fn a_sent_command_counts_as_unsent_only_after_a_farewell() {
         link.disconnected();
         link.commands.take(number, false)
     };
-    assert_eq!(ended(Link::parted), Standing::Unsent);
+    assert_eq!(ended(Link::handle_farewell), Standing::Unsent);
     assert_eq!(ended(|_| {}), Standing::Lost);
 }
 
@@ -283,18 +283,18 @@ fn command_frames_carry_an_estimate_of_the_peers_clock() {
     };
     let (given_up, waits) = (asked(&mut link), asked(&mut link));
     link.commands.forget(given_up);
-    link.hear_clock(given_up, Some(900), 10);
+    link.record_peer_clock(given_up, Some(900), 10);
     // A large answer that arrived in pieces.
     link.grew_us = Some(5);
-    link.hear_clock(waits, Some(900), 10);
+    link.record_peer_clock(waits, Some(900), 10);
     link.grew_us = None;
     assert_eq!(said(&mut link, 10), Ok(None));
-    link.hear_clock(waits, Some(1_000), 10);
+    link.record_peer_clock(waits, Some(1_000), 10);
     // This answer was delayed more.
-    link.hear_clock(waits, Some(1_001), 20);
+    link.record_peer_clock(waits, Some(1_001), 20);
     assert_eq!(said(&mut link, 30), Ok(Some(1_020)));
     assert_eq!(said(&mut link, 60_000_010), Ok(None), "a minute later");
-    link.hear_clock(waits, Some(900), 60_000_020);
+    link.record_peer_clock(waits, Some(900), 60_000_020);
     assert_eq!(said(&mut link, 60_000_020), Ok(Some(900)));
     // Data queued before the commands delays their due time.
     let long = vec![0; 25_000];
@@ -355,7 +355,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// The model's state for one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
+enum OperationState {
     Unknown,
     Counts,
     Hidden,
@@ -368,7 +368,7 @@ proptest! {
     #[test]
     fn a_link_matches_its_model(steps in steps()) {
         let mut link = up();
-        let mut model: BTreeMap<u64, (Known, Vec<u8>)> = BTreeMap::new();
+        let mut model: BTreeMap<u64, (OperationState, Vec<u8>)> = BTreeMap::new();
         let mut covered = 0;
         for step in steps {
             match step {
@@ -376,7 +376,7 @@ proptest! {
                     let records: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
                     let last = link.push(&records);
                     let first = last + 1 - records.len() as u64;
-                    let ops = records.iter().map(|record| (Known::Unknown, op(record)));
+                    let ops = records.iter().map(|record| (OperationState::Unknown, op(record)));
                     model.extend((first..).zip(ops));
                 }
                 Step::Ack { upto, outcomes } if link.up => {
@@ -384,19 +384,19 @@ proptest! {
                     let mut said = ack(to, to);
                     for (number, outcome) in (covered + 1..=to).zip(outcomes) {
                         let (fate, _) = model.get_mut(&number).expect("it was pushed");
-                        if *fate == Known::Never {
+                        if *fate == OperationState::Never {
                             continue; // given up: the peer never had it
                         }
                         *fate = match outcome {
                             0 => {
                                 said.refused.push(number);
-                                Known::Never
+                                OperationState::Never
                             }
                             1 => {
                                 said.hidden.push(number);
-                                Known::Hidden
+                                OperationState::Hidden
                             }
-                            _ => Known::Counts,
+                            _ => OperationState::Counts,
                         };
                     }
                     let (back, hidden) = link.told(&said);
@@ -405,11 +405,11 @@ proptest! {
                 }
                 Step::Ack { .. } => {}
                 Step::LetCount(which) => {
-                    let hidden = model.iter().filter(|(_, (fate, _))| *fate == Known::Hidden);
+                    let hidden = model.iter().filter(|(_, (fate, _))| *fate == OperationState::Hidden);
                     let hidden: Vec<u64> = hidden.map(|(number, _)| *number).collect();
                     if let Some(number) = hidden.get(usize::from(which) % hidden.len().max(1)) {
                         link.let_count(*number);
-                        model.get_mut(number).expect("it was found").0 = Known::Counts;
+                        model.get_mut(number).expect("it was found").0 = OperationState::Counts;
                     }
                 }
                 Step::Break => link.disconnected(),
@@ -417,7 +417,7 @@ proptest! {
                     link.reconnect();
                     let sent: BTreeMap<u64, Vec<u8>> = link.written().into_iter().collect();
                     for (number, (fate, op)) in &model {
-                        if *fate == Known::Unknown {
+                        if *fate == OperationState::Unknown {
                             prop_assert_eq!(sent.get(number), Some(op));
                         }
                     }
@@ -427,16 +427,16 @@ proptest! {
                     link.give_up();
                     for (number, (fate, _)) in &mut model {
                         if *number > covered {
-                            *fate = Known::Never;
+                            *fate = OperationState::Never;
                         }
                     }
                 }
             }
             for (number, (fate, _)) in &model {
-                prop_assert_eq!(link.has(*number, false), *fate == Known::Counts, "{}", number);
+                prop_assert_eq!(link.has(*number, false), *fate == OperationState::Counts, "{}", number);
                 let expected = match fate {
-                    Known::Counts => Fate::Committed,
-                    Known::Unknown if link.up => Fate::OnTheirWay,
+                    OperationState::Counts => Fate::Committed,
+                    OperationState::Unknown if link.up => Fate::OnTheirWay,
                     _ => Fate::Lost,
                 };
                 prop_assert_eq!(link.fate(*number, *number), expected, "{}", number);
@@ -478,7 +478,7 @@ fn a_write_waits_for_the_peers_clock_and_keeps_its_due_time() {
     forward(&mut link, 1_000, None);
     forward(&mut link, 2_000, None);
     assert_eq!(dates(&mut link), [None], "one probe");
-    link.hear_clock(0, Some(9_000_000), 601_000);
+    link.record_peer_clock(0, Some(9_000_000), 601_000);
     link.flush(&HEADER, 601_000);
     assert_eq!(dates(&mut link), [Some(8_400_000), Some(8_401_000)]);
     forward(&mut link, 602_000, None);
@@ -489,7 +489,7 @@ fn a_write_waits_for_the_peers_clock_and_keeps_its_due_time() {
 fn a_write_that_is_passed_on_keeps_its_deadline() {
     let mut link = up();
     forward(&mut link, 0, None);
-    link.hear_clock(0, Some(0), 0);
+    link.record_peer_clock(0, Some(0), 0);
     link.flush(&HEADER, 0);
     link.out.clear();
     forward(&mut link, 700_000, Some(800_000));

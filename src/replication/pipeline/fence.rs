@@ -66,7 +66,7 @@ enum Extent {
 
 impl Extent {
     /// Whether a new request in `partitions` could overtake a request of this group.
-    fn is_apart_from(self, partitions: &[PartitionId]) -> bool {
+    fn may_be_overtaken_in(self, partitions: &[PartitionId]) -> bool {
         match self {
             Self::None => false,
             Self::One(only) => partitions != [only],
@@ -76,7 +76,7 @@ impl Extent {
 
     fn add(&mut self, partitions: &[PartitionId]) {
         *self = match partitions {
-            [only] if !self.is_apart_from(partitions) => Self::One(*only),
+            [only] if !self.may_be_overtaken_in(partitions) => Self::One(*only),
             _ => Self::Several,
         };
     }
@@ -108,10 +108,10 @@ impl Fence {
         } else {
             self.writes
         };
-        if self.conditions.is_apart_from(partitions)
+        if self.conditions.may_be_overtaken_in(partitions)
             || matches!(role.kind, Kind::Push(_) | Kind::Program)
-                && before_run.is_apart_from(partitions)
-            || is_strict && (self.has_reads || self.writes.is_apart_from(partitions))
+                && before_run.may_be_overtaken_in(partitions)
+            || is_strict && (self.has_reads || self.writes.may_be_overtaken_in(partitions))
         {
             return false;
         }

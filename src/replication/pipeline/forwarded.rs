@@ -60,7 +60,7 @@ impl Pass {
     /// apparently did not run. A SELECT inside it must then have no effect.
     pub fn not_chosen(&self, asked_to: usize) -> Option<Database> {
         let (item, settled) = self.items.last().zip(self.settled.last())?;
-        let was_sent = matches!(item.waits, Waits::Sent { .. } | Waits::Unable { .. })
+        let was_sent = matches!(item.waits, Waits::Sent { .. } | Waits::TooFewNodes { .. })
             && item.asked.unit.is_some();
         let is_last = item.span.asked_to == asked_to;
         let is_refused = match settled {

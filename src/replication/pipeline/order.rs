@@ -11,7 +11,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::types::{PartitionId, Token};
 
 /// With more pending reads than this, a write waits for all of them instead of searching for its key.
-const MOST_READS: usize = 1_024;
+const SEARCHED_READS_MAX: usize = 1_024;
 
 /// Where the commands on a partition have gone.
 #[derive(Debug)]
@@ -52,7 +52,8 @@ impl Order {
     /// Whether a read of this key may be pending. If a write overtook it, replicas would report the new value, and the
     /// read would return the client's later write.
     pub(in crate::replication) fn may_be_reading(&self, key: impl FnOnce() -> Token) -> bool {
-        self.reads.len() > MOST_READS || !self.reads.is_empty() && self.reads.contains(&key())
+        self.reads.len() > SEARCHED_READS_MAX
+            || !self.reads.is_empty() && self.reads.contains(&key())
     }
 
     fn find(&self, partition: PartitionId) -> Result<usize, usize> {

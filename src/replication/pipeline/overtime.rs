@@ -102,7 +102,7 @@ impl Waits {
                 .any(|(to, number)| live(*to).is_some_and(|link| !link.has_ended(*number))),
             Self::Before(_)
             | Self::Anew { .. }
-            | Self::Unable { .. }
+            | Self::TooFewNodes { .. }
             | Self::Lock(_)
             | Self::Replied(_)
             | Self::Unlogged => false,

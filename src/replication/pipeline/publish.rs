@@ -9,7 +9,7 @@ use crate::replication::link::in_flight::Standing;
 
 impl Pass {
     /// Whether every recipient has answered or gone. `last` means that the time is up.
-    pub(super) fn is_told(&mut self, plane: &mut Plane, last: bool) -> bool {
+    pub(super) fn is_publish_done(&mut self, plane: &mut Plane, last: bool) -> bool {
         while let Some((to, number)) = self.told.pop() {
             if plane.take_answer(to, number, last) == Standing::Waiting {
                 self.told.push((to, number));
@@ -20,7 +20,7 @@ impl Pass {
     }
 
     /// Discards the recipients' answers.
-    pub(super) fn forget_told(&mut self, plane: &mut Plane) {
+    pub(super) fn discard_publish_answers(&mut self, plane: &mut Plane) {
         for (to, number) in self.told.drain(..) {
             plane.link(to).commands.forget(number);
         }

@@ -38,7 +38,7 @@ pub(crate) enum Waits {
         silent: bool,
     },
     /// More reachable nodes. The write is retried, and gets this error if its time is up.
-    Unable { error: String, silent: bool },
+    TooFewNodes { error: String, silent: bool },
     /// A transaction to release a key. The command runs afterwards, and this item has no reply.
     Lock(Arc<Ticket>),
     /// Nothing: the connection has run the request as a transaction, and this is the reply.
@@ -70,7 +70,7 @@ impl Waits {
             Self::Votes(votes) => plane.forget_reads(&mut votes.open),
             Self::Majority(_)
             | Self::Anew { .. }
-            | Self::Unable { .. }
+            | Self::TooFewNodes { .. }
             | Self::Lock(_)
             | Self::Replied(_)
             | Self::Unlogged => {}

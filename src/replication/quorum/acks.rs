@@ -52,7 +52,7 @@ impl Plane {
     fn count(&mut self, from: NodeIndex, ack: &Acknowledged) {
         let (back, hidden) = self.link(from).acknowledged(ack);
         #[cfg(test)]
-        if self.is_blind {
+        if self.has_injected_bugs {
             for (number, ..) in hidden {
                 self.link(from).let_count(number);
             }

@@ -11,13 +11,13 @@ use crate::replication::data_plane::Plane;
 use crate::replication::link::in_flight::{Answered, Standing};
 
 /// The minimum hedge delay. Any machine can pause for 2 ms.
-pub(in crate::replication) const HEDGE_LEAST_US: u64 = 2_000;
+pub(in crate::replication) const HEDGE_MIN_US: u64 = 2_000;
 
 /// The maximum hedge delay beyond the link's round trip, however slow all peers are.
-const HEDGE_MOST_US: u64 = 100_000;
+const HEDGE_MAX_US: u64 = 100_000;
 
 /// Extra delay for each request that is outstanding at the peer.
-const QUESTION_US: u64 = 20;
+const PER_REQUEST_US: u64 = 20;
 
 /// A large answer counts as lost after this long without new bytes.
 const GROWS_WITHIN_US: u64 = 1_000_000;
@@ -43,7 +43,7 @@ impl Plane {
 
     /// A read that waits longer than this for a peer asks another owner. It is the round trip to that peer, plus the
     /// 99th percentile of the time that the promptest peer needs beyond its own round trip.
-    fn patience_us(&self, to: NodeIndex) -> u64 {
+    fn hedge_delay_us(&self, to: NodeIndex) -> u64 {
         let links = (0..).map(NodeIndex).zip(self.links()).skip(1);
         let up = links.filter(|(_, link)| link.up);
         let beyond = up.map(|(peer, link)| {
@@ -51,8 +51,8 @@ impl Plane {
                 .p99_us()
                 .saturating_sub(self.round_trip_us(peer))
         });
-        let beyond_us = beyond.min().unwrap_or(HEDGE_MOST_US);
-        self.round_trip_us(to) + beyond_us.clamp(HEDGE_LEAST_US, HEDGE_MOST_US)
+        let beyond_us = beyond.min().unwrap_or(HEDGE_MAX_US);
+        self.round_trip_us(to) + beyond_us.clamp(HEDGE_MIN_US, HEDGE_MAX_US)
     }
 
     /// Whether the peer is late with this read. The time counts from sending, so a slow local batch is not blamed on
@@ -62,7 +62,8 @@ impl Plane {
         left.is_some_and(|(at_us, questions)| {
             let waited_us = self.node.mono_us().saturating_sub(at_us);
             // Most reads fail the first test, which avoids computing the hedge delay.
-            waited_us > HEDGE_LEAST_US && waited_us > self.patience_us(to) + questions * QUESTION_US
+            waited_us > HEDGE_MIN_US
+                && waited_us > self.hedge_delay_us(to) + questions * PER_REQUEST_US
         })
     }
 
@@ -74,10 +75,10 @@ impl Plane {
         let each = asked.map(|(to, number)| {
             let left = self.link_of(to).and_then(|link| link.reads.left(number));
             let (at_us, questions) = left.unwrap_or((self.pass_us, 0));
-            if self.pass_us < at_us + HEDGE_LEAST_US {
-                at_us + HEDGE_LEAST_US
+            if self.pass_us < at_us + HEDGE_MIN_US {
+                at_us + HEDGE_MIN_US
             } else {
-                at_us + self.patience_us(to) + questions * QUESTION_US
+                at_us + self.hedge_delay_us(to) + questions * PER_REQUEST_US
             }
         });
         each.min()

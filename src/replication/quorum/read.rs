@@ -18,7 +18,7 @@ use crate::types::{Database, Writes};
 
 /// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
 /// rule out a stale result, so a seat that is slower counts as failed.
-const SEAT_PATIENCE_US: u64 = 100_000;
+const SEAT_HEDGE_DELAY_US: u64 = 100_000;
 
 /// One key of a read.
 #[derive(Debug)]
@@ -175,8 +175,8 @@ impl Read {
             plane.node.note_unconfirmed_read();
         }
         if let Some(seat) = key.seat.filter(|_| view.has_transactions()) {
-            let patience_us = SEAT_PATIENCE_US + plane.round_trip_us(seat);
-            self.hedges_from_us = self.hedges_from_us.max(plane.pass_us + patience_us);
+            let hedge_delay_us = SEAT_HEDGE_DELAY_US + plane.round_trip_us(seat);
+            self.hedges_from_us = self.hedges_from_us.max(plane.pass_us + hedge_delay_us);
         }
         // A fallback that holds something for an unreachable owner has a copy too.
         for fallback in route.targets.iter().filter(|it| it.stands_for.is_some()) {
@@ -271,7 +271,7 @@ impl Read {
             }
             return None;
         }
-        self.ahead.retain_mut(|copy| !copy.has_come(plane));
+        self.ahead.retain_mut(|copy| !copy.has_caught_up(plane));
         if !self.ahead.is_empty() {
             let is_available = self.keys.iter().all(|key| key.is_available);
             return last.then(|| {

@@ -153,7 +153,7 @@ impl Asked {
             return false;
         }
         plane.forget_reads(&mut self.sent);
-        self.ahead.retain_mut(|copy| !copy.has_come(plane));
+        self.ahead.retain_mut(|copy| !copy.has_caught_up(plane));
         self.ahead.is_empty() || last
     }
 

@@ -97,7 +97,7 @@ impl Again {
     }
 
     /// Records the replacement of an operation. It is in the group that is being filled.
-    fn stand(&mut self, sent: (NodeIndex, u64), copies: Copies) {
+    fn record_replacement(&mut self, sent: (NodeIndex, u64), copies: Copies) {
         if self.minted.insert(sent, (copies, self.filling)).is_none() {
             self.order.push_back(sent);
         }
@@ -141,7 +141,7 @@ impl Plane {
     pub(in crate::replication) fn restamp_shadowed(&mut self, stage: &mut Stage) {
         for (from, (number, entry, until_us)) in std::mem::take(&mut self.again.hidden) {
             match self.restamp_one(stage, &entry, until_us) {
-                Ok(Some(copies)) => self.again.stand((from, number), copies),
+                Ok(Some(copies)) => self.again.record_replacement((from, number), copies),
                 // A later local write supersedes it, and is itself restamped if it is shadowed.
                 Ok(None) => self.link(from).let_count(number),
                 // The acknowledgement never counts, because readers may see the sibling.
@@ -212,9 +212,9 @@ mod tests {
         let (early, late) = (NodeIndex(1), NodeIndex(2));
         let mut again = Again::default();
         for number in 0..KEPT as u64 {
-            again.stand((late, number), copies((late, number + 1_000_000)));
+            again.record_replacement((late, number), copies((late, number + 1_000_000)));
         }
-        again.stand((early, 1), copies((early, 2)));
+        again.record_replacement((early, 1), copies((early, 2)));
         assert!(again.latest(&copies((early, 1))).is_some());
         assert!(again.latest(&copies((late, 0))).is_none());
         assert!(again.latest(&copies((late, 1))).is_some());
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_write_that_is_given_up_before_the_next_group_is_not_restamped() {
+    fn a_shadowed_write_abandoned_before_the_next_group_is_not_restamped() {
         let (peer, mut again) = (NodeIndex(1), Again::default());
         again.hidden(
             peer,
@@ -269,9 +269,9 @@ mod tests {
         let node = NodeIndex(1);
         let mut again = Again::default();
         let own = |again: &Again, number| again.latest(&copies((node, number))).map(|it| it.own);
-        again.stand((node, 1), copies((node, 2)));
+        again.record_replacement((node, 1), copies((node, 2)));
         again.leave();
-        again.stand((node, 3), copies((node, 4)));
+        again.record_replacement((node, 3), copies((node, 4)));
         assert_eq!((own(&again, 1), own(&again, 3)), (Some(false), Some(false)));
         again.commit();
         assert_eq!((own(&again, 1), own(&again, 3)), (Some(true), Some(false)));

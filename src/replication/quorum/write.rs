@@ -22,7 +22,7 @@ pub(crate) struct Wanted {
 }
 
 /// How many copies there are, and how many of them are fsynced.
-pub(crate) type Had = (u8, u8);
+pub(crate) type CopyCounts = (u8, u8);
 
 /// The copies of a command's operations in one partition. Each operation needs its own W.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,13 +50,17 @@ impl Copies {
     }
 
     /// Returns the copy counts if a quorum is not met, or `None` if all are met.
-    pub(in crate::replication) fn short(&self, plane: &Plane, wanted: Wanted) -> Option<Had> {
+    pub(in crate::replication) fn short(
+        &self,
+        plane: &Plane,
+        wanted: Wanted,
+    ) -> Option<CopyCounts> {
         let of = |one: &Self| {
             let again = plane.again.latest(one);
             again.as_ref().unwrap_or(one).short_of_last(plane, wanted)
         };
         let short = of(self);
-        if self.count <= 1 || short.is_some() || self.is_sound(plane) {
+        if self.count <= 1 || short.is_some() || self.all_count(plane) {
             return short;
         }
         (1..self.count).filter_map(|n| of(&self.before(n))).min()
@@ -72,9 +76,9 @@ impl Copies {
     }
 
     /// Whether no operation was refused, shadowed or abandoned. If so, a node that has the last one has them all.
-    fn is_sound(&self, plane: &Plane) -> bool {
+    fn all_count(&self, plane: &Plane) -> bool {
         let mut sent = self.sent.iter();
-        sent.all(|(to, last)| plane.is_sound(*to, (last + 1 - u64::from(self.count), *last)))
+        sent.all(|(to, last)| plane.all_count(*to, (last + 1 - u64::from(self.count), *last)))
     }
 
     /// The copies of the single operation `n` before the last.
@@ -88,7 +92,7 @@ impl Copies {
     }
 
     /// Like `short`, for the last operation only. Checks each live layout.
-    fn short_of_last(&self, plane: &Plane, wanted: Wanted) -> Option<Had> {
+    fn short_of_last(&self, plane: &Plane, wanted: Wanted) -> Option<CopyCounts> {
         let Some(shares) = &self.shares else {
             return self.short_of(plane, wanted, self.own, |_| true);
         };
@@ -112,7 +116,7 @@ impl Copies {
         wanted: Wanted,
         own: bool,
         counts: impl Fn(NodeIndex) -> bool,
-    ) -> Option<Had> {
+    ) -> Option<CopyCounts> {
         let have = |synced: bool| {
             let others = self.sent.iter().filter(|(to, _)| counts(*to));
             others

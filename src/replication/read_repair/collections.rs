@@ -10,7 +10,7 @@ use crate::types::Database;
 use crate::version::{Floor, History};
 
 /// How long to wait for in-flight writes before requesting a repair.
-const PATIENCE_US: u64 = 50_000;
+const CATCH_UP_WAIT_US: u64 = 50_000;
 
 /// A replica's copy that has seen writes which the local copy may lack.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) struct Ahead {
 
 impl Ahead {
     /// Whether the local copy has caught up. Requests a repair if that takes too long.
-    pub(in crate::replication) fn has_come(&mut self, plane: &Plane) -> bool {
+    pub(in crate::replication) fn has_caught_up(&mut self, plane: &Plane) -> bool {
         let node = &plane.node;
         let keyspace = &node.keyspace;
         let all = (&self.heard, &self.former);
@@ -38,7 +38,7 @@ impl Ahead {
         let waited = |since: u64| node.mono_us().saturating_sub(since);
         if self
             .since_us
-            .is_some_and(|since| waited(since) > PATIENCE_US)
+            .is_some_and(|since| waited(since) > CATCH_UP_WAIT_US)
         {
             self.since_us = None;
             // If the repair queue is full, the next anti-entropy round repairs the key.

@@ -30,7 +30,7 @@ pub(super) struct Loaded {
 
 /// Skips the rest of the atomic batch that `first` begins. Returns the number of operations skipped.
 #[inline]
-pub(super) fn pass_united(first: &EntryRef<'_>, left: &mut Entries<'_>) -> u64 {
+pub(super) fn skip_atomic_batch(first: &EntryRef<'_>, left: &mut Entries<'_>) -> u64 {
     let written = |entry: &EntryRef<'_>| {
         let (named, _) = key_entry(entry).filter(|_| entry.flags & PASSED_ON == 0)?;
         Some(named.partition)

@@ -22,7 +22,7 @@ use crate::record::{self, Record};
 use crate::replication::codec::epochs;
 use crate::replication::codec::framing::{put_extended, put_frame};
 use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
-use crate::replication::codec::{self, Malformed, ReadItem, Said};
+use crate::replication::codec::{self, DigestReply, Malformed, ReadItem};
 use crate::replication::data_plane::Plane;
 use crate::replication::quorum::votes;
 use crate::store::log::append_record;
@@ -35,7 +35,10 @@ use crate::version::wire::Reader;
 /// The answer includes the floor, which is the only evidence that a missing version was deleted. For a large collection
 /// it covers only earlier generations of the key. The rest of the floor reaches other nodes much later, and their reads
 /// would wait for it.
-fn copy_of<'l>(locked: &'l Locked<'_>, item: &ReadItem<'_>) -> (Said, Cow<'l, [u8]>, Arc<Floor>) {
+fn copy_of<'l>(
+    locked: &'l Locked<'_>,
+    item: &ReadItem<'_>,
+) -> (DigestReply, Cow<'l, [u8]>, Arc<Floor>) {
     let floor = locked.floor_at(item.place.partition);
     if locked.is_told_by_cells(item.place, item.key) {
         let ours = locked.cells(item.place, item.key);
@@ -43,11 +46,11 @@ fn copy_of<'l>(locked: &'l Locked<'_>, item: &ReadItem<'_>) -> (Said, Cow<'l, [u
         let mut bytes = Vec::new();
         record::encode(&clock, &mut bytes);
         let former = Arc::new(ours.before(&floor));
-        return (Said::Heard, Cow::Owned(bytes), former);
+        return (DigestReply::Heard, Cow::Owned(bytes), former);
     }
     match locked.encoded_at(item.place, item.key) {
-        Some(record) if !record.is_empty() => (Said::Differs, record, floor),
-        _ => (Said::Nothing, Cow::default(), floor),
+        Some(record) if !record.is_empty() => (DigestReply::Differs, record, floor),
+        _ => (DigestReply::Nothing, Cow::default(), floor),
     }
 }
 
@@ -84,11 +87,11 @@ impl HintMatch {
         match self {
             Self::Nothing => {
                 unheard.push(number);
-                codec::put_said(answers, number, Said::Equal);
+                codec::put_digest_reply(answers, number, DigestReply::Equal);
             }
-            Self::Equal => codec::put_said(answers, number, Said::Equal),
+            Self::Equal => codec::put_digest_reply(answers, number, DigestReply::Equal),
             Self::Heard(entry) => {
-                codec::put_said(answers, number, Said::Heard);
+                codec::put_digest_reply(answers, number, DigestReply::Heard);
                 codec::put_bytes(answers, &entry);
             }
         }
@@ -96,7 +99,7 @@ impl HintMatch {
 }
 
 /// Compares a digest with the hints stored for unreachable owners.
-fn stood_in(plane: &Plane, item: &ReadItem<'_>) -> HintMatch {
+fn compare_with_hints(plane: &Plane, item: &ReadItem<'_>) -> HintMatch {
     let route = plane.view.route(item.place.partition);
     let owners = route.keepers().filter_map(|owner| plane.view.node(owner));
     let owners = owners.map(|known| known.id);
@@ -216,7 +219,7 @@ impl Served {
                 let deferred = self.unread.len() - deferred_before;
                 promises.resize((number - first) as usize - deferred, Epoch::NONE);
                 promises.push(votes::answer(plane, &item, stage, now).unwrap_or(Epoch::NONE));
-                codec::put_said(&mut answers, number, Said::Equal);
+                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
                 continue;
             }
             let lacks = node.wholeness.lacks(item.place.partition);
@@ -225,7 +228,7 @@ impl Served {
             locked.lock_at(item.place.partition);
             if !consulting && is_locked(plane, &locked, &item) {
                 blocked.push(number);
-                codec::put_said(&mut answers, number, Said::Equal);
+                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
                 continue;
             }
             locked.note_remote_read(item.place, item.key);
@@ -249,19 +252,19 @@ impl Served {
             if is_unreadable {
                 // Together with the floor, "not found" would mean that the coordinator's version was deleted.
                 unheard.push(number);
-                codec::put_said(&mut answers, number, Said::Equal);
+                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
                 continue;
             }
             if digest == Some(0) && !plane.view.route(item.place.partition).kept() {
                 drop(locked);
-                stood_in(plane, &item).put(number, &mut answers, &mut unheard);
+                compare_with_hints(plane, &item).put(number, &mut answers, &mut unheard);
                 continue;
             }
             if lacks && digest == Some(0) {
                 unheard.push(number);
             }
             if digest == Some(item.digest) {
-                codec::put_said(&mut answers, number, Said::Equal);
+                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
                 continue;
             }
             let (said, record, floor) = copy_of(&locked, &item);
@@ -271,7 +274,7 @@ impl Served {
             } else if !lacks && !floor.is_empty() {
                 floors.push((number, floor));
             }
-            codec::put_said(&mut answers, number, said);
+            codec::put_digest_reply(&mut answers, number, said);
             codec::put_bytes(&mut answers, &entry_of(&item, &record));
         }
         if answers.is_empty() {

@@ -96,7 +96,7 @@ fn a_key_evicted_during_a_read_is_not_reported_missing() {
 #[test]
 fn an_unreadable_key_is_not_reported_missing() {
     let node = node();
-    node.keyspace.spoil("k");
+    node.keyspace.make_unreadable("k");
     let place = node.keyspace.place(b"k");
     let floor = [(node.keyspace.actor(), Hlc(77))].into_iter().collect();
     let lost = node.keyspace.floors.lost();

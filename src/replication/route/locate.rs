@@ -241,7 +241,7 @@ impl Hook<'_> {
 }
 
 /// Whether the command is `GETVERSIONS key LOCAL`.
-pub(super) fn asks_here_only(command: &Command, argv: Argv<'_>) -> bool {
+pub(super) fn is_local_getversions(command: &Command, argv: Argv<'_>) -> bool {
     command.is(Trait::ReadsVersions)
         && argv
             .from(2)

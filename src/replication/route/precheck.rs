@@ -12,7 +12,11 @@ use crate::types::PartitionId;
 impl Hook<'_> {
     /// Returns the error that rejects the current write, if any.
     #[inline]
-    pub(super) fn unable(&self, session: &Session, what: &What<'_>) -> Option<CommandError> {
+    pub(super) fn precheck_error(
+        &self,
+        session: &Session,
+        what: &What<'_>,
+    ) -> Option<CommandError> {
         let view = &self.plane.view;
         let mut routes = self
             .partitions

@@ -137,7 +137,7 @@ impl Hook<'_> {
         }
         for words in published.drain(..) {
             self.plane
-                .tell_all(words.argv(), self.writes, &mut self.pass.told);
+                .publish_to_peers(words.argv(), self.writes, &mut self.pass.told);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::types::PartitionId;
 
 /// How long other owners are tried. An owner that has yielded keeps naming a seat that it cannot reach for the same
 /// time.
-const ELSEWHERE_US: u64 = 1_000_000;
+const REROUTE_US: u64 = 1_000_000;
 
 /// Partitions whose seat has refused a write: how often, and until when that counts.
 #[derive(Debug, Default)]
@@ -24,9 +24,9 @@ impl Plane {
         let now_us = self.node.mono_us();
         self.refusals.0.retain(|_, (_, until)| *until > now_us);
         let entry = self.refusals.0.entry(partition);
-        let (times, until) = entry.or_insert((0, now_us + ELSEWHERE_US));
+        let (times, until) = entry.or_insert((0, now_us + REROUTE_US));
         *times += 1;
-        *until = (*until).max(now_us + ELSEWHERE_US / 2);
+        *until = (*until).max(now_us + REROUTE_US / 2);
     }
 
     /// The node to send a write to: the presumed seat, or each owner in turn after a refusal. Skips drained owners,

@@ -92,7 +92,7 @@ impl Hook<'_> {
         /// With a shorter timeout, the full window is short enough.
         const TIMEOUT_MIN_MS: u64 = 1_000;
         if self.forwarded {
-            return self.came_brief;
+            return self.has_short_window;
         }
         let plane = &*self.plane;
         let has_refused = plane

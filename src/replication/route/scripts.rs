@@ -24,18 +24,18 @@ pub(super) fn user_for_scripts(session: &Session, what: &What<'_>) -> Option<Vec
 
 impl Hook<'_> {
     /// Sends `to` the scripts of a request that is about to be forwarded there.
-    pub(super) fn tell_scripts(&mut self, session: &Session, to: NodeIndex, what: &What<'_>) {
+    pub(super) fn send_scripts(&mut self, session: &Session, to: NodeIndex, what: &What<'_>) {
         match what {
-            What::Command(_, argv) => self.tell_script(to, *argv),
+            What::Command(_, argv) => self.send_script(to, *argv),
             What::Unit => {
                 let queued = session.queue.iter().flat_map(|queue| &queue.commands);
-                queued.for_each(|words| self.tell_script(to, words.argv()));
+                queued.for_each(|words| self.send_script(to, words.argv()));
             }
         }
     }
 
     /// Sends a script once per connection, because it may be large and called thousands of times a second.
-    fn tell_script(&mut self, to: NodeIndex, argv: Argv<'_>) {
+    fn send_script(&mut self, to: NodeIndex, argv: Argv<'_>) {
         let scripts = &self.plane.node.scripts;
         let flushes = scripts.flushes();
         let Some((name, text)) = named_script(scripts, argv) else {

@@ -131,7 +131,7 @@ impl Hook<'_> {
             return Before::Again;
         }
         #[cfg(test)]
-        if self.plane.is_blind {
+        if self.plane.has_injected_bugs {
             return Before::Run;
         }
         let consulted = std::mem::take(&mut self.consulted);

@@ -36,7 +36,7 @@ pub(crate) fn line_in_group(
     words.map(Box::from).collect()
 }
 
-fn take_who(bytes: &[u8]) -> Result<(Waiter, Kind, Option<Bytes>), Malformed> {
+fn take_waiter(bytes: &[u8]) -> Result<(Waiter, Kind, Option<Bytes>), Malformed> {
     let (node, rest) = bytes.split_first_chunk::<16>().ok_or(Malformed)?;
     let (client, rest) = rest.split_first_chunk::<8>().ok_or(Malformed)?;
     let (&kind, group) = match rest {
@@ -69,7 +69,7 @@ pub(super) fn answer(
         reply.error("ERR missing waiter ID");
         return None;
     };
-    let Ok((waiter, kind, group)) = take_who(who) else {
+    let Ok((waiter, kind, group)) = take_waiter(who) else {
         reply.error("ERR malformed waiter ID");
         return None;
     };
@@ -88,7 +88,7 @@ pub(super) fn answer(
         if locked.lacks_cells(key, std::iter::empty()) {
             return Some(key.clone());
         }
-        if locked.has_some(key, kind) {
+        if locked.has_elements(key, kind) {
             if locked.is_behind(key, kind, waiter) {
                 is_behind = true;
             } else {
@@ -123,14 +123,14 @@ mod tests {
         };
         let words = line(ENTER, waiter, Kind::SortedSet, &[b"a", b"b"]);
         assert_eq!(words.len(), 4);
-        assert_eq!(take_who(&words[1]), Ok((waiter, Kind::SortedSet, None)));
+        assert_eq!(take_waiter(&words[1]), Ok((waiter, Kind::SortedSet, None)));
         let consumer = line_in_group(ENTER, waiter, (Kind::Stream, Some(b"g")), &[]);
         assert_eq!(consumer[1][25..], *b"\x01g");
         assert_eq!(
-            take_who(&consumer[1]),
+            take_waiter(&consumer[1]),
             Ok((waiter, Kind::Stream, Some("g".into())))
         );
-        assert_eq!(take_who(&words[1][1..]), Err(Malformed));
-        assert_eq!(take_who(&[255; 25]), Err(Malformed));
+        assert_eq!(take_waiter(&words[1][1..]), Err(Malformed));
+        assert_eq!(take_waiter(&[255; 25]), Err(Malformed));
     }
 }

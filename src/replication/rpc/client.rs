@@ -132,7 +132,7 @@ impl Plane {
 
     /// Sends a publishing command to the other nodes, and adds each node and request number to `told`. A request on
     /// local keys waits only for its own zone.
-    pub(in crate::replication) fn tell_all(
+    pub(in crate::replication) fn publish_to_peers(
         &mut self,
         words: Argv<'_>,
         writes: Writes,

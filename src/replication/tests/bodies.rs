@@ -8,7 +8,7 @@ use crate::peer::{FrameKind, Header};
 use crate::replication::codec::epochs::Epochs;
 use crate::replication::codec::operations::{Acknowledged, put_ack, take_ack};
 use crate::replication::codec::transaction::PLAIN;
-use crate::replication::codec::{self, CommandItem, Outcome, ReadItem, Said};
+use crate::replication::codec::{self, CommandItem, DigestReply, Outcome, ReadItem};
 use crate::store::log::append_record;
 use crate::types::{Actor, Token};
 use crate::version::wire::Reader;
@@ -105,12 +105,12 @@ fn response_frames_match_the_fixture() {
     assert_eq!(told, Ok((7, Outcome::Replied, &b"$-1\r\n"[..])));
 
     let mut said = Vec::new();
-    codec::put_said(&mut said, 9, Said::Differs);
+    codec::put_digest_reply(&mut said, 9, DigestReply::Differs);
     codec::put_bytes(&mut said, &entry());
-    codec::put_said(&mut said, 10, Said::Equal);
+    codec::put_digest_reply(&mut said, 10, DigestReply::Equal);
     assert_eq!(said, frozen("read-answer"));
     assert_eq!(
-        codec::take_said(&mut Reader::new(&said)),
-        Ok((9, Said::Differs))
+        codec::take_digest_reply(&mut Reader::new(&said)),
+        Ok((9, DigestReply::Differs))
     );
 }

@@ -36,7 +36,7 @@ fn the_first_view_of_a_worker_fans_out_too() {
 
 /// A later acknowledgement does not cover operations that were abandoned while the peer was down.
 #[test]
-fn an_operation_that_was_given_up_never_counts() {
+fn an_abandoned_operation_never_counts() {
     let mut world = World::of_three();
     world.cut.extend([(0, 1), (0, 2)]);
     let mut pass = Pass::default();

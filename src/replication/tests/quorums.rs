@@ -396,7 +396,7 @@ fn third_is_behind() -> World {
 /// Writes through the third node, whose write must win. Returns the reply and the second node's value.
 fn hidden(blind: bool) -> (String, String) {
     let mut world = third_is_behind();
-    world.peers[2].plane.is_blind = blind;
+    world.peers[2].plane.has_injected_bugs = blind;
     let reply = world.run(2, &["SET", "k", "v2"]);
     (reply, world.peers[1].own("k"))
 }

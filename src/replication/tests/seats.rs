@@ -143,7 +143,7 @@ fn heir(exchanged: bool, blind: bool) -> [String; 2] {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, third] = world.owners(&key);
-    world.peers[heir].plane.is_blind = blind;
+    world.peers[heir].plane.has_injected_bugs = blind;
     world.cut.insert((0, heir));
     assert_eq!(world.run(0, &["INCR", &key]), ":1\r\n");
     world.isolate(0);

@@ -8,7 +8,7 @@ use crate::protocol::transaction::message::{
     Answer, NO_MAJORITY, Parts, STRONG_KEY, Step, Terms, Want, Writes,
 };
 use crate::protocol::transaction::{Key, Owner, TransactionId, Verdict};
-use crate::replication::transaction::{Bench, Participant};
+use crate::replication::transaction::{Participant, StepContext};
 use crate::types::Actor;
 use crate::types::planted::{Wrong, plant};
 
@@ -88,7 +88,7 @@ impl Cluster {
             let (peer, mut pass) = (&mut self.world.peers[at], Pass::default());
             peer.plane.refresh(&mut peer.stage);
             all[0].attempt(
-                Bench {
+                StepContext {
                     plane: &mut peer.plane,
                     stage: &mut peer.stage,
                     stats: &peer.stats,

@@ -10,7 +10,7 @@ use crate::commands::elsewhere::{Elsewhere as _, Routed};
 use crate::peer::FrameKind;
 use crate::replication::codec::forwarded::commands;
 use crate::replication::codec::operations;
-use crate::replication::quorum::hedge::HEDGE_LEAST_US;
+use crate::replication::quorum::hedge::HEDGE_MIN_US;
 
 #[derive(Default)]
 struct Woken(AtomicUsize);
@@ -168,7 +168,7 @@ fn any_frame_wakes_a_read_that_may_hedge() {
     peer.execute(&["GET", "k"], Some(&mut pass), &mut Vec::new());
     let woken = wait(peer, &mut pass);
     let began_us = peer.plane.pass_us;
-    for (us, times) in [(HEDGE_LEAST_US - 1, 0), (HEDGE_LEAST_US, 1)] {
+    for (us, times) in [(HEDGE_MIN_US - 1, 0), (HEDGE_MIN_US, 1)] {
         peer.plane.pass_us = began_us + us;
         peer.plane.wake_concerned();
         assert_eq!(woken.times(), times, "after {us} us");

@@ -8,7 +8,7 @@ use tokio::sync::mpsc::error::SendError;
 
 use super::{Connection, Pipeline, Session, Step, Worker};
 use crate::env::net;
-use crate::server::goodbye;
+use crate::server::unregister_connection;
 use crate::session::Offer;
 use crate::worker::inbox::{MigratingConnection, WorkerMessage};
 use crate::worker::pool::LARGE_REQUEST_BYTES;
@@ -77,6 +77,6 @@ impl Connection {
             }
         }
         // The node is stopping.
-        goodbye(&here.node, &mut connection_state.session).await;
+        unregister_connection(&here.node, &mut connection_state.session).await;
     }
 }

@@ -24,7 +24,7 @@ use crate::resp::{OwnedArgv, request};
 use crate::server::multi_node::{run_next, wait_command};
 use crate::server::socket::Woken;
 use crate::server::subrequests::Subrequests;
-use crate::server::suspend::is_deserted;
+use crate::server::suspend::is_client_gone;
 use crate::session::{ClientHandle, Queue, ReplyMode};
 use crate::types::Database;
 
@@ -152,7 +152,7 @@ fn dropping_many_subscriptions_yields_to_other_clients() {
             node.pubsub.psubscribe(name.clone(), &session.handle);
             session.patterns.insert(name);
         }
-        let mut leaving = pin!(crate::server::goodbye(&node, session));
+        let mut leaving = pin!(crate::server::unregister_connection(&node, session));
         let mut left = Vec::new();
         while std::future::poll_fn(|context| Poll::Ready(leaving.as_mut().poll(context)))
             .await
@@ -248,7 +248,7 @@ fn a_half_closed_client_gets_a_grace_period() {
         let (connection, client) = connected().await;
         let after = |seconds| {
             let waited = Duration::from_secs(seconds);
-            is_deserted(&connection.session, &connection.socket.stream, waited)
+            is_client_gone(&connection.session, &connection.socket.stream, waited)
         };
         assert!(!after(30));
         drop(client);

@@ -18,15 +18,15 @@ impl Forwarded {
         // The batch waits together, so the longest timeout applies.
         let shipped = worker.plane.borrow().view.request_timeout_ms;
         let asked = batch.asks.iter().map(|ask| ask.quorum.timeout_ms);
-        let patience = asked.map(|ms| ms.unwrap_or(shipped)).max();
+        let time_limit = asked.map(|ms| ms.unwrap_or(shipped)).max();
         // Finish before the sender's timeout, so that it learns the outcome.
-        let mut patience = patience.unwrap_or(shipped) * 9 / 10;
-        patience += travel_ms(batch.output.len()) + work_ms(batch.pass.len());
+        let mut time_limit = time_limit.unwrap_or(shipped) * 9 / 10;
+        time_limit += travel_ms(batch.output.len()) + work_ms(batch.pass.len());
         if worker.spread.is_large(worker.number) {
             let words = batch.asks.iter().map(|ask| ask.words.argv().span());
-            patience += travel_ms(words.sum());
+            time_limit += travel_ms(words.sum());
         }
-        let deadline = worker.node.clock.now() + Duration::from_millis(patience);
+        let deadline = worker.node.clock.now() + Duration::from_millis(time_limit);
         let mut running = Running {
             forwarded: self,
             batch,

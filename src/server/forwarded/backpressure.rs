@@ -28,9 +28,9 @@ impl Forwarded {
     /// Waits until the peer has read most of its replies, before more of its requests are read or run. Small requests
     /// can have large replies, so a slow peer could otherwise exhaust this node's memory.
     pub(in crate::server) async fn until_replies_drain(&self) {
-        const LOOK: Duration = Duration::from_millis(5);
+        const POLL_INTERVAL: Duration = Duration::from_millis(5);
         while self.wire.is_full() && !self.is_over.get() {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

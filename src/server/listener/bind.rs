@@ -53,7 +53,7 @@ impl Bound {
         let ports = ports.into_iter().filter(|port| *port != 0);
         for (port, name) in ports.flat_map(|port| config.bind.iter().map(move |name| (port, name)))
         {
-            for (ip, required) in meant(name.trim_start_matches('-'))? {
+            for (ip, required) in expand_address(name.trim_start_matches('-'))? {
                 let address = SocketAddr::new(ip, port);
                 // `*` and `::` overlap, and so do `localhost` and `::1`.
                 if bound.iter().any(|(taken, _)| *taken == address) {
@@ -86,7 +86,7 @@ impl Bound {
 }
 
 /// Expands a configured address, and marks each result as required or not. The implied IPv6 addresses are optional.
-fn meant(name: &str) -> Result<Vec<(IpAddr, bool)>, ListenError> {
+fn expand_address(name: &str) -> Result<Vec<(IpAddr, bool)>, ListenError> {
     let both = |v4: Ipv4Addr, v6: Ipv6Addr| vec![(v4.into(), true), (v6.into(), false)];
     match name {
         "localhost" => Ok(both(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST)),

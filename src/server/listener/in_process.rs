@@ -68,7 +68,7 @@ mod tests {
     use crate::env::Clock;
 
     #[tokio::test]
-    async fn protected_mode_goes_by_the_visitors_address() {
+    async fn protected_mode_checks_the_client_address() {
         let connects = async |password: &str, peer: &str| {
             let mut config = Config::default();
             (config.storage.engine, config.cluster.partitions) = (Engine::Memory, 16);

@@ -22,7 +22,7 @@ use crate::node::{Place, cursor_at, partition_of};
 use crate::replication::{Question, rpc};
 use crate::resp::{Argv, MAX_REPLY_BYTES, Value};
 use crate::server::retry::RETRY;
-use crate::server::suspend::{DESERTED, is_deserted};
+use crate::server::suspend::{CLIENT_GONE, is_client_gone};
 use crate::types::{PartitionId, Token};
 
 /// The most steps in one SCAN. An owner's range can be short, and a single step would often return nothing.
@@ -241,8 +241,8 @@ pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u
             return sub.reply(|reply| found.write(reply));
         }
         let waited = sub.now() - since;
-        if is_deserted(sub.session, &sub.socket.stream, waited) {
-            return sub.reply(|reply| reply.error(DESERTED));
+        if is_client_gone(sub.session, &sub.socket.stream, waited) {
+            return sub.reply(|reply| reply.error(CLIENT_GONE));
         }
     }
 }
@@ -265,8 +265,8 @@ async fn visible_key(sub: &mut Subrequests<'_>) -> Value {
                 .map_or(Value::Null, Value::Bulk);
         }
         let waited = sub.now() - since;
-        if is_deserted(sub.session, &sub.socket.stream, waited) {
-            return error(DESERTED);
+        if is_client_gone(sub.session, &sub.socket.stream, waited) {
+            return error(CLIENT_GONE);
         }
         at = cursor;
     }

@@ -171,7 +171,7 @@ pub(super) async fn run_job(
                 continue;
             }
             Finish::Failed(error)
-                if is_passing(&error) && !has_waited && sub.now() < retry_until =>
+                if is_transient_refusal(&error) && !has_waited && sub.now() < retry_until =>
             {
                 sleep(REFUSAL_PAUSE).await;
                 continue;
@@ -195,7 +195,7 @@ pub(super) async fn run_job(
 }
 
 /// Whether a write was refused for overload or for want of replicas, which may end within its timeout.
-fn is_passing(error: &str) -> bool {
+fn is_transient_refusal(error: &str) -> bool {
     matches!(
         ErrorCode::of(error),
         ErrorCode::ClusterDown | ErrorCode::TryAgain

@@ -38,7 +38,7 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
         // The W of a local write is capped at the owners in its zone.
         let routes = view.zone_routes().filter(|_| may_be_local);
         let owners = routes.map(|route| route.owners.len() as u8);
-        least_copies(owners.fold(sub.session.least_w, u8::min), &policies, &view)
+        lowest_w(owners.fold(sub.session.least_w, u8::min), &policies, &view)
     };
     let (mut copies, all) = (u64::from(sure), u64::from(view.n));
     let mut counter = CopyCounter::new(sub.session.write_window.close(), node.clock.now());
@@ -91,7 +91,7 @@ async fn confirmed(
 }
 
 /// The lowest W that an acknowledged write may have had. `chosen` is the lowest that the client asked for.
-fn least_copies(chosen: u8, policies: &Policies, view: &View) -> u8 {
+fn lowest_w(chosen: u8, policies: &Policies, view: &View) -> u8 {
     let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
     let least = by_policy.fold(chosen.min(view.w).min(view.n), u8::min);
     least.max(1)
@@ -111,7 +111,7 @@ mod tests {
         (view.n, view.w) = (3, 2);
         let mut policies = Policies::default();
         for (chosen, copies) in [(u8::MAX, 2), (3, 2), (1, 1)] {
-            let least = least_copies(chosen, &policies, &view);
+            let least = lowest_w(chosen, &policies, &view);
             assert_eq!(least, copies, "W {chosen}");
         }
         for (w, copies) in [(None, 2), (Some(3), 2), (Some(1), 1)] {
@@ -120,7 +120,7 @@ mod tests {
                 ..Policy::default()
             };
             policies.set(b"cache:", policy);
-            let least = least_copies(u8::MAX, &policies, &view);
+            let least = lowest_w(u8::MAX, &policies, &view);
             assert_eq!(least, copies, "{policy}");
         }
     }

@@ -12,7 +12,7 @@ use crate::replication::Served;
 use crate::server::forwarded::Forwarded;
 use crate::types::{Actor, NodeId};
 use crate::worker::Worker;
-use crate::worker::durable_acks::tell_once_synced;
+use crate::worker::durable_acks::ack_when_synced;
 use crate::worker::net::shared_writer::Wire;
 
 /// The serving side of one connection.
@@ -75,7 +75,7 @@ impl<'a> Requests<'a> {
     async fn turn(&mut self) -> Result<(), Broken> {
         let worker = self.worker;
         self.read().await?;
-        self.take_in()?;
+        self.handle_frames()?;
         self.acknowledge().await?;
         while let Some((database, key)) = self.served.cold() {
             let key: Box<[u8]> = key.into();
@@ -95,7 +95,7 @@ impl<'a> Requests<'a> {
     }
 
     /// Handles all complete frames: merges replicated writes, answers reads and starts forwarded commands.
-    fn take_in(&mut self) -> Result<(), Broken> {
+    fn handle_frames(&mut self) -> Result<(), Broken> {
         let worker = self.worker;
         let mut plane = worker.plane.borrow_mut();
         let mut stage = worker.stage.borrow_mut();
@@ -157,7 +157,7 @@ impl<'a> Requests<'a> {
                 } else if worker.node.fsyncs_each_group() {
                     synced = merged;
                 } else if wants_disk {
-                    tell_once_synced(worker, self.wire, merged);
+                    ack_when_synced(worker, self.wire, merged);
                 }
             }
             self.served
@@ -187,7 +187,7 @@ impl<'a> Requests<'a> {
                 is_committed = &mut commit => return Ok(is_committed),
                 read = self.read() => read?,
             }
-            self.take_in()?;
+            self.handle_frames()?;
         }
     }
 }

@@ -176,7 +176,7 @@ impl Pipeline {
         let mut pass = std::mem::take(&mut self.pass);
         let repeat = how.asked.repeat.clone();
         let unknown = repeat.is_some().then(|| plane.unknown_outcome());
-        let mut hook = Hook::new(&mut plane, &mut pass).patient();
+        let mut hook = Hook::new(&mut plane, &mut pass).allow_postponing();
         hook.set_repeat(repeat.as_deref().copied());
         hook.set_consulted(how.consulted);
         hook.set_compared(how.compared);
@@ -195,9 +195,10 @@ impl Pipeline {
         };
         let database = how.asked.database;
         let writes = dispatch.stage.writes;
-        let (mut ended, mut left) = as_asked(session, (how.asked, how.silent), |session| {
-            dispatch.execute(session, request.argv(), out)
-        });
+        let (mut ended, mut left) =
+            rerun_in_saved_state(session, (how.asked, how.silent), |session| {
+                dispatch.execute(session, request.argv(), out)
+            });
         let has_written = dispatch.stage.writes != writes && dispatch.stage.logged;
         if span.asked_to == self.executed {
             // No later request has run, so a SELECT in this EXEC takes effect.
@@ -313,7 +314,7 @@ async fn run_deferred(sub: &mut Subrequests<'_>) {
 }
 
 /// Runs a request again in the state that it came with. Returns the state that it leaves.
-fn as_asked(
+fn rerun_in_saved_state(
     session: &mut Session,
     (asked, silent): (Asked, bool),
     run: impl FnOnce(&mut Session) -> Ended,

@@ -28,13 +28,13 @@ use crate::worker::Worker;
 use crate::worker::transactions::{Finish, Queued};
 
 /// Once a commit is proposed the executor keeps trying for at least this long, which outlasts a failover.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
+const COMMIT_RETRY_MIN: Duration = Duration::from_secs(3);
 
 /// The time limit for finding all keys of an attempt. It stops a script that uses different keys in each run.
 const DISCOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// A node that takes longer to count its subscribers counts as having none.
-const AUDIENCE_PATIENCE: Duration = Duration::from_millis(250);
+const SUBSCRIBER_COUNT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
 const FORGET_DELAY: Duration = Duration::from_millis(10);
@@ -51,11 +51,11 @@ pub(super) struct Attempt {
     worker: Rc<Worker>,
     terms: Terms,
     /// How long a step of the commit may wait.
-    patience_ms: u64,
+    request_timeout_ms: u64,
     /// Partitions that may hold locks of this attempt.
     locked: BTreeSet<PartitionId>,
     /// Partitions in which a step has failed.
-    pub(super) troubled: BTreeSet<PartitionId>,
+    pub(super) failed_partitions: BTreeSet<PartitionId>,
     /// Time spent running commands. It does not count as waiting.
     pub(super) running: Duration,
     /// It has sent a [`Step::Pop`].
@@ -64,13 +64,13 @@ pub(super) struct Attempt {
 
 impl Attempt {
     /// `terms.wait_ms` bounds each wait for locks.
-    pub(super) fn new(worker: Rc<Worker>, terms: Terms, patience_ms: u64) -> Self {
+    pub(super) fn new(worker: Rc<Worker>, terms: Terms, request_timeout_ms: u64) -> Self {
         Self {
             worker,
             terms,
-            patience_ms,
+            request_timeout_ms,
             locked: BTreeSet::new(),
-            troubled: BTreeSet::new(),
+            failed_partitions: BTreeSet::new(),
             running: Duration::ZERO,
             has_popped: false,
         }
@@ -189,7 +189,7 @@ impl Attempt {
             effect.bytes() + snapshot.map_or(0, |it| it.content.bytes_repeated_by(effect))
         };
         let extra_ms = travel_ms(effects.iter().map(bytes).sum());
-        self.terms.wait_ms = self.patience_ms + extra_ms;
+        self.terms.wait_ms = self.request_timeout_ms + extra_ms;
         self.terms.lease_ms += extra_ms;
         let mut plan = Plan {
             now: workspace.now(),
@@ -239,7 +239,7 @@ impl Attempt {
         let is_local = |at| worker.plane.borrow().seat(at) == Some(NodeIndex::ME);
         worker.transactions.committing.notify_waiters();
         let (mut commit, mut next) = Commit::begin(plan, is_local);
-        let patience = COMMIT_PATIENCE.max(Duration::from_millis(self.terms.wait_ms));
+        let time_limit = COMMIT_RETRY_MIN.max(Duration::from_millis(self.terms.wait_ms));
         let mut proposed: Option<Instant> = None;
         loop {
             let is_over = |since: Option<Instant>, limit| {
@@ -250,7 +250,7 @@ impl Attempt {
                     self.clean_up(cleanup);
                     return outcome;
                 }
-                Next::Resend(_) if is_over(proposed, patience) => commit.give_up(),
+                Next::Resend(_) if is_over(proposed, time_limit) => commit.give_up(),
                 Next::Resend(steps) => {
                     sleep(RETRY).await;
                     Next::Send(steps)
@@ -286,7 +286,7 @@ impl Attempt {
         }
         let answers = send(&self.worker, self.terms, steps).await;
         let failed = answers.iter().filter(|(_, answer)| !answer.is_success());
-        self.troubled
+        self.failed_partitions
             .extend(failed.map(|(partition, _)| *partition));
         answers
     }
@@ -294,7 +294,7 @@ impl Attempt {
     /// Sends steps without waiting for them. Leases and recovery do their work if they are lost.
     fn clean_up(&self, mut steps: Steps) {
         let terms = Terms {
-            wait_ms: self.patience_ms,
+            wait_ms: self.request_timeout_ms,
             // A decision that returns does no harm, so its deletion needs no fsync.
             is_strong: self.terms.is_strong && !matches!(*steps, [(_, Step::Forget)]),
             ..self.terms
@@ -359,7 +359,7 @@ async fn count_subscribers(
     worker
         .settle(
             &mut pass,
-            worker.node.clock.now() + AUDIENCE_PATIENCE + round_trip,
+            worker.node.clock.now() + SUBSCRIBER_COUNT_TIMEOUT + round_trip,
         )
         .await;
     for reply in pass.take_answers().into_iter().flatten() {

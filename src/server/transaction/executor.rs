@@ -72,8 +72,8 @@ pub(in crate::server) async fn execute(
         job,
         keys,
         quorums,
-        deadline: node.clock.now() + Duration::from_millis(quorums.patience_ms),
-        grace: match (quorum.timeout_ms, quorums.patience_ms) {
+        deadline: node.clock.now() + Duration::from_millis(quorums.request_timeout_ms),
+        grace: match (quorum.timeout_ms, quorums.request_timeout_ms) {
             (None, GRACE_FROM_MS..) => FAILOVER_GRACE,
             _ => Duration::ZERO,
         },
@@ -133,7 +133,7 @@ fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
         r: r.or(asked.r).unwrap_or(view.r),
         w: asked.w.or(w).unwrap_or(view.w),
         dw: asked.dw.or(dw).unwrap_or(view.dw),
-        patience_ms: asked.timeout_ms.unwrap_or(view.request_timeout_ms),
+        request_timeout_ms: asked.timeout_ms.unwrap_or(view.request_timeout_ms),
         is_strong,
     }
 }
@@ -228,7 +228,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
             r,
             w,
             dw,
-            patience_ms,
+            request_timeout_ms,
             ..
         } = first.quorums;
         let left_ms = (first.deadline - began).as_millis() as u64 + 1;
@@ -244,13 +244,13 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
             is_sloppy: is_sloppy && !is_strong,
             is_strong,
         };
-        let mut attempt = Attempt::new(Rc::clone(worker), terms, patience_ms);
+        let mut attempt = Attempt::new(Rc::clone(worker), terms, request_timeout_ms);
         error = match attempt.run(&mut jobs).await {
             Outcome::Committed(_) => return,
             Outcome::Refused(_) | Outcome::Restart(_)
                 if is_strong
                     && !attempt
-                        .troubled
+                        .failed_partitions
                         .iter()
                         .all(|at| node.view.load().reaches_majority(*at)) =>
             {
@@ -268,7 +268,9 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
                     .into_iter()
                     .for_each(|queued| queued.finish(Finish::Failed(error.clone())));
             }
-            Outcome::Refused(error) if !is_passing(node, &error, &attempt.troubled, (r, w)) => {
+            Outcome::Refused(error)
+                if !is_transient_refusal(node, &error, &attempt.failed_partitions, (r, w)) =>
+            {
                 return refuse(running, jobs, &error);
             }
             Outcome::Refused(error) | Outcome::Restart(error) => error,
@@ -281,7 +283,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
         lease_ms = (2 * took_ms).clamp(lease_ms, LEASE_MAX_MS);
         jobs.iter_mut()
             .for_each(|queued| queued.deadline += attempt.running);
-        split(running, &mut jobs, &attempt.troubled);
+        split(running, &mut jobs, &attempt.failed_partitions);
         if error == STRONG_KEY {
             is_strong = true;
         } else if error == UNSEATED {
@@ -321,10 +323,10 @@ fn extend_in_failover(node: &Node, jobs: &mut [Queued]) {
 
 /// Whether a seat has refused for want of replicas that this node can reach. That seat has just been cut off or
 /// reconnected, so it will soon find them or be replaced.
-fn is_passing(
+fn is_transient_refusal(
     node: &Node,
     error: &str,
-    troubled: &BTreeSet<PartitionId>,
+    failed_partitions: &BTreeSet<PartitionId>,
     (r, w): (u8, u8),
 ) -> bool {
     let needed = match ErrorCode::of(error) {
@@ -333,7 +335,7 @@ fn is_passing(
         _ => return false,
     };
     let view = node.view.load();
-    troubled
+    failed_partitions
         .iter()
         .all(|at| view.owners_up(view.route(*at)) >= usize::from(needed.min(view.n)))
 }
@@ -350,12 +352,12 @@ fn refuse(running: &Rc<Running>, jobs: Vec<Queued>, error: &str) {
     }
 }
 
-/// Moves the jobs that have declared no key in a `troubled` partition (one in which a step failed) to their own task.
-fn split(running: &Rc<Running>, jobs: &mut Vec<Queued>, troubled: &BTreeSet<PartitionId>) {
+/// Moves the jobs that have declared no key in `failed_partitions` to their own task.
+fn split(running: &Rc<Running>, jobs: &mut Vec<Queued>, failed_partitions: &BTreeSet<PartitionId>) {
     let keyspace = &running.worker.node.keyspace;
     let is_troubled = |queued: &Queued| {
         let mut keys = queued.keys.iter();
-        keys.any(|key| troubled.contains(&keyspace.partition_of(&key.name)))
+        keys.any(|key| failed_partitions.contains(&keyspace.partition_of(&key.name)))
     };
     if jobs.iter().any(is_troubled) && !jobs.iter().all(is_troubled) {
         let others = jobs.extract_if(.., |queued| !is_troubled(queued));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::Pass;
-use crate::replication::transaction::{Bench, ColdKeys, Participant, Pending};
+use crate::replication::transaction::{ColdKeys, Participant, Pending, StepContext};
 use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
@@ -48,13 +48,13 @@ pub(super) async fn carry_out(
                 .enumerate()
                 .filter(|(_, one)| !one.is_answered())
             {
-                let bench = Bench {
+                let step_context = StepContext {
                     plane,
                     stage,
                     stats: &worker.stats,
                     pass: &mut pass,
                 };
-                match one.attempt(bench, terms, index) {
+                match one.attempt(step_context, terms, index) {
                     Pending::Replicas => {}
                     Pending::Load(keys) => cold.extend(keys),
                     Pending::Lock | Pending::Hold => waits = true,

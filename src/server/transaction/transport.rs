@@ -46,7 +46,7 @@ async fn relay(
     let (mut answers, mut pass) = (Answers::with_capacity(steps.len()), Pass::default());
     let (mut here, mut asked) = (Steps::new(), Vec::new());
     let (id, mut commit) = (id.filter(|_| steps.len() == 1), None);
-    let mut patience = Duration::ZERO;
+    let mut time_limit = Duration::ZERO;
     {
         let plane = &mut *worker.plane.borrow_mut();
         plane.refresh(&mut worker.stage.borrow_mut());
@@ -87,7 +87,7 @@ async fn relay(
             let body = codec::encode(&(Terms { hops, ..terms }, steps));
             let hop_ms = SLACK_MS + plane.view.round_trip_ms();
             let slack_ms = hop_ms * u64::from(HOPS_MAX - terms.hops) + travel_ms(body.len());
-            patience = patience.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
+            time_limit = time_limit.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
             let words = [rpc::TRANSACTION, &body].into_iter();
             if commits {
                 let tracer =
@@ -104,7 +104,7 @@ async fn relay(
             }
         }
     }
-    let deadline = worker.node.clock.now() + patience;
+    let deadline = worker.node.clock.now() + time_limit;
     if !asked.is_empty() {
         worker.want_fan_out();
     }

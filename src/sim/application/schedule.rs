@@ -10,7 +10,7 @@ use super::Run;
 use crate::env::net::simulated::Host;
 use crate::sim::operate::present;
 use crate::sim::plan::Fault;
-use crate::sim::strike::{mend, strike};
+use crate::sim::strike::{end_fault, strike};
 
 /// A commit that starts within this time before a fault can be in any of its phases.
 const COMMIT_MS: u64 = 30;
@@ -75,6 +75,6 @@ fn inflict(run: &Rc<Run>, fault: Fault, after_ms: u64, lasts_ms: u64) -> JoinHan
             run.log(&format!("{fault:?} for {lasts_ms} ms"));
         }
         run.cluster.wait_ms(lasts_ms).await;
-        mend(&run.cluster.machines, &fault);
+        end_fault(&run.cluster.machines, &fault);
     })
 }

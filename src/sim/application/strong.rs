@@ -107,7 +107,7 @@ async fn operate(run: &Run, mut changes: Vec<(Duration, Change)>) {
     let notes: Rc<RefCell<Notes>> = Rc::default();
     let operator = Operator {
         machines: Rc::clone(&run.cluster.machines),
-        chance: Sampler::seeded(run.below(usize::MAX) as u64),
+        rng: Sampler::seeded(run.below(usize::MAX) as u64),
         notes: Rc::clone(&notes),
         leaving: Rc::default(),
     };

@@ -13,12 +13,12 @@ pub(super) const FAR: &str = "36000";
 
 impl Client {
     pub(super) async fn expiring(&mut self, key: &str) {
-        match self.chance.below(10) {
+        match self.rng.below(10) {
             0..3 => self.get(key).await,
             3..5 => self.set(key).await,
             5 => self.set_until(key, "EX", FAR).await,
             6..8 => {
-                let ms = 200 + self.chance.below(3_000);
+                let ms = 200 + self.rng.below(3_000);
                 self.set_until(key, "PX", &ms.to_string()).await;
             }
             _ => self.prolong(key).await,
@@ -27,7 +27,7 @@ impl Client {
 
     /// Sets a distant expiry time or removes the TTL. Neither may change the value.
     pub(super) async fn prolong(&mut self, key: &str) {
-        let words: &[&str] = match self.chance.below(2) {
+        let words: &[&str] = match self.rng.below(2) {
             0 => &["EXPIRE", key, FAR],
             _ => &["PERSIST", key],
         };

@@ -12,12 +12,12 @@ use crate::sim::parts::{part, taking};
 use crate::sim::reply::Reply;
 
 impl Client {
-    pub(super) async fn of_its_own(&mut self, collection: &str) {
+    pub(super) async fn write_own_key(&mut self, collection: &str) {
         let turn = self.fields.get(collection).copied().unwrap_or_default();
         let field = format!("c{}.{turn}", self.id);
         let (key, from) = (part(collection, &field), simulated_ms());
         let is_hash = collection.starts_with('h');
-        let (what, ended) = match self.chance.below(12) {
+        let (what, ended) = match self.rng.below(12) {
             10.. => return self.prolong(collection).await,
             0..2 => {
                 let command = if is_hash { "HGET" } else { "ZSCORE" };

@@ -11,16 +11,16 @@ use crate::sim::reply::{Reply, words};
 
 impl Client {
     pub(super) async fn in_a_collection(&mut self, name: &str) {
-        match self.chance.below(10) {
+        match self.rng.below(10) {
             0..3 => self.list(name).await,
-            3..5 => self.take_out(name).await,
-            _ => self.put_in(name).await,
+            3..5 => self.remove_element(name).await,
+            _ => self.add_element(name).await,
         }
     }
 
-    async fn put_in(&mut self, name: &str) {
+    async fn add_element(&mut self, name: &str) {
         let from = simulated_ms();
-        let new: Vec<String> = (0..=self.chance.below(3)).map(|_| self.name()).collect();
+        let new: Vec<String> = (0..=self.rng.below(3)).map(|_| self.name()).collect();
         self.members(name, |known| known.extend(new.iter().cloned()));
         let words = [putting(name), name].into_iter();
         let words: Vec<&str> = words.chain(new.iter().map(String::as_str)).collect();
@@ -34,10 +34,10 @@ impl Client {
         }
     }
 
-    /// Like `put_in`, through the given node.
-    pub(in crate::sim) async fn put_in_at(&mut self, node: u8, name: &str) {
+    /// Like `add_element`, through the given node.
+    pub(in crate::sim) async fn add_element_at(&mut self, node: u8, name: &str) {
         self.link = Link::to(node);
-        self.put_in(name).await;
+        self.add_element(name).await;
     }
 
     /// Reads one owner's copy of a set. The connection keeps R = 1 and W = 1 afterwards.
@@ -76,9 +76,9 @@ impl Client {
     }
 
     /// Removes a random element that any client has added.
-    async fn take_out(&mut self, collection: &str) {
+    async fn remove_element(&mut self, collection: &str) {
         let known: Vec<String> = self.members(collection, |known| known.iter().cloned().collect());
-        let Some(gone) = known.get(self.chance.below(known.len())) else {
+        let Some(gone) = known.get(self.rng.below(known.len())) else {
             return;
         };
         let (from, name) = (simulated_ms(), self.name());

@@ -6,10 +6,10 @@ use super::{Drill, wait_ms};
 use crate::env::net::simulated::Host;
 use crate::node::Node;
 use crate::sim::plan::Fault;
-use crate::sim::strike::mend;
+use crate::sim::strike::end_fault;
 
 /// The polling interval.
-const LOOK_MS: u64 = 5;
+const POLL_MS: u64 = 5;
 
 /// A partition of which the drill's first node is the first owner.
 pub(super) struct Cast {
@@ -67,11 +67,11 @@ impl Drill<'_> {
 
     /// Waits until the condition holds, for at most `most_ms`.
     pub(super) async fn until(&self, most_ms: u64, is_so: impl Fn(&Self) -> bool) {
-        for _ in 0..most_ms / LOOK_MS {
+        for _ in 0..most_ms / POLL_MS {
             if is_so(self) {
                 return;
             }
-            wait_ms(LOOK_MS).await;
+            wait_ms(POLL_MS).await;
         }
     }
 
@@ -83,8 +83,8 @@ impl Drill<'_> {
 
     /// Heals that link.
     pub(super) fn join(&mut self, one: Host, other: Host) {
-        mend(&self.director.machines, &Fault::OneWay(one, other));
-        mend(&self.director.machines, &Fault::OneWay(other, one));
+        end_fault(&self.director.machines, &Fault::OneWay(one, other));
+        end_fault(&self.director.machines, &Fault::OneWay(other, one));
     }
 
     /// Delays all traffic between a node and its peers by `ms` to twice `ms`.

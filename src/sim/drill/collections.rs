@@ -21,7 +21,7 @@ impl Drill<'_> {
         wait_ms(NOTICED_MS).await;
         for round in 0..STEP_MS / 200 {
             for set in &sets {
-                self.client.put_in_at(self.first, set).await;
+                self.client.add_element_at(self.first, set).await;
             }
             if round == 0 {
                 self.join(cast.last, self.first);

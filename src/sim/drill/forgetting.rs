@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::cast::Cast;
-use super::layouts::{STEP_MS, lighten};
+use super::layouts::{STEP_MS, lower_weight};
 use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, wait_ms};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
@@ -107,7 +107,7 @@ impl Drill<'_> {
         for _ in 0..3 {
             self.burst(self.first, Each::Count, &counters).await;
         }
-        lighten(self.second, self.first).await;
+        lower_weight(self.second, self.first).await;
         wait_ms(FORGOTTEN_MS + NOTICED_MS).await;
         self.strike(&Fault::Split(vec![self.first]));
         wait_ms(NOTICED_MS).await;

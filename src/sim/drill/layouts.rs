@@ -15,7 +15,7 @@ use crate::sim::plan::Fault;
 pub(super) const STEP_MS: u64 = 8_000;
 
 /// Lowers the weight of `whom`, so that it hands over nearly all its partitions.
-pub(super) async fn lighten(at: Host, whom: Host) {
+pub(super) async fn lower_weight(at: Host, whom: Host) {
     tell(at, &format!("RING STAGE WEIGHT n{whom} 0.1 NOW")).await;
 }
 
@@ -45,7 +45,7 @@ impl Drill<'_> {
                 50,
             ),
         ];
-        lighten(second, first).await;
+        lower_weight(second, first).await;
         while !readers.iter().all(JoinHandle::is_finished) {
             self.client.burst(at, Each::Set, &written).await;
             wait_ms(20).await;
@@ -74,7 +74,7 @@ impl Drill<'_> {
         let (tags, mut keys, mut bursts) = (self.fresh("p"), Vec::new(), Vec::new());
         for round in 0..STEP_MS / 80 {
             if round == 2 {
-                lighten(cast.last, cast.last).await;
+                lower_weight(cast.last, cast.last).await;
             }
             if round > 10 && !self.waits_for_data(heir) {
                 break;
@@ -109,7 +109,7 @@ impl Drill<'_> {
             .flat_map(|new| stay.map(|old| (*new, old)));
         let apart: Vec<(Host, Host)> = apart.collect();
         apart.iter().for_each(|(new, old)| self.cut(*new, *old));
-        lighten(cast.last, cast.last).await;
+        lower_weight(cast.last, cast.last).await;
         let giver = self.at(cast.last, |node| node.id);
         let has_given = |node: &Node| {
             let report = node.transfers.report();
@@ -141,7 +141,7 @@ impl Drill<'_> {
             self.strike(&Fault::Slow(heir, owner, 150));
         }
         wait_ms(NOTICED_MS).await;
-        lighten(cast.last, cast.last).await;
+        lower_weight(cast.last, cast.last).await;
         self.until(STEP_MS, |drill| drill.waits_for_data(heir))
             .await;
         self.until(2 * STEP_MS, |drill| !drill.waits_for_data(heir))

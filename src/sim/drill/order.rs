@@ -48,7 +48,7 @@ impl Drill<'_> {
         keys: Vec<String>,
     ) -> JoinHandle<()> {
         let notes = Rc::clone(&self.director.notes);
-        let mut client = Client::new(104, at.0, self.chance.bits(), notes);
+        let mut client = Client::new(104, at.0, self.rng.bits(), notes);
         spawn_local(async move { client.burst(at, each, &keys).await })
     }
 
@@ -61,7 +61,7 @@ impl Drill<'_> {
         keys: Vec<String>,
         apart_ms: u64,
     ) -> JoinHandle<()> {
-        let (notes, seed) = (Rc::clone(&self.director.notes), self.chance.bits());
+        let (notes, seed) = (Rc::clone(&self.director.notes), self.rng.bits());
         let keys = Rc::new(keys);
         spawn_local(async move {
             let mut bursts = Vec::new();

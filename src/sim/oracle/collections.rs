@@ -12,7 +12,7 @@ use crate::sim::history::{Ended, Event, What};
 impl Key<'_> {
     /// Checks a set member that clients add and remove. It must be present if no remove can have seen some acknowledged
     /// add, and absent if a remove has certainly seen all adds.
-    pub(super) fn comes_and_goes(&self, violations: &mut Vec<Violation>) {
+    pub(super) fn check_added_and_removed(&self, violations: &mut Vec<Violation>) {
         let done = |event: &&&Event| event.ended != Ended::Refused;
         let is_added = |event: &&&Event| event.what == What::Added;
         let adds: Vec<&&Event> = (self.events.iter().filter(done).filter(is_added)).collect();

@@ -6,12 +6,12 @@ use crate::node::Node;
 use crate::types::NodeId;
 
 /// Waits until sending to this node is cut.
-pub(crate) async fn not_sent(node: &Node, to: NodeId) {
+pub(crate) async fn until_send_cut(node: &Node, to: NodeId) {
     node.faults.until(|faults| !faults.may_send(to)).await;
 }
 
 /// Waits until receiving from this node is cut.
-pub(crate) async fn not_heard(node: &Node, from: NodeId) {
+pub(crate) async fn until_receive_cut(node: &Node, from: NodeId) {
     node.faults.until(|faults| !faults.may_hear(from)).await;
 }
 

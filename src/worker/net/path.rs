@@ -152,8 +152,8 @@ impl Worker {
         loop {
             let purpose = (self.class(), self.spread.number_for_peers(self.number));
             let next = successor(node, current, purpose).await;
-            let patience_ms = DRAIN_MS + 2 * node.view.load().round_trip_ms();
-            let until_ms = node.mono_ms() + patience_ms;
+            let drain_timeout_ms = DRAIN_MS + 2 * node.view.load().round_trip_ms();
+            let until_ms = node.mono_ms() + drain_timeout_ms;
             while node.mono_ms() < until_ms {
                 if self.plane.borrow_mut().link(to).drain() || !node.view.load().is_reachable(to) {
                     return next;

@@ -13,7 +13,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::types::{Actor, NodeId};
 
 /// How often the peer's state is polled during a backoff.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The observed state of a peer.
 #[derive(PartialEq, Eq)]
@@ -39,8 +39,8 @@ fn sign(node: &Node, id: NodeId) -> Sign {
 /// Waits until a peer has been considered down for five seconds. The connection may never break by itself, because the
 /// kernel of a frozen process still accepts data. The unacknowledged writes then go to the missed lists.
 pub(crate) async fn silent(node: &Node, peer: NodeIndex) {
-    const LOOK: Duration = Duration::from_secs(1);
-    const LOOKS: u32 = 5;
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
+    const POLLS_MAX: u32 = 5;
     let mut down = 0;
     loop {
         // Subscribe before the check, so that no update is missed.
@@ -48,11 +48,11 @@ pub(crate) async fn silent(node: &Node, peer: NodeIndex) {
         if node.view.load().is_reachable(peer) {
             down = 0;
             viewed.await;
-        } else if down == LOOKS {
+        } else if down == POLLS_MAX {
             return;
         } else {
             down += 1;
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -80,7 +80,7 @@ pub(crate) async fn rest(node: &Node, id: NodeId, wait_ms: u64) {
     let until: Instant = node.clock.now() + Duration::from_millis(wait_ms);
     let mut before = sign(node, id);
     while node.clock.now() < until {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let now = sign(node, id);
         if (now.life, now.path) != (before.life, before.path) || now.reachable && !before.reachable
         {

@@ -80,7 +80,7 @@ impl Balance {
     const CROWDED_STEPS: u32 = 2;
     const TRIAL_STEPS: u32 = 3;
     /// A trial's result expires after this many steps, because the workload may change.
-    const DOUBTED_STEPS: u32 = 100;
+    const TRIAL_VALID_STEPS: u32 = 100;
 
     pub(super) fn new(most: usize) -> Self {
         Self {
@@ -192,10 +192,10 @@ impl Balance {
                 (before, since)
             };
             if fewer.is_about(&more) {
-                self.enough = Self::DOUBTED_STEPS;
+                self.enough = Self::TRIAL_VALID_STEPS;
                 self.serve(from.min(now));
             } else {
-                self.needed = Self::DOUBTED_STEPS;
+                self.needed = Self::TRIAL_VALID_STEPS;
                 self.serve(from.max(now));
             }
         }

@@ -131,7 +131,7 @@ fn restarts_and_changes_of_members_are_not_noticed() {
             "failed at {at:.3} s on n{}: {:?} {}",
             op.node + 1,
             op.did,
-            op.said
+            op.error_text
         )
     }));
     wrong.extend(broken(cluster, &history, false, began.elapsed()).0);

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::history::{Did, Op, Outcome};
+use super::history::{Op, OperationKind, Outcome};
 
 /// The final siblings of each key, by the node that was asked.
 pub(crate) type Finals = BTreeMap<String, BTreeMap<usize, Vec<String>>>;
@@ -34,7 +34,7 @@ pub(crate) fn violations(
         ops.sort_by_key(|op| op.began);
         let graph = Graph::new(&ops);
         for read in &ops {
-            if let Did::Read { found: values } = &read.did
+            if let OperationKind::Read { found: values } = &read.did
                 && read.outcome == Outcome::Acknowledged
             {
                 graph.check_values(key, values, &mut found);
@@ -102,7 +102,7 @@ impl<'h> Graph<'h> {
     /// Builds the graph from one key's operations, sorted by start time. A write can only have seen earlier ones.
     fn new(ops: &[&'h Op]) -> Self {
         let put = |op: &&'h Op| match &op.did {
-            Did::Put { value, .. } => Some((value.as_str(), *op)),
+            OperationKind::Put { value, .. } => Some((value.as_str(), *op)),
             _ => None,
         };
         let puts: Vec<(&str, &Op)> = ops.iter().filter_map(put).collect();
@@ -117,7 +117,7 @@ impl<'h> Graph<'h> {
         };
         for place in 0..graph.puts.len() {
             let seen = match &graph.puts[place].1.did {
-                Did::Put { seen, .. } => seen.as_slice(),
+                OperationKind::Put { seen, .. } => seen.as_slice(),
                 _ => &[],
             };
             let below = graph.covered(seen);
@@ -168,10 +168,10 @@ impl<'h> Graph<'h> {
             match self.index.get(value.as_str()) {
                 None => found.push(format!("phantom: {key} shows {value}, which nobody wrote")),
                 Some(place) if self.puts[*place].1.outcome == Outcome::Refused => {
-                    let said = &self.puts[*place].1.said;
+                    let error_text = &self.puts[*place].1.error_text;
                     let name = self.name(*place);
                     found.push(format!(
-                        "phantom: {key} shows {name}, refused with '{said}'"
+                        "phantom: {key} shows {name}, refused with '{error_text}'"
                     ));
                 }
                 Some(place) if below.contains(*place) => {
@@ -207,14 +207,14 @@ impl<'h> Graph<'h> {
         let mut acknowledged = Bits::new(self.puts.len());
         for op in ops {
             match &op.did {
-                Did::Delete { seen } if op.outcome != Outcome::Refused => {
+                OperationKind::Delete { seen } if op.outcome != Outcome::Refused => {
                     let covered = self.covered(seen);
                     explained.join(&covered);
                     if op.outcome == Outcome::Acknowledged {
                         gone.join(&covered);
                     }
                 }
-                Did::Put { value, .. } if op.outcome == Outcome::Acknowledged => {
+                OperationKind::Put { value, .. } if op.outcome == Outcome::Acknowledged => {
                     let place = self.index[value.as_str()];
                     acknowledged.insert(place);
                     gone.join(&self.down[place]);
@@ -255,7 +255,7 @@ impl<'h> Graph<'h> {
         let mut puts = puts.into_iter().peekable();
         let mut acknowledged = Bits::new(self.puts.len());
         for read in ops.iter().filter(|op| inside(op)) {
-            let Did::Read { found: values } = &read.did else {
+            let OperationKind::Read { found: values } = &read.did else {
                 continue;
             };
             if read.outcome != Outcome::Acknowledged {
@@ -266,7 +266,7 @@ impl<'h> Graph<'h> {
             }
             let mut explained = self.covered(values);
             for op in ops.iter().filter(|op| op.began <= read.ended) {
-                if let Did::Delete { seen } = &op.did {
+                if let OperationKind::Delete { seen } = &op.did {
                     explained.join(&self.covered(seen));
                 }
             }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use super::history::{Did, Op, Outcome, outcome_of};
+use super::history::{Op, OperationKind, Outcome, outcome_of};
 use super::nodes::versions;
 use crate::common::wire::{Reply, Wire};
 
@@ -136,8 +136,14 @@ impl Client {
     }
 
     /// Records an operation's outcome, and returns whether it was acknowledged.
-    fn note(&mut self, key: String, did: Did, began: Duration, reply: io::Result<Reply>) -> bool {
-        let (outcome, said) = match reply {
+    fn note(
+        &mut self,
+        key: String,
+        did: OperationKind,
+        began: Duration,
+        reply: io::Result<Reply>,
+    ) -> bool {
+        let (outcome, error_text) = match reply {
             Ok(Reply::Error(text)) => (outcome_of(&text), text),
             Ok(_) => (Outcome::Acknowledged, String::new()),
             Err(error) => {
@@ -151,7 +157,7 @@ impl Client {
             key,
             did,
             outcome,
-            said,
+            error_text,
             began,
             ended: self.began.elapsed(),
         });
@@ -167,7 +173,7 @@ impl Client {
             Ok(Reply::Array(parts)) => Some(text(&parts[0])),
             _ => None,
         };
-        let did = Did::Put {
+        let did = OperationKind::Put {
             value: value.clone(),
             seen,
         };
@@ -187,7 +193,7 @@ impl Client {
             Ok(reply) => versions(reply.clone()).unwrap_or_default(),
             Err(_) => Default::default(),
         };
-        let did = Did::Read {
+        let did = OperationKind::Read {
             found: found.clone(),
         };
         if self.note(name, did, began, reply) {
@@ -202,7 +208,7 @@ impl Client {
         let name = self.shared(key);
         let began = self.began.elapsed();
         let reply = self.call(&["DELCTX", &name, &context]);
-        self.note(name, Did::Delete { seen }, began, reply);
+        self.note(name, OperationKind::Delete { seen }, began, reply);
     }
 
     /// A plain SET of a key that nobody else writes.
@@ -211,7 +217,7 @@ impl Client {
         let name = format!("{}:once:{value}", self.phase);
         let began = self.began.elapsed();
         let reply = self.call(&["SET", &name, &value]);
-        let did = Did::Put {
+        let did = OperationKind::Put {
             value,
             seen: Vec::new(),
         };

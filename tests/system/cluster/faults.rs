@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use super::checker::{Finals, violations};
 use super::clients::{CLIENTS, with_load};
-use super::history::{Did, Op, Outcome};
+use super::history::{Op, OperationKind, Outcome};
 use super::nodes::{Cluster, siblings};
 use crate::common::wire::Reply;
 
 /// Duration of the load before a fault, while strict quorums hold.
-const CALM: Duration = Duration::from_millis(400);
+const LOAD_BEFORE_FAULT: Duration = Duration::from_millis(400);
 
 /// Duration of the load after a fault.
 const AFTER: Duration = Duration::from_millis(300);
@@ -47,7 +47,7 @@ pub(crate) struct Fault<'a> {
 }
 
 /// Runs one fault under load, and panics if there are violations.
-pub(crate) fn suffer(
+pub(crate) fn run_fault(
     cluster: &mut Cluster,
     fault: &Fault<'_>,
     begin: impl FnOnce(&mut Cluster),
@@ -56,7 +56,7 @@ pub(crate) fn suffer(
     let addresses: Vec<(String, u16)> = (0..cluster.len()).map(|n| cluster.address(n)).collect();
     let began = Instant::now();
     let (history, (from, to)) = with_load((fault.name, began), &addresses, || {
-        sleep(CALM);
+        sleep(LOAD_BEFORE_FAULT);
         let from = began.elapsed();
         begin(cluster);
         sleep((from + window()).saturating_sub(began.elapsed()));
@@ -233,7 +233,7 @@ fn unavailable(history: &[Op], fault: &Fault<'_>, (from, to): (Duration, Duratio
                 let told = failed.iter().take(8).map(|op| {
                     let at = op.began.saturating_sub(from).as_secs_f64();
                     let took = op.ended.saturating_sub(op.began).as_millis();
-                    format!("{} at {at:.3} s for {took} ms: {}", op.key, op.said)
+                    format!("{} at {at:.3} s for {took} ms: {}", op.key, op.error_text)
                 });
                 let told: Vec<String> = told.collect();
                 wrong.push(format!(
@@ -276,7 +276,7 @@ fn report(
         took.map_or(0.0, |took| took.as_secs_f64() * 1_000.0)
     };
     let most = history.iter().map(|op| match &op.did {
-        Did::Read { found } => found.len(),
+        OperationKind::Read { found } => found.len(),
         _ => 0,
     });
     eprintln!(

@@ -87,13 +87,13 @@ pub(super) fn refused(history: &[Op]) -> Vec<String> {
     let failed = history
         .iter()
         .filter(|op| op.outcome != Outcome::Acknowledged);
-    let failed = failed.filter(|op| !again.iter().any(|word| op.said.starts_with(word)));
+    let failed = failed.filter(|op| !again.iter().any(|word| op.error_text.starts_with(word)));
     failed
         .map(|op| {
             let took = op.ended.saturating_sub(op.began);
             format!(
                 "failed at {:?} after {took:?}: {:?} {}",
-                op.began, op.did, op.said
+                op.began, op.did, op.error_text
             )
         })
         .collect()
@@ -137,7 +137,7 @@ fn one_node_with_records_grows_to_three_under_load() {
 }
 
 #[test]
-fn members_come_and_go_under_load() {
+fn members_join_and_leave_under_load() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
     fill(&mut cluster.wire(0), SOME);
@@ -193,7 +193,7 @@ fn members_come_and_go_under_load() {
     let failed = drained
         .iter()
         .filter(|op| op.outcome != Outcome::Acknowledged);
-    wrong.extend(failed.map(|op| format!("failed at the stop: {:?} {}", op.did, op.said)));
+    wrong.extend(failed.map(|op| format!("failed at the stop: {:?} {}", op.did, op.error_text)));
     fail("come and go", wrong);
     cluster.restart(3);
     cluster.until("all three are there", |wire| {

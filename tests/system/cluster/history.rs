@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The type and data of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Did {
+pub(crate) enum OperationKind {
     /// A write, and the values that its context covers.
     Put { value: String, seen: Vec<String> },
     /// A delete, and the values that its context covers.
@@ -29,17 +29,17 @@ pub(crate) enum Outcome {
 pub(crate) struct Op {
     pub(crate) node: usize,
     pub(crate) key: String,
-    pub(crate) did: Did,
+    pub(crate) did: OperationKind,
     pub(crate) outcome: Outcome,
     /// The error message, if the operation failed.
-    pub(crate) said: String,
+    pub(crate) error_text: String,
     pub(crate) began: Duration,
     pub(crate) ended: Duration,
 }
 
 impl Op {
     pub(crate) fn is_write(&self) -> bool {
-        !matches!(self.did, Did::Read { .. })
+        !matches!(self.did, OperationKind::Read { .. })
     }
 }
 

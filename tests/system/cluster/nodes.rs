@@ -310,7 +310,7 @@ impl Cluster {
         self.nodes[n].paused = true;
     }
 
-    pub(crate) fn go_on(&mut self, n: usize) {
+    pub(crate) fn resume(&mut self, n: usize) {
         self.signal(n, Signal::CONT);
         self.nodes[n].paused = false;
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::checker::{Finals, violations};
-use super::history::{Did, Op, Outcome, outcome_of};
+use super::history::{Op, OperationKind, Outcome, outcome_of};
 use Outcome::{Acknowledged, Refused, Unknown};
 
 fn texts(all: &[&str]) -> Vec<String> {
@@ -12,38 +12,38 @@ fn texts(all: &[&str]) -> Vec<String> {
 }
 
 /// Operations on the key `k`, each begun and ended before the next.
-fn history(all: &[(Did, Outcome)]) -> Vec<Op> {
-    let op = |(place, (did, outcome)): (usize, &(Did, Outcome))| Op {
+fn history(all: &[(OperationKind, Outcome)]) -> Vec<Op> {
+    let op = |(place, (did, outcome)): (usize, &(OperationKind, Outcome))| Op {
         node: 0,
         key: "k".to_owned(),
         did: did.clone(),
         outcome: *outcome,
-        said: String::new(),
+        error_text: String::new(),
         began: Duration::from_millis(10 * place as u64 + 1),
         ended: Duration::from_millis(10 * place as u64 + 9),
     };
     all.iter().enumerate().map(op).collect()
 }
 
-fn put(value: &str, seen: &[&str]) -> Did {
-    Did::Put {
+fn put(value: &str, seen: &[&str]) -> OperationKind {
+    OperationKind::Put {
         value: value.to_owned(),
         seen: texts(seen),
     }
 }
 
-fn delete(seen: &[&str]) -> Did {
-    Did::Delete { seen: texts(seen) }
+fn delete(seen: &[&str]) -> OperationKind {
+    OperationKind::Delete { seen: texts(seen) }
 }
 
-fn read(found: &[&str]) -> Did {
-    Did::Read {
+fn read(found: &[&str]) -> OperationKind {
+    OperationKind::Read {
         found: texts(found),
     }
 }
 
 /// The kinds of violation found if the nodes end with these values.
-fn caught(all: &[(Did, Outcome)], nodes: &[&[&str]]) -> Vec<String> {
+fn caught(all: &[(OperationKind, Outcome)], nodes: &[&[&str]]) -> Vec<String> {
     let answers: BTreeMap<usize, Vec<String>> = nodes
         .iter()
         .map(|values| texts(values))

@@ -99,7 +99,7 @@ fn a_write_at_a_paused_seat_does_not_erase_the_next_one() {
                 });
             }
             std::thread::sleep(Duration::from_millis(pause_ms));
-            cluster.go_on(seat);
+            cluster.resume(seat);
         });
         cluster.until_settled();
         for mut wire in cluster.wires() {

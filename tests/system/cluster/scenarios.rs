@@ -4,7 +4,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::faults::{Fault, suffer};
+use super::faults::{Fault, run_fault};
 use super::hosts::Hosts;
 use super::nodes::{Cluster, Engine};
 use crate::common::report::skip;
@@ -33,15 +33,15 @@ fn killed(cluster: &mut Cluster, n: usize) {
         Engine::Memory => loss("killed", &gone),
         Engine::Fjall => cut("killed", &gone),
     };
-    suffer(cluster, &fault, |c| c.kill(n), |c| c.restart(n));
+    run_fault(cluster, &fault, |c| c.kill(n), |c| c.restart(n));
 }
 
 fn paused(cluster: &mut Cluster, n: usize) {
-    suffer(
+    run_fault(
         cluster,
         &cut("paused", &[n]),
         |c| c.pause(n),
-        |c| c.go_on(n),
+        |c| c.resume(n),
     );
 }
 
@@ -49,7 +49,7 @@ fn isolated(cluster: &mut Cluster, n: usize) {
     let others: Vec<usize> = (0..cluster.len()).filter(|other| *other != n).collect();
     let alone = [n];
     let fault = cut("isolated", &alone);
-    suffer(
+    run_fault(
         cluster,
         &fault,
         |c| c.separate(&[n], &others),
@@ -59,7 +59,7 @@ fn isolated(cluster: &mut Cluster, n: usize) {
 
 /// Both ends of a single cut link still reach W nodes and accept writes. The seat alternates between them.
 fn deaf(cluster: &mut Cluster, from: usize, to: usize) {
-    suffer(
+    run_fault(
         cluster,
         &cut("deaf", &[]),
         |c| c.cut_one_way(from, to),
@@ -70,7 +70,7 @@ fn deaf(cluster: &mut Cluster, from: usize, to: usize) {
 /// Splits five nodes into two and three. Both sides reach W nodes and accept every write.
 fn halves(cluster: &mut Cluster) {
     let halve = |c: &mut Cluster| c.separate(&[0, 1], &[2, 3, 4]);
-    suffer(cluster, &cut("halves", &[]), halve, Cluster::heal);
+    run_fault(cluster, &cut("halves", &[]), halve, Cluster::heal);
 }
 
 fn flapping(cluster: &mut Cluster) {
@@ -89,7 +89,7 @@ fn flapping(cluster: &mut Cluster) {
         failures: 6,
         ..cut("flapping", &[])
     };
-    suffer(cluster, &fault, flap, Cluster::heal);
+    run_fault(cluster, &fault, flap, Cluster::heal);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn three_nodes_with_a_disk() {
     killed(cluster, 0);
     let all = cut("all killed", &[0, 1, 2]);
     let kill_all = |c: &mut Cluster| (0..3).for_each(|n| c.kill(n));
-    suffer(cluster, &all, kill_all, |c| {
+    run_fault(cluster, &all, kill_all, |c| {
         (0..3).for_each(|n| c.restart(n));
     });
     wiped(cluster, 1);
@@ -124,7 +124,7 @@ fn wiped(cluster: &mut Cluster, n: usize) {
         c.empty_disk(n);
         c.restart(n);
     };
-    suffer(cluster, &loss("wiped", &[n]), wipe, |_| {});
+    run_fault(cluster, &loss("wiped", &[n]), wipe, |_| {});
 }
 
 fn rolled_back(cluster: &mut Cluster, n: usize, copy: &std::path::Path) {
@@ -142,7 +142,7 @@ fn rolled_back(cluster: &mut Cluster, n: usize, copy: &std::path::Path) {
         failures: 2,
         ..loss("rolled back", &gone)
     };
-    suffer(cluster, &fault, roll_back, |_| {});
+    run_fault(cluster, &fault, roll_back, |_| {});
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn five_nodes_with_a_disk() {
         failures: 2,
         ..cut("hints", &[1, 3])
     };
-    suffer(cluster, &fault, kill_holder, |c| c.restart(1));
+    run_fault(cluster, &fault, kill_holder, |c| c.restart(1));
 }
 
 /// Uses links that drop packets silently, as between real machines.

@@ -91,7 +91,7 @@ fn more_copies_than_w_are_waited_for() {
     }
     assert_eq!(wire.ask("WAIT 2 300").unwrap(), Reply::Integer(1));
     assert_eq!(wire.ask("WAITAOF 1 1 3000").unwrap(), disks(1, 0));
-    cluster.go_on(2);
+    cluster.resume(2);
     assert_eq!(wire.ask("WAIT 2 20000").unwrap(), Reply::Integer(2));
 }
 
@@ -99,8 +99,8 @@ fn more_copies_than_w_are_waited_for() {
 fn each_element_goes_to_exactly_one_blocked_client() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Memory);
-    each_to_one(&cluster);
-    woken_from_afar(&cluster);
+    each_element_to_one_client(&cluster);
+    woken_by_another_node(&cluster);
     in_order(&cluster);
     another_type(&cluster);
     gone_in_between(&cluster);
@@ -109,7 +109,7 @@ fn each_element_goes_to_exactly_one_blocked_client() {
 }
 
 /// Two consumers and a producer on each node, two queues.
-fn each_to_one(cluster: &Cluster) {
+fn each_element_to_one_client(cluster: &Cluster) {
     const EACH: usize = 40;
     let consume = |n: usize| {
         let mut wire = cluster.wire(n);
@@ -188,7 +188,7 @@ fn another_type(cluster: &Cluster) {
 }
 
 /// Blocked clients are woken by a notification, not by the five-second poll.
-fn woken_from_afar(cluster: &Cluster) {
+fn woken_by_another_node(cluster: &Cluster) {
     const ROUNDS: u32 = 16;
     const WAITS: [(&str, &str); 8] = [
         ("BLPOP NONE KEY 0", "RPUSH KEY x"),

@@ -134,7 +134,7 @@ impl<'a> Cluster<'a> {
         };
         // If the user may not use QUORUM, the default applies.
         client.call(&["QUORUM", "TIMEOUT", REQUEST_TIMEOUT_MS])?;
-        client.set_patience(REPLY_TIMEOUT)?;
+        client.set_timeouts(REPLY_TIMEOUT)?;
         Ok(client)
     }
 }

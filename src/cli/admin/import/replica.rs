@@ -63,7 +63,7 @@ impl Replica {
             client.call(&["REPLCONF", name, value])?;
         }
         client.send(&request(command))?;
-        client.set_patience(SNAPSHOT_TIMEOUT)?;
+        client.set_timeouts(SNAPSHOT_TIMEOUT)?;
         Ok(Self {
             stream: BufReader::with_capacity(BUFFER_BYTES, client),
             input: Vec::new(),

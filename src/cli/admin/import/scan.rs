@@ -22,7 +22,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Copies all databases and libraries.
 pub(super) fn copy(mut client: Client, loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
-    client.set_patience(REPLY_TIMEOUT)?;
+    client.set_timeouts(REPLY_TIMEOUT)?;
     let info = client
         .ask(&["INFO", "keyspace"])
         .context("the source has refused INFO")?;

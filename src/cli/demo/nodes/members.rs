@@ -5,7 +5,7 @@ use std::thread::sleep;
 
 use anyhow::{Context as _, bail};
 
-use super::{LOOK, LOOKS, Nodes};
+use super::{Nodes, POLL_INTERVAL, POLLS_MAX};
 use crate::resp::Value;
 
 impl Nodes {
@@ -38,20 +38,20 @@ impl Nodes {
 
     /// Waits until there are `count` members and rebalancing has finished.
     pub(super) fn until_members(&mut self, count: usize) -> anyhow::Result<()> {
-        for _ in 0..LOOKS {
-            if self.counted(self.first())? == count && self.is_unchanging()? {
+        for _ in 0..POLLS_MAX {
+            if self.counted(self.first())? == count && self.has_stable_layout()? {
                 return Ok(());
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
         bail!(
             "the cluster did not reach {count} members within {} s",
-            LOOKS / 20
+            POLLS_MAX / 20
         )
     }
 
     /// Whether no node has a layout change in progress.
-    fn is_unchanging(&mut self) -> anyhow::Result<bool> {
+    fn has_stable_layout(&mut self) -> anyhow::Result<bool> {
         for number in 1..=self.len() {
             if self.answers(number) {
                 let status = self.call(number, &["RING", "STATUS"])?;
@@ -70,7 +70,7 @@ impl Nodes {
         if let Value::Error(text) = self.call(number, &words)? {
             bail!("{text}");
         }
-        for _ in 0..LOOKS {
+        for _ in 0..POLLS_MAX {
             let node = self.node(number)?;
             let child = node.child.as_mut().context("the node is down")?;
             if child.try_wait()?.is_some() {
@@ -78,14 +78,14 @@ impl Nodes {
                 self.remains.running.lock().remove(&number);
                 return Ok(());
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
         bail!("node {number} is still handing over its data; see \\status")
     }
 
     /// Waits until every node sees the true state of its peers, and holds no hints for a reachable one.
     pub(in crate::cli::demo) fn settle(&mut self) -> anyhow::Result<()> {
-        for _ in 0..LOOKS {
+        for _ in 0..POLLS_MAX {
             let (mut settled, mut counts) = (true, BTreeSet::new());
             for number in 1..=self.len() {
                 if self.answers(number) {
@@ -96,11 +96,11 @@ impl Nodes {
             if settled && counts.len() <= 1 {
                 return Ok(());
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
         bail!(
             "the nodes do not agree after {} s; see \\status",
-            LOOKS / 20
+            POLLS_MAX / 20
         )
     }
 
@@ -132,7 +132,7 @@ impl Nodes {
             }
             let reaches = self.answers(other) && !there;
             // Hints for one node may stay pending while another node is unreachable.
-            let owes = node.count("hints") + node.count("missed") > 0 && self.are_whole();
+            let owes = node.count("hints") + node.count("missed") > 0 && self.are_healthy();
             if state.ends_with("unreachable") == reaches || (reaches && owes) {
                 return Ok(false);
             }

@@ -98,7 +98,7 @@ fn a_merge_invalidates_and_so_does_the_expiry_of_one_sibling() {
     fixture.bench.check(&[("GET k", "lasting")]);
     there.pass(5);
     there.run("SET k brief PX 100");
-    fixture.bench.take_in(&there.stage.log, &there);
+    fixture.bench.merge_log(&there.stage.log, &there);
     assert_eq!(fixture.heard(), ["[k]"]);
     fixture.bench.check(&[("GET k", "brief")]);
     fixture.bench.pass(200);

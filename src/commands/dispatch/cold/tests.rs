@@ -160,13 +160,13 @@ fn member(n: usize) -> String {
 }
 
 /// A random command on the list or on one of the sorted sets.
-fn by_chance(key: &str, chance: &mut Sampler) -> String {
-    let [near, few] = [300, 6].map(|below| chance.below(below));
-    let (any, name) = (chance.below(LARGE), member(chance.below(LARGE)));
-    let mut index = || match chance.below(3) {
-        0 => chance.below(300) as i64,
-        1 => -(chance.below(300) as i64) - 1,
-        _ => chance.below(LARGE) as i64,
+fn random_command(key: &str, rng: &mut Sampler) -> String {
+    let [near, few] = [300, 6].map(|below| rng.below(below));
+    let (any, name) = (rng.below(LARGE), member(rng.below(LARGE)));
+    let mut index = || match rng.below(3) {
+        0 => rng.below(300) as i64,
+        1 => -(rng.below(300) as i64) - 1,
+        _ => rng.below(LARGE) as i64,
     };
     let (at, score) = (index(), any / 3);
     let (from, to) = (format!("m{any:05}"), format!("m{:05}", any + near));
@@ -200,7 +200,7 @@ fn by_chance(key: &str, chance: &mut Sampler) -> String {
         ),
     };
     let all: Vec<&str> = all.split('|').collect();
-    let one = all.get(chance.below(all.len()));
+    let one = all.get(rng.below(all.len()));
     one.map(ToString::to_string).unwrap_or_default()
 }
 
@@ -215,9 +215,9 @@ fn script(commands: &[String], key: &str) -> String {
 fn partly_loaded_collections_behave_like_full_ones() {
     for (seed, key) in [(1, "l"), (2, "z"), (3, "x")] {
         let (mut pair, whole) = Pair::filled(key);
-        let (mut chance, mut in_part) = (Sampler::seeded(seed), 0);
+        let (mut rng, mut in_part) = (Sampler::seeded(seed), 0);
         for step in 0..500 {
-            let mut one = || by_chance(key, &mut chance);
+            let mut one = || random_command(key, &mut rng);
             match step % 5 {
                 0 => pair.run(&format!("MULTI;{};{};{};EXEC", one(), one(), one())),
                 1 => pair.run(&script(&[one(), one(), one()], key)),

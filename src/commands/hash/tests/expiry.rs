@@ -124,11 +124,11 @@ fn a_counter_survives_its_removal_only_with_a_longer_ttl() {
 #[test]
 fn no_increment_is_lost_between_changes_of_the_ttl() {
     for seed in 0..20 {
-        let (mut pair, mut chance, mut sum) = (Bench::apart(), Sampler::seeded(seed), 0);
+        let (mut pair, mut rng, mut sum) = (Bench::apart(), Sampler::seeded(seed), 0);
         for _ in 0..60 {
             pair.iter().for_each(|bench| bench.pass(1));
-            let side = chance.below(2);
-            match chance.below(6) {
+            let side = rng.below(2);
+            match rng.below(6) {
                 0 => Bench::meet(&mut pair),
                 1 | 2 => drop(pair[side].run("HEXPIRE h 100 FIELDS 1 f")),
                 3 => drop(pair[side].run("HPERSIST h FIELDS 1 f")),
@@ -196,13 +196,13 @@ impl Model {
 const FIELDS: usize = 3;
 
 /// Runs a random command on a node and on its model.
-fn command(bench: &mut Bench, model: &mut Model, step: usize, chance: &mut Sampler) {
+fn command(bench: &mut Bench, model: &mut Model, step: usize, rng: &mut Sampler) {
     if (0..FIELDS).all(|field| model.shown(field, step).is_none()) {
         model.reclaim(step);
     }
-    let (field, ttl) = (chance.below(FIELDS), 1 + chance.below(20));
+    let (field, ttl) = (rng.below(FIELDS), 1 + rng.below(20));
     let (shown, deadline) = (model.shown(field, step), Some(step + ttl));
-    let (line, written) = match chance.below(7) {
+    let (line, written) = match rng.below(7) {
         0 => (format!("HSET h {field} {step}"), Some((step, None))),
         1 | 2 => (
             format!("HSETEX h PX {ttl} FIELDS 1 {field} {step}"),
@@ -238,19 +238,19 @@ fn command(bench: &mut Bench, model: &mut Model, step: usize, chance: &mut Sampl
 /// Three nodes write, remove expired fields, and now and then get all that another has. The first step after which a
 /// node differs from its model.
 fn first_difference(seed: u64) -> Option<usize> {
-    let mut chance = Sampler::seeded(seed);
+    let mut rng = Sampler::seeded(seed);
     let mut nodes = [(); 3].map(|()| (Bench::new(), Model::default()));
     for (bench, _) in &mut nodes {
         bench.stage.logged = true;
     }
     (1..=90).find(|&step| {
         nodes.iter().for_each(|(bench, _)| bench.pass(1));
-        nodes.swap(0, chance.below(3));
-        nodes.swap(1, 1 + chance.below(2));
+        nodes.swap(0, rng.below(3));
+        nodes.swap(1, 1 + rng.below(2));
         let [(bench, model), (other, theirs), _] = &mut nodes;
-        match chance.below(8) {
+        match rng.below(8) {
             0 | 1 => {
-                bench.take_in(&other.stage.log, other);
+                bench.merge_log(&other.stage.log, other);
                 model.seen.extend(&theirs.seen);
                 model.replaced.extend(&theirs.replaced);
             }
@@ -258,7 +258,7 @@ fn first_difference(seed: u64) -> Option<usize> {
                 bench.reclaim_fields();
                 model.reclaim(step);
             }
-            _ => command(bench, model, step, &mut chance),
+            _ => command(bench, model, step, &mut rng),
         }
         let shown: Vec<_> = (0..FIELDS).map(|field| model.shown(field, step)).collect();
         let differs = |(field, write): (usize, &Option<Write>)| {
@@ -288,9 +288,9 @@ fn the_model_catches_a_new_ttl_that_hides_a_concurrent_value() {
 }
 
 /// A command on a hash `h` with about this many fields, whose reply depends only on the hash and the clock.
-pub(in crate::commands) fn by_chance(fields: usize, chance: &mut Sampler) -> String {
-    let (field, other) = (name(chance.below(fields)), name(chance.below(fields)));
-    let ttl = 1 + chance.below(400);
+pub(in crate::commands) fn random_command(fields: usize, rng: &mut Sampler) -> String {
+    let (field, other) = (name(rng.below(fields)), name(rng.below(fields)));
+    let ttl = 1 + rng.below(400);
     let all = format!(
         "HSET h {field} 1|HSETNX h {field} 2|HINCRBY h {field} 3|HINCRBYFLOAT h {field} 4|HDEL h {field}|HLEN h|\
          HLEN h|EXISTS h|HGET h {field}|HPEXPIRE h {ttl} FIELDS 2 {field} {other}|HPERSIST h FIELDS 1 {field}|\
@@ -298,7 +298,7 @@ pub(in crate::commands) fn by_chance(fields: usize, chance: &mut Sampler) -> Str
          HSETEX h PX {ttl} FIELDS 1 {field} 5|HSETEX h KEEPTTL FIELDS 1 {field} 6|HPTTL h FIELDS 2 {field} {other}"
     );
     let all: Vec<&str> = all.split('|').collect();
-    all[chance.below(all.len())].to_owned()
+    all[rng.below(all.len())].to_owned()
 }
 
 /// Some names are longer than what the index on disk orders by.

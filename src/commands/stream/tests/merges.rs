@@ -146,24 +146,22 @@ impl History {
         reply
     }
 
-    fn deliver(&mut self, chance: &mut Sampler) {
+    fn deliver(&mut self, rng: &mut Sampler) {
         if !self.in_flight.is_empty() {
-            let (from, to, log) = self
-                .in_flight
-                .swap_remove(chance.below(self.in_flight.len()));
+            let (from, to, log) = self.in_flight.swap_remove(rng.below(self.in_flight.len()));
             let [from, to] = self.nodes.get_disjoint_mut([from, to]).unwrap();
-            to.take_in(&log, from);
+            to.merge_log(&log, from);
         }
     }
 
-    fn step(&mut self, number: usize, chance: &mut Sampler) {
-        let node = chance.below(3);
+    fn step(&mut self, number: usize, rng: &mut Sampler) {
+        let node = rng.below(3);
         let ids: Vec<&String> = self.added.values().collect();
         let id = ids
-            .get(chance.below(ids.len() + 1))
+            .get(rng.below(ids.len() + 1))
             .map_or("1-1".into(), |id| (*id).clone());
-        self.nodes[node].pass(chance.below(2) as u64);
-        match chance.below(16) {
+        self.nodes[node].pass(rng.below(2) as u64);
+        match rng.below(16) {
             0..5 => {
                 let id = self.run(node, &format!("XADD x * f {number}"));
                 self.added.insert(number, id);
@@ -243,7 +241,7 @@ impl History {
 }
 
 fn broken(seed: u64) -> Option<&'static str> {
-    let (mut history, mut chance) = (History::default(), Sampler::seeded(seed));
+    let (mut history, mut rng) = (History::default(), Sampler::seeded(seed));
     history.nodes = [Bench::apart(), Bench::apart()]
         .into_iter()
         .flatten()
@@ -253,11 +251,11 @@ fn broken(seed: u64) -> Option<&'static str> {
         node.node.keyspace.floors.have_company();
     }
     for number in 0..80 {
-        history.step(number, &mut chance);
-        (0..chance.below(2 + seed as usize % 6)).for_each(|_| history.deliver(&mut chance));
+        history.step(number, &mut rng);
+        (0..rng.below(2 + seed as usize % 6)).for_each(|_| history.deliver(&mut rng));
     }
     while !history.in_flight.is_empty() {
-        history.deliver(&mut chance);
+        history.deliver(&mut rng);
     }
     history.broken()
 }

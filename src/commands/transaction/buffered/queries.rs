@@ -20,7 +20,7 @@ const SCRIPT_SCAN_COUNT: [&[u8]; 2] = [b"COUNT", b"10000"];
 const NO_FLUSH: &str = "ERR a script cannot flush a database on a cluster";
 
 /// Whether each key that the transaction knows existed before it, and its type now.
-type Known = BTreeMap<Text, (bool, Option<Kind>)>;
+type KeyStates = BTreeMap<Text, (bool, Option<Kind>)>;
 
 pub(super) fn is_query(command: &Command) -> bool {
     let is_wide = matches!(
@@ -92,7 +92,7 @@ pub(super) fn answer(
 
 /// Writes a SCAN page without the keys that the transaction has deleted. The last page also lists the keys that it has
 /// created.
-fn scan(reply: &mut Reply<'_>, argv: Argv<'_>, answer: &[u8], known: &Known) {
+fn scan(reply: &mut Reply<'_>, argv: Argv<'_>, answer: &[u8], known: &KeyStates) {
     let mut names = bulks(answer);
     let cursor = if names.is_empty() {
         b"0"
@@ -123,11 +123,11 @@ fn scan(reply: &mut Reply<'_>, argv: Argv<'_>, answer: &[u8], known: &Known) {
     write_names(reply, &names);
 }
 
-fn is_gone(known: &Known, name: &[u8]) -> bool {
+fn is_gone(known: &KeyStates, name: &[u8]) -> bool {
     known.get(name).is_some_and(|(_, now)| now.is_none())
 }
 
-fn existing(known: &Known) -> impl Iterator<Item = &[u8]> {
+fn existing(known: &KeyStates) -> impl Iterator<Item = &[u8]> {
     known
         .iter()
         .filter_map(|(name, (_, now))| now.map(|_| &**name))

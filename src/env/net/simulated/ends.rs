@@ -5,7 +5,7 @@ use std::io;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::{End, Host, Listening, NETWORK, Parcel, Port, with};
+use super::{End, Host, Listening, NETWORK, Packet, Port, with};
 use crate::env::clock::sleep;
 
 /// The retransmission interval of a lost SYN.
@@ -74,7 +74,7 @@ impl End {
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         NETWORK.with_borrow_mut(|network| match network {
             Some(network) => {
-                let parcel = Parcel::Bytes(bytes.to_vec());
+                let parcel = Packet::Bytes(bytes.to_vec());
                 network.send(self.connection, self.side, parcel)?;
                 Ok(bytes.len())
             }

@@ -3,10 +3,10 @@
 use std::io;
 use std::task::Context;
 
-use super::{Network, Parcel};
+use super::{Network, Packet};
 
 impl Network {
-    pub(super) fn send(&mut self, id: u64, side: usize, parcel: Parcel) -> io::Result<()> {
+    pub(super) fn send(&mut self, id: u64, side: usize, parcel: Packet) -> io::Result<()> {
         let connection = self
             .connections
             .get_mut(&id)
@@ -79,9 +79,9 @@ impl Network {
         // As in TCP, closing with unread data resets the connection.
         let unread = !connection.directions[1 - side].arrived.is_empty();
         let parcel = if unread {
-            Parcel::Reset
+            Packet::Reset
         } else {
-            Parcel::Closed
+            Packet::Closed
         };
         // This fails after a reset, when there is no peer to notify.
         let _ = self.send(id, side, parcel);

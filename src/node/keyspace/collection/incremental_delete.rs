@@ -33,12 +33,12 @@ const ABANDONED_MS: u64 = 10_000;
 
 /// The keys that may have a scan. This lock is taken after the partition's.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Sieves(Mutex<BTreeSet<(Database, Box<[u8]>)>>);
+pub(in crate::node) struct IncrementalDeletes(Mutex<BTreeSet<(Database, Box<[u8]>)>>);
 
-impl Sieves {
+impl IncrementalDeletes {
     /// Whether the scan for the delete `arrival` has finished ([`Collection::is_sifted_for`]). Also registers the key,
     /// so that an abandoned scan can be found.
-    pub(in crate::node::keyspace) fn is_sifted(
+    pub(in crate::node::keyspace) fn is_delete_scanned(
         &self,
         (database, key): (Database, &[u8]),
         (ours, arrival): (&mut Collection, &Arrival),
@@ -56,7 +56,7 @@ impl Sieves {
 impl Keyspace {
     /// Drops scans that were abandoned, for example after a timeout or a broken link.
     pub fn drop_idle_sieves(&self, now: WallMs) {
-        let all = self.sieves.0.lock().clone();
+        let all = self.incremental_deletes.0.lock().clone();
         for name @ (database, key) in &all {
             let place = self.place(key);
             let mut partition = self.lock(place.partition);
@@ -67,7 +67,7 @@ impl Keyspace {
                 Some(ours) if ours.has_sieve() => continue,
                 _ => {}
             }
-            self.sieves.0.lock().remove(name);
+            self.incremental_deletes.0.lock().remove(name);
         }
     }
 }

@@ -30,7 +30,7 @@ use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{Dot, Floor, History, mint};
 
-const IN_HAND: &str = "taken in hand by `change`, and held until the end";
+const OPENED_FOR_WRITE: &str = "taken in hand by `change`, and held until the end";
 
 /// A handle for writing one collection. Dropping it stores the collection and stages the delta.
 pub struct Change<'c, 'a> {
@@ -48,7 +48,7 @@ pub struct Change<'c, 'a> {
     /// What the delta adds to the key's clock.
     history: History,
     /// The delta has a consumer. Otherwise it is not built.
-    is_heard: bool,
+    has_consumer: bool,
     /// Elements that changed, some perhaps twice.
     changed: SmallVec<[Brief; 5]>,
     /// The version of the first changed element, if it is a plain one. This saves a lookup.
@@ -62,7 +62,7 @@ pub struct Change<'c, 'a> {
     /// This write has created the collection.
     begun: bool,
     /// An element was removed, and no dot has been assigned since.
-    owes_mint: bool,
+    needs_dot: bool,
     /// The latest timestamp that this write has assigned.
     last: Hlc,
     /// The timestamp of this write's first dot.
@@ -79,11 +79,11 @@ impl Change<'_, '_> {
 
     /// The collection as it is, changes included.
     pub fn collection(&self) -> &Collection {
-        self.collection.as_deref().expect(IN_HAND)
+        self.collection.as_deref().expect(OPENED_FOR_WRITE)
     }
 
     fn parts(&mut self) -> (&mut Collection, &mut History) {
-        let collection = self.collection.as_deref_mut().expect(IN_HAND);
+        let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
         (collection, &mut self.history)
     }
 
@@ -123,11 +123,11 @@ impl Change<'_, '_> {
             self.extend,
         );
         self.extend = true;
-        self.owes_mint = false;
+        self.needs_dot = false;
         self.touched = true;
         self.last = hlc;
         self.first.get_or_insert(hlc);
-        if self.is_heard {
+        if self.has_consumer {
             self.history.insert(mint.dot.actor, mint.interval());
         }
         mint
@@ -136,7 +136,7 @@ impl Change<'_, '_> {
     /// Lists a changed element for the delta.
     #[inline]
     fn note(&mut self, element: &[u8]) {
-        if self.is_heard {
+        if self.has_consumer {
             self.changed.push(Brief::from(element));
         }
     }
@@ -162,10 +162,11 @@ impl Change<'_, '_> {
             let floor = locked.settled(partition);
             floor.as_deref().cloned().unwrap_or_default()
         };
-        let gone = gone(self.is_heard, &mut self.history);
-        let collection = self.collection.as_deref_mut().expect(IN_HAND);
+        let gone = gone(self.has_consumer, &mut self.history);
+        let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
         // The version of an overwritten field also carries its creation time.
-        let is_first = self.is_heard && self.changed.is_empty() && !collection.keeps_order(kind);
+        let is_first =
+            self.has_consumer && self.changed.is_empty() && !collection.keeps_order(kind);
         let kept = is_first.then(|| value.clone());
         let stood = collection.put((kind, element), value, mint, settled, gone);
         if let Some(stamp) = locked.backdated {
@@ -187,7 +188,7 @@ impl Change<'_, '_> {
         receipt: Option<Receipt>,
     ) {
         if let Some(draft) = &mut self.locked.stage.draft {
-            let collection = self.collection.as_deref().expect(IN_HAND);
+            let collection = self.collection.as_deref().expect(OPENED_FOR_WRITE);
             let before = collection.element(self.kind, element).map(Element::value);
             draft.incremented(
                 (self.locked.database, self.key),
@@ -247,7 +248,7 @@ impl Change<'_, '_> {
             self.put_minted(&position, Value::Bytes(value), mint);
             return;
         };
-        if self.is_heard {
+        if self.has_consumer {
             self.changed.push(next.1.clone());
         }
         self.parts().0.push_beyond(next, value, mint, is_last);
@@ -255,12 +256,12 @@ impl Change<'_, '_> {
 
     /// Removes an element, and returns its value.
     pub fn remove(&mut self, element: &[u8]) -> Option<Value> {
-        let (kind, is_heard) = (self.kind, self.is_heard);
+        let (kind, has_consumer) = (self.kind, self.has_consumer);
         let (collection, history) = self.parts();
-        let removed = collection.take(kind, element, gone(is_heard, history))?;
+        let removed = collection.take(kind, element, gone(has_consumer, history))?;
         self.note(element);
         self.adds_only = false;
-        self.owes_mint = true;
+        self.needs_dot = true;
         self.touched = true;
         Some(removed.into_parts().1)
     }
@@ -275,9 +276,9 @@ impl Change<'_, '_> {
 
     /// Removes and returns the element at `rank`, in score order if `scored`.
     pub(super) fn remove_rank(&mut self, rank: usize, scored: bool) -> Option<(Brief, Value)> {
-        let (kind, is_heard) = (self.kind, self.is_heard);
+        let (kind, has_consumer) = (self.kind, self.has_consumer);
         let (collection, history) = self.parts();
-        let gone = gone(is_heard, history);
+        let gone = gone(has_consumer, history);
         let removed = if scored {
             collection.take_scored(rank, gone)?
         } else {
@@ -285,7 +286,7 @@ impl Change<'_, '_> {
         };
         self.note(removed.element());
         self.adds_only = false;
-        self.owes_mint = true;
+        self.needs_dot = true;
         self.touched = true;
         Some(removed.into_parts())
     }
@@ -295,9 +296,9 @@ impl Change<'_, '_> {
         if self.touched {
             self.settle_deadline();
         }
-        if self.owes_mint && is_planted(Wrong::RemovalMintsNothing) {
+        if self.needs_dot && is_planted(Wrong::RemovalMintsNothing) {
             self.last = self.last.max(self.locked.keyspace.clock.last());
-        } else if self.owes_mint {
+        } else if self.needs_dot {
             let mint = self.mint();
             self.parts().0.cover(mint);
         }
@@ -342,9 +343,9 @@ impl Drop for Change<'_, '_> {
 
 /// A callback that adds superseded dots to the delta's history, if a delta is needed.
 #[inline]
-fn gone(is_heard: bool, history: &mut History) -> impl FnMut(Dot) {
+fn gone(has_consumer: bool, history: &mut History) -> impl FnMut(Dot) {
     move |dot| {
-        if is_heard {
+        if has_consumer {
             history.insert_dot(dot);
         }
     }

@@ -20,7 +20,7 @@ use crate::types::{Database, PartitionId, Token, WallMs};
 const GRACE_MS: u64 = 60_000;
 
 /// When to recheck an expired collection that another node coordinates, or that is in its grace period.
-const AGAIN_MS: u64 = 10_000;
+const RECHECK_MS: u64 = 10_000;
 
 /// An expired collection, or a hash that may have expired fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Space {
             None => packed_deadline(found.record()),
         };
         let since = deadline.filter(|at| *at <= now)?;
-        self.expiring.insert((WallMs(now.0 + AGAIN_MS), token));
+        self.expiring.insert((WallMs(now.0 + RECHECK_MS), token));
         Some(since)
     }
 }

@@ -17,7 +17,7 @@ use crate::types::{Token, WallMs};
 const CHECK_MAX_MS: u64 = 600_000;
 
 /// The delay before a hash with expired fields is checked again, in case this node is not the seat that removes them.
-const AGAIN_MS: u64 = 10_000;
+const RECHECK_MS: u64 = 10_000;
 
 /// Expired fields that are read from disk at a time.
 const READ_FIELDS: usize = 4_096;
@@ -89,7 +89,7 @@ impl Space {
                 } else if is_held(token) {
                     self.field_checks.schedule(token, hash, WallMs(now.0 + 1));
                 } else {
-                    let again = WallMs(now.0 + AGAIN_MS);
+                    let again = WallMs(now.0 + RECHECK_MS);
                     self.field_checks.schedule(token, hash, again);
                     due.push(key);
                 }

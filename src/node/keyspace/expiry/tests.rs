@@ -139,7 +139,7 @@ fn an_expired_key_is_gone_before_it_is_reaped_and_may_be_written_again() {
 }
 
 #[test]
-fn a_tombstone_waits_for_the_floor_and_goes_without_a_trace() {
+fn a_tombstone_is_fully_collected_once_the_floor_covers_it() {
     let mut fixture = Fixture::new(4, false);
     fixture.set("early", "v", None);
     fixture.delete("early");

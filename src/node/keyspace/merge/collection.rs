@@ -57,9 +57,11 @@ impl Locked<'_> {
         match (space.collections.get_mut(number), theirs.map(Arrival::from)) {
             (Some(ours), Some(arrival)) if !arrival.replaces(ours, &floor) => {
                 if ours.needs_sieve(&arrival) {
-                    return !keyspace
-                        .sieves
-                        .is_sifted((database, key), (ours, &arrival), now);
+                    return !keyspace.incremental_deletes.is_delete_scanned(
+                        (database, key),
+                        (ours, &arrival),
+                        now,
+                    );
                 }
                 self.first_cold(std::iter::once(key)).is_some()
             }
@@ -106,13 +108,13 @@ impl Locked<'_> {
             return false;
         }
         let mut encoded = Vec::new();
-        if self.stage.is_heard() {
+        if self.stage.has_consumer() {
             encoded.reserve(512);
             puts.encode(&collection, &mut encoded);
         }
         let (at, shape) = ((place, key, number), Shape::Delta(&encoded));
         self.settle(at, collection, (puts.history.last(), mine), shape);
-        self.recall(place, ours, puts.history.top(me));
+        self.detect_rollback(place, ours, puts.history.top(me));
         true
     }
 
@@ -127,16 +129,16 @@ impl Locked<'_> {
             return Ok(Absorbed::Cold);
         }
         let mut encoded = Vec::new();
-        if self.stage.is_heard() {
+        if self.stage.has_consumer() {
             encoded.reserve(256);
             delta.encode(&mut encoded);
         }
-        self.absorb_arrival((place, key), delta.into(), Shape::Delta(&encoded))
+        self.merge_arrival((place, key), delta.into(), Shape::Delta(&encoded))
     }
 
     /// Merges a full record into a partly loaded collection. That needs a full load, unless the record supersedes every
     /// cell.
-    pub(super) fn absorb_into_part(
+    pub(super) fn merge_into_partial(
         &mut self,
         incoming: &Incoming<'_>,
         theirs: Record,
@@ -145,14 +147,14 @@ impl Locked<'_> {
         let arrival = Arrival::from(theirs.clone());
         let resident = self.tree_at(incoming.place, incoming.key);
         if resident.is_some_and(|ours| arrival.replaces(ours, &floor)) {
-            return self.absorb_whole(incoming, theirs);
+            return self.merge_full_record(incoming, theirs);
         }
         self.first_cold(std::iter::once(incoming.key));
         Ok(Absorbed::Cold)
     }
 
     /// Merges a full record into the key's collection, which is created if necessary.
-    pub(super) fn absorb_whole(
+    pub(super) fn merge_full_record(
         &mut self,
         incoming: &Incoming<'_>,
         theirs: Record,
@@ -160,11 +162,11 @@ impl Locked<'_> {
         let mut encoded = Vec::new();
         record::encode(&theirs, &mut encoded);
         let of = (incoming.place, incoming.key);
-        self.absorb_arrival(of, theirs.into(), Shape::Record(&encoded))
+        self.merge_arrival(of, theirs.into(), Shape::Record(&encoded))
     }
 
     /// The general merge of a record or delta into a collection. `shape` is its encoded form, for the write batch.
-    fn absorb_arrival(
+    fn merge_arrival(
         &mut self,
         (place, key): (Place, &[u8]),
         mut arrival: Arrival,
@@ -202,7 +204,9 @@ impl Locked<'_> {
         let me = keyspace.actor();
         let tops = (collection.clock().top(me), arrival.history.top(me));
         let mut unchanged = Absorbed::Known;
-        let (sieves, mut end) = (&keyspace.sieves, |gone| space.drop_generation(key, gone));
+        let (incremental_deletes, mut end) = (&keyspace.incremental_deletes, |gone| {
+            space.drop_generation(key, gone);
+        });
         let needs_sieve = collection.needs_sieve(&arrival);
         let is_much = needs_sieve || is_large(&collection) || collection.is_partial();
         let changed = if is_much && arrival.replaces(&collection, &floor) {
@@ -211,7 +215,11 @@ impl Locked<'_> {
             true
         } else if !needs_sieve {
             collection.merge(&floor, arrival, Floor::NONE, &actors)
-        } else if sieves.is_sifted((database, key), (&mut collection, &arrival), now) {
+        } else if incremental_deletes.is_delete_scanned(
+            (database, key),
+            (&mut collection, &arrival),
+            now,
+        ) {
             collection.merge_sifted(&floor, (arrival, generation), &actors, end)
         } else {
             unchanged = Absorbed::Cold;
@@ -226,7 +234,7 @@ impl Locked<'_> {
             self.stage.own(EntryKind::BESIDE, &[]);
         }
         self.settle((place, key, number), collection, (last, mine), shape);
-        self.recall(place, tops.0, tops.1);
+        self.detect_rollback(place, tops.0, tops.1);
         Ok(Absorbed::Changed { hidden: false })
     }
 }

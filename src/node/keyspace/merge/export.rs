@@ -14,10 +14,10 @@ use crate::version::{Dot, Floor};
 
 /// Re-encodes a record with `floor` added to its history. Returns `None` if it does not decode.
 pub fn spelled(encoded: &[u8], floor: &Floor) -> Option<Vec<u8>> {
-    Some(knowing(record::decode(encoded).ok()?, floor))
+    Some(with_floor(record::decode(encoded).ok()?, floor))
 }
 
-fn knowing(mut record: Record, floor: &Floor) -> Vec<u8> {
+fn with_floor(mut record: Record, floor: &Floor) -> Vec<u8> {
     let mut encoded = Vec::new();
     record.know(floor);
     record::encode(&record, &mut encoded);
@@ -58,7 +58,7 @@ impl Locked<'_> {
     /// Like [`Self::encoded_at`], with the floor added to the history, for an owner whose copy differs. For a missing
     /// key, the floor alone tells the peer which versions are dead.
     pub fn spelled_at(&self, place: Place, key: &[u8]) -> Option<Vec<u8>> {
-        self.spelled_under(place, key, &self.partition(place.partition).floor)
+        self.materialized_under(place, key, &self.partition(place.partition).floor)
     }
 
     /// The actors that may have a version in this copy of a key. `None`: it is cold or unreadable.
@@ -84,7 +84,12 @@ impl Locked<'_> {
     }
 
     /// Like [`Self::spelled_at`], with a part of the floor.
-    pub(crate) fn spelled_under(&self, place: Place, key: &[u8], floor: &Floor) -> Option<Vec<u8>> {
+    pub(crate) fn materialized_under(
+        &self,
+        place: Place,
+        key: &[u8],
+        floor: &Floor,
+    ) -> Option<Vec<u8>> {
         if floor.is_empty() {
             return self.encoded_at(place, key).map(Cow::into_owned);
         }
@@ -99,7 +104,7 @@ impl Locked<'_> {
             Some((_, bytes)) => record::decode(bytes).ok()?,
             None => Record::default(),
         };
-        Some(knowing(record, floor))
+        Some(with_floor(record, floor))
     }
 
     /// Whether reading the key from disk has failed. It must then not be reported as absent.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Select, Stretch, behind};
 use crate::node::keyspace::locked::Locked;
-use crate::node::storage::{Durable, unflushed};
+use crate::node::storage::{Durable, surviving_flushdb};
 use crate::record::Kind;
 use crate::store::key::{parse_record_key, parse_record_value, token_range};
 use crate::types::{PartitionId, Token};
@@ -44,7 +44,7 @@ pub(super) fn cold_keys(
         }
         if let Some((key, bytes)) = parse_record_value(parsed.name, value)
             && !hot.contains(key)
-            && let Some(bytes) = unflushed(keyspace, database, bytes)
+            && let Some(bytes) = surviving_flushdb(keyspace, database, bytes)
             && let Some(kind) = select.in_tree(keyspace, (key, &*bytes), now)
         {
             keys.push((parsed.token, key.to_vec(), kind));

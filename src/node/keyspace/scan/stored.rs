@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::merge::{digest_of, digest_of_dots};
-use crate::node::storage::{Durable, unflushed};
+use crate::node::storage::{Durable, surviving_flushdb};
 use crate::record::collection::stored::{Head, StoredDigest};
 use crate::store::key::{
     RecordKey, parse_cell_name, parse_record_key, parse_record_value, token_range,
@@ -95,7 +95,7 @@ impl Reading<'_> {
         if known(key) {
             return;
         }
-        let Some(left) = unflushed(self.keyspace, self.database, bytes) else {
+        let Some(left) = surviving_flushdb(self.keyspace, self.database, bytes) else {
             return;
         };
         let bytes = &*left;

@@ -102,8 +102,8 @@ impl Locked<'_> {
         let space = self.partition_mut(place.partition).space_mut(database);
         let ours = space.collections.get_mut(number)?;
         if !keyspace
-            .sieves
-            .is_sifted((database, key), (ours, &arrival), now)
+            .incremental_deletes
+            .is_delete_scanned((database, key), (ours, &arrival), now)
         {
             return None;
         }

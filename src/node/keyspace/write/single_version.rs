@@ -51,7 +51,7 @@ impl Locked<'_> {
 
     /// Merges a plain record that supersedes the local one. Returns `None`, and changes nothing, if the general path is
     /// needed.
-    pub(in crate::node::keyspace) fn absorb_plain(
+    pub(in crate::node::keyspace) fn merge_plain(
         &mut self,
         incoming: &Incoming<'_>,
         mine: bool,
@@ -79,8 +79,8 @@ impl Locked<'_> {
         // large value under the lock.
         let is_same =
             dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
-        let is_heard = ours.history.covers(dot) || self.floor_covers(place, dot);
-        let is_late = is_heard && dot != old && !history.covers(old);
+        let has_consumer = ours.history.covers(dot) || self.floor_covers(place, dot);
+        let is_late = has_consumer && dot != old && !history.covers(old);
         if is_long && (is_same || is_late) {
             return Ok(Some(Absorbed::Known));
         }
@@ -89,7 +89,7 @@ impl Locked<'_> {
             return Ok(None);
         }
         let me = self.keyspace.actor();
-        self.recall(place, ours.history.top(me), history.top(me));
+        self.detect_rollback(place, ours.history.top(me), history.top(me));
         history.join(&ours.history);
         let version = Simple {
             dot,
@@ -198,7 +198,7 @@ mod tests {
             let actors: Vec<ActorIndex> = (0..4).map(ActorIndex).collect();
             let bytes = encoded(&theirs);
             let incoming = Incoming { place, key: b"k", record: &bytes, actors: &actors };
-            let taken = fixture.run(|locked| locked.absorb_plain(&incoming, false));
+            let taken = fixture.run(|locked| locked.merge_plain(&incoming, false));
             let after = fixture.run(|locked| locked.record(b"k")).expect("decodes");
             let mut merged = ours.clone();
             merged.merge_into(Floor::NONE, theirs, Floor::NONE);

@@ -10,7 +10,7 @@ use crate::env::rng;
 use crate::node::Node;
 use crate::node::keyspace::eviction::victims::{EvictionPolicy, LFU_START, decayed};
 use crate::node::storage::Durable;
-use crate::node::storage::cells::unflushed;
+use crate::node::storage::cells::surviving_flushdb;
 use crate::protocol::transaction::Key;
 use crate::record::collection::stored::Head;
 use crate::record::{self, Peek};
@@ -221,7 +221,7 @@ impl Durable {
         token: Token,
         (key, bytes): (&[u8], &[u8]),
     ) -> Option<StoredKey> {
-        let left = unflushed(&self.keyspace, database, bytes)?;
+        let left = surviving_flushdb(&self.keyspace, database, bytes)?;
         let (written, expiry, generation) = if Head::is(bytes) {
             let head = Head::decode(bytes).ok()?;
             let expiry = head.deadline(|| self.keyspace.actors.lock().clone());

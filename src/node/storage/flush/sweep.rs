@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::dirty::is_permanent;
 use crate::node::storage::Durable;
-use crate::node::storage::cells::{head_of, unflushed};
+use crate::node::storage::cells::{head_of, surviving_flushdb};
 use crate::node::storage::metadata::meta;
 use crate::protocol::gc::Floors;
 use crate::record;
@@ -221,7 +221,7 @@ impl Durable {
         let space = partition.space_mut(place.database);
         if !Head::is(bytes)
             && space.table.get(place.token, key).is_none()
-            && let Some(left) = unflushed(&self.keyspace, place.database, bytes)
+            && let Some(left) = surviving_flushdb(&self.keyspace, place.database, bytes)
         {
             space.hashes.toggle(place.token, &left);
         }
@@ -230,7 +230,7 @@ impl Durable {
     /// Decides on a collection header. One that a FLUSHDB covers is deleted, and its cells follow in a later step. An
     /// expired one is reaped like any other key.
     fn judge_head(&self, place: &RecordKey<'_>, key: &[u8], bytes: &[u8], now: WallMs) -> Verdict {
-        if unflushed(&self.keyspace, place.database, bytes).is_some() {
+        if surviving_flushdb(&self.keyspace, place.database, bytes).is_some() {
             let actors = || self.keyspace.actors.lock().clone();
             // If it were loaded before the grace period ends, it would only be evicted again.
             let late = |at: WallMs| WallMs(at.0.saturating_add(self.keyspace.grace_ms()));
@@ -270,7 +270,7 @@ impl Durable {
         if Head::is(bytes) {
             return self.judge_head(&place, key, bytes, now);
         }
-        let left = unflushed(&self.keyspace, place.database, bytes);
+        let left = surviving_flushdb(&self.keyspace, place.database, bytes);
         let (flushed, bytes) = (left.is_none(), left.as_deref().unwrap_or(bytes));
         if !flushed && is_permanent(bytes) {
             return Verdict::Keep;
@@ -284,7 +284,8 @@ impl Durable {
         let goes = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
         // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
         let kept = kept.get(&place.partition).unwrap_or(Floor::NONE);
-        let has_ended = !decoded.has_value() && floors.is_long_past(decoded.last_deadline());
+        let has_ended =
+            !decoded.has_value() && floors.has_passed_everywhere(decoded.last_deadline());
         let dead = has_ended && goes(&partition.floor) && goes(kept);
         if flushed || dead {
             // A version in the memtable is newer, and will replace this one.

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use crate::node::keyspace::cold_filter::ColdFilter;
 use crate::node::storage::Durable;
-use crate::node::storage::cells::unflushed;
+use crate::node::storage::cells::surviving_flushdb;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range, token_range};
 use crate::store::tree::TreeError;
 use crate::types::{Database, PartitionId, Token};
@@ -92,7 +92,7 @@ impl Durable {
                 }
                 // Leave out records that FLUSHDB has deleted.
                 let is_flushed =
-                    |(_, record)| unflushed(&self.keyspace, at.database, record).is_none();
+                    |(_, record)| surviving_flushdb(&self.keyspace, at.database, record).is_none();
                 if at.rest.is_empty() && !parse_record_value(at.name, value).is_some_and(is_flushed)
                 {
                     found.push((at.database, at.token));

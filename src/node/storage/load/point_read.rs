@@ -10,7 +10,7 @@ use crate::node::keyspace::collection::slab::pack;
 use crate::node::keyspace::partition::{Known, Space};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Change, Happened};
-use crate::node::storage::cells::{self, DecodeContext, Found, unflushed};
+use crate::node::storage::cells::{self, DecodeContext, Found, surviving_flushdb};
 use crate::record::{self, CodecError, Collection, Record};
 use crate::store::key::append_record_key;
 use crate::store::table::{Entry, entry};
@@ -224,9 +224,8 @@ pub(super) fn install_found(
     found: Option<Found>,
 ) -> bool {
     let entry = match found {
-        Some(Found::Record(bytes)) => {
-            unflushed(keyspace, database, &bytes).map(|left| cold_entry(keyspace, key, &left))
-        }
+        Some(Found::Record(bytes)) => surviving_flushdb(keyspace, database, &bytes)
+            .map(|left| cold_entry(keyspace, key, &left)),
         Some(Found::Collection(mut collection)) => keyspace.flushed_by(database, |marker| {
             if !collection.is_above(marker) {
                 collection.strip(marker, &keyspace.actors.lock());

@@ -20,13 +20,13 @@ use crate::version::Floor;
 
 /// The floors that have been logged.
 #[derive(Clone, Debug, Default)]
-pub(in crate::node::storage) struct Known {
+pub(in crate::node::storage) struct LoggedFloors {
     floors: Floors,
     /// The incarnation of this node that logged floors last.
     by: Option<ActorIndex>,
 }
 
-impl Known {
+impl LoggedFloors {
     /// Decodes the tree's metadata value, or a log entry.
     pub(in crate::node::storage) fn decode(bytes: &[u8]) -> Option<Self> {
         let (by, floors) = meta::decode_floors(bytes)?;
@@ -92,7 +92,7 @@ impl Durable {
     /// Invalidates all logged floors after a data loss, for later incarnations too.
     pub fn drop_floors(&self) -> Result<u64, LogError> {
         let bytes = meta::encode_floors(self.keyspace.actor(), &Floors::new());
-        let clear = |writer: &mut Writer| writer.known = Known::default();
+        let clear = |writer: &mut Writer| writer.known = LoggedFloors::default();
         self.append_own(&[(EntryKind::FLOORS, bytes)], clear)
             .or_else(LogError::queued)
     }

@@ -26,7 +26,7 @@ use crate::node::storage::cells::DecodeContext;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::merkle_snapshot::Hashed;
 use crate::node::storage::metadata::meta;
-use crate::node::storage::metadata::watermarks::Known;
+use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::node::storage::{DurableConfig, OpenError};
 use crate::record::collection::Arrival;
 use crate::record::collection::delta::Delta;
@@ -54,7 +54,7 @@ pub(in crate::node::storage) struct Replay {
     alone: bool,
     pub(in crate::node::storage) handoff: Restored,
     /// The floors of the previous incarnation.
-    pub(in crate::node::storage) known: Known,
+    pub(in crate::node::storage) known: LoggedFloors,
     /// The Merkle trees at the end of the log.
     pub(super) hashed: Hashed,
     pub(in crate::node::storage) spaces: BTreeMap<PartitionId, BTreeMap<Database, Space>>,
@@ -100,7 +100,7 @@ impl Replay {
             settled: Floor::default(),
             alone: config.alone,
             handoff: Restored::default(),
-            known: Known::default(),
+            known: LoggedFloors::default(),
             hashed: Hashed::default(),
             spaces: BTreeMap::new(),
             given_up: BTreeSet::new(),

@@ -21,7 +21,7 @@ use crate::node::storage::flush::flusher::Applier;
 use crate::node::storage::load::loader::Loader;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::meta;
-use crate::node::storage::metadata::watermarks::Known;
+use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::node::storage::{Durable, Storage, Writer};
 use crate::store::high_water::{HighWater, HighWaterError};
 use crate::store::lock::LockError;
@@ -199,7 +199,7 @@ pub fn open(
     if !config.whole {
         replay.hashed.outdated();
         // The floors cover lost writes. Drop them for good, or a later start would restore them after the rebuild.
-        replay.known = Known::default();
+        replay.known = LoggedFloors::default();
     }
     tracing::info!(
         segments = recovery.segments,
@@ -278,9 +278,9 @@ pub fn open(
 
 /// The keyspace, the log's totals, the entries that must be durable before the first write, and the clock ceiling that
 /// they lease.
-type Born = (
+type RecoveredKeyspace = (
     Arc<Keyspace>,
-    (Counts, Known),
+    (Counts, LoggedFloors),
     Vec<(EntryKind, Vec<u8>)>,
     Hlc,
 );
@@ -294,7 +294,7 @@ struct Begun {
 
 impl Begun {
     /// Builds the keyspace of the new incarnation.
-    fn keyspace(self, config: &DurableConfig, replay: Replay) -> Born {
+    fn keyspace(self, config: &DurableConfig, replay: Replay) -> RecoveredKeyspace {
         let Replay {
             mut actors,
             counts,

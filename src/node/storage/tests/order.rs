@@ -170,7 +170,7 @@ fn acknowledged_writes_survive_any_commit_order() {
     const WORKERS: usize = 3;
     const LIVES: u64 = 30;
     let directory = tempfile::tempdir().expect("a directory");
-    let mut chance = Sampler::seeded(7);
+    let mut rng = Sampler::seeded(7);
     let mut lived: Vec<Lived> = Vec::new();
     for life in 0..LIVES {
         let store = Store::open(&config(directory.path()));
@@ -191,9 +191,9 @@ fn acknowledged_writes_survive_any_commit_order() {
         };
         lived = now.into_iter().map(begun).collect();
         let mut workers: Vec<Worker> = (0..WORKERS).map(|_| Worker::of(&store)).collect();
-        for step in 0..chance.below(80) {
-            let worker = &mut workers[chance.below(WORKERS)];
-            match chance.below(20) {
+        for step in 0..rng.below(80) {
+            let worker = &mut workers[rng.below(WORKERS)];
+            match rng.below(20) {
                 0 => store.drain(),
                 1..5 => {
                     store.commit(worker);
@@ -203,7 +203,7 @@ fn acknowledged_writes_survive_any_commit_order() {
                     }
                 }
                 what => {
-                    let key = chance.below(KEYS);
+                    let key = rng.below(KEYS);
                     let (name, value) = (
                         names[key].as_bytes(),
                         format!("{}", life * 100 + step as u64),

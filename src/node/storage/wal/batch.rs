@@ -10,7 +10,7 @@ use crate::env::rng::Sampler;
 use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::blocked::Waiter;
 use crate::node::keyspace::events::Event;
-use crate::node::keyspace::large_values::{Ahead, LeftOut};
+use crate::node::keyspace::large_values::{Ahead, OmittedRecords};
 use crate::node::keyspace::write::patch::{LONG_BYTES, Parts, Patched};
 use crate::node::replication::outbox::{Fanout, Named};
 use crate::node::transaction::{Captured, Draft};
@@ -51,7 +51,7 @@ pub enum Shape<'a> {
 pub struct Stage {
     /// The encoded log entries, without the bytes of large records. Empty if there is no log.
     pub log: Vec<u8>,
-    left_out: LeftOut,
+    left_out: OmittedRecords,
     /// [`Self::waiting_bytes`] at the end of the last pipeline batch.
     waited: usize,
     /// Large values that the running command copied before it took its locks.
@@ -107,7 +107,7 @@ impl Stage {
     pub(in crate::node) fn sampling(sampler: Sampler) -> Self {
         Self {
             log: Vec::new(),
-            left_out: LeftOut::default(),
+            left_out: OmittedRecords::default(),
             waited: 0,
             ahead: Ahead::default(),
             entries: 0,
@@ -259,7 +259,7 @@ impl Stage {
     /// Copies the large records into `log`. Call this before appending it.
     pub(in crate::node) fn complete(&mut self) {
         if !self.left_out.is_empty() {
-            self.log = self.left_out.put_in(std::mem::take(&mut self.log));
+            self.log = self.left_out.insert_omitted(std::mem::take(&mut self.log));
         }
     }
 
@@ -366,7 +366,7 @@ impl Stage {
 
     /// Whether changes have a consumer: the log, other nodes, or a transaction's draft or dry run.
     #[inline]
-    pub(in crate::node) fn is_heard(&self) -> bool {
+    pub(in crate::node) fn has_consumer(&self) -> bool {
         self.logged || self.is_writing() || self.draft.is_some() || self.captured.is_some()
     }
 

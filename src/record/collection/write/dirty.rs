@@ -1,6 +1,6 @@
 //! Tracks the changed cells that the next flush must write to the LSM tree.
 
-use super::incremental_delete::Sieve;
+use super::incremental_delete::IncrementalDelete;
 use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
@@ -21,7 +21,7 @@ pub enum Unkept {
 #[derive(Clone, Debug, Default)]
 pub(in crate::record::collection) struct Notes {
     pub(in crate::record::collection) unkept: Unkept,
-    pub(in crate::record::collection) sieve: Option<Box<Sieve>>,
+    pub(in crate::record::collection) sieve: Option<Box<IncrementalDelete>>,
 }
 
 impl Notes {

@@ -19,7 +19,7 @@ const IN_PLACE_RATIO: usize = 64;
 
 /// An incremental delete in progress.
 #[derive(Clone, Debug)]
-pub(in crate::record::collection) struct Sieve {
+pub(in crate::record::collection) struct IncrementalDelete {
     /// What the DEL had seen.
     seen: History,
     next: Next,
@@ -49,7 +49,7 @@ enum ScanResult {
     Survivors(Box<Collection>),
 }
 
-impl Sieve {
+impl IncrementalDelete {
     /// Records that a cell has changed.
     #[cold]
     pub(in crate::record::collection) fn note(&mut self, kind: Kind, name: &Brief) {
@@ -121,7 +121,7 @@ impl Collection {
         if let Some(sieve) = &self.notes.sieve {
             return sieve.seen == arrival.history && sieve.is_finished();
         }
-        self.notes.sieve = Some(Box::new(Sieve {
+        self.notes.sieve = Some(Box::new(IncrementalDelete {
             seen: arrival.history.clone(),
             next: Next::First,
             changed: Vec::new(),
@@ -139,7 +139,8 @@ impl Collection {
 
     /// Milliseconds since the scan last advanced. `None` if there is no scan, or it belongs to `unless`.
     pub fn sieve_idle_ms(&self, now: WallMs, unless: Option<&Arrival>) -> Option<u64> {
-        let is_own = |sieve: &Sieve| unless.is_some_and(|own| own.history == sieve.seen);
+        let is_own =
+            |sieve: &IncrementalDelete| unless.is_some_and(|own| own.history == sieve.seen);
         let sieve = self.notes.sieve.as_deref().filter(|sieve| !is_own(sieve))?;
         Some(sieve.last_progress.0.abs_diff(now.0))
     }

@@ -56,9 +56,9 @@ fn on_copy(seat: &mut OnDisk, line: &str, key: &[u8]) -> (String, bool) {
 fn scripts_on_partial_copies_behave_as_on_full_ones() {
     for (seed, key) in [(4, "l"), (5, "z"), (6, "x")] {
         let (mut pair, _) = Pair::filled(key);
-        let (mut chance, mut wholes) = (Sampler::seeded(seed), 0);
+        let (mut rng, mut wholes) = (Sampler::seeded(seed), 0);
         for step in 0..150 {
-            let mut one = || by_chance(key, &mut chance);
+            let mut one = || random_command(key, &mut rng);
             let line = script(&[one(), one(), one()], key);
             let (reply, is_whole) = on_copy(&mut pair.0, &line, key.as_bytes());
             let hot = pair.1.run(&line);

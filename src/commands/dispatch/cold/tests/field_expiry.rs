@@ -4,7 +4,7 @@
 //! advances the clock.
 
 use super::*;
-use crate::commands::hash::tests::expiry::{all_ttls, by_chance, filling};
+use crate::commands::hash::tests::expiry::{all_ttls, filling, random_command};
 
 const FIELDS: usize = 4_000;
 
@@ -32,14 +32,14 @@ impl Pair {
 
 #[test]
 fn a_partly_loaded_hash_behaves_like_a_full_one() {
-    let (mut pair, mut chance) = (filled(), Sampler::seeded(1));
+    let (mut pair, mut rng) = (filled(), Sampler::seeded(1));
     let (whole, mut in_part) = (pair.0.bytes(), 0);
     for step in 0..80 {
         if step % 4 == 0 {
             pair.0.make_cold();
         }
         pair.pass(4);
-        let mut one = || by_chance(FIELDS, &mut chance);
+        let mut one = || random_command(FIELDS, &mut rng);
         match step % 5 {
             0 => pair.run(&format!("MULTI;{};{};EXEC", one(), one())),
             1 => pair.run(&script(&[one(), one()], "h")),

@@ -70,9 +70,9 @@ fn read(node: &Arc<Node>, id: u64, mut meanwhile: impl FnMut()) -> Vec<(Box<[u8]
     all
 }
 
-fn write(pair: &mut Pair, chance: &mut Sampler) {
-    let (n, k) = (chance.below(LARGE), chance.below(4));
-    pair.run(&match chance.below(6) {
+fn write(pair: &mut Pair, rng: &mut Sampler) {
+    let (n, k) = (rng.below(LARGE), rng.below(4));
+    pair.run(&match rng.below(6) {
         0 => format!("LPOP l;RPUSH l new{n};LSET l 0 set{k}"),
         1 => format!("SREM s m{n};SADD s new{n}"),
         2 => format!("HDEL h f{n};HINCRBY h f{} 3;EXPIRE h 1{n}", n / 2),
@@ -84,16 +84,16 @@ fn write(pair: &mut Pair, chance: &mut Sampler) {
 
 #[test]
 fn overlapping_snapshots_keep_their_content_on_both_engines() {
-    let ((mut pair, _), chance) = (Pair::filled("l h"), &mut Sampler::seeded(1));
+    let ((mut pair, _), rng) = (Pair::filled("l h"), &mut Sampler::seeded(1));
     let nodes = [Arc::clone(&pair.0.bench.node), Arc::clone(&pair.1.node)];
     let mut expected = Vec::new();
     for id in 0..4 {
         nodes.iter().for_each(|node| freeze(node, id));
         expected.push(contents(|line| pair.1.run(line)));
-        (0..20).for_each(|_| write(&mut pair, chance));
+        (0..20).for_each(|_| write(&mut pair, rng));
         if id == 1 {
             pair.0.make_cold();
-            (0..20).for_each(|_| write(&mut pair, chance));
+            (0..20).for_each(|_| write(&mut pair, rng));
         }
     }
     for (id, expected) in (0..).zip(expected) {
@@ -103,7 +103,7 @@ fn overlapping_snapshots_keep_their_content_on_both_engines() {
         }
         for (engine, node) in nodes.iter().enumerate() {
             let mut restored = Bench::new();
-            for (key, record) in read(node, id, || write(&mut pair, chance)) {
+            for (key, record) in read(node, id, || write(&mut pair, rng)) {
                 restored.run_bytes(&[b"RING", b"RESTORE", &key, &record]);
             }
             let found = contents(|line| restored.run(line));
@@ -118,8 +118,8 @@ fn overlapping_snapshots_keep_their_content_on_both_engines() {
 
 #[test]
 fn slices_restore_a_collection_without_loading_it() {
-    let ((mut pair, whole_bytes), chance) = (Pair::filled("h"), &mut Sampler::seeded(2));
-    (0..40).for_each(|_| write(&mut pair, chance));
+    let ((mut pair, whole_bytes), rng) = (Pair::filled("h"), &mut Sampler::seeded(2));
+    (0..40).for_each(|_| write(&mut pair, rng));
     freeze(&pair.1.node, 0);
     let saved = read(&pair.1.node, 0, || {});
     let (_, record) = saved

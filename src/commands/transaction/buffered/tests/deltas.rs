@@ -169,7 +169,7 @@ fn three_seats_apply_an_intent_and_a_removal_at_one_is_final() {
     Bench::meet(&mut pair);
     intents.merge(&mut third);
     for bench in &mut pair {
-        bench.take_in(&third.stage.log, &third);
+        bench.merge_log(&third.stage.log, &third);
         bench.check(&[("EXISTS s l t", ":0"), ("XLEN x", ":0"), ("GET n", "6")]);
     }
 }

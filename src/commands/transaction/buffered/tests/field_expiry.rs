@@ -1,7 +1,7 @@
 //! The TTLs of hash fields in transactions.
 
 use super::*;
-use crate::commands::hash::tests::expiry::{all_ttls, by_chance, filling};
+use crate::commands::hash::tests::expiry::{all_ttls, filling, random_command};
 use crate::env::rng::Sampler;
 
 fn filled(fields: usize) -> Bench {
@@ -13,10 +13,10 @@ fn filled(fields: usize) -> Bench {
 #[test]
 fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
     for (fields, among) in [(5, 5), (2_000, 2_000), (2_000, 10)] {
-        let ([mut seat, mut model], mut chance) =
+        let ([mut seat, mut model], mut rng) =
             ([filled(fields), filled(fields)], Sampler::seeded(3));
         for _ in 0..40 {
-            let lines = [(); 4].map(|()| by_chance(among, &mut chance));
+            let lines = [(); 4].map(|()| random_command(among, &mut rng));
             let lines = lines.each_ref().map(String::as_str);
             assert_eq!(
                 deltas::commit(&mut seat, &split(&lines)),

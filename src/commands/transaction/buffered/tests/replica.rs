@@ -96,10 +96,10 @@ fn commands_on_growing_excerpts_match_those_in_place_and_need_one_run() {
 fn streams_and_field_ttls_match_those_in_place() {
     for size in [10, 1_500] {
         let filling: Vec<String> = stream::tests::filling(size).collect();
-        let random = |sampler: &mut Sampler| stream::tests::by_chance(size, sampler);
+        let random = |sampler: &mut Sampler| stream::tests::random_command(size, sampler);
         compare(&filling, true, random, &["XINFO STREAM x FULL COUNT 0"]);
         let filling: Vec<String> = hash::tests::expiry::filling(size).collect();
-        let random = |sampler: &mut Sampler| hash::tests::expiry::by_chance(size, sampler);
+        let random = |sampler: &mut Sampler| hash::tests::expiry::random_command(size, sampler);
         compare(
             &filling,
             true,

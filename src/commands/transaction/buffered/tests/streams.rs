@@ -1,7 +1,7 @@
 //! Streams in transactions.
 
 use super::*;
-use crate::commands::stream::tests::{by_chance, filling};
+use crate::commands::stream::tests::{filling, random_command};
 use crate::env::rng::Sampler;
 
 fn filled(length: usize) -> Bench {
@@ -13,10 +13,10 @@ fn filled(length: usize) -> Bench {
 #[test]
 fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
     for length in [10, 1_500] {
-        let ([mut seat, mut model], mut chance) =
+        let ([mut seat, mut model], mut rng) =
             ([filled(length), filled(length)], Sampler::seeded(3));
         for _ in 0..60 {
-            let lines = [(); 3].map(|()| by_chance(length, &mut chance));
+            let lines = [(); 3].map(|()| random_command(length, &mut rng));
             let lines = lines.each_ref().map(String::as_str);
             assert_eq!(
                 deltas::commit(&mut seat, &split(&lines)),

@@ -12,7 +12,7 @@ const FEW: usize = 64;
 impl Change<'_, '_> {
     /// Encodes the changes. Empty if the delta has no consumer.
     pub(super) fn delta(&mut self, collection: &Collection) -> Vec<u8> {
-        if !self.is_heard {
+        if !self.has_consumer {
             return Vec::new();
         }
         let mut bytes = Vec::with_capacity(128 + 64 * self.changed.len().min(FEW));

@@ -4,7 +4,7 @@ use super::OpenError;
 use crate::node::keyspace::policy::Policies;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::meta;
-use crate::node::storage::metadata::watermarks::Known;
+use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::store::log::EntryKind;
 use crate::store::tree::Tree;
 use crate::types::Hlc;
@@ -17,7 +17,7 @@ pub(super) struct Stored {
     pub(super) actors: ActorTable,
     pub(super) ceiling: Hlc,
     pub(super) counts: Counts,
-    pub(super) known: Known,
+    pub(super) known: LoggedFloors,
     pub(super) flushed: Vec<Floor>,
     pub(super) policies: Policies,
     pub(super) sweep: bool,
@@ -67,7 +67,7 @@ impl Stored {
                 "ceiling",
             )?),
             counts,
-            known: or_default(get(meta::FLOORS)?, Known::decode, "floors")?,
+            known: or_default(get(meta::FLOORS)?, LoggedFloors::decode, "floors")?,
             flushed: or_default(get(meta::FLUSHED)?, meta::decode_flushed, "flushed")?,
             policies: or_default(get(meta::POLICIES)?, meta::decode_policies, "policies")?,
             cells: or_default(get(meta::CELLS)?, meta::decode_u64, "cells")? != 0,

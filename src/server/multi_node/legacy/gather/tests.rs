@@ -34,7 +34,7 @@ async fn read(sub: &mut Subrequests<'_>, key: &str) -> Copied {
 }
 
 #[test]
-fn a_script_writes_over_nothing_that_it_has_not_read() {
+fn a_script_overwrites_only_what_it_has_read() {
     run(async {
         let (mut connection, _client) = connected().await;
         let sub = &mut connection.subrequests();

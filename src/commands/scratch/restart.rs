@@ -40,7 +40,7 @@ pub struct Again {
     pub(in crate::commands) since_us: u64,
     /// If any element is missing, copy all keys in full.
     takes_all: bool,
-    pub(in crate::commands) chance: u64,
+    pub(in crate::commands) random_seed: u64,
     lacked: BTreeMap<(Database, Box<[u8]>), NeededElements>,
 }
 
@@ -58,7 +58,7 @@ impl Again {
         Self {
             since_us: node.clock.wall_micros(),
             takes_all: false,
-            chance: random_u64(),
+            random_seed: random_u64(),
             lacked: BTreeMap::new(),
         }
     }

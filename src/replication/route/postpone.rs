@@ -25,8 +25,8 @@ impl Plane {
 impl Hook<'_> {
     /// Lets the router postpone a write instead of rejecting it. The caller must retry the postponed requests.
     #[must_use]
-    pub(crate) fn patient(mut self) -> Self {
-        self.is_patient = true;
+    pub(crate) fn allow_postponing(mut self) -> Self {
+        self.may_postpone = true;
         self
     }
 
@@ -41,7 +41,7 @@ impl Hook<'_> {
         // The seat's error must reach the entry node before its timeout.
         let has_time = !self.forwarded || self.left_ms > self.plane.view.request_timeout_ms / 4;
         let fails_fast = self.plane.pass_us < self.plane.fails_fast_until_us;
-        if !self.is_patient || !has_time || fails_fast {
+        if !self.may_postpone || !has_time || fails_fast {
             self.plane.node.stats.peers.failed(&error.to_string());
             // No event marks the end of an overload, so its rejections must not prolong this state.
             if !fails_fast || error != OVERLOAD {
@@ -58,7 +58,7 @@ impl Hook<'_> {
             return self.refuse(places, true);
         }
         self.pass.order.postpone(&places.partitions);
-        self.push(Waits::Unable {
+        self.push(Waits::TooFewNodes {
             error,
             silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),
         });

@@ -11,7 +11,7 @@ use crate::env::clock::{simulated_ms, sleep};
 use crate::types::Database;
 
 /// This many consecutive comparisons with a difference mean that repair is not working.
-const IN_VAIN: usize = 3;
+const FAILED_REPAIRS_MAX: usize = 3;
 
 impl Director {
     /// Watches the comparisons until `until_ms`. No client may write meanwhile.
@@ -34,7 +34,9 @@ impl Director {
                 }
             }
         }
-        let mut endless = differing.iter().filter(|(_, times)| times.len() >= IN_VAIN);
+        let mut endless = differing
+            .iter()
+            .filter(|(_, times)| times.len() >= FAILED_REPAIRS_MAX);
         if let Some(((host, with), times)) = endless.next() {
             let text = format!(
                 "node {host} differs from {with} {} times in a row",

@@ -21,7 +21,7 @@ struct Seen {
 
 impl Client {
     pub(super) async fn again(&mut self, set: &str) {
-        match self.chance.below(12) {
+        match self.rng.below(12) {
             10.. => self.prolong(set).await,
             0 => self.list(set).await,
             1..3 => self.remove(set).await,
@@ -37,8 +37,8 @@ impl Client {
 
     async fn add(&mut self, set: &str) {
         let from = simulated_ms();
-        let first = self.chance.below(MEMBERS);
-        let names = (first..=first + self.chance.below(2)).map(|number| format!("m{number}"));
+        let first = self.rng.below(MEMBERS);
+        let names = (first..=first + self.rng.below(2)).map(|number| format!("m{number}"));
         let names: Vec<String> = names.collect();
         self.members(set, |known| known.extend(names.iter().cloned()));
         let words = ["SADD", set].into_iter();
@@ -52,7 +52,7 @@ impl Client {
     /// Sends SREM, which covers whatever its coordinator held at some time before the reply.
     async fn remove(&mut self, set: &str) {
         let from = simulated_ms();
-        let name = format!("m{}", self.chance.below(MEMBERS));
+        let name = format!("m{}", self.rng.below(MEMBERS));
         let reply = self.command(&taking(set, &name)).await;
         if reply == Ok(Reply::Integer(0)) {
             return;
