@@ -235,7 +235,7 @@ impl Fanout {
     /// Like [`Self::record`], without copying the record.
     pub(in crate::node) fn shared(&mut self, named: Named<'_>, record: &Bytes) {
         self.spread(named, record.len(), |batch, flags, _| {
-            batch.share(flags, named, record)
+            batch.share(flags, named, record);
         });
     }
 

@@ -75,7 +75,7 @@ impl Seat<'_> {
             );
         match one.step {
             Step::Validate { .. } if !is_planted(Wrong::StrongValidateIsUnconfirmed) => {
-                one.confirmation.ask(hook, partition, epoch)
+                one.confirmation.ask(hook, partition, epoch);
             }
             Step::Resolve {
                 verdict: Verdict::Commit,

@@ -179,11 +179,11 @@ impl Player {
             "pause" => {
                 self.cluster
                     .stand_still(self.nodes(&words[1])[0], words[2].parse().unwrap())
-                    .await
+                    .await;
             }
             "admin" => {
                 self.administer(self.nodes(&words[1])[0], words[2..].join(" "))
-                    .await
+                    .await;
             }
             "may-expire" => {
                 for copy in &self.copies {
@@ -212,7 +212,7 @@ impl Player {
             "mute" => peers().for_each(|peer| cluster.deafen(node, peer)),
             "reset" => peers().for_each(|peer| cluster.reset(node, peer)),
             "slow" => {
-                peers().for_each(|peer| cluster.slow(node, peer, arguments[1].parse().unwrap()))
+                peers().for_each(|peer| cluster.slow(node, peer, arguments[1].parse().unwrap()));
             }
             _ => panic!("unknown statement {verb}"),
         }
