@@ -406,6 +406,11 @@ impl Participant {
         }
     }
 
+    /// Whether the step has ended, or only has to remove the intent that it has applied.
+    pub(crate) fn has_result(&self) -> bool {
+        self.answer.is_some() || self.merged.is_some()
+    }
+
     /// The final answer. A step that has none by now has written nothing.
     pub(crate) fn into_answer(self) -> (PartitionId, Answer) {
         let error = if self.ticket.is_some() {

@@ -142,7 +142,7 @@ fn orphan(view: &View, partition: PartitionId, intent: &[u8]) -> Option<Entry> {
 
 /// Gets the verdict by proposing "abort" at the home. Then resolves the orphan or, for a delivery, resolves all
 /// partitions and deletes the decision.
-async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
+async fn act(worker: &Rc<Worker>, (partition, id, _): EntryId, action: Action) {
     let view = worker.node.view.load_full();
     let mut terms = Terms {
         owner: Owner { since: Hlc(0), id },
@@ -204,7 +204,7 @@ async fn act(worker: &Worker, (partition, id, _): EntryId, action: Action) {
 
 /// Proposes "abort" at the home, and returns the verdict.
 async fn learn_verdict(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     terms: Terms,
     participants: Participants,
 ) -> Option<Verdict> {
@@ -232,7 +232,12 @@ async fn learn_verdict(
 }
 
 /// Sends a step to these partitions, and returns whether all have carried it out.
-async fn succeeds(worker: &Worker, terms: Terms, partitions: &[PartitionId], step: Step) -> bool {
+async fn succeeds(
+    worker: &Rc<Worker>,
+    terms: Terms,
+    partitions: &[PartitionId],
+    step: Step,
+) -> bool {
     let steps = partitions.iter().map(|at| (*at, step.clone())).collect();
     let answers = send(worker, terms, steps).await;
     answers.iter().all(|(_, answer)| answer.is_success())

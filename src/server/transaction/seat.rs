@@ -1,9 +1,12 @@
 //! Runs transaction steps in the partitions that this node coordinates. A `Participant` has the logic of one step. This
 //! driver retries it while it waits for locks, cold keys or replicas.
 
+use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use crate::env::clock::sleep;
+use crate::env::task;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::Pass;
@@ -12,6 +15,9 @@ use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
 const LOCK_POLL: Duration = Duration::from_millis(10);
+
+/// The removal of an applied intent waits this long for another write of the worker, to share its messages.
+const REMOVAL_DELAY: Duration = Duration::from_millis(3);
 
 /// Loads may continue for this long after the request's deadline, because a large key takes seconds.
 pub(super) const LOAD_GRACE: Duration = Duration::from_secs(10);
@@ -22,7 +28,7 @@ const LOADS_UNHELD: usize = 20;
 /// Runs the steps until all have ended or `terms.wait_ms` has passed, and returns one answer for each. See
 /// `transport::relay` for `deadline_us` and `id`.
 pub(super) async fn carry_out(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     terms: &Terms,
     steps: Steps,
     (deadline_us, id): (Option<u64>, Option<RequestId>),
@@ -36,6 +42,9 @@ pub(super) async fn carry_out(
     let (mut loads, mut hold) = (0, None);
     loop {
         let (mut pass, mut cold, mut waits) = (Pass::default(), ColdKeys::new(), false);
+        // A strong read cannot run at a replica that still has the intent.
+        let only_removes =
+            !terms.is_strong && !terms.is_recovery() && all.iter().all(Participant::has_result);
         let wrote = {
             let (stage, plane) = (
                 &mut *worker.stage.borrow_mut(),
@@ -69,7 +78,12 @@ pub(super) async fn carry_out(
             stage.writes != writes
         };
         let mut is_logged = true;
-        if wrote && node.is_logged() {
+        if wrote && only_removes && pass.is_empty() {
+            task::local(
+                "intent removal",
+                commit_later(Rc::clone(worker), worker.group()),
+            );
+        } else if wrote && node.is_logged() {
             is_logged = worker.commit(worker.group()).await;
         } else if wrote || !pass.is_empty() {
             worker.want_fan_out();
@@ -113,5 +127,12 @@ pub(super) async fn carry_out(
             });
             let _ = tokio::time::timeout(LOCK_POLL, signalled).await;
         }
+    }
+}
+
+async fn commit_later(worker: Rc<Worker>, group: u64) {
+    sleep(REMOVAL_DELAY).await;
+    if worker.group() == group {
+        worker.want_fan_out();
     }
 }

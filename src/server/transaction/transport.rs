@@ -3,6 +3,7 @@
 //! A node that is not the seat passes a step on once, as it does with a forwarded command.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -31,14 +32,14 @@ const UNREACHABLE: &str =
     "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written";
 
 /// Sends each step to its seat, and returns one answer per step, in any order.
-pub(super) async fn send(worker: &Worker, terms: Terms, steps: Steps) -> Answers {
+pub(super) async fn send(worker: &Rc<Worker>, terms: Terms, steps: Steps) -> Answers {
     relay(worker, terms, steps, (None, None)).await
 }
 
 /// Runs the steps that this node coordinates, and sends the others to their seats. For steps from another node,
 /// `deadline_us` is the time by which a one-phase commit must begin, and `id` identifies its receipt.
 async fn relay(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     terms: Terms,
     steps: Steps,
     (deadline_us, id): (Option<u64>, Option<RequestId>),
@@ -151,7 +152,7 @@ fn reads_all(step: &Step) -> bool {
 
 /// Answers another node's request. `None`: it does not decode.
 pub(in crate::server) async fn serve(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     body: &[u8],
     (deadline_us, id): (u64, Option<RequestId>),
 ) -> Option<Vec<u8>> {
