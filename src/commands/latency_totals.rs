@@ -1,7 +1,8 @@
 //! The end-to-end latency of reads and writes, as this node's clients see it.
 //!
-//! These histograms reuse the durations of the command statistics, so they read no clock. Unlike those statistics,
-//! they count a script or an EXEC as one write and leave out the commands inside it.
+//! These histograms reuse the durations of the command statistics, so they read no clock. Unlike those statistics, they
+//! count a script or an EXEC as one write and leave out the commands inside it. `EVAL_RO` and its variants count as
+//! reads.
 
 use super::{Command, Flag, is_script, transaction};
 use crate::metrics::Histogram;

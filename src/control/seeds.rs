@@ -61,7 +61,7 @@ enum Progress {
 enum SeedFailure {
     /// The connection failed. `true` means that the address is a Redis client port.
     Undialled(DialError, bool),
-    /// The seed accepted the request but did not answer.
+    /// The request timed out, or ended without a valid answer.
     Silent,
 }
 
@@ -82,7 +82,7 @@ impl Seeds {
         self.met.take()
     }
 
-    /// The seeds whose last request has failed, each with the cause.
+    /// The seeds that this node failed to connect to and that have not answered since, each with the cause.
     pub(super) fn failures(&self) -> impl Iterator<Item = String> {
         self.failed
             .iter()

@@ -34,9 +34,10 @@ pub(crate) fn period_ms(config: &Config) -> u64 {
 /// The state of the GC driver.
 #[derive(Default)]
 pub(crate) struct GcState {
+    /// The pending floors, which this node has learned but does not use yet.
     pub(super) rising: RefCell<Rising>,
     pub(super) rounds: retirement::Rounds,
-    /// The count of floor losses at the start of the current period.
+    /// The value of `floors.lost()` when the current period began. If it changes, the pending floors are discarded.
     lost: Cell<u64>,
     /// When the next period is due.
     due_ms: Cell<u64>,

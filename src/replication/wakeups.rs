@@ -1,4 +1,4 @@
-//! Wakes the connections that wait for peers.
+//! Wakes the connections that wait for peers. Each waits for a *pass*: the pending replies of one pipeline batch.
 //!
 //! A frame wakes only the waiters that it concerns, and the timer only those that are due. Waking all would poll each
 //! of 50 clients 50 times per reply, and each of 10,000 clients of a slow node 100 times a second.
@@ -25,7 +25,7 @@ enum Awaited {
     Answer(NodeIndex, u64),
     /// An answer to one of these digest reads.
     Word(Sent),
-    /// A change in the number of copies of these operations.
+    /// A change in the acknowledgements of a write: its recipients, and the last result of `Plane::copies` for them.
     Copy(Sent, usize),
 }
 
@@ -117,7 +117,7 @@ impl Plane {
         std::mem::take(&mut self.is_asking)
     }
 
-    /// Whether a task waits or an acknowledgement is held.
+    /// Whether a task waits, or an acknowledgement is held back for the seat state machine (see `quorum::acks`).
     pub fn is_waited_for(&self) -> bool {
         !self.waiting.is_empty() || !self.held.is_empty()
     }
@@ -154,7 +154,8 @@ impl Plane {
         let mut waiting = std::mem::take(&mut self.waiting);
         let plane = &*self;
         waiting.retain(|one| {
-            // A held acknowledgement can ask for a restamp. Only a request that is polled starts the group for it.
+            // A held acknowledgement can require that its write is repeated with a later timestamp. Only a polled
+            // request starts the commit group that sends it, so `is_asking` wakes every task.
             let is_woken = plane.is_asking || is_meant(plane, one);
             if is_woken {
                 one.waker.wake_by_ref();
@@ -181,7 +182,7 @@ impl Plane {
         }
     }
 
-    /// The event of these operations gaining a copy.
+    /// The event that one more node acknowledges or fsyncs these operations.
     fn copy_of(&self, copies: &Copies) -> Awaited {
         // Only the last operation's copies are counted. An earlier one may have fewer, so then any copy wakes the task.
         let had = if copies.count > 1 {

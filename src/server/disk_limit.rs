@@ -25,13 +25,15 @@ use crate::worker::Worker;
 /// The interval between checks of the size.
 const STEP: Duration = Duration::from_millis(50);
 
-/// After a cycle that evicted nothing, the next waits this long plus a multiple of the time that it took.
+/// After a cycle that made no progress or left nothing to free, the next waits this long plus a multiple of the time
+/// that it took.
 const REST: Duration = Duration::from_millis(500);
 
 /// How long a seat may take to scan and shrink its partitions.
 const SHRINK_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Writes are refused if a cycle fails after they have waited this long. Tombstones are normally gone in half of it.
+/// Writes that have waited this long for space are refused, even if more could be freed. Tombstones are normally gone
+/// in half of this time.
 const HOLD_MAX_MS: u64 = 180_000;
 
 /// After this many removals a seat waits for the replicas, because clients' writes share the links.
@@ -60,6 +62,7 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
         },
         &durable.disk_limit,
     );
+    // `admitted_ms` is when all writes were last admitted. `settled` has the inputs of a cycle that could free nothing.
     let (mut ratio, mut admitted_ms, mut settled) = (None, 0, None);
     loop {
         durable.check_limit();

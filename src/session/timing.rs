@@ -32,7 +32,7 @@ impl Timing {
         }
     }
 
-    /// Notes the final reply. An EXEC that failed or replied null has run none of its commands.
+    /// Notes the final reply. The commands of an EXEC that failed or replied null are not counted.
     pub(crate) fn replied(&mut self, reply: &[u8]) {
         self.failed = reply.starts_with(b"-");
         if self.failed || matches!(reply, b"*-1\r\n" | b"_\r\n") {

@@ -1,4 +1,4 @@
-//! Tests of how clients create, read and resolve siblings, and of the related errors.
+//! Tests of how clients create, read and resolve siblings, of the related errors, and of POLICY and QUORUM.
 
 use std::sync::atomic::Ordering::Relaxed;
 

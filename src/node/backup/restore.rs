@@ -24,7 +24,8 @@ const FOLDED: &str = "ERR the backup has increments that are older than the coun
 pub enum Restored {
     /// The record has changed the key.
     Taken,
-    /// The key already has the record, or a write or delete that supersedes it.
+    /// Nothing was written. The key already has the record, or a write or delete that supersedes it, or the record is
+    /// deleted or expired. With ANEW, it is enough that the key exists.
     Known,
     /// The floor or a FLUSHDB marker covers the record. It was either deleted or never here, and only an operator can
     /// tell which.
@@ -222,7 +223,8 @@ impl Locked<'_> {
         }
     }
 
-    /// The result that [`Node::restore`] would have. Nothing is written.
+    /// The result that [`Node::restore`] would have if it accepted the record. Nothing is written. Future timestamps,
+    /// capabilities and folded counters are not checked.
     pub(crate) fn preview_restore(&mut self, key: &[u8], saved: &[u8]) -> Result<Restored, String> {
         let theirs = self.localized(&parsed(saved)?)?;
         let mut ours = self.record(key).map_err(|refusal| refusal.to_string())?;

@@ -1,7 +1,7 @@
 //! A client's command, script or EXEC that runs as a transaction across partitions.
 //!
-//! The worker's executor runs the commands that touch keys. The connection runs the rest of an EXEC itself once that
-//! has committed, so a message never comes before the writes, and a restart repeats no side effect.
+//! The worker's executor runs the commands that touch keys. The connection runs the rest of an EXEC after the commit.
+//! So a published message never comes before the writes, and a retry of the transaction repeats no side effect.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ enum Role {
     Executor,
     /// The connection, after the commit.
     Connection,
-    /// SELECT concerns both.
+    /// Both run SELECT: the executor for the commands that follow it, and the connection for its session.
     Both,
     /// FLUSHDB and FLUSHALL take no locks. The commands before and after one are separate transactions.
     Flush,
@@ -153,7 +153,8 @@ pub(super) async fn run_job(
     sub.session.consumer_writes = sub.session.consumer_writes.saturating_sub(1);
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
     let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
-    // Pipelined scripts run one by one only after they have waited together, so they do not wait again.
+    // A divisible job of one command was split from a batch of pipelined scripts. That batch has already waited for a
+    // refusal to end, so this job does not wait again.
     let has_waited = job.is_divisible && job.commands.len() == 1;
     let retry_until = sub.deadline();
     let mut quorum = sub.session.quorum;

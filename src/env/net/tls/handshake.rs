@@ -69,7 +69,8 @@ pub(crate) async fn is_offered(stream: &Stream) -> io::Result<bool> {
     }
 }
 
-/// The server's side. It logs a failure, unless the client sent nothing, as a TCP health check does.
+/// The server's side. It logs a failure, unless the client sent nothing, as a TCP health check does, or a peer
+/// disconnected without an alert.
 pub(crate) async fn accept(
     stream: Stream,
     config: Arc<ServerConfig>,

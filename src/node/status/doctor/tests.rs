@@ -1,4 +1,4 @@
-//! Tests that trigger each of the doctor's findings.
+//! Tests of the doctor's findings. Most change the facts of a healthy cluster, and check what the doctor reports.
 
 use std::collections::BTreeSet;
 

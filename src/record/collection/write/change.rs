@@ -1,4 +1,6 @@
-//! Inserts and removes elements, and updates the digest, the size and the list of unflushed cells.
+//! Inserts and removes the elements of a collection, and updates its digest, its size and its list of unflushed cells
+//! (`notes`). A small collection is packed (`small`). Any other has a tree for each type (`parts`), and `rest` tracks
+//! its cells that are only on disk.
 
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
@@ -16,7 +18,7 @@ pub enum Stood {
     Nothing,
     /// One or more values, which were dropped.
     Value,
-    /// A counter. The new version has notes on its runs.
+    /// A counter. The new version records how much of other actors' increments it has seen (see `record::counter`).
     Counter,
 }
 

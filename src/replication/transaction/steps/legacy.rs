@@ -110,9 +110,9 @@ impl<'a> Seat<'a> {
         Ok(Answer::Done { replies })
     }
 
-    /// Reads the ledger and the keys of an intent whose locks have no lease any more. Asks N − W + 1 owners, or all
-    /// reachable ones if they are fewer. This node may have lost its seat without knowing it. It then learns that its
-    /// successor has applied the intent.
+    /// Reads the ledger (the record that holds a partition's intents) and the keys of an intent whose locks have no
+    /// lease any more. Asks N − W + 1 owners, or all reachable ones if they are fewer. This node may have lost its seat
+    /// without knowing it. It then learns that its successor has applied the intent.
     fn read_replicas(
         &self,
         keys: &mut Locked<'_>,

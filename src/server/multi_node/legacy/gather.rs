@@ -1,10 +1,10 @@
-//! Runs a command such as RENAME, BITOP or SUNION on copies of its keys ([`Scratch`]). The keys are read with R, and
-//! a large collection only in part ([`Again`]). The changes are then written with W, key by key: first the new
-//! values, then the deletes, which cover only what was read. Other clients can see the steps, and a failure leaves a
-//! duplicate but loses nothing.
+//! Runs a command such as RENAME, BITOP or SUNION on copies of its keys ([`Scratch`]), for local keys or while a member
+//! lacks the capability `transactions`. The keys are read with R, and a large collection only in part ([`Again`]). The
+//! changes are then written with W, key by key: first the new values, then the deletes, which cover only what was read.
+//! Other clients can see the steps, and a failure leaves a duplicate but loses nothing.
 //!
 //! RENAME and similar commands replace their destination. A script, or `SUNIONSTORE a a b`, writes a key back only if
-//! it is unchanged since the read. Otherwise it runs again.
+//! it is unchanged since the read. Otherwise it runs again, or fails if it has already written another key.
 
 use std::rc::Rc;
 
@@ -212,7 +212,8 @@ async fn on_copies(
         published,
     } = made;
     touched.sort_by_key(|one| matches!(one, Touched::Gone { .. }));
-    // A script may run for seconds, so check the other keys before the first write, after which they must follow.
+    // A script may run for seconds, so its keys may have changed. Check the later keys now, because a conflict after
+    // the first write cannot be retried.
     let later = touched.get(1..).unwrap_or_default();
     check_unchanged(sub, later, &copies).await?;
     let mut has_written = false;
