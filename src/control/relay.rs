@@ -3,6 +3,7 @@
 //! A relay copies bytes. The two ends run their usual handshake and protocols through it, so seats, quorums and repairs
 //! work as on a direct link.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -109,9 +110,21 @@ pub(super) async fn choose_paths(
 /// Returns a working path to the peer, or the direct path (`None`) if none works. Each `round` tries different relays.
 async fn search(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Path {
     let limit = Duration::from_millis(TRIAL_MS);
-    if trial(node, to, None, limit).await {
-        return None;
+    let mut direct = pin!(trial(node, to, None, RETEST));
+    match timeout(limit + handshake_time(node, to, None), &mut direct).await {
+        Ok(true) => None,
+        Ok(false) => find_relay(node, to, current, round).await,
+        // A busy peer answers late on every path, so the direct test continues beside the others.
+        Err(_) => tokio::select! {
+            biased;
+            true = direct => None,
+            found = find_relay(node, to, current, round) => found,
+        },
     }
+}
+
+async fn find_relay(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Path {
+    let limit = Duration::from_millis(TRIAL_MS);
     if current.is_some() && trial(node, to, current, limit).await {
         return current;
     }
@@ -147,6 +160,13 @@ async fn trial(node: &Node, to: NodeId, via: Path, limit: Duration) -> bool {
     if !node.faults.may_send(to) {
         return false;
     }
+    let limit = limit + handshake_time(node, to, via);
+    let dialled = path::dial(node, (to, via), (Class::Control, 0), limit).await;
+    dialled.is_ok_and(|dialled| dialled.established.peer == to)
+}
+
+/// The time that the round trips of a handshake take on this path.
+fn handshake_time(node: &Node, to: NodeId, via: Path) -> Duration {
     let round_trip_ms = {
         let view = node.view.load();
         let own = view.index_of(to).map(|index| view.condition(index).timing);
@@ -160,9 +180,7 @@ async fn trial(node: &Node, to: NodeId, via: Path, limit: Duration) -> bool {
         PeerTls::Optional => 5,
     };
     let round_trips = if via.is_some() { 2 * per_hop } else { per_hop };
-    let limit = limit + Duration::from_millis(round_trips * round_trip_ms);
-    let dialled = path::dial(node, (to, via), (Class::Control, 0), limit).await;
-    dialled.is_ok_and(|dialled| dialled.established.peer == to)
+    Duration::from_millis(round_trips * round_trip_ms)
 }
 
 /// Relays one connection of a member, until either end closes it. The target must be a member that this node reaches

@@ -184,8 +184,15 @@ fn two_halves_talk_through_their_bridge() {
 
 #[test]
 fn a_node_that_resumes_during_the_search_for_a_relay_is_not_relayed() {
-    for pause_ms in (500..800).step_by(60) {
+    // After a sudden delay of 80 ms, a direct handshake outlasts a test, as it does with a busy node.
+    let cases = (500..800)
+        .step_by(60)
+        .flat_map(|ms| [(ms, false), (ms, true)]);
+    for (pause_ms, is_slow) in cases {
         deployment(3, 1, move |cluster| async move {
+            if is_slow {
+                cluster.set_round_trip(0, 2, 80);
+            }
             // Only node 0 asks the paused node, so node 1 still offers to relay.
             let set = format!("SET {} v", key_of(&cluster, |owners| owners[0] == 2));
             tokio::join!(cluster.stand_still(2, pause_ms), cluster.ask(0, &set));
@@ -193,7 +200,7 @@ fn a_node_that_resumes_during_the_search_for_a_relay_is_not_relayed() {
             for node in 0..3 {
                 assert!(
                     !finds(&cluster, node, "link-relayed").await,
-                    "{pause_ms} ms"
+                    "{pause_ms} ms, slow: {is_slow}"
                 );
             }
         });
