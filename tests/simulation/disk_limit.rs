@@ -51,6 +51,8 @@ fn seats_evict_idle_keys_whole_on_all_owners_for_the_fullest_node() {
                     stored(&cluster, 0).await < LIMIT * 7 / 10,
                     "{policy} {round}"
                 );
+                // A simulated cycle takes up to five seconds. Faster writes would wait for it, and time out.
+                cluster.wait_ms(600).await;
                 if round == 70 {
                     // A restart loses the access times, so no cycle may run before the next reads.
                     cluster.wait_ms(2 * NOTICED_MS).await;

@@ -3,7 +3,7 @@
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::{Cluster, script};
 
-use super::scenarios::key_of;
+use super::scenarios::{HANDOVER_MS, key_of};
 
 /// The seat of the key in every test. Node 1 takes over from it.
 const SEAT: u8 = 0;
@@ -108,6 +108,7 @@ fn a_write_that_waits_at_a_paused_seat() {
         });
     for (case, pause_ms, set_up_through, limit_ms) in all.chain(pauses) {
         script(3, move |cluster| async move {
+            cluster.wait_ms(HANDOVER_MS).await;
             let key = case.set_up(&cluster, set_up_through).await;
             let writes = case.write_twice(&cluster, &key, (2, 1));
             let ((), reply) = tokio::join!(cluster.stand_still(SEAT, pause_ms), writes);

@@ -3,7 +3,7 @@
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::{Cluster, Pace, deployment, load};
 
-use super::scenarios::key_of;
+use super::scenarios::{HANDOVER_MS, key_of};
 
 const THREE: &[u8] = &[0, 1, 2];
 const FIVE: &[u8] = &[0, 1, 2, 3, 4];
@@ -190,6 +190,7 @@ fn a_node_that_resumes_during_the_search_for_a_relay_is_not_relayed() {
         .flat_map(|ms| [(ms, false), (ms, true)]);
     for (pause_ms, is_slow) in cases {
         deployment(3, 1, move |cluster| async move {
+            cluster.wait_ms(HANDOVER_MS).await;
             if is_slow {
                 cluster.set_round_trip(0, 2, 80);
             }
@@ -276,6 +277,7 @@ fn failover_takes_under_half_a_second() {
 #[test]
 fn writes_are_rerouted_around_a_full_disk() {
     deployment(3, 1, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
         // The news of the full disk takes a while to arrive.
         pairs(3).for_each(|(one, other)| cluster.set_round_trip(one, other, 40));
         cluster.fill_disk(2);
@@ -289,7 +291,10 @@ fn writes_are_rerouted_around_a_full_disk() {
         cluster.wait_ms(2_000).await;
         for node in 0..3 {
             let (reply, took_ms) = timed(&cluster, node, &["SET k v"]).await;
-            assert!(reply.starts_with("-MISCONF") && took_ms < 60, "{reply}");
+            assert!(
+                reply.starts_with("-MISCONF") && took_ms < 60,
+                "{took_ms} ms: {reply}"
+            );
         }
     });
 }

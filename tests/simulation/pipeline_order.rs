@@ -3,7 +3,7 @@
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::{Cluster, script};
 
-use super::scenarios::{NOTICED_MS, key_of};
+use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
 /// Sends a pipeline to node 0. `FAR` is a key behind a slow link, and `NEAR` one of node 0. Returns whether another
 /// client sees `NEAR` before the first write can have reached `FAR`.
@@ -31,6 +31,7 @@ async fn overtakes(cluster: &Cluster, pipeline: &str) -> bool {
 #[test]
 fn a_push_waits_for_its_payload_and_everything_for_a_condition() {
     script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
         for ordered in [
             "SET FAR 1; LPUSH NEAR x",
             "HSET FAR f 1; ZADD NEAR 1 x",

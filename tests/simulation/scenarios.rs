@@ -26,6 +26,9 @@ pub(super) async fn write_alone(cluster: &Cluster, node: u8, write: &str) {
 /// Longer than the failure detector needs to mark a node as down or up.
 pub(super) const NOTICED_MS: u64 = 4_000;
 
+/// The founder may still hold all seats when a script begins. It has handed them over after this long.
+pub(super) const HANDOVER_MS: u64 = 2_000;
+
 /// F1a: a context that covers one of a coordinator's versions supersedes only that one, even at an owner that has seen
 /// none.
 #[test]
