@@ -8,6 +8,16 @@ use tokio::task::spawn_local;
 
 use super::scenarios::{NOTICED_MS, key_of};
 
+/// Runs a script on five nodes once their seats have moved. Before that, replicas would report writes too.
+fn settled<T: 'static, F: Future<Output = T> + 'static>(
+    body: impl FnOnce(Cluster) -> F + 'static,
+) -> T {
+    script(5, |cluster| async move {
+        cluster.wait_ms(5_000).await;
+        body(cluster).await
+    })
+}
+
 /// A key whose seat is node 0. Node 1 is another owner, and node 4 is none.
 fn key(cluster: &Cluster) -> String {
     key_of(cluster, |owners| {
@@ -21,18 +31,16 @@ async fn set(cluster: &Cluster, node: u8, key: &str, value: &str) {
 
 /// Runs a scenario with and without an injected bug. The scenario returns the value that its client sees in the end.
 fn catches<F: Future<Output = String> + 'static>(wrong: Wrong, scenario: fn(Cluster) -> F) {
-    assert_eq!(script(5, scenario), "new");
+    assert_eq!(settled(scenario), "new");
     plant(Some(wrong));
-    let shown = script(5, scenario);
+    let shown = settled(scenario);
     plant(None);
     assert_eq!(shown, "old", "{wrong:?} was not caught");
 }
 
 #[test]
 fn a_healthy_cluster_invalidates_each_write_once() {
-    script(5, |cluster| async move {
-        // Seats still move in a new cluster. Replicas would then report their echoes too.
-        cluster.wait_ms(5_000).await;
+    settled(|cluster| async move {
         let key = key(&cluster);
         let other = key_of(&cluster, |owners| owners[0] == 3);
         // The first read follows CLIENT TRACKING at once, before any other node has had a tracking client.
@@ -80,7 +88,7 @@ fn a_healthy_cluster_invalidates_each_write_once() {
 
 #[test]
 fn a_cache_never_hides_its_own_write() {
-    script(5, |cluster| async move {
+    settled(|cluster| async move {
         let key = key(&cluster);
         let other = key_of(&cluster, |owners| owners[0] == 3);
         cluster.slow(0, 4, 20);
@@ -173,7 +181,7 @@ fn caches_converge_after_every_fault() {
         |cluster| cluster.deafen(2, 1),
         |cluster| cluster.kill(0),
     ];
-    script(5, move |cluster| async move {
+    settled(move |cluster| async move {
         let keys: Vec<String> = (0..6).map(|number| format!("key{number}")).collect();
         let mut caches = [
             Cache::tracking(1, "").await.unwrap(),
