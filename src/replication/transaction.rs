@@ -234,6 +234,11 @@ impl Participant {
             return Some(Ok(Answer::DONE));
         }
         if view.route(self.partition).seat != Some(NodeIndex::ME) {
+            if terms.is_sloppy {
+                // Recovery would leave the keys locked for a second. So the executor must have the next seat remove
+                // the intent.
+                self.merged = None;
+            }
             return Some(Ok(Answer::retry(SEAT_MOVING)));
         }
         if self.deadline_us.is_some_and(|at| at < node.mono_us()) {

@@ -15,7 +15,9 @@ mod published;
 mod quorums;
 mod scripts;
 mod seats;
+mod sloppy;
 mod slow_peers;
+mod steps;
 mod strong;
 mod units;
 mod waiting;
@@ -98,6 +100,8 @@ struct World {
     seated: Vec<usize>,
     /// Injected bug: this node's workers do not see the decisions of its seat state machine.
     deaf: Option<usize>,
+    /// Routing tables that are published from now on have every capability.
+    has_capabilities: bool,
 }
 
 const PARTITIONS: u16 = 64;
@@ -153,6 +157,7 @@ impl World {
             exchanges: Vec::new(),
             seated: Vec::new(),
             deaf: None,
+            has_capabilities: false,
         }
     }
 
@@ -291,7 +296,7 @@ impl World {
                 "routes are taken over only where they are the same"
             );
         }
-        if peer.node.keyspace.policies.load().has_strong() {
+        if self.has_capabilities {
             made.capabilities = crate::membership::Capabilities::all();
         }
         peer.node.view.store(Arc::new(made));

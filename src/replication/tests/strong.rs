@@ -1,20 +1,15 @@
 //! The rules for strong keys, step by step. Each scenario is safe, and fails with the injected bug that drops its rule.
 
+use super::steps::{COMMIT, RunningStep, creation, ordinary_terms};
 use super::*;
 use crate::node::{Conflict, Policies};
-use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::{Decision, Participants};
 use crate::protocol::transaction::message::{
-    Answer, NO_MAJORITY, Parts, STRONG_KEY, Step, Terms, Want, Writes,
+    Answer, NO_MAJORITY, Parts, STRONG_KEY, Step, Terms, Want,
 };
-use crate::protocol::transaction::{Key, Owner, TransactionId, Verdict};
-use crate::replication::transaction::{Participant, StepContext};
-use crate::types::Actor;
+use crate::protocol::transaction::{Key, Verdict};
 use crate::types::planted::{Wrong, plant};
 
-const COMMIT: Step = Step::Resolve {
-    verdict: Verdict::Commit,
-};
 const ABORT: Step = Step::Resolve {
     verdict: Verdict::Abort,
 };
@@ -22,23 +17,10 @@ const MISSING: &str = "$-1\r\n";
 const VALUE: &str = "$1\r\nv\r\n";
 
 fn executor(number: u64) -> Terms {
-    let id = TransactionId {
-        actor: Actor(7),
-        number,
-    };
     Terms {
-        owner: Owner {
-            since: Hlc(number),
-            id,
-        },
-        r: 1,
         w: 1,
-        dw: 0,
-        lease_ms: 3_600_000,
-        wait_ms: 1_000,
-        hops: 0,
-        is_sloppy: false,
         is_strong: true,
+        ..ordinary_terms(number)
     }
 }
 
@@ -59,6 +41,7 @@ impl Cluster {
     /// Also returns the key's owners. The first is its seat.
     fn new() -> (Self, [usize; 3]) {
         let mut world = World::seated();
+        world.has_capabilities = true;
         for me in 0..3 {
             let mut policies = Policies::default();
             policies.set_text(b"key", "strong", Conflict::Lww);
@@ -83,36 +66,7 @@ impl Cluster {
     }
 
     fn step(&mut self, at: usize, terms: Terms, step: Step) -> Answer {
-        let mut all = [Participant::new(self.partition, step, None)];
-        for _ in 0..4 {
-            let (peer, mut pass) = (&mut self.world.peers[at], Pass::default());
-            peer.plane.refresh(&mut peer.stage);
-            all[0].attempt(
-                StepContext {
-                    plane: &mut peer.plane,
-                    stage: &mut peer.stage,
-                    stats: &peer.stats,
-                    pass: &mut pass,
-                },
-                &terms,
-                0,
-            );
-            for last in [false, false, true] {
-                self.world.pump();
-                pass.advance(&mut self.world.peers[at].plane, last);
-            }
-            Participant::settle(
-                &mut all,
-                &mut pass,
-                &self.world.peers[at].plane,
-                (&terms, true),
-            );
-            if all[0].is_answered() {
-                break;
-            }
-        }
-        let [one] = all;
-        one.into_answer().1
+        RunningStep::new(at, terms, self.partition, step).finish(&mut self.world)
     }
 
     #[track_caller]
@@ -156,23 +110,8 @@ impl Cluster {
 
     /// The prepare of `SET key v NX`.
     fn prepare(&self) -> Step {
-        let operations = vec![Operation::Set {
-            value: b"v"[..].into(),
-            expiry: None,
-        }];
-        let effects = vec![Effect {
-            key: self.key(),
-            existed: false,
-            operations,
-        }];
-        let writes = Writes {
-            reads: vec![(self.key(), 0)],
-            effects,
-            now: WallMs(1),
-            denyoom: false,
-        };
         Step::Prepare {
-            writes,
+            writes: creation(self.key()),
             participants: self.decision(Verdict::Commit).participants,
         }
     }

@@ -219,7 +219,7 @@ impl Participant {
             Some(Awaited::Merge) => {
                 // The executor may ask again, unless recovery could finish the step with a lower quorum than it wants.
                 let view = node.view.load();
-                if terms.w <= view.w && terms.dw <= view.dw && !terms.is_sloppy {
+                if terms.w <= view.w && terms.dw <= view.dw {
                     self.answer = Some(Answer::retry(UNANSWERED));
                 }
             }
