@@ -204,6 +204,38 @@ fn a_write_that_has_arrived_without_its_receipt_is_not_repeated() {
     }
 }
 
+/// The reason why SET is not repeated by default: the delete covers the dot of the first run, but not that of a repeat.
+#[test]
+fn a_value_that_the_cut_off_seat_has_deleted_returns_only_if_overwrites_are_repeated() {
+    // On four nodes, a fallback completes the default quorum.
+    for (nodes, side, delete) in [
+        (3, [SEAT].as_slice(), "QUORUM W 1;GETDEL $"),
+        (4, [SEAT, 3].as_slice(), "GETDEL $"),
+    ] {
+        for (setting, reply, left) in [("safe", "-NOQUORUM W=", ""), ("all", "OK", "token")] {
+            script(nodes, move |cluster| async move {
+                let key = set_up(&cluster, &format!("cluster.repeat_writes {setting}"), &[2]).await;
+                cluster.deafen(SEAT, 1);
+                cluster.deafen(SEAT, 2);
+                let other = async {
+                    cluster.wait_ms(10).await;
+                    cluster.part(side);
+                    cluster.wait_ms(2_000).await;
+                    run(&cluster, SEAT, delete, &key).await
+                };
+                let (set, taken) = tokio::join!(run(&cluster, 2, "SET $ token", &key), other);
+                cluster.heal();
+                cluster.wait_ms(4_000).await;
+                let (found, _) = cluster.versions(SEAT, &key, false).await;
+                assert!(
+                    set.starts_with(reply) && taken == "token" && found.concat() == left,
+                    "{nodes} nodes, {setting}: SET {set}, GETDEL {taken}, left {found:?}"
+                );
+            });
+        }
+    }
+}
+
 #[test]
 fn a_removal_is_repeated_unless_a_later_write_of_its_pipeline_has_run() {
     script(3, |cluster| async move {
