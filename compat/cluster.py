@@ -45,9 +45,11 @@ class Member(Node):
         return reply
 
     def is_settled(self, size):
-        """True if this node reaches all members, and the first owner of each partition is its seat."""
+        """True if this node reaches all members, the layout is final, and each first owner is the seat."""
         status = fields(self.call("RING", "STATUS"))
         if not int(status["members"].text) == int(status["reachable"].text) == size:
+            return False
+        if status["change"].text != b"none":
             return False
         rows = [fields(row) for row in self.call("RING", "MAP").items]
         first_owners = {row["owners"].items[0].text for row in rows}

@@ -41,7 +41,6 @@ fn walk(wire: &mut Wire) -> Vec<String> {
 fn a_repeated_key_of_another_node_is_read_once() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, Engine::Memory);
-    cluster.until_settled();
     let mut wire = cluster.wire(0);
     let value = "v".repeat(1 << 20);
     wire.call(&[b"SET", b"large", value.as_bytes()]).unwrap();
@@ -79,7 +78,6 @@ fn a_repeated_key_of_another_node_is_read_once() {
 fn five_nodes_with_three_copies() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 5, Engine::Memory);
-    cluster.until_settled();
     let mut wires = cluster.wires();
     all_keys(&mut wires);
     several_seats(&mut wires);

@@ -21,7 +21,6 @@ fn each_request_counts_once_at_the_node_of_its_client() {
         let directory = tempfile::tempdir().unwrap();
         let settings = ["http.enabled=true", "cluster.request_timeout_ms=20000"];
         let cluster = Cluster::start_on(directory.path(), count, Engine::Fjall, None, &settings);
-        cluster.until_settled();
         let mut wire = cluster.wire(0);
         let mut lines: Vec<String> = (0..60).map(|n| format!("SET key:{n} v")).collect();
         lines.extend((0..70).map(|n| format!("GET key:{n}")));

@@ -53,7 +53,6 @@ fn whole_copies(wires: &mut [Wire]) -> u64 {
 fn only_the_required_part_of_a_large_set_is_copied() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, Engine::Memory);
-    cluster.until_settled();
     let mut wires = cluster.wires();
     let beginnings = ["{one}", "a:", "b:", "c:"];
     for begin in beginnings {

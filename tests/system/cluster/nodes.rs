@@ -71,7 +71,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes, and waits until each reaches all members and can write every key.
+    /// Starts the nodes, and waits until each reaches all members and the seats are stable.
     pub(crate) fn start(directory: &Path, count: usize, engine: Engine) -> Self {
         Self::start_on(directory, count, engine, None, &[])
     }
@@ -147,6 +147,11 @@ impl Cluster {
             cuts: BTreeSet::new(),
         };
         cluster.until_whole();
+        cluster.until("the joins have finished", |wire| {
+            let status = wire.ask("RING STATUS").unwrap();
+            field(&status, "change") == Some(&Reply::Bulk(Some(b"none".to_vec())))
+        });
+        cluster.until_settled();
         cluster
     }
 

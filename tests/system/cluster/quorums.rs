@@ -11,7 +11,6 @@ use crate::common::wire::Reply;
 fn writes_held_by_fallbacks_can_be_read() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 5, Engine::Memory);
-    cluster.until_settled();
     cluster.kill(3);
     cluster.kill(4);
     cluster.until("the others are given up", |wire| {
@@ -44,7 +43,6 @@ fn dw_counts_only_nodes_with_a_disk() {
     ] {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::start(directory.path(), 3, engine);
-        cluster.until_settled();
         for mut wire in cluster.wires() {
             assert_eq!(
                 wire.ask("QUORUM W 2 DW 2 TIMEOUT 5000").unwrap(),
@@ -73,7 +71,6 @@ fn dw_counts_only_nodes_with_a_disk() {
 fn a_write_at_a_paused_seat_does_not_erase_the_next_one() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Memory);
-    cluster.until_settled();
     let keys: Vec<String> = (0..100).map(|n| format!("key:{n}")).collect();
     let owners = cluster.owners(&keys);
     // Each round pauses another node: a node that has failed repeatedly is marked up more slowly.

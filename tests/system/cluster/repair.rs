@@ -244,7 +244,6 @@ fn peers_detect_a_node_with_an_old_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     let keys = keys();
-    cluster.until_settled();
     let copy = directory.path().join("copy");
     cluster.stop(1);
     cluster.save_disk(1, &copy);

@@ -19,7 +19,6 @@ fn hints_are_shown_and_outlive_their_holder() {
     let directory = tempfile::tempdir().unwrap();
     let settings = ["http.enabled=true"];
     let mut cluster = Cluster::start_on(directory.path(), 5, Engine::Fjall, None, &settings);
-    cluster.until_settled();
     let (_, port) = cluster.address(0);
     let keys: Vec<String> = (0..100).map(|n| format!("key:{n}")).collect();
     let mut owned = cluster.owners(&keys);

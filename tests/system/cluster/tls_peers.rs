@@ -81,7 +81,6 @@ fn a_cluster_under_load_switches_to_tls_node_by_node_without_an_error() {
         NODES,
         &["cluster.request_timeout_ms=20000"],
     );
-    cluster.until_settled();
     let mut tls_ports = [0; NODES];
     let load = Load {
         ca: &ca,

@@ -109,7 +109,6 @@ fn check_paths(wire: &mut Wire) {
 fn rules_hold_on_every_path_between_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
-    cluster.until_settled();
     for number in 0..50 {
         ok(&mut cluster.wire(0), &format!("SET other:{number} v"));
     }
@@ -290,7 +289,6 @@ fn a_tenant_learns_no_other_names_from_pubsub() {
     for nodes in [1, 3] {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::start_with(directory.path(), nodes, &SETTINGS);
-        cluster.until_settled();
         change(&cluster, "ACL SETUSER all on >pw ~* &* +@all");
         change(&cluster, &format!("ACL SETUSER u on >pw {RULES} +@all"));
         change(
@@ -374,7 +372,6 @@ fn a_starting_node_refuses_users_who_were_deleted_while_it_was_down() {
     std::fs::write(&file, lines.join("\n")).unwrap();
     let setting = format!("client.acl_file={}", file.display());
     let mut cluster = Cluster::start_with(directory.path(), 3, &[SETTINGS[0], &setting]);
-    cluster.until_settled();
     login(&cluster, 2, "u99");
     cluster.kill(2);
     change(&cluster, &format!("ACL DELUSER {}", names.join(" ")));
@@ -387,7 +384,6 @@ fn a_starting_node_refuses_users_who_were_deleted_while_it_was_down() {
 fn the_doctor_names_untagged_prefixes_only_to_users_who_see_all_keys() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
-    cluster.until_settled();
     change(&cluster, "ACL SETUSER u on >pw ~own:* +@all");
     let wire = &mut cluster.wire(0);
     for _ in 0..1_100 {
