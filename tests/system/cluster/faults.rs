@@ -54,19 +54,24 @@ pub(crate) fn run_fault(
     end: impl FnOnce(&mut Cluster),
 ) {
     let addresses: Vec<(String, u16)> = (0..cluster.len()).map(|n| cluster.address(n)).collect();
+    // Fallbacks can answer the last fault's final reads while a node is still marked down.
+    cluster.until_whole();
     let began = Instant::now();
-    let (history, (from, to)) = with_load((fault.name, began), &addresses, || {
+    let (history, (from, injected, to)) = with_load((fault.name, began), &addresses, || {
         sleep(LOAD_BEFORE_FAULT);
         let from = began.elapsed();
         begin(cluster);
-        sleep((from + window()).saturating_sub(began.elapsed()));
+        // A cut of several links takes a process or a request for each. Longer scripts count from their first step.
+        let is_one_step = fault.failures == 1 && !fault.is_read_back;
+        let injected = if is_one_step { began.elapsed() } else { from };
+        sleep((injected + window()).saturating_sub(began.elapsed()));
         let to = began.elapsed();
         end(cluster);
         sleep(AFTER);
-        (from, to)
+        (from, injected, to)
     });
     let (mut wrong, after) = broken(cluster, &history, fault.is_read_back, from);
-    wrong.extend(unavailable(&history, fault, (from, to)));
+    wrong.extend(unavailable(&history, fault, (from, to), injected + NOTICED));
     report(cluster, fault, &history, (from, to), after);
     fail(fault.name, wrong);
 }
@@ -213,11 +218,16 @@ fn writes_at(
 /// Checks that 99.9 % of writes succeed at nodes that have a quorum. A write in flight when a node or link fails has an
 /// unknown outcome, at most one per client and link. These are allowed separately, because a short fault sees few
 /// writes.
-fn unavailable(history: &[Op], fault: &Fault<'_>, (from, to): (Duration, Duration)) -> Vec<String> {
+fn unavailable(
+    history: &[Op],
+    fault: &Fault<'_>,
+    (from, to): (Duration, Duration),
+    noticed: Duration,
+) -> Vec<String> {
     let nodes = history.iter().map(|op| op.node).max().unwrap_or(0) + 1;
     let mut wrong = Vec::new();
     for node in (0..nodes).filter(|node| !fault.without_quorum.contains(node)) {
-        let late = (from + NOTICED, to);
+        let late = (noticed, to);
         let under_way = CLIENTS * (nodes - 1) * fault.failures;
         let once_noticed = if fault.failures > 1 { under_way } else { 0 };
         for (what, span, allowed) in [

@@ -346,10 +346,12 @@ impl Cluster {
 
     fn apply_cuts(&self) {
         if let Some(hosts) = &self.hosts {
-            return self
-                .cuts
-                .iter()
-                .for_each(|(from, to)| hosts.cut(*from, *to));
+            // If the links were cut in turn, nodes could move to a relay and then lose that too.
+            return std::thread::scope(|scope| {
+                for &(from, to) in &self.cuts {
+                    scope.spawn(move || hosts.cut(from, to));
+                }
+            });
         }
         for n in self.running() {
             let is_cut = |from, to| self.cuts.contains(&(from, to));
