@@ -9,7 +9,8 @@ from differential.resp import Connection, parse
 from node import COMPANION_PORTS, Node, NodeFailed, free_port
 
 PEER_PORT_OFFSET = COMPANION_PORTS[-1]
-SETTLE_TIMEOUT_S = 60
+# An impaired node takes its seats back after at most 160 s.
+SETTLE_TIMEOUT_S = 180
 KEY_NUMBERS = itertools.count()
 
 

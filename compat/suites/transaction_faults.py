@@ -90,11 +90,13 @@ def partition_case(function):
 
 @contextlib.contextmanager
 def partitioned():
+    """Each split has another minority. A node that is cut off again and again gives up its seats for ever longer."""
     try:
         cluster.partition(2)
         yield
     finally:
         cluster.heal()
+        cluster.nodes = cluster.nodes[2:] + cluster.nodes[:2]
 
 
 @partition_case
