@@ -90,9 +90,12 @@ fn only_the_required_part_of_a_large_set_is_copied() {
         }
         assert_eq!(whole_copies(&mut wires), 0, "{command}");
     }
-    // A command that needs every element is counted.
-    for begin in &beginnings[1..] {
-        outcome(&mut wires[0], "ZUNIONSTORE @to 3 @same @places @few", begin);
-    }
-    assert!(whole_copies(&mut wires) > 0);
+    // A command that needs every element is counted. Placement is random, and a node need not copy its own keys.
+    let is_counted = (0..wires.len()).any(|n| {
+        beginnings[1..].iter().any(|begin| {
+            outcome(&mut wires[n], "ZUNIONSTORE @to 3 @same @places @few", begin);
+            whole_copies(&mut wires) > 0
+        })
+    });
+    assert!(is_counted);
 }

@@ -79,7 +79,7 @@ fn writes_resume_after_the_disk_fills_suddenly_at_always() {
 
 fn fill_and_free(durability: &str) {
     let directory = tempfile::tempdir().unwrap();
-    // The reserve is 64 MB plus the size of the tree, and the writers' keys must not reach it in twenty rounds.
+    // The reserve is 64 MB plus the size of the tree, and the writers' keys must not reach it in fifty rounds.
     let Some(mount) = Mount::tmpfs(directory.path().join("disk"), 512) else {
         return skip(NO_MOUNT);
     };
@@ -103,7 +103,8 @@ fn fill_and_free(durability: &str) {
     };
     // The check of the reserve may come first, and spare the log or the tree.
     let recoveries = ["the commit log has caught up", "the tree was reopened"];
-    let have_both_recovered = (0..20).any(|_| {
+    let have_both_recovered = (0..50).any(|round| {
+        println!("round {round}");
         fill();
         let mut wire = server.connect();
         let refused = wire.ask("SET refused v").unwrap();

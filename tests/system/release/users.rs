@@ -4,7 +4,7 @@ use super::cluster::{Cluster, NODES, wait_until};
 use super::{FIRST_RELEASE, release_binary};
 use crate::common::needs::require;
 use crate::common::server::binary;
-use crate::common::wire::Wire;
+use crate::common::wire::{Reply, Wire};
 
 /// Waits until a command's reply contains a text.
 pub(crate) fn until(port: u16, command: &str, text: &str) {
@@ -51,19 +51,23 @@ fn a_downgraded_node_admits_no_user_and_runs_no_script_for_one() {
         });
     }
     // An upgraded seat runs the script itself, so it finds undeclared keys with the same hash tag.
-    wait_until(|| {
-        let tags = 0..20 * NODES;
-        let served = tags.clone().filter(|tag| {
-            let eval = format!(
-                "EVAL return(redis.call('set',ARGV[1],1)) 1 {{{tag}}}own {{{tag}}}more-own"
-            );
-            !wire.ask(&eval).unwrap().is_error()
+    let mut admin = Wire::connect(cluster.port(0)).unwrap();
+    let has_upgraded_seat = |tag: &usize| {
+        let Reply::Array(owners) = admin.ask(&format!("RING OWNERS {{{tag}}}")).unwrap() else {
+            panic!("RING OWNERS is a list");
+        };
+        owners[0] != Reply::Bulk(Some(b"n3".to_vec()))
+    };
+    for tag in (0..usize::MAX).filter(has_upgraded_seat).take(40) {
+        let eval =
+            format!("EVAL return(redis.call('set',ARGV[1],1)) 1 {{{tag}}}own {{{tag}}}more-own");
+        wait_until(|| {
+            let reply = wire.ask(&eval).unwrap();
+            (reply == Reply::ok())
+                .then_some(())
+                .ok_or(format!("{reply:?}"))
         });
-        let served = served.count();
-        (2 * served > tags.len())
-            .then_some(())
-            .ok_or(format!("{served} ran"))
-    });
+    }
     // A revocation needs no capability, and the old node keeps it for its upgrade.
     until(cluster.port(0), "ACL SETUSER u -eval", "OK");
     cluster.stop(2);
