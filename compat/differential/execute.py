@@ -54,7 +54,7 @@ class Side:
         replies = self.until_sentinel(subscriber, 5.0)
         while len(replies) < at_least:
             # A message may cross the PING's answer: it is sent by another connection's command.
-            late = subscriber.read(timeout=0.25)
+            late = subscriber.read(timeout=3.0)
             replies.append(late)
             if late in (SILENT, CLOSED):
                 break
@@ -70,12 +70,12 @@ class Side:
             if reply in (SILENT, CLOSED):
                 return replies
 
-    def fresh(self, raw):
+    def fresh(self, raw, seconds=0.6):
         connection = Connection(self.port)
         try:
             connection.send(raw)
             connection.send(encode([b"PING", SENTINEL]))
-            return b"".join(self.until_sentinel(connection, 0.6))
+            return b"".join(self.until_sentinel(connection, seconds))
         finally:
             connection.close()
 
@@ -190,7 +190,8 @@ def run_step(item, oracle, ours, queues, comparison):
     args = resolve(item["args"])
     kind = item["kind"]
     if kind == "fresh":
-        first, second = oracle.fresh(args[0]), ours.fresh(args[0])
+        first = oracle.fresh(args[0])
+        second = ours.fresh(args[0]) if first.endswith(SILENT) else ours.fresh(args[0], 5.0)
         return None if same_stream(first, second) else (first, second, "stream")
     if kind == "scan":
         first, second = oracle.scan(args), ours.scan(args)

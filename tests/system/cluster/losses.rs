@@ -120,8 +120,9 @@ fn a_machine_that_lost_everything_comes_back_by_itself() {
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.data(2)).unwrap();
     cluster.restart(2);
-    until_settled(cluster, 3);
+    // The layout also looks settled before the replacement begins, but the former n3 is unreachable then.
     cluster.until_whole();
+    until_settled(cluster, 3);
     // Two nodes have had the name n3. The backup must not query the former one.
     let backup = directory.path().join("backup").display().to_string();
     let copied = says(cluster.address(0).1, &["backup", &backup], 0);

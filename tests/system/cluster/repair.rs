@@ -291,7 +291,7 @@ fn a_large_set_is_repaired_member_by_member() {
         number(&status, "missed_keys") == 0
     });
     // Also wait for writes that were sent before the outage was detected. They are resent automatically.
-    sleep(Duration::from_secs(1));
+    assert_eq!(wire.ask("WAIT 2 25000").unwrap(), Reply::Integer(2));
     cluster.kill(0);
     cluster.kill(1);
     has_all(cluster, 2, &[]);

@@ -7,6 +7,7 @@ use super::nodes::{Cluster, Engine, field, texts};
 use super::operations::says;
 use crate::common::server::{Launch, page};
 use crate::common::wire::{Reply, Wire, encode};
+use crate::common::writers::until;
 
 const SETTINGS: [&str; 1] = ["cluster.request_timeout_ms=10000"];
 
@@ -208,7 +209,9 @@ fn a_revocation_that_cannot_be_saved_is_an_error() {
     let wire = &mut server.connect();
     ok(wire, "ACL SETUSER u on >pw");
     let obstacle = directory.path().join("cluster.bin.new");
-    std::fs::create_dir(&obstacle).unwrap();
+    until("no save is using the name", || {
+        std::fs::create_dir(&obstacle).is_ok()
+    });
     assert_error(&wire.ask("ACL SETUSER u off").unwrap(), "cannot save");
     let library = b"#!lua name=l\nredis.register_function('f', function() end)";
     assert_error(

@@ -122,8 +122,14 @@ fn each_element_to_one_client(cluster: &Cluster) {
             mine.push(element);
         }
     };
-    let produce = |n: usize| {
+    // A push waits for the locks of the pops before it, which can take over a second on a busy machine.
+    let producer = |n: usize| {
         let mut wire = cluster.wire(n);
+        assert_eq!(wire.ask("QUORUM TIMEOUT 20000").unwrap(), Reply::ok());
+        wire
+    };
+    let produce = |n: usize| {
+        let mut wire = producer(n);
         for number in 0..EACH {
             push(
                 &mut wire,
@@ -139,7 +145,7 @@ fn each_element_to_one_client(cluster: &Cluster) {
             .collect();
         let producers: Vec<_> = (0..3).map(|n| scope.spawn(move || produce(n))).collect();
         producers.into_iter().for_each(|one| one.join().unwrap());
-        let mut wire = cluster.wire(0);
+        let mut wire = producer(0);
         // BLPOP reads the second queue only when the first is empty, so the end markers come last.
         consumers.iter().for_each(|_| push(&mut wire, "q2", END));
         for one in consumers {

@@ -149,6 +149,13 @@ fn a_removed_item_stays_removed_in_python_node_and_rust() {
     for node in [second, third] {
         ask::<()>(node, &["RING", "CUT", "n1"]).unwrap();
     }
+    // Until a node notices the cut, it can forward a write across it, and the outcome is unknown.
+    for (node, reachable) in nodes.iter().zip([1_i64, 2, 2]) {
+        until(&reachable, || {
+            let status: BTreeMap<String, redis::Value> = ask(node, &["RING", "STATUS"])?;
+            Ok(redis::from_redis_value_ref(&status["reachable"])?)
+        });
+    }
     for key in KEYS {
         assert_eq!(cart(alone, key, &["remove", "milk"]), "", "{key}");
         assert_eq!(cart(third, key, &["add", "eggs"]), "eggs milk", "{key}");
