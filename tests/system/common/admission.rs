@@ -16,7 +16,8 @@ const LIGHT: usize = 1;
 const MEDIUM: usize = 2;
 /// Keeps one core busy.
 const BUSY: usize = 3;
-/// Asserts how soon a cluster reacts, so it needs most of two cores.
+/// Needs most of two cores: it asserts how soon a cluster reacts, or keeps five nodes busy. `compat/` gives each node a
+/// session, and Linux may share the CPU between sessions first, so five such nodes starve the test beside them.
 const TIMED: usize = 5;
 
 /// The first prefix that matches a test's name gives its weight. Other tests are `LIGHT`.
@@ -25,6 +26,8 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::copies::", TIMED),
     ("cluster::growth::", TIMED),
     ("cluster::scenarios::", TIMED),
+    ("cluster::tls_peers::a_cluster_under_load_", TIMED),
+    ("cluster::backups::moving_jobs_", BUSY),
     ("cluster::cold::", BUSY),
     ("cluster::commands::", BUSY),
     ("cluster::forgetting::", BUSY),
@@ -37,11 +40,15 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::waiting::", BUSY),
     ("cluster::", MEDIUM),
     ("compat::applications_", TIMED),
+    ("compat::locks_and_job_queues_", TIMED),
+    ("compat::strong_keys_", TIMED),
+    ("compat::transactions_", TIMED),
     ("compat::", BUSY),
     ("crash::", BUSY),
     ("demo::", BUSY),
     ("hostile::", MEDIUM),
     ("redis_rs::long_scripts::", BUSY),
+    ("release::upgrade::", TIMED),
     ("release::", BUSY),
 ];
 
