@@ -420,15 +420,18 @@ def main():
     chosen = arguments.parse_args()
     root = chosen.dir.resolve()
     (root / "stamps").mkdir(parents=True, exist_ok=True)
-    with open(root / "lock", "w", encoding="utf-8") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        every = parts(root)
-        unknown = set(chosen.only or []) - {part.name for part in every}
-        if unknown:
-            arguments.error(f"no such part: {' '.join(sorted(unknown))}")
-        names = chosen.only or {part.name for part in every} - ON_REQUEST
-        wanted = [part for part in every if part.name in names]
-        results = [part.ensure() for part in wanted]
+    every = parts(root)
+    unknown = set(chosen.only or []) - {part.name for part in every}
+    if unknown:
+        arguments.error(f"no such part: {' '.join(sorted(unknown))}")
+    names = chosen.only or {part.name for part in every} - ON_REQUEST
+    wanted = [part for part in every if part.name in names]
+    results = []
+    for part in wanted:
+        # A slow compilation delays only the callers that need its part.
+        with open(root / (f"{part.name}.lock" if part.name in ON_REQUEST else "lock"), "w", encoding="utf-8") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            results.append(part.ensure())
     if not all(results):
         sys.exit(1)
     say(f"ready in {root}")

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use super::admission::admit;
 
@@ -66,11 +67,16 @@ fn succeeds(command: &mut Command) -> Option<()> {
 }
 
 fn install(part: &str) -> Result<(), String> {
+    // Asking the script again would start Python twice for each test and part.
+    static INSTALLED: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let (root, python) = (Path::new(ROOT), find_program("python3")?);
     if part == "node" {
         find_program("node")?;
     }
     admit();
+    if INSTALLED.lock().unwrap().iter().any(|name| name == part) {
+        return Ok(());
+    }
     let version_check = "import sys; sys.exit(sys.version_info < (3, 11))";
     succeeds(Command::new(&python).args(["-c", version_check]))
         .ok_or("needs Python 3.11 or later as `python3`")?;
@@ -84,6 +90,7 @@ fn install(part: &str) -> Result<(), String> {
     let errors = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.success() || errors.is_empty(), "{errors}");
     if root.join("target/compat/stamps").join(part).exists() {
+        INSTALLED.lock().unwrap().push(part.to_owned());
         return Ok(());
     }
     let output = String::from_utf8_lossy(&done.stdout);
