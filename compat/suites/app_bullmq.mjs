@@ -27,6 +27,8 @@ test('every job runs exactly once, also with a delay', async () => {
   const runs = [];
   const process = async ({ data }, worker) => {
     runs.push({ worker, job: data.job });
+    // With so few jobs, the quickest workers could otherwise take them all.
+    await until(() => new Set(runs.map((run) => run.worker)).size === WORKERS, 'a job at each worker', TIMEOUT_MS / 2);
     return data.job;
   };
   await withQueue('jobs', process, async (queue, events) => {
