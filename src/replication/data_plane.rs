@@ -51,7 +51,7 @@ pub struct Plane {
     /// The partitions whose presumed seat has recently refused a forwarded write.
     pub(super) refusals: Refusals,
     pub(super) early: EarlyReplies,
-    /// Until then, a write that cannot run is rejected without retries.
+    /// Until then, a request that cannot run is rejected without retries.
     pub(super) fails_fast_until_us: u64,
     /// This node is alone, and has found no intent left from its time in a cluster.
     pub(super) is_free_of_intents: bool,

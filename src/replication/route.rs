@@ -95,7 +95,7 @@ pub struct Hook<'a> {
     repeat: Option<Repeat>,
     /// The command is a repeat that must not run, because the first run may have arrived or the peer cannot check that.
     declines_repeat: bool,
-    /// A write that cannot run now is retried.
+    /// A request that cannot run now is retried.
     may_postpone: bool,
     /// Whether the current command goes to the seat of the cluster or of the zone.
     writes: Writes,
@@ -277,6 +277,9 @@ impl<'a> Hook<'a> {
         if places.overtakes || is_behind || cannot_follow {
             return Routed::Again;
         }
+        if places.is_unreachable {
+            return self.wait_for_owner(session, places, send);
+        }
         let write = send.write;
         let is_behind_refused = write && order.has_refused(&places.partitions);
         if self.forwarded && (places.several || is_behind_refused) {
@@ -309,10 +312,7 @@ impl<'a> Hook<'a> {
             return self.refuse(places, write);
         }
         if self.plane.is_full(to) {
-            if write {
-                return self.retry_or_reject(session, places, quorum::OVERLOAD);
-            }
-            return Routed::Refused(self.overloaded());
+            return self.retry_or_reject(session, places, quorum::OVERLOAD);
         }
         self.forward(session, (to, places), send)
     }
@@ -505,14 +505,10 @@ impl Elsewhere for Hook<'_> {
             write |= command.write || command.publishes;
             // The key of RING EXPLAIN does not affect routing.
             let keys = command.keys(argv).filter(|_| !command.own_copy);
-            if let Err(error) = self.place_unit(&mut all, command.write, keys) {
-                return Routed::Refused(error);
-            }
+            self.place_unit(&mut all, command.write, keys);
         }
         let watched = session.watched.iter().map(|watched| &*watched.key);
-        if let Err(error) = self.place_unit(&mut all, false, watched) {
-            return Routed::Refused(error);
-        }
+        self.place_unit(&mut all, false, watched);
         all.several |= has_transactions && write && all.partitions.len() > 1;
         if all.several && self.forwarded {
             return self.refuse(&all, write);

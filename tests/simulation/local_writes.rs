@@ -540,7 +540,14 @@ fn a_connection_chooses_local_writes_without_a_policy() {
         }
         cluster.kill(owner);
         cluster.wait_ms(1_500).await;
+        // Only the first request waits for the owner.
+        let began = simulated_ms();
+        let first = cluster
+            .ask_all(other, &["QUORUM WRITES LOCAL", "INCR {k}:n"])
+            .await;
+        assert!(simulated_ms() - began >= 1_000, "{first:?}");
         let reply = local(&cluster, other, "QUORUM WRITES LOCAL; INCR {k}:n").await;
+        assert_eq!(first[1], reply);
         assert!(
             reply.starts_with("-CLUSTERDOWN WRITES LOCAL needs"),
             "{reply}"

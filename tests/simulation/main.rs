@@ -33,6 +33,7 @@ mod policy_runs;
 mod quorums;
 mod report;
 mod retirement;
+mod retries;
 mod scenarios;
 mod sentinel;
 mod serializability;

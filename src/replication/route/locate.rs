@@ -28,6 +28,8 @@ pub(super) struct Places {
     pub(super) partitions: SmallVec<[PartitionId; 4]>,
     /// An earlier command of the pipeline is still pending, and could see this one's effects.
     pub(super) overtakes: bool,
+    /// No node is reachable for some key, so the request waits here.
+    pub(super) is_unreachable: bool,
 }
 
 impl Plane {
@@ -129,13 +131,13 @@ impl Hook<'_> {
             check_stream_capability(&plane.node)?;
         }
         if !plane.view.has_transactions() {
-            return self.place_all(!session.watched.is_empty(), command, command.keys(argv));
+            return Ok(self.place_all(!session.watched.is_empty(), command, command.keys(argv)));
         }
         let placement = placement_of(&plane.node, (command, argv), self.was_refused);
         // A replica may hold a state that the seat never had. So a read that the seat has not confirmed runs there.
         let at_seat =
             self.compared || !session.watched.is_empty() || placement != Placement::Declared;
-        let mut places = self.place_all(at_seat, command, command.keys(argv))?;
+        let mut places = self.place_all(at_seat, command, command.keys(argv));
         let is_spread = places.partitions.len() > 1 && !is_per_key(command);
         // A local read of several partitions needs no transaction: the seats confirm every key, or the read runs again.
         // A node to which it was forwarded could not restart it.
@@ -176,7 +178,7 @@ impl Hook<'_> {
         at_seat: bool,
         command: &Command,
         keys: impl Iterator<Item = &'k [u8]>,
-    ) -> Result<Places, CommandError> {
+    ) -> Places {
         let mut places = Places::default();
         for key in keys {
             let partition = self.plane.node.keyspace.partition_of(key);
@@ -187,11 +189,12 @@ impl Hook<'_> {
             } else {
                 self.reader(partition)
             };
-            let to = to.ok_or_else(|| self.unreachable())?;
+            places.is_unreachable |= to.is_none();
+            let to = to.unwrap_or(NodeIndex::ME);
             places.overtakes |= self.overtakes(command.write, (partition, key), to);
             places.add(partition, to);
         }
-        Ok(places)
+        places
     }
 
     /// Will a command run here, if its key is in this partition?
@@ -229,14 +232,15 @@ impl Hook<'_> {
         all: &mut Places,
         write: bool,
         keys: impl Iterator<Item = &'k [u8]>,
-    ) -> Result<(), CommandError> {
+    ) {
         for key in keys {
             let partition = self.plane.node.keyspace.partition_of(key);
-            let to = self.writer(partition).ok_or_else(|| self.unreachable())?;
+            let to = self.writer(partition);
+            all.is_unreachable |= to.is_none();
+            let to = to.unwrap_or(NodeIndex::ME);
             all.overtakes |= self.overtakes(write, (partition, key), to);
             all.add(partition, to);
         }
-        Ok(())
     }
 }
 

@@ -1,36 +1,67 @@
-//! Retries a write that cannot run now, because too few nodes are reachable or one is too far behind.
+//! Retries a request that cannot run now, because too few nodes are reachable or one is too far behind.
 //!
-//! Such a state often ends within the timeout. Once a write has waited in vain, later ones fail at once, so that the
+//! Such a state often ends within the timeout. Once a request has waited in vain, later ones fail at once, so that the
 //! clients of an isolated node do not pile up.
 
-use super::Hook;
 use super::locate::Places;
 use super::quorum::OVERLOAD;
+use super::{Hook, Send};
 use crate::commands::CommandError;
 use crate::commands::elsewhere::Routed;
 use crate::replication::data_plane::Plane;
 use crate::replication::pipeline::Waits;
 use crate::session::{ReplyMode, Session};
+use crate::types::Writes;
 
-/// Writes wait again after this long without a rejection, or as soon as a node returns.
+const NO_SEAT: CommandError = CommandError::text(
+    "CLUSTERDOWN no node that keeps this key can be reached; nothing was written",
+);
+const NO_ZONE_SEAT: CommandError = CommandError::text(
+    "CLUSTERDOWN WRITES LOCAL needs a reachable owner of this key in this zone; nothing was written",
+);
+
+/// Requests wait again after this long without a rejection, or as soon as a node returns.
 const FAIL_FAST_US: u64 = 10_000_000;
 
 impl Plane {
-    /// Notes that a write has been rejected.
+    /// Notes that a request has been rejected.
     pub(in crate::replication) fn fail_fast(&mut self) {
         self.fails_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
     }
 }
 
 impl Hook<'_> {
-    /// Lets the router postpone a write instead of rejecting it. The caller must retry the postponed requests.
+    /// Lets the router postpone a request instead of rejecting it. The caller must retry the postponed requests.
     #[must_use]
     pub(crate) fn allow_postponing(mut self) -> Self {
         self.may_postpone = true;
         self
     }
 
-    /// Postpones a write that cannot run now, hands it back to its entry node, or rejects it.
+    /// Postpones or rejects a request with a key for which no node is reachable.
+    #[cold]
+    pub(super) fn wait_for_owner(
+        &mut self,
+        session: &Session,
+        places: &Places,
+        send: &Send<'_>,
+    ) -> Routed {
+        if !self.passes_fence(session, send) {
+            return Routed::Again;
+        }
+        let error = match self.writes {
+            Writes::Global => NO_SEAT,
+            Writes::Local => NO_ZONE_SEAT,
+        };
+        let routed = self.retry_or_reject(session, places, error);
+        if places.several && matches!(routed, Routed::Sent) {
+            // A transaction may use undeclared keys, so no later write may run before it.
+            self.pass.order.postpone(&[]);
+        }
+        routed
+    }
+
+    /// Postpones a request that cannot run now, hands it back to its entry node, or rejects it.
     #[cold]
     pub(super) fn retry_or_reject(
         &mut self,

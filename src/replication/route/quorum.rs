@@ -21,9 +21,6 @@ use crate::session::{Reads, Session};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Writes};
 
-const NO_SEAT: CommandError = CommandError::text(
-    "CLUSTERDOWN no node that keeps this key can be reached; nothing was written",
-);
 pub(super) const OVERLOAD: CommandError = CommandError::text(
     "TRYAGAIN a node that keeps this key is too far behind; nothing was written",
 );
@@ -55,12 +52,7 @@ pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
 }
 
 impl Hook<'_> {
-    /// Counts a command that is refused because no node for its key is reachable.
-    pub(super) fn unreachable(&self) -> CommandError {
-        self.count_unreachable();
-        NO_SEAT
-    }
-
+    /// Counts a command that is refused because too few nodes are reachable.
     pub(super) fn count_unreachable(&self) {
         let peers = &self.plane.node.stats.peers;
         peers.unreachable.fetch_add(1, Relaxed);

@@ -85,20 +85,16 @@ impl Hook<'_> {
         // This node's vote and the seat's are a majority of up to three owners.
         let route = view.route(partition);
         let at_seat = self.compared || !route.mine || route.keepers().count() > 3;
-        match self.place_all(at_seat, command, std::iter::once(key)) {
-            Ok(places) if !self.compared || places.to != Some(NodeIndex::ME) => {
-                self.reads_strong = true;
-                self.settle_route(
-                    session,
-                    &places,
-                    &Send {
-                        write: false,
-                        what: What::Command(command, argv),
-                    },
-                )
-            }
-            _ => self.route_as_transaction(std::iter::once(key), false),
+        let places = self.place_all(at_seat, command, std::iter::once(key));
+        if places.is_unreachable || self.compared && places.to == Some(NodeIndex::ME) {
+            return self.route_as_transaction(std::iter::once(key), false);
         }
+        self.reads_strong = true;
+        let send = Send {
+            write: false,
+            what: What::Command(command, argv),
+        };
+        self.settle_route(session, &places, &send)
     }
 
     /// Routes an EXEC if it names or watches a strong key.

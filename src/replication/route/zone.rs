@@ -40,9 +40,6 @@ const UNCONFINED: CommandError = CommandError::text(
 const UNTRACKED: CommandError = CommandError::text(
     "ERR with WRITES LOCAL and CLIENT TRACKING, a script can use only KEYS[...]; nothing was written",
 );
-const NO_OWNER: CommandError = CommandError::text(
-    "CLUSTERDOWN WRITES LOCAL needs a reachable owner of this key in this zone; nothing was written",
-);
 
 /// Local writes use at most one in this many bytes of a link's in-flight limit. The rest is for ordinary writes, which
 /// are refused at the limit, and for published messages.
@@ -173,10 +170,7 @@ impl Hook<'_> {
             places.partitions.extend(partition);
             return self.postpone(session, &places, SEAT_MOVING.to_owned());
         }
-        let placed = self.place_unit(&mut places, send.write, keys.iter().copied());
-        if placed.is_err() {
-            return Routed::Refused(NO_OWNER);
-        }
+        self.place_unit(&mut places, send.write, keys.iter().copied());
         if !send.write && is_planted(Wrong::LocalReadsUseAnyOwner) {
             places.to = Some(NodeIndex::ME);
         }
@@ -185,6 +179,7 @@ impl Hook<'_> {
         if is_open
             && places.to == Some(NodeIndex::ME)
             && !places.overtakes
+            && !places.is_unreachable
             && places.partitions.iter().any(is_unseated)
         {
             return self.postpone(session, &places, SEAT_MOVING.to_owned());

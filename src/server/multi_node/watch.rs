@@ -43,7 +43,7 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
             // Any read brings the copy of the zone's seat up to date.
             let read = request(&[b"TYPE".as_slice(), key]);
             sub.with([With::Database(database)]).run(read).await;
-        } else if question(sub, key)?.to == NodeIndex::ME
+        } else if question(sub, key).is_some_and(|it| it.to == NodeIndex::ME)
             && may_be_stale(&sub.worker.node, key)
             && sub.now() < deadline
         {
@@ -53,7 +53,13 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
     loop {
         let missing = keys.iter().zip(&prints).filter(|(_, it)| it.is_none());
         let questions = missing.map(|((_, key), _)| question(sub, key));
-        let questions = questions.collect::<Option<Vec<_>>>()?;
+        let Some(questions) = questions.collect::<Option<Vec<_>>>() else {
+            if sub.now() >= deadline {
+                return None;
+            }
+            sleep(RETRY).await;
+            continue;
+        };
         let replies = sub.with([With::Database(database)]).ask(&questions).await;
         let mut is_over = sub.now() >= deadline;
         let missing = prints.iter_mut().filter(|it| it.is_none());
