@@ -53,6 +53,8 @@ pub struct Plane {
     pub(super) early: EarlyReplies,
     /// Until then, a request that cannot run is rejected without retries.
     pub(super) fails_fast_until_us: u64,
+    /// The same for a read that finds too few copies. It is separate, so that a high R costs no write its retries.
+    pub(super) reads_fail_fast_until_us: u64,
     /// This node is alone, and has found no intent left from its time in a cluster.
     pub(super) is_free_of_intents: bool,
     /// Some prefix was strong when the current pipeline batch began.
@@ -82,6 +84,7 @@ impl Plane {
             refusals: Refusals::default(),
             early: EarlyReplies::default(),
             fails_fast_until_us: 0,
+            reads_fail_fast_until_us: 0,
             is_free_of_intents: false,
             has_strong: false,
         }
@@ -105,6 +108,7 @@ impl Plane {
                 }
                 if !before.is_reachable(to) {
                     self.fails_fast_until_us = 0;
+                    self.reads_fail_fast_until_us = 0;
                 }
                 // A network partition can end without a reconnect. The peer still needs the flush markers.
                 if !before.is_reachable(to) && self.is_up(to) {

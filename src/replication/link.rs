@@ -158,6 +158,8 @@ pub struct Link {
     pub(super) grew_us: Option<u64>,
     /// The peer has lost data. Other replicas are asked first until this time.
     pub(super) rebuilding_until_us: u64,
+    /// The peer has found too few copies for a read. Reads are forwarded to other owners first until this time.
+    pub(super) lacks_quorum_until_us: u64,
     /// The peer has refused a command. Until this time, writes get the full window to begin instead of the brief one.
     pub(super) refused_until_us: u64,
     /// A pending read needs the peer's promised epoch.

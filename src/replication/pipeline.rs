@@ -280,6 +280,7 @@ impl Pass {
         if self.settled.is_empty() {
             self.settled.reserve(self.items.len());
         }
+        let is_late = last;
         while let Some(item) = self.items.get_mut(self.settled.len()) {
             let last =
                 last && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
@@ -288,7 +289,7 @@ impl Pass {
                 Waits::Written { copies, wanted } => {
                     super::quorum::check::written(plane, copies, *wanted, last)
                 }
-                Waits::Read(read) => read.advance(plane, last),
+                Waits::Read(read) => read.advance(plane, last, is_late),
                 Waits::Majority(write) => write.advance(plane, last),
                 Waits::Votes(votes) => votes.advance(plane, last),
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
@@ -307,13 +308,20 @@ impl Pass {
                     write,
                     partitions,
                     tracer,
+                    is_last_try,
                     ..
                 } => {
                     let last = last && !plane.is_growing(*to);
                     let what = (*write, partitions.as_slice());
                     let asked = (*to, *number, item.asked.unit.is_some());
-                    let settled =
+                    let mut settled =
                         forwarded::sent(plane, &self.order, asked, what, (last, &mut is_lost));
+                    if !*write && settled.as_ref().is_some_and(forwarded::lacks_read_quorum) {
+                        let (read, last) = ((*to, *number), last || *is_last_try);
+                        if forwarded::reroutes_read(plane, &self.order, read, partitions, last) {
+                            settled = Some(Settled::Retry);
+                        }
+                    }
                     is_lost &= tracer.is_some();
                     let settled = settled.map(|settled| self.order.kept(what, settled));
                     settled.map(|settled| forwarded::bounded(settled, &mut self.bytes))

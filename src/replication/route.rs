@@ -231,6 +231,7 @@ impl<'a> Hook<'a> {
             to,
             number,
             write,
+            is_last_try: self.is_last_try(to),
             partitions: places.partitions.clone(),
             silent: session.reply_mode != ReplyMode::On
                 && session.reply_mode != ReplyMode::SkipNext,

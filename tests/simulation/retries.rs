@@ -68,3 +68,62 @@ fn requests_without_a_reachable_owner_wait_for_one_and_keep_their_order() {
         fails_late_once(&cluster, 3, &key, "INCR @", "-CLUSTERDOWN no node").await;
     });
 }
+
+#[test]
+fn a_read_waits_for_the_one_node_that_its_quorum_lacks() {
+    for sloppy in ["yes", "no"] {
+        script(4, move |cluster| async move {
+            let key = set_up(&cluster, sloppy).await;
+            let other = key_of(&cluster, |owners| owners[0] == 1);
+            let spread = format!("MULTI; GET @; GET {other}; EXEC");
+            let expect = async |node: u8, pipeline: &str, replies: &str| {
+                let found = send(&cluster, node, &key, &format!("QUORUM R 3; {pipeline}")).await;
+                assert_eq!(found, format!("OK; {replies}"), "{node}, {sloppy}");
+            };
+            cluster.kill(2);
+            cluster.wait_ms(2_000).await;
+            tokio::join!(
+                expect(0, "GET {@}a; INCR {@}a", "(nil); 1"),
+                expect(1, &spread, "OK; QUEUED; QUEUED; [1, (nil)]"),
+                expect(3, "GET @", "1"),
+                async {
+                    cluster.wait_ms(200).await;
+                    cluster.start(2);
+                }
+            );
+            cluster.wait_ms(2_000).await;
+            cluster.kill(2);
+            cluster.wait_ms(2_000).await;
+            for node in [1, 3] {
+                fails_late_once(&cluster, node, &key, "QUORUM R 3; GET @", "-NOQUORUM R=3").await;
+            }
+        });
+    }
+}
+
+/// Regression: the owner's `NOQUORUM R=2` reached the client, although the other two owners could answer.
+#[test]
+fn a_read_leaves_an_owner_that_reaches_no_other() {
+    script(4, |cluster| async move {
+        let key = set_up(&cluster, "yes").await;
+        let read_for = async |ms: u64| {
+            let until = simulated_ms() + ms;
+            while simulated_ms() < until {
+                assert_eq!(send(&cluster, 3, &key, "GET @").await, "1");
+                cluster.wait_ms(20).await;
+            }
+        };
+        // Node 0 loses its link to the client's node last, and regains it first.
+        let cut_owners = || (1..3).for_each(|owner| cluster.cut(0, owner));
+        cut_owners();
+        read_for(1_000).await;
+        cluster.part(&[0]);
+        read_for(2_000).await;
+        cluster.heal();
+        cut_owners();
+        read_for(2_000).await;
+        let info = cluster.ask(0, "INFO dynamo").await;
+        let (_, failures) = info.split_once("quorum_failures_r:").unwrap();
+        assert!(!failures.starts_with('0'), "node 0 has failed no read");
+    });
+}

@@ -4,7 +4,7 @@ use super::{Order, Pass, Settled, Waits};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::Plane;
 use crate::replication::link::in_flight::{Answered, Standing};
-use crate::resp::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
+use crate::resp::{ErrorCode, MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
 
@@ -53,6 +53,34 @@ pub(super) fn sent(
             plane.view.r
         ))),
     }
+}
+
+/// Whether the peer has replied that it found fewer than R copies.
+#[inline]
+pub(super) fn lacks_read_quorum(settled: &Settled) -> bool {
+    matches!(settled, Settled::Reply(reply) if ErrorCode::of_reply(reply) == Some(ErrorCode::NoReadQuorum))
+}
+
+/// Decides whether such a read is routed again, and makes reads prefer other owners. A peer that has just returned can
+/// be reachable from here before it reaches them.
+#[cold]
+pub(super) fn reroutes_read(
+    plane: &mut Plane,
+    order: &Order,
+    (to, number): (NodeIndex, u64),
+    partitions: &[PartitionId],
+    last: bool,
+) -> bool {
+    /// Several rounds of probes, in which the peer can find the other owners.
+    const AVOID_US: u64 = 1_000_000;
+    let is_rerouted = !partitions.is_empty()
+        && !order.is_overtaken(number, partitions)
+        && plane.retries_read(last);
+    if is_rerouted {
+        let now_us = plane.node.mono_us();
+        plane.link(to).lacks_quorum_until_us = now_us + AVOID_US;
+    }
+    is_rerouted
 }
 
 impl Pass {

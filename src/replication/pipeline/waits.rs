@@ -37,7 +37,7 @@ pub(crate) enum Waits {
         /// The client wants no reply (CLIENT REPLY OFF or SKIP).
         silent: bool,
     },
-    /// More reachable nodes. The write is retried, and gets this error if its time is up.
+    /// More reachable nodes. The request is retried, and gets this error if its time is up.
     TooFewNodes { error: String, silent: bool },
     /// A transaction to release a key. The command runs afterwards, and this item has no reply.
     Lock(Arc<Ticket>),
@@ -50,6 +50,8 @@ pub(crate) enum Waits {
         to: NodeIndex,
         number: u64,
         write: bool,
+        /// A read that lacks its quorum on that node is not forwarded again.
+        is_last_try: bool,
         /// Set for a write that gets a receipt.
         tracer: Option<Tracer>,
         /// The partitions of its keys. Empty if the request addresses that node, seat or not.

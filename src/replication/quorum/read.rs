@@ -125,7 +125,7 @@ pub(crate) struct Read {
     keys: SmallVec<[Key; 1]>,
     /// The greatest R of the keys.
     r: u8,
-    /// Set if fewer than R replicas of some key could be asked. It holds their number, and the read fails.
+    /// Set if fewer than R replicas of some key could be asked. It holds their number, and this attempt fails.
     short: Option<u8>,
     /// A replica had a different copy or reported a lock, so the command must run again.
     again: bool,
@@ -135,13 +135,16 @@ pub(crate) struct Read {
     is_exhausted: bool,
     /// Replicas' histories of large collections. The read waits until the local copies cover them.
     ahead: Vec<Ahead>,
+    /// The read may run again if too few replicas are reachable.
+    may_postpone: bool,
     writes: Writes,
 }
 
 impl Read {
     /// A read of ordinary or of local keys.
-    pub(in crate::replication) fn new(writes: Writes) -> Self {
+    pub(in crate::replication) fn new(writes: Writes, may_postpone: bool) -> Self {
         Self {
+            may_postpone,
             writes,
             ..Self::default()
         }
@@ -199,6 +202,11 @@ impl Read {
         self.keys.len()
     }
 
+    /// Whether too few replicas could be asked, and the read may therefore run again.
+    pub(in crate::replication) fn may_wait_for_owners(&self) -> bool {
+        self.may_postpone && self.short.is_some()
+    }
+
     /// Whether the reply is final as it is.
     pub(in crate::replication) fn is_needless(&self) -> bool {
         self.keys.is_empty() && self.short.is_none()
@@ -223,12 +231,14 @@ impl Read {
     }
 
     /// Processes the answers so far. Returns `None` if more are needed. `last` means that the time is up.
+    /// `is_late`: the timeout has passed, though overtime may still let open requests finish.
     pub(in crate::replication) fn advance(
         &mut self,
         plane: &mut Plane,
         last: bool,
+        is_late: bool,
     ) -> Option<Settled> {
-        let settled = self.outcome(plane, last)?;
+        let settled = self.outcome(plane, last, is_late)?;
         self.forget(plane);
         if plane.node.keyspace.tracking.is_on() {
             self.report_unconfirmed(plane);
@@ -252,17 +262,30 @@ impl Read {
         Settled::Error(format!("NOQUORUM R={r} not met (answered {answered})"))
     }
 
-    fn outcome(&mut self, plane: &mut Plane, last: bool) -> Option<Settled> {
+    /// The outcome if too few replicas are reachable.
+    fn retry_or_fail(&self, plane: &mut Plane, answered: u8, is_late: bool) -> Settled {
+        if self.may_postpone && plane.retries_read(is_late) {
+            Settled::Retry
+        } else {
+            self.unmet(answered)
+        }
+    }
+
+    fn outcome(&mut self, plane: &mut Plane, last: bool, is_late: bool) -> Option<Settled> {
         if let Some(answered) = self.short {
-            return Some(self.unmet(answered));
+            return Some(self.retry_or_fail(plane, answered, is_late));
         }
         let is_final = self.take_answers(plane, last);
         if self.keys.iter().any(Key::is_short) {
-            return Some(if last || is_final {
-                self.unmet(1)
-            } else {
-                Settled::Retry
-            });
+            return Some(
+                if is_final || last && self.keys.iter().any(|key| key.has_fallback) {
+                    self.retry_or_fail(plane, 1, is_late)
+                } else if last {
+                    self.unmet(1)
+                } else {
+                    Settled::Retry
+                },
+            );
         }
         if self.open().next().is_some() {
             if !self.is_exhausted && self.hedges_from_us <= plane.node.mono_us() {
@@ -293,7 +316,7 @@ impl Read {
         })
     }
 
-    /// Counts the answers that have arrived. Returns whether some key lacks an answer that no retry would bring.
+    /// Counts the answers that have arrived. Returns whether some key lacks an answer that no reachable node has.
     fn take_answers(&mut self, plane: &mut Plane, last: bool) -> bool {
         let mut is_final = false;
         for key in &mut self.keys {

@@ -74,7 +74,14 @@ impl Hook<'_> {
             return Some(NodeIndex::ME);
         }
         let live = |to: &&NodeIndex| self.plane.is_up(**to);
-        let rank = |to: &&NodeIndex| self.plane.view.node(**to).map(Known::read_rank);
+        let rank = |to: &&NodeIndex| {
+            let link = self.plane.link_of(**to);
+            let lacks_quorum = link.is_some_and(|it| it.lacks_quorum_until_us > self.plane.pass_us);
+            (
+                lacks_quorum,
+                self.plane.view.node(**to).map(Known::read_rank),
+            )
+        };
         let nearest = route.owners.iter().filter(live).min_by_key(rank);
         nearest.copied().or(route.seat)
     }

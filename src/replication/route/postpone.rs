@@ -8,6 +8,7 @@ use super::quorum::OVERLOAD;
 use super::{Hook, Send};
 use crate::commands::CommandError;
 use crate::commands::elsewhere::Routed;
+use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::Plane;
 use crate::replication::pipeline::Waits;
 use crate::session::{ReplyMode, Session};
@@ -23,10 +24,29 @@ const NO_ZONE_SEAT: CommandError = CommandError::text(
 /// Requests wait again after this long without a rejection, or as soon as a node returns.
 const FAIL_FAST_US: u64 = 10_000_000;
 
+/// A forwarded read is retried only with this much time left, apart from two round trips. The client then gets the
+/// owner's error, and not that of an unanswered request.
+const LAST_TRY_MS: u64 = 50;
+
 impl Plane {
     /// Notes that a request has been rejected.
     pub(in crate::replication) fn fail_fast(&mut self) {
         self.fails_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
+    }
+
+    /// Decides whether a read that found fewer than R copies runs again. `last` means that its time is up.
+    ///
+    /// A read waits for one node, or for a connection. In a wider outage it fails at once, so that its client can turn
+    /// to another node or a lower R.
+    #[cold]
+    pub(crate) fn retries_read(&mut self, last: bool) -> bool {
+        let nodes = self.view.nodes.iter();
+        let down = nodes.filter(|it| it.linked && !it.reachable).count();
+        let is_over = last || self.pass_us < self.reads_fail_fast_until_us;
+        if is_over && down == 1 {
+            self.reads_fail_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
+        }
+        !is_over && down <= 1
     }
 }
 
@@ -36,6 +56,14 @@ impl Hook<'_> {
     pub(crate) fn allow_postponing(mut self) -> Self {
         self.may_postpone = true;
         self
+    }
+
+    /// Whether too little time is left to forward the current read once more after this attempt.
+    #[inline]
+    pub(super) fn is_last_try(&self, to: NodeIndex) -> bool {
+        let round_trip_ms = || self.plane.view.condition(to).timing.round_trip_ms;
+        !self.may_postpone
+            || self.left_ms != u64::MAX && self.left_ms < LAST_TRY_MS + 2 * round_trip_ms()
     }
 
     /// Postpones or rejects a request with a key for which no node is reachable.

@@ -188,7 +188,8 @@ impl Hook<'_> {
             return;
         }
         let view = std::sync::Arc::clone(&self.plane.view);
-        let mut waits = Read::new(self.writes);
+        // A forwarded read does not wait here, because it would delay the other commands of its batch.
+        let mut waits = Read::new(self.writes, self.may_postpone && !self.forwarded);
         // The seat of a zone has all that the zone knows, so its copy always counts.
         let is_local = self.writes == Writes::Local;
         let is_whole = !self.plane.node.wholeness.is_partial();
@@ -227,7 +228,7 @@ impl Hook<'_> {
                 (r, is_available),
                 is_local || !unheard,
             );
-            if waits.asked_keys() > before {
+            if waits.asked_keys() > before || waits.may_wait_for_owners() {
                 self.pass.order.reads(place.token);
             }
         }

@@ -116,6 +116,7 @@ impl Plane {
             to,
             number,
             write: false,
+            is_last_try: true,
             partitions: SmallVec::new(),
             silent: false,
             tracer: None,

@@ -547,6 +547,7 @@ fn log_failure_errors_keep_their_order_among_pending_replies() {
         to: index(0, 1),
         number,
         write: false,
+        is_last_try: true,
         partitions: smallvec::SmallVec::new(),
         tracer: None,
         silent: false,

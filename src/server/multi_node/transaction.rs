@@ -157,6 +157,7 @@ pub(super) async fn run_job(
     // refusal to end, so this job does not wait again.
     let has_waited = job.is_divisible && job.commands.len() == 1;
     let retry_until = sub.deadline();
+    let retries_read = |last| worker.plane.borrow_mut().retries_read(last);
     let mut quorum = sub.session.quorum;
     loop {
         let finish;
@@ -173,6 +174,14 @@ pub(super) async fn run_job(
             }
             Finish::Failed(error)
                 if is_transient_refusal(&error) && !has_waited && sub.now() < retry_until =>
+            {
+                sleep(REFUSAL_PAUSE).await;
+                continue;
+            }
+            Finish::Failed(error)
+                if ErrorCode::of(&error) == ErrorCode::NoReadQuorum
+                    && !has_waited
+                    && retries_read(sub.now() >= retry_until) =>
             {
                 sleep(REFUSAL_PAUSE).await;
                 continue;
