@@ -280,7 +280,7 @@ async fn pop(run: &Run, client: u64) {
 
 #[test]
 fn blocking_pops_deliver_each_job_once() {
-    check(&[Outage::Kill, Outage::Pause], pops);
+    check(&[Outage::Kill, Outage::Pause, Outage::Cut], pops);
 }
 
 /// Starts the outage in each millisecond of a pop of a list's last element. A newer element then covers that one, so
@@ -396,7 +396,7 @@ async fn move_job(run: &Run, client: u64) {
 
 #[test]
 fn scripts_that_move_jobs_double_none() {
-    check(&[Outage::Cut], moves);
+    check(&[Outage::Kill, Outage::Pause, Outage::Cut], moves);
 }
 
 /// Starts the outage in each millisecond of a move's commit. A client takes the job before the node returns.

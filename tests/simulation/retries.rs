@@ -1,7 +1,7 @@
 //! The client's node retries a request that has written nothing, until its timeout.
 
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cluster, script};
+use dynamo::sim::{Cluster, Pace, deployment, load, script};
 
 use super::scenarios::key_of;
 
@@ -125,5 +125,33 @@ fn a_read_leaves_an_owner_that_reaches_no_other() {
         let info = cluster.ask(0, "INFO dynamo").await;
         let (_, failures) = info.split_once("quorum_failures_r:").unwrap();
         assert!(!failures.starts_with('0'), "node 0 has failed no read");
+    });
+}
+
+/// The row `flap` of `benches/faults.py`, with default settings.
+#[test]
+fn a_flapping_node_fails_nothing_but_writes_in_flight_to_it() {
+    deployment(5, 1, |cluster| async move {
+        cluster.wait_ms(3_000).await;
+        let flap = async {
+            for (down_ms, up_ms) in [
+                (460, 1_320),
+                (1_220, 610),
+                (890, 840),
+                (1_080, 1_250),
+                (410, 330),
+            ] {
+                cluster.part(&[0]);
+                cluster.wait_ms(down_ms).await;
+                cluster.heal();
+                cluster.wait_ms(up_ms).await;
+            }
+        };
+        let (seen, ()) = tokio::join!(load(&[1, 2, 3, 4], Pace::Every(20), 9_000), flap);
+        let report = seen.to_string();
+        println!("{report}");
+        let mut errors = report.lines().filter(|line| line.contains(" x "));
+        assert!(errors.all(|it| it.contains("NOQUORUM W=2 not met (acked 0)")));
+        assert_eq!(seen.reads().failures(), 0);
     });
 }
