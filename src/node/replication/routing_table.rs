@@ -261,6 +261,11 @@ impl View {
         self.unseated && matches!(self.seats.standing(partition), Standing::Unseated { .. })
     }
 
+    /// N − W + 1: a read of this many owners sees every write that W owners have acknowledged.
+    pub(crate) fn overlapping_reads(&self) -> u8 {
+        self.widest.saturating_sub(self.w) + 1
+    }
+
     /// Whether commands over several partitions run as transactions. A single node needs none.
     #[inline]
     pub(crate) fn has_transactions(&self) -> bool {

@@ -158,9 +158,7 @@ impl Hook<'_> {
             let (reads, needs_owner) = match view.seats.standing(place.partition) {
                 Standing::Unseated { reads } => (reads, self.needs_owner(keys, (place, key))),
                 Standing::Elsewhere { .. } => (1, self.needs_owner(keys, (place, key))),
-                Standing::Seated { .. } if doubts => {
-                    (view.widest.saturating_sub(view.w) + 1, false)
-                }
+                Standing::Seated { .. } if doubts => (view.overlapping_reads(), false),
                 Standing::Seated { .. } => continue,
             };
             let promised = view.seats.promised(place.partition);
@@ -192,8 +190,7 @@ impl Hook<'_> {
     /// Starts reading a key from the other owners, to get its acknowledged writes.
     pub(crate) fn read_for_watch(&mut self, keys: &mut Locked<'_>, key: &[u8]) {
         let place = self.plane.node.keyspace.place(key);
-        let view = &self.plane.view;
-        let reads = view.widest.saturating_sub(view.w) + 1;
+        let reads = self.plane.view.overlapping_reads();
         self.consult(keys, (place, key), reads, None);
     }
 
