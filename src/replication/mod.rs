@@ -49,6 +49,7 @@ pub use codec::forwarded::{Ask, NOT_SEAT_REPLY, TOO_LATE, put_answers, put_farew
 pub use data_plane::Plane;
 pub use link::{Fate, Link};
 pub(crate) use pipeline::lost::{Finding, LostWrite};
+pub(crate) use pipeline::overtime::GRACE_FROM_MS;
 pub use pipeline::{Anew, Asked, Pass, Span};
 pub use quorum::hedge::travel_ms;
 pub use quorum::read_before_write::Consulted;

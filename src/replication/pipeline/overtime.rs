@@ -13,8 +13,10 @@ use crate::replication::data_plane::Plane;
 /// The longest wait beyond the timeout.
 pub(in crate::replication) const OVERTIME_MAX: Duration = Duration::from_secs(30);
 
-/// A shorter timeout is final, because the failure detector may not have judged the peer by then.
-const TIMEOUT_MIN_MS: u64 = 1_000;
+/// The shortest timeout that can be extended.
+///
+/// A shorter one is final, because the failure detector may not have judged the peer by then.
+pub(crate) const GRACE_FROM_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Overtime {
@@ -34,10 +36,10 @@ impl Pass {
     }
 
     /// The extra time for finding and repeating lost writes. There is none if overtime is not allowed, or if the
-    /// timeout is below `TIMEOUT_MIN_MS`.
+    /// timeout is below `GRACE_FROM_MS`.
     pub(crate) fn recovery_time(&self, plane: &Plane) -> Option<Duration> {
         let timeout_ms = plane.view.request_timeout_ms;
-        (self.overtime.is_allowed && timeout_ms >= TIMEOUT_MIN_MS)
+        (self.overtime.is_allowed && timeout_ms >= GRACE_FROM_MS)
             .then(|| Duration::from_millis(timeout_ms))
     }
 
@@ -56,7 +58,7 @@ impl Pass {
     ) -> bool {
         let (overtime, timeout_ms) = (&mut self.overtime, plane.view.request_timeout_ms);
         overtime.is_running =
-            overtime.is_allowed && timeout_ms >= TIMEOUT_MIN_MS && now < deadline + OVERTIME_MAX;
+            overtime.is_allowed && timeout_ms >= GRACE_FROM_MS && now < deadline + OVERTIME_MAX;
         if !overtime.is_running {
             return true;
         }

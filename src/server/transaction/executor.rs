@@ -17,6 +17,7 @@ use crate::node::transaction::{age, lock_id, new_owner};
 use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, STRONG_KEY, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
+use crate::replication::GRACE_FROM_MS;
 use crate::resp::ErrorCode;
 use crate::server::retry::RETRY;
 use crate::session::{Quorum, Reads};
@@ -35,11 +36,8 @@ const LEASE_MAX_MS: u64 = 15_000;
 const BATCH_WAIT_MS: u64 = 100;
 
 /// A job that meets a failover gets this much more time. It may have to wait for the failure detector, for the new
-/// seat's claim and for the recovery of an intent, one after the other.
+/// seat's claim and for the recovery of an intent, one after the other. A timeout that the client has set is final.
 const FAILOVER_GRACE: Duration = Duration::from_secs(2);
-
-/// The shortest request timeout that gets `FAILOVER_GRACE`. A timeout that the client has set never gets it.
-const GRACE_FROM_MS: u64 = 1_000;
 
 /// The pause between attempts doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
