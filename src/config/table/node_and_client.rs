@@ -63,11 +63,11 @@ pub(super) const ROWS: &[Setting] = &[
     Setting {
         name: "node.capacity",
         default: "1.0",
-        allowed: "a number from 0.01 to 1000",
+        allowed: "a number from 0.001 to 1000",
         doc: "The node's share of the data, relative to other nodes. Applies when it joins; change it later with RING \
               STAGE WEIGHT.",
         get: |c| c.node.capacity.to_string(),
-        put: |c, text| number(text, 0.01..=1000.0).map(|n| c.node.capacity = n),
+        put: |c, text| number(text, 0.001..=1000.0).map(|n| c.node.capacity = n),
         ..PLAIN
     },
     Setting {
