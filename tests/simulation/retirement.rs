@@ -32,6 +32,12 @@ async fn crash(cluster: &Cluster, node: u8, times: std::ops::Range<usize>, up_ms
     }
 }
 
+fn largest_copy(cluster: &Cluster, key: &str) -> usize {
+    (0..3)
+        .map(|node| cluster.record_bytes(node, key))
+        .fold(0, usize::max)
+}
+
 fn tombstones(cluster: &Cluster, count: usize) -> usize {
     let copies = (0..count).flat_map(|n| (0..3).map(move |node| (node, format!("{{k}}{n}"))));
     copies
@@ -39,14 +45,16 @@ fn tombstones(cluster: &Cluster, count: usize) -> usize {
         .count()
 }
 
-/// The bytes of the counter, and of the traffic while a node catches up on 300 keys and while all are idle.
-async fn residue(cluster: &Cluster, crashes: usize) -> [u64; 3] {
+/// The bytes of each counter, and of the traffic while a node catches up on 300 keys and while all are idle.
+async fn residue(cluster: &Cluster, crashes: usize) -> [u64; 5] {
     let owners = cluster.owners("k");
     cluster.wait_ms(RETIRED_MS + 20_000).await;
     assert_eq!(tombstones(cluster, crashes), 0);
     increment(cluster, owners[0]).await;
     increment(cluster, owners[0]).await;
-    let counter = cluster.record_bytes(owners[0], "{k}n") as u64;
+    cluster.wait_ms(100).await;
+    let [string, hash, sorted_set] =
+        ["{k}n", "{k}h", "{k}z"].map(|key| largest_copy(cluster, key) as u64);
     cluster.kill(owners[2]);
     cluster.wait_ms(NOTICED_MS).await;
     each(cluster, owners[0], 300, "SET missed# v").await;
@@ -57,7 +65,9 @@ async fn residue(cluster: &Cluster, crashes: usize) -> [u64; 3] {
     let repaired = cluster.traffic_bytes();
     cluster.wait_ms(10_000).await;
     [
-        counter,
+        string,
+        hash,
+        sorted_set,
         repaired - start,
         cluster.traffic_bytes() - repaired,
     ]
@@ -71,16 +81,22 @@ fn after_many_restarts_counters_and_traffic_are_within_twice_their_size_after_10
         cluster.wait_ms(NOTICED_MS).await;
         let seat = cluster.owners("k")[0];
         each(&cluster, seat, 300, "SET missed# v").await;
+        let added = ["HINCRBY {k}h gone 5", "ZINCRBY {k}z 5 gone"];
+        assert_eq!(cluster.ask_all(seat, &added).await, ["5", "5"]);
         crash(&cluster, seat, 0..10, 1_500).await;
+        let other = cluster.owners("k")[1];
+        cluster.back_up(other);
+        let removed = ["HDEL {k}h gone", "ZREM {k}z gone"];
+        assert_eq!(cluster.ask_all(seat, &removed).await, ["1", "1"]);
         let early = residue(&cluster, 10).await;
         crash(&cluster, seat, 10..restarts, 1_500).await;
         let before = (
-            cluster.record_bytes(seat, "{k}n"),
+            ["{k}n", "{k}h", "{k}z"].map(|key| largest_copy(&cluster, key)),
             tombstones(&cluster, restarts),
         );
         let late = residue(&cluster, restarts).await;
         println!(
-            "counter, repair and idle bytes: {early:?} after 10, {late:?} at last, unretired {before:?}"
+            "string, hash, zset, repair and idle bytes: {early:?} after 10, {late:?} at last, unretired {before:?}"
         );
         assert!(
             before.1 > restarts,
@@ -95,6 +111,20 @@ fn after_many_restarts_counters_and_traffic_are_within_twice_their_size_after_10
             assert_eq!(
                 cluster.ask_all(node, &READS).await,
                 vec![(restarts + 4).to_string(); 3]
+            );
+        }
+        // The old disk has the removed elements and the folded runs, which the trimmed clocks no longer cover.
+        cluster.put_back(other);
+        cluster.start(other);
+        cluster.wait_ms(500).await;
+        increment(&cluster, seat).await;
+        cluster.wait_ms(20_000).await;
+        let sum = (restarts + 5).to_string();
+        let reads = ["READONLY", READS[1], READS[2], "HLEN {k}h", "ZCARD {k}z"];
+        for node in 0..3 {
+            assert_eq!(
+                cluster.ask_all(node, &reads).await,
+                ["OK", sum.as_str(), sum.as_str(), "1", "1"]
             );
         }
     });

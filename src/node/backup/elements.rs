@@ -93,6 +93,7 @@ impl Elements {
             }
         }
         let history = if is_last {
+            self.history.untrim(floor);
             std::mem::take(&mut self.history)
         } else {
             History::default()
@@ -142,5 +143,32 @@ impl Elements {
             }));
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{ActorIndex, Hlc};
+
+    /// Otherwise an older backup that is restored beside it would bring removed elements back.
+    #[test]
+    fn a_backup_has_the_history_that_trimming_has_dropped() {
+        let floor: Floor = (0..100).map(|actor| (ActorIndex(actor), Hlc(9))).collect();
+        for (writers, saved) in [(3, 3), (50, 100)] {
+            let clock: History = (0..writers)
+                .map(|actor| (ActorIndex(actor), Interval::up_to(Hlc(9))))
+                .collect();
+            let mut collection = Collection::new(clock, 1, [1; 16]);
+            collection.trim_clock(&[&floor]);
+            let tree: Pairs = Box::new(std::iter::empty());
+            let read = Elements::in_memory(collection).read(
+                &mut tree.peekable(),
+                &floor,
+                Floor::NONE,
+                usize::MAX,
+            );
+            assert_eq!(read.unwrap().0.history().len(), saved);
+        }
     }
 }

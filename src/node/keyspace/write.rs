@@ -333,7 +333,8 @@ impl Locked<'_> {
         record: &Record,
         hlc: Hlc,
     ) {
-        self.put(place, key, record, hlc, true);
+        let untrimmed = self.untrimmed(place, key, record);
+        self.put(place, key, untrimmed.as_ref().unwrap_or(record), hlc, true);
     }
 
     /// Stores a record, local or received.

@@ -17,6 +17,9 @@ use crate::record::{self, Cell, Collection, Kind, Record};
 use crate::types::{Actor, ActorIndex, Database, Hlc};
 use crate::version::{Dot, Floor, History};
 
+/// A longer floor could make a context too long for a client to send back.
+const CONTEXT_ACTORS_MAX: usize = 2_000;
+
 impl Partition {
     /// A key's history joined with the floor, and the timestamp of its oldest version. `None` if the key is cold.
     fn heard(
@@ -117,7 +120,10 @@ impl Locked<'_> {
             let context = record.context(&floor);
             return Ok((record, context));
         };
-        let context = collection.context(&floor);
+        let mut context = collection.context(&floor);
+        if floor.len() <= CONTEXT_ACTORS_MAX {
+            context.untrim(&floor);
+        }
         let string = collection.single().iter();
         let string = string.filter(|cell| cell.kind == Kind::String).cloned();
         let record = Record::from_parts(collection.clock().clone(), string.collect());

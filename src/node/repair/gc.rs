@@ -94,12 +94,17 @@ impl Floors {
         self.flushed.store(Some(Arc::new(floors)));
     }
 
+    /// The floors with which a start would begin its replay. `None`: there is no LSM tree.
+    pub(in crate::node) fn flushed(&self) -> Option<Arc<gc::Floors>> {
+        self.flushed.load_full()
+    }
+
     /// The floors that must also cover a tombstone before it is dropped, if any.
     ///
     /// A write can reach the commit log after the delete that superseded it, in a later segment. While a start would
     /// replay that segment, only the tombstone keeps the write dead. In a cluster, the other owners' floors do.
     pub(in crate::node) fn replay_bound(&self) -> Option<Arc<gc::Floors>> {
-        self.flushed.load_full().filter(|_| self.is_alone())
+        self.flushed().filter(|_| self.is_alone())
     }
 
     /// How often a partition has lost its floor. A caller reads this before it learns floors, and passes it to

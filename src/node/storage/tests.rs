@@ -23,6 +23,7 @@ mod rebuild_tree;
 mod released;
 mod salvage;
 mod sweep;
+mod trimmed;
 mod unreadable;
 
 use std::path::Path;

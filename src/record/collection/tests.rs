@@ -5,6 +5,7 @@ mod excerpts;
 mod field_expiry;
 mod incremental_delete;
 mod packed;
+mod trimming;
 
 use std::collections::BTreeSet;
 

@@ -4,9 +4,11 @@
 //! - `views`: typed views for commands.
 //! - `write`, `finish`: the write path.
 //! - `incremental_delete`: deletes in chunks.
+//! - `trim`: keeps clocks short.
 
 mod finish;
 pub(super) mod incremental_delete;
 pub(crate) mod slab;
+mod trim;
 pub mod views;
 pub(crate) mod write;

@@ -302,7 +302,7 @@ impl Change<'_, '_> {
             let mint = self.mint();
             self.parts().0.cover(mint);
         }
-        let Some(collection) = self.collection.take() else {
+        let Some(mut collection) = self.collection.take() else {
             return;
         };
         if !self.touched {
@@ -317,6 +317,8 @@ impl Change<'_, '_> {
         } else {
             self.delta(&collection)
         };
+        self.locked
+            .trim_clock(self.place.partition, &mut collection);
         let settled = Settled {
             place: self.place,
             database: self.locked.database,

@@ -112,6 +112,7 @@ impl Locked<'_> {
             encoded.reserve(512);
             puts.encode(&collection, &mut encoded);
         }
+        self.trim_clock(place.partition, &mut collection);
         let (at, shape) = ((place, key, number), Shape::Delta(&encoded));
         self.settle(at, collection, (puts.history.last(), mine), shape);
         self.detect_rollback(place, ours, puts.history.top(me));
@@ -233,6 +234,7 @@ impl Locked<'_> {
         if is_beside {
             self.stage.own(EntryKind::BESIDE, &[]);
         }
+        self.trim_clock(place.partition, &mut collection);
         self.settle((place, key, number), collection, (last, mine), shape);
         self.detect_rollback(place, tops.0, tops.1);
         Ok(Absorbed::Changed { hidden: false })

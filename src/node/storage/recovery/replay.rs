@@ -28,6 +28,7 @@ use crate::node::storage::metadata::merkle_snapshot::Hashed;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::node::storage::{DurableConfig, OpenError};
+use crate::protocol::gc::Floors;
 use crate::record::collection::Arrival;
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Collection, Patch, Peek};
@@ -55,6 +56,8 @@ pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) handoff: Restored,
     /// The floors of the previous incarnation.
     pub(in crate::node::storage) known: LoggedFloors,
+    /// The floors that were flushed with the tree. They cover what trimming has dropped from its collections' clocks.
+    pub(super) tree_floors: Floors,
     /// The Merkle trees at the end of the log.
     pub(super) hashed: Hashed,
     pub(in crate::node::storage) spaces: BTreeMap<PartitionId, BTreeMap<Database, Space>>,
@@ -101,6 +104,7 @@ impl Replay {
             alone: config.alone,
             handoff: Restored::default(),
             known: LoggedFloors::default(),
+            tree_floors: Floors::new(),
             hashed: Hashed::default(),
             spaces: BTreeMap::new(),
             given_up: BTreeSet::new(),
@@ -195,10 +199,14 @@ impl Replay {
                 self.spaces.remove(&partition);
                 self.counts.clear_partition(partition);
                 self.known.give_up(partition);
+                self.tree_floors.remove(&partition);
                 self.given_up.insert(partition);
             }
             EntryKind::FLOORS => {
                 self.known.entry(bytes)?;
+                if self.known.floors().is_empty() {
+                    self.tree_floors.clear();
+                }
                 self.settle();
             }
             EntryKind::HASHES => self.hashed.entry(bytes),
@@ -332,7 +340,9 @@ impl Replay {
         if !collection.is_above(marker) {
             collection.strip(marker, &self.actors);
         }
-        collection.merge(settled, arrival, theirs, &self.actors);
+        let floor = self.tree_floors.get(&place.0);
+        let floor = floor.filter(|_| collection.clock().may_be_trimmed());
+        collection.merge(floor.unwrap_or(settled), arrival, theirs, &self.actors);
         let space = space_of(&mut self.spaces, place);
         space.stale |= replaced;
         put_back(

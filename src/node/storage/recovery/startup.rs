@@ -184,6 +184,9 @@ pub fn open(
     replay.ceiling(stored.ceiling);
     replay.last = stored.last;
     replay.cells = stored.cells;
+    if config.whole && !config.alone {
+        replay.tree_floors.clone_from(stored.known.floors());
+    }
     replay.known = stored.known;
     replay.settle();
     for (kind, bytes) in &stored.handoff {

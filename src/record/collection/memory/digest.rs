@@ -90,6 +90,22 @@ impl Digest {
         live.any(|sum| sum.actor == actor)
     }
 
+    /// The actors that have a live dot.
+    pub(in crate::record::collection) fn live_actors(
+        &self,
+    ) -> impl Iterator<Item = ActorIndex> + '_ {
+        self.sums
+            .iter()
+            .filter(|sum| sum.times != 0)
+            .map(|sum| sum.actor)
+    }
+
+    /// Drops the bounds of the actors that have neither a live dot nor an interval in `clock`.
+    pub(in crate::record::collection) fn forget_actors_outside(&mut self, clock: &History) {
+        self.sums
+            .retain(|sum| sum.times != 0 || clock.top(sum.actor).is_some());
+    }
+
     /// Adds `floor` to `history`, up to each actor's upper bound.
     pub(in crate::record::collection) fn add_floor_to(&self, floor: &Floor, history: &mut History) {
         for sum in &self.sums {

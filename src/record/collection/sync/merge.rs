@@ -118,6 +118,10 @@ impl Collection {
                 self.set_cell(kind, &name, merged, actors);
             }
         }
+        // History that trimming has dropped is not new.
+        if !changed && clock.may_be_trimmed() && clock.includes_above(&history, floor) {
+            return false;
+        }
         changed |= !clock.includes(&history);
         self.clock.join(&history);
         for (dot, interval) in implied {

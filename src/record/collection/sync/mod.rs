@@ -3,3 +3,4 @@
 pub(super) mod merge;
 pub(super) mod puts;
 pub(super) mod range;
+mod trim;
