@@ -2,8 +2,6 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 
@@ -12,25 +10,11 @@ use super::signals::{self, Signals};
 use crate::commands::acl;
 use crate::config::load::load_and_convert;
 use crate::config::{Config, Engine, Loaded, settings};
-use crate::env::clock::sleep;
 use crate::env::{Clock, descriptors, files, log, task};
 use crate::http::{Connecting, Opening};
-use crate::node::control::admin_queue::Request;
+use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, View};
-use crate::node::{Durable, Node};
-use crate::server::{Bound, Server, enter_or_rejoin, take_part};
-
-/// Timeout for the seat handover at shutdown, which normally takes only a moment.
-const HANDOVER: Duration = Duration::from_secs(5);
-
-/// How long a stopping node keeps reading, so that it runs requests that have already arrived.
-const GRACE: Duration = Duration::from_millis(100);
-
-/// Timeout for notifying peers of the shutdown.
-const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Timeout for connections to finish their current requests.
-const FINISH: Duration = Duration::from_secs(10);
+use crate::server::{Bound, Server, enter_or_rejoin, shutdown, take_part};
 
 /// Merges the flags before and after the subcommand, as in `dynamo --port 1 server --set a=b`.
 pub(super) fn merged(before: ServerArgs, after: ServerArgs) -> ServerArgs {
@@ -185,7 +169,8 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
             () = signals.stop() => {}
             failed = server.accept() => failed.context("cannot accept connections")?,
         }
-        stop(&node, &mut signals).await
+        crate::env::service::stopping();
+        shutdown::stop(&node, signals.next()).await.map_err(anyhow::Error::msg)
     })
 }
 
@@ -276,120 +261,6 @@ fn ring(config: &Config, view: &View) -> String {
         many => format!("{many} members"),
     };
     format!("{partitions} partitions, {members}, n={n} r={r} w={w}{capped}")
-}
-
-/// Whether this node holds a seat that another owner could take.
-fn can_hand_over_seats(view: &View) -> bool {
-    let takes = |owner: &NodeIndex| {
-        let known = view.node(*owner).filter(|_| *owner != NodeIndex::ME);
-        known.is_some_and(|known| known.reachable && !known.drained)
-    };
-    let mut routes = view.routes.iter().chain(view.zone_routes());
-    routes.any(|route| route.seat == Some(NodeIndex::ME) && route.owners.iter().any(takes))
-}
-
-/// Hands this node's seats to other owners, so that it coordinates no write when it exits.
-async fn hand_over_seats(node: &Node) {
-    if !can_hand_over_seats(&node.view.load()) {
-        return;
-    }
-    if let Err(error) = node.desk.ask(Request::Stop).await {
-        tracing::warn!(error, "failed to hand over seats before shutdown");
-        return;
-    }
-    let begun = node.clock.now();
-    while can_hand_over_seats(&node.view.load()) {
-        if begun.elapsed() > HANDOVER {
-            tracing::warn!("no other node took over this node's seats before shutdown");
-            return;
-        }
-        sleep(Duration::from_millis(5)).await;
-    }
-}
-
-/// Flushes the writes that are only in the commit log to the LSM tree.
-async fn flush_to_tree(
-    node: &Node,
-    durable: &Durable,
-    signals: &mut Signals,
-) -> anyhow::Result<()> {
-    let begun = node.clock.now();
-    // Record for the next start that the log holds all writes of this incarnation.
-    let moment = node.keyspace.moment();
-    while !moment.is_logged() && begun.elapsed() < FINISH {
-        sleep(Duration::from_millis(1)).await;
-    }
-    if let Err(error) = durable.log_own(&moment) {
-        tracing::warn!(%error, "failed to write the commit log before shutdown");
-    }
-    if !durable.fsynced(Some(FINISH)).await {
-        tracing::warn!("failed to fsync the commit log before shutdown");
-    }
-    tokio::select! {
-        drained = durable.drain() => match drained {
-            Err(error) if durable.failure().is_none() => {
-                tracing::warn!(error, "final flush failed; the next start will replay the commit log");
-            }
-            drained => drained.map_err(anyhow::Error::msg)?,
-        },
-        name = signals.next() => tracing::info!(
-            "second {name}: skipping the final flush; the next start will replay the commit log"
-        ),
-    }
-    Ok(())
-}
-
-/// Saves the Merkle trees, so that the next start need not rebuild them.
-fn save_merkle_trees(node: &Node, durable: &Durable) {
-    if durable.failure().is_some() {
-        return;
-    }
-    match durable.log_hashes(node.config.load().client.databases) {
-        Ok(partitions) => tracing::debug!(partitions, "saved Merkle trees"),
-        Err(error) => {
-            tracing::warn!(%error, "failed to save Merkle trees; the next start will rebuild them");
-        }
-    }
-}
-
-/// Shuts down a node that no longer accepts clients: hands over seats, lets connections finish, and flushes to the LSM
-/// tree. A second signal leaves the flush to the next start.
-async fn stop(node: &Arc<Node>, signals: &mut Signals) -> anyhow::Result<()> {
-    node.draining.store(true, Ordering::Relaxed);
-    crate::env::service::stopping();
-    hand_over_seats(node).await;
-    node.closing.store(true, Ordering::Relaxed);
-    sleep(GRACE).await;
-    for client in node.clients.all() {
-        client.kill();
-    }
-    let begun = node.clock.now();
-    // Peers may have forwarded commands before they learned of the new seats.
-    let serves = || node.stats.peers.serving.load(Ordering::Relaxed) > 0;
-    while (!node.clients.is_empty() || serves()) && begun.elapsed() < FINISH {
-        sleep(Duration::from_millis(5)).await;
-    }
-    if !node.clients.is_empty() {
-        let clients = node.clients.len();
-        tracing::warn!(clients, "closing connections that did not finish in time");
-    }
-    if let Some(durable) = &node.durable
-        && durable.failure().is_none()
-    {
-        flush_to_tree(node, durable, signals).await?;
-    }
-    // Until peers learn of the new seats, reject their requests explicitly so that none is lost.
-    node.parting.send_replace(true);
-    tokio::select! {
-        () = node.parting.closed() => {}
-        () = sleep(NOTIFY_TIMEOUT) => tracing::warn!("not all nodes were notified of the shutdown"),
-    }
-    if let Some(durable) = &node.durable {
-        durable.stop();
-        save_merkle_trees(node, durable);
-    }
-    tracing::info!("stopped");
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The network server: client connections and the socket loops of peer links.
 //!
 //! - `startup`, `listener`, `simulated`: start a node and accept clients.
+//! - `shutdown`: stops it gracefully.
 //! - `connection`, `socket`, `pipeline`: a client connection, its I/O and its requests.
 //! - `multi_node`, `subrequests`: commands that are made of other requests.
 //! - `transaction`: transactions across partitions.
@@ -27,6 +28,7 @@ mod multi_node;
 mod peers;
 mod pipeline;
 mod retry;
+pub(crate) mod shutdown;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod snapshot;
