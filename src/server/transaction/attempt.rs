@@ -286,8 +286,10 @@ impl Attempt {
         }
         let answers = send(&self.worker, self.terms, steps).await;
         let failed = answers.iter().filter(|(_, answer)| !answer.is_success());
-        self.failed_partitions
-            .extend(failed.map(|(partition, _)| *partition));
+        for (partition, answer) in failed {
+            tracing::debug!(partition = partition.0, ?answer, terms = ?self.terms, "a transaction step failed");
+            self.failed_partitions.insert(*partition);
+        }
         answers
     }
 
