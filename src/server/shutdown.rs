@@ -43,7 +43,7 @@ async fn hand_over_seats(node: &Node) {
     }
     let begun = node.clock.now();
     while can_hand_over_seats(&node.view.load()) {
-        if begun.elapsed() > HANDOVER {
+        if node.clock.now() - begun > HANDOVER {
             tracing::warn!("no other node took over this node's seats before shutdown");
             return;
         }
@@ -60,7 +60,7 @@ async fn flush_to_tree(
     let begun = node.clock.now();
     // Record for the next start that the log holds all writes of this incarnation.
     let moment = node.keyspace.moment();
-    while !moment.is_logged() && begun.elapsed() < FINISH {
+    while !moment.is_logged() && node.clock.now() - begun < FINISH {
         sleep(Duration::from_millis(1)).await;
     }
     if let Err(error) = durable.log_own(&moment) {
@@ -113,7 +113,7 @@ pub(crate) async fn stop(
     let begun = node.clock.now();
     // Peers may have forwarded commands before they learned of the new seats.
     let serves = || node.stats.peers.serving.load(Ordering::Relaxed) > 0;
-    while (!node.clients.is_empty() || serves()) && begun.elapsed() < FINISH {
+    while (!node.clients.is_empty() || serves()) && node.clock.now() - begun < FINISH {
         sleep(Duration::from_millis(5)).await;
     }
     if !node.clients.is_empty() {

@@ -1,7 +1,7 @@
 //! Starts a node in the simulator.
 //!
-//! The node uses the server's real drivers. It has one worker, which runs on the simulator's thread and uses the
-//! simulated network.
+//! The node uses the server's real drivers. They run on the simulator's thread and use the simulated network. There is
+//! one worker unless `node.workers` asks for more.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -21,11 +21,13 @@ use crate::env::net::simulated::{NOWHERE, listen};
 use crate::env::net::{Listener, Stream};
 use crate::env::{Clock, task};
 use crate::membership::Refusal;
+use crate::node::sim_hooks::threads;
 use crate::node::storage::{OpenError, Storage};
 use crate::node::{Node, Part};
 use crate::repair::Repair;
 use crate::session::ClientHandle;
 use crate::worker::Worker;
+use crate::worker::inbox::WorkerMessage;
 use crate::worker::pool::{WorkerPool, Workers};
 
 /// The capacity of the worker's inbox, more than a small cluster needs.
@@ -73,15 +75,29 @@ where
     let node = Node::open_on(&entered.identity, config, clock, whole, storage)
         .map_err(|error| error.to_string())?;
     let (arrivals, mut arriving) = mpsc::channel(ARRIVALS);
-    let spread = WorkerPool::over(std::slice::from_ref(&arrivals), true);
-    let worker = begin(Arc::clone(&node), 0, Arc::new(spread));
+    let others = (1..node.config.load().node.workers).map(|_| mpsc::channel(ARRIVALS));
+    let (mut in_turn, inboxes): (Vec<_>, Vec<_>) = others.unzip();
+    in_turn.insert(0, arrivals);
+    let spread = Arc::new(WorkerPool::over(&in_turn, true));
+    let worker = begin(Arc::clone(&node), 0, Arc::clone(&spread));
+    let has_threads = !inboxes.is_empty();
+    for (number, inbox) in (1..).zip(inboxes) {
+        threads::start(|| {
+            serve_inbox(begin(Arc::clone(&node), number, Arc::clone(&spread)), inbox);
+        });
+    }
     let port = Listener::Simulated(listen(&peer_address));
     let workers = Workers {
-        in_turn: vec![arrivals],
+        in_turn,
         large: None,
         scripts: Vec::new(),
     };
-    part(&node, workers, entered, Some(port));
+    let start_control = || part(&node, workers, entered, Some(port));
+    if has_threads {
+        threads::start(start_control);
+    } else {
+        start_control();
+    }
     if let Some(durable) = node.durable.clone() {
         durable.start_tasks();
         task::local("each second", async move {
@@ -105,6 +121,16 @@ where
             None => return Ok(()),
         }
     }
+}
+
+/// Starts the task that handles a worker's messages.
+fn serve_inbox(worker: Rc<Worker>, mut inbox: mpsc::Receiver<WorkerMessage>) {
+    let repair = Repair::new(worker);
+    task::local("inbox", async move {
+        while let Some(message) = inbox.recv().await {
+            arrived(&repair, message);
+        }
+    });
 }
 
 /// Accepts and serves clients.

@@ -7,7 +7,7 @@ use super::script::{Cluster, script};
 use crate::config::{Config, Engine};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
-use crate::node::sim_hooks::slow_disk;
+use crate::node::sim_hooks::{slow_disk, threads};
 
 /// Nodes of a deployment refuse writes below this much free space.
 const RESERVE_BYTES: u64 = 64 << 20;
@@ -50,6 +50,7 @@ where
 /// cut, as it does where no relay is available.
 pub(super) fn begin(seed: u64) {
     slow_disk::reset();
+    threads::set_stall_max_ms(0);
     RELAYS.set(ZONES.get().is_some() || seed.is_multiple_of(3));
 }
 
@@ -106,6 +107,11 @@ impl Cluster {
     /// Leaves a node of a deployment less free space than its reserve.
     pub fn fill_disk(&self, node: Host) {
         self.at(node, |machine| machine.limit_disk(RESERVE_BYTES / 2));
+    }
+
+    /// On nodes with several workers, stalls the control task and each worker but the first at random, for up to `ms`.
+    pub fn stall_threads(&self, ms: u64) {
+        threads::set_stall_max_ms(ms);
     }
 
     /// For `ms`, lets a node run only for this many milliseconds of every 100, as a CPU quota does.

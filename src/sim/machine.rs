@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use parking_lot::Mutex;
-use tokio::task::LocalSet;
+use tokio::task::{JoinHandle, LocalSet};
 
 use crate::config::{Config, Durability, Engine};
 use crate::env::Clock;
+use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
 use crate::node::Node;
 use crate::node::storage::{OpenError, Storage};
@@ -225,6 +226,20 @@ impl Machine {
         self.alarm.wake_by_ref();
     }
 
+    /// Runs a task in the node's process, if there is one.
+    pub(super) fn spawn<T: 'static>(
+        &self,
+        task: impl AsyncFnOnce(Arc<Node>) -> T + 'static,
+    ) -> Option<JoinHandle<T>> {
+        let node = self.node()?;
+        let handle = self
+            .tasks
+            .as_ref()?
+            .spawn_local(async move { task(node).await });
+        self.alarm.wake_by_ref();
+        Some(handle)
+    }
+
     /// Kills the process. As after SIGKILL, its connections are closed.
     pub(super) fn kill(&mut self) {
         self.end();
@@ -316,6 +331,7 @@ impl Machine {
             return false;
         };
         with(|network| network.set_current(self.host));
+        let _span = tracing::info_span!("node", host = self.host, ms = simulated_ms()).entered();
         let mut context = Context::from_waker(&self.waker);
         // The task set completes only if the node failed to start.
         let _: Poll<()> = std::pin::Pin::new(tasks).poll(&mut context);

@@ -89,16 +89,12 @@ impl Cluster {
 
     /// Like `ask`, for a pipeline.
     pub async fn ask_all(&self, node: Host, commands: &[&str]) -> Vec<String> {
-        let word = |written: &str| match written {
-            "\"\"" => String::new(),
-            word => word.to_owned(),
-        };
-        let words = |command: &&str| command.split(' ').map(word).collect();
-        let requests: Vec<Vec<String>> = commands.iter().map(words).collect();
-        match Link::to(node).ask(&requests).await {
-            Ok(replies) => replies.iter().map(shown).collect(),
-            Err(silence) => vec![format!("{silence:?}")],
-        }
+        self.connect(node).ask_all(commands).await
+    }
+
+    /// A connection that stays open between requests.
+    pub fn connect(&self, node: Host) -> Connection {
+        Connection(Link::to(node))
     }
 
     /// Returns a key's sorted values and its context. With `local`, reads only that node's copy.
@@ -240,6 +236,25 @@ impl Cluster {
     /// Offsets a node's wall clock from the true time.
     pub fn set_clock(&self, node: Host, ahead_ms: i64) {
         self.at(node, |machine| machine.set_clock(ahead_ms));
+    }
+}
+
+/// A client's connection to one node.
+pub struct Connection(Link);
+
+impl Connection {
+    /// See [`Cluster::ask_all`].
+    pub async fn ask_all(&mut self, commands: &[&str]) -> Vec<String> {
+        let word = |written: &str| match written {
+            "\"\"" => String::new(),
+            word => word.to_owned(),
+        };
+        let words = |command: &&str| command.split(' ').map(word).collect();
+        let requests: Vec<Vec<String>> = commands.iter().map(words).collect();
+        match self.0.ask(&requests).await {
+            Ok(replies) => replies.iter().map(shown).collect(),
+            Err(silence) => vec![format!("{silence:?}")],
+        }
     }
 }
 

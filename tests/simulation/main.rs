@@ -34,6 +34,7 @@ mod quorums;
 mod report;
 mod retirement;
 mod retries;
+mod rolling_restart;
 mod scenarios;
 mod sentinel;
 mod serializability;

@@ -3,8 +3,11 @@
 //! - `injected_bugs`: deliberate bugs that test the checkers.
 //! - `observer`: reports changes of keys.
 //! - `slow_disk`: fsync latency.
+//! - `threads`: threads that wait for a CPU.
 
 pub(super) mod injected_bugs;
 pub mod observer;
 #[cfg(feature = "simulation")]
 pub(crate) mod slow_disk;
+#[cfg(feature = "simulation")]
+pub(crate) mod threads;

@@ -101,13 +101,18 @@ impl Durable {
         self.end_flush(flush).inspect_err(failed)
     }
 
-    async fn run_cache(self: Arc<Self>) {
-        pause(BEFORE_WARMING_MS).await;
+    /// Warms the cache.
+    pub(crate) async fn warm_between_loads(&self) {
         // Warming would block this thread until the loads have ended.
         while !self.loader.loads.waiting.lock().is_empty() {
             sleep(Duration::from_millis(READ_MS)).await;
         }
         self.warm();
+    }
+
+    async fn run_cache(self: Arc<Self>) {
+        pause(BEFORE_WARMING_MS).await;
+        self.warm_between_loads().await;
         let (mut sampler, mut scan) = (Sampler::from_system(), None);
         loop {
             if self.tend_cache(&mut sampler, &mut scan) {

@@ -1,0 +1,48 @@
+//! Lets scripts restart a node gracefully.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::script::Cluster;
+use crate::env::clock::sleep;
+use crate::env::net::simulated::Host;
+use crate::node::Node;
+use crate::server::shutdown;
+
+impl Cluster {
+    /// Stops a node as SIGTERM does. A second signal ends its final flush after `flush_ms`.
+    pub async fn stop(&self, node: Host, flush_ms: u64) {
+        let stop = async move |node: Arc<Node>| {
+            let second_signal = async move {
+                sleep(Duration::from_millis(flush_ms)).await;
+                "SIGTERM"
+            };
+            shutdown::stop(&node, second_signal).await
+        };
+        if let Some(stopping) = self.at(node, |machine| machine.spawn(stop)).flatten() {
+            assert_eq!(stopping.await.ok(), Some(Ok(())));
+        }
+        self.kill(node);
+    }
+
+    /// Makes a restarted node warm its cache now, and not at a random time.
+    pub fn warm_up(&self, node: Host) {
+        let warm = async |node: Arc<Node>| {
+            if let Some(durable) = &node.durable {
+                durable.warm_between_loads().await;
+            }
+        };
+        self.at(node, |machine| drop(machine.spawn(warm)));
+    }
+
+    /// Whether a node passes `/readyz`.
+    pub fn is_ready(&self, node: Host) -> bool {
+        let node = self.at(node, |machine| machine.node()).flatten();
+        node.is_some_and(|node| node.readiness().is_ok())
+    }
+
+    /// Whether every member runs, and considers all others up.
+    pub fn is_connected(&self) -> bool {
+        super::direct::formed(&self.machines)
+    }
+}

@@ -1,0 +1,239 @@
+//! Three nodes restart gracefully in turn, on busy machines. Clients get exact replies, well within the timeout.
+//!
+//! As in `tests/system/release/upgrade.rs`, a node leaves the service before it stops. `SIM_RUNS` and `SIM_FROM` set
+//! the number of seeds and the first. `SIM_SEED` and `SIM_LOG` replay one, and `SIM_STALL_MS` sets the longest stall.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use dynamo::config::Durability;
+use dynamo::env::clock::simulated_ms;
+use dynamo::env::rng::Sampler;
+use dynamo::sim::{Cluster, Connection, Wrong, override_settings, seeded_script};
+use dynamo::types::planted::plant;
+use parking_lot::Mutex;
+use tokio::task::spawn_local;
+
+use super::scenarios::HANDOVER_MS;
+use crate::{each, number, show_logs};
+
+const NODES: u8 = 3;
+const CLIENTS: u8 = 6;
+
+/// The request timeout is a second. So are several protocol timers for which no request should wait.
+const LATENCY_MAX_MS: u64 = 900;
+
+/// Increments both keys, and returns the new values.
+const SCRIPT: &str = "return{redis.call('INCR',KEYS[1]),redis.call('INCR',KEYS[2])}";
+
+/// Round `n` of client `c`, as lines of `pipeline => last reply`.
+fn round(c: u8, n: u64) -> String {
+    format!(
+        "SET {c}:{n}:string {n} EX 100000 => OK
+         INCR {c}:counter => {n}
+         GET {c}:counter => {n}
+         HSET {c}:hash {n} {n} => 1
+         HINCRBY {c}:hash count 1 => {n}
+         ZADD {c}:zset {n} {n} => 1
+         RPUSH {c}:list {n} => {n}
+         SADD shared:set {c}-{n} => 1
+         MSET {c}:{n}:a a {c}:{n}:b b {c}:{n}:c c {c}:{n}:d d => OK
+         MGET {c}:{n}:a {c}:{n}:b {c}:{n}:c {c}:{n}:d => [a, b, c, d]
+         DEL {c}:{n}:a {c}:{n}:b => 2
+         RENAME {c}:{n}:c {c}:{n}:renamed => OK
+         MSETNX {c}:{n}:e e {c}:{n}:f f => 1
+         SADD {c}:{n}:from x y => 2
+         SMOVE {c}:{n}:from {c}:{n}:to x => 1
+         SUNIONSTORE {c}:{n}:union {c}:{n}:from {c}:{n}:to => 2
+         RPUSH {c}:{n}:queue job => 1
+         LMOVE {c}:{n}:queue {c}:{n}:done LEFT RIGHT => job
+         WATCH {{{c}}}:first; MULTI; INCR {{{c}}}:first; INCR {{{c}}}:second; EXEC => [{n}, {n}]
+         MULTI; INCR {c}:counter-in-multi; INCR {c}:{n}:multi; EXEC => [{n}, 1]
+         EVAL {SCRIPT} 2 {{{c}}}:third {{{c}}}:fourth => [{n}, {n}]
+         EVAL {SCRIPT} 2 {c}:counter-in-script {c}:{n}:script => [{n}, 1]
+         EXISTS {c}:{n}:a {c}:{n}:c {c}:{n}:renamed {c}:{n}:queue {c}:{n}:done {c}:{n}:script => 3"
+    )
+}
+
+/// What the tasks of one run share.
+struct Run {
+    cluster: Cluster,
+    random: RefCell<Sampler>,
+    out_of_service: Cell<Option<u8>>,
+    /// The open requests of each node.
+    in_flight: [Cell<u8>; NODES as usize],
+    /// Clients pause while no seat moves, to save real time.
+    is_paused: Cell<bool>,
+    is_over: Cell<bool>,
+    problems: RefCell<Vec<String>>,
+}
+
+impl Run {
+    fn up_to(&self, most: u64) -> u64 {
+        self.random.borrow_mut().bits() % (most + 1)
+    }
+
+    fn any_node(&self) -> u8 {
+        self.up_to(u64::from(NODES) - 1) as u8
+    }
+
+    async fn until(&self, what: &str, is_done: impl Fn() -> bool) {
+        let deadline = simulated_ms() + 30_000;
+        while !is_done() {
+            assert!(simulated_ms() < deadline, "waiting for {what}");
+            self.cluster.wait_ms(5).await;
+        }
+    }
+
+    async fn expect(&self, (node, connection): &mut (u8, Connection), line: &str) {
+        let (pipeline, expected) = line.trim().split_once(" => ").unwrap();
+        let commands: Vec<&str> = pipeline.split("; ").collect();
+        let (began, in_flight) = (simulated_ms(), &self.in_flight[usize::from(*node)]);
+        in_flight.set(in_flight.get() + 1);
+        let replies = connection.ask_all(&commands).await;
+        in_flight.set(in_flight.get() - 1);
+        let took_ms = simulated_ms() - began;
+        let is_right =
+            replies.last().unwrap() == expected && !replies.iter().any(|it| it.starts_with('-'));
+        if !is_right || took_ms > LATENCY_MAX_MS {
+            let kind = if is_right { "slow" } else { "wrong" };
+            self.problems.borrow_mut().push(format!(
+                "{kind}: node {node}, {began} + {took_ms} ms: {pipeline}: {replies:?}, expected {expected}"
+            ));
+        }
+    }
+
+    /// Repeats rounds on changing nodes, and returns their number.
+    async fn client(self: Rc<Self>, client: u8) -> u64 {
+        let (mut at, mut rounds) = ((0, self.cluster.connect(0)), 0);
+        self.cluster.wait_ms(self.up_to(300)).await;
+        while !self.is_over.get() {
+            rounds += 1;
+            for line in round(client, rounds).lines() {
+                self.until("the next restart", || !self.is_paused.get())
+                    .await;
+                while self.out_of_service.get() == Some(at.0) || self.up_to(7) == 0 {
+                    let node = self.any_node();
+                    at = (node, self.cluster.connect(node));
+                }
+                self.expect(&mut at, line).await;
+            }
+        }
+        rounds
+    }
+
+    /// Stalls one node, link or disk at a time.
+    async fn disturb(self: Rc<Self>, stall_max_ms: u64) {
+        let cluster = &self.cluster;
+        cluster.stall_threads(stall_max_ms);
+        while !self.is_over.get() {
+            let (node, other, ms) = (self.any_node(), self.any_node(), self.up_to(stall_max_ms));
+            match self.up_to(2) {
+                0 => cluster.stand_still(node, ms).await,
+                1 => cluster.slow(node, other, ms),
+                _ => cluster.set_fsync(node, ms),
+            }
+            cluster.wait_ms(1 + self.up_to(2 * stall_max_ms)).await;
+            cluster.slow(node, other, self.up_to(2));
+            cluster.set_fsync(node, 0);
+        }
+    }
+
+    /// A hasty operator does not wait for `/readyz`, as in `tests/system/cluster/changes.rs`.
+    async fn restart(self: &Rc<Self>, node: u8, is_hasty: bool) {
+        let cluster = &self.cluster;
+        self.out_of_service.set(Some(node));
+        self.until("replies", || self.in_flight[usize::from(node)].get() == 0)
+            .await;
+        cluster.stop(node, self.up_to(50)).await;
+        cluster.wait_ms(self.up_to(400)).await;
+        cluster.start(node);
+        let run = Rc::clone(self);
+        spawn_local(async move {
+            run.cluster.wait_ms(1 + run.up_to(400)).await;
+            run.cluster.warm_up(node);
+        });
+        cluster.wait_ms(200).await;
+        self.until("all links", || cluster.is_connected()).await;
+        self.out_of_service.set(None);
+        if !is_hasty {
+            cluster.wait_ms(600).await;
+            self.is_paused.set(true);
+            self.until("readiness", || cluster.is_ready(node)).await;
+            self.is_paused.set(false);
+        }
+        cluster.wait_ms(self.up_to(100)).await;
+    }
+}
+
+async fn rolling_restart(cluster: Cluster, seed: u64) -> Vec<String> {
+    (0..NODES).for_each(|node| cluster.warm_up(node));
+    cluster.wait_ms(HANDOVER_MS).await;
+    // A replica repairs a large collection in the background, while commands on it wait.
+    if seed.is_multiple_of(5) {
+        let members: Vec<String> = (0..1_100).map(|it| it.to_string()).collect();
+        let fill = format!("SADD shared:set {}", members.join(" "));
+        assert_eq!(cluster.ask(0, &fill).await, "1100");
+    }
+    let run = Rc::new(Run {
+        cluster,
+        random: RefCell::new(Sampler::seeded(seed)),
+        out_of_service: Cell::new(None),
+        in_flight: Default::default(),
+        is_paused: Cell::new(false),
+        is_over: Cell::new(false),
+        problems: RefCell::default(),
+    });
+    spawn_local(Rc::clone(&run).disturb(number("SIM_STALL_MS").unwrap_or(40)));
+    let clients: Vec<_> = (0..CLIENTS)
+        .map(|it| spawn_local(Rc::clone(&run).client(it)))
+        .collect();
+    run.cluster.wait_ms(200).await;
+    for node in 0..NODES {
+        run.restart(node, seed % 4 >= 2).await;
+    }
+    run.is_over.set(true);
+    for (c, client) in (0..CLIENTS).zip(clients) {
+        let n = client.await.unwrap();
+        let totals = format!(
+            "MGET {c}:counter {c}:counter-in-multi {c}:counter-in-script {{{c}}}:first => [{n}, {n}, {n}, {n}]"
+        );
+        run.expect(&mut (c % NODES, run.cluster.connect(c % NODES)), &totals)
+            .await;
+    }
+    run.problems.take()
+}
+
+fn problems(seed: u64) -> Vec<String> {
+    override_settings(Some(|config| config.node.workers = 2));
+    // These runs use legacy intents, as a cluster does during an upgrade.
+    plant(seed.is_multiple_of(2).then_some(Wrong::IntentsHoldEffects));
+    let (mut problems, violation) =
+        seeded_script(seed, NODES, Durability::Always, move |cluster| {
+            rolling_restart(cluster, seed)
+        });
+    plant(None);
+    override_settings(None);
+    problems.extend(violation.map(|it| format!("{it:?}")));
+    problems
+}
+
+#[test]
+fn a_rolling_restart_fails_and_delays_no_request() {
+    show_logs();
+    let (first, runs) = match number("SIM_SEED") {
+        Some(seed) => (seed, 1),
+        None => (
+            number("SIM_FROM").unwrap_or(1),
+            number("SIM_RUNS").unwrap_or(4),
+        ),
+    };
+    let (seeds, all): (Vec<u64>, _) = ((first..first + runs).collect(), Mutex::new(Vec::new()));
+    each(&seeds, |seed| {
+        let found = problems(*seed);
+        all.lock()
+            .extend(found.iter().map(|it| format!("seed {seed}: {it}")));
+    });
+    let all: Vec<String> = all.into_inner();
+    assert!(all.is_empty(), "{}", all.join("\n"));
+}
