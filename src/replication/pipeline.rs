@@ -84,6 +84,8 @@ pub(crate) enum Settled {
     Again,
     /// The request did not run, and is routed again.
     Retry,
+    /// An internal request never left, or its peer stopped without running it.
+    Unsent,
 }
 
 /// One wait of one request.
@@ -201,13 +203,24 @@ impl Pass {
         self.items.sort_by_key(|item| item.span);
     }
 
+    /// The positions of the internal requests that their peers have certainly not run.
+    pub(crate) fn unsent(&self) -> Vec<usize> {
+        let all = self.settled.iter().enumerate();
+        all.filter_map(|(position, it)| matches!(it, Settled::Unsent).then_some(position))
+            .collect()
+    }
+
     /// Takes the answers to internal requests, in order. `None` marks a request that got no answer.
     pub fn take_answers(&mut self) -> Vec<Option<Box<[u8]>>> {
         self.items.clear();
         self.order = Order::default();
         let answer = |settled| match settled {
             Settled::Reply(reply) => Some(reply.into_boxed_slice()),
-            Settled::Stands | Settled::Error(_) | Settled::Again | Settled::Retry => None,
+            Settled::Stands
+            | Settled::Error(_)
+            | Settled::Again
+            | Settled::Retry
+            | Settled::Unsent => None,
         };
         self.settled.drain(..).map(answer).collect()
     }
@@ -408,7 +421,7 @@ impl Pass {
                     Settled::Stands => {
                         output.extend_from_slice(old.get(start..to).unwrap_or_default());
                     }
-                    Settled::Retry => again(item.span, how(false), output),
+                    Settled::Retry | Settled::Unsent => again(item.span, how(false), output),
                     // Rerun a silent command too, because it may now have something to write.
                     Settled::Again => again(item.span, how(true), output),
                     _ if silent => {}

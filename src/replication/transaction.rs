@@ -375,7 +375,7 @@ impl Participant {
                 Settled::Error(error) if reads => one.answer = Some(Answer::Refused { error }),
                 Settled::Error(_) => one.answer = Some(Answer::Unreplicated),
                 Settled::Again => (one.answer, one.is_confirmed) = (None, true),
-                Settled::Retry => one.answer = None,
+                Settled::Retry | Settled::Unsent => one.answer = None,
             }
         }
         let view = plane.node.view.load();

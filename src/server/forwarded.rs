@@ -92,7 +92,12 @@ impl Forwarded {
         let is_step =
             |ask: &mut Ask| ask.inner && ask.words.argv().get(0) == Some(rpc::TRANSACTION);
         for ask in asks.extract_if(.., is_step) {
-            task::local("transaction step", Rc::clone(self).transaction(ask));
+            // Counted before its task starts, so that no farewell declines a step that will run.
+            let serving = Serving::begin(&self.worker.node);
+            task::local(
+                "transaction step",
+                Rc::clone(self).transaction(ask, serving),
+            );
         }
         // Nor must a step of a snapshot, whose pause holds commands back.
         let is_snapshot =

@@ -9,12 +9,12 @@ use std::rc::Rc;
 use dynamo::config::Durability;
 use dynamo::env::clock::simulated_ms;
 use dynamo::env::rng::Sampler;
-use dynamo::sim::{Cluster, Connection, Wrong, override_settings, seeded_script};
+use dynamo::sim::{Cluster, Connection, Wrong, override_settings, script, seeded_script};
 use dynamo::types::planted::plant;
 use parking_lot::Mutex;
 use tokio::task::spawn_local;
 
-use super::scenarios::HANDOVER_MS;
+use super::scenarios::{HANDOVER_MS, key_of};
 use crate::{each, number, show_logs};
 
 const NODES: u8 = 3;
@@ -236,4 +236,35 @@ fn a_rolling_restart_fails_and_delays_no_request() {
     });
     let all: Vec<String> = all.into_inner();
     assert!(all.is_empty(), "{}", all.join("\n"));
+}
+
+/// Node 1 hears late of the successor, so it sends one-phase commits to the old seat until the farewell.
+#[test]
+fn a_commit_that_a_stopping_seat_declines_runs_at_its_successor() {
+    script(NODES, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let (tag, cluster) = (
+            key_of(&cluster, |owners| owners == [0, 2, 1]),
+            Rc::new(cluster),
+        );
+        cluster.slow(1, 0, 20);
+        cluster.slow(2, 1, 250);
+        let client = |client: u64| {
+            let cluster = Rc::clone(&cluster);
+            // The undeclared key makes the script a transaction.
+            let increment = format!("EVAL return(redis.call('INCR','{{{tag}}}{client}')) 0");
+            spawn_local(async move {
+                cluster.wait_ms(7 * client).await;
+                for count in 1..=8 {
+                    assert_eq!(cluster.ask(1, &increment).await, count.to_string());
+                }
+            })
+        };
+        let clients: Vec<_> = (0..8).map(client).collect();
+        cluster.stop(0, 0).await;
+        cluster.slow(2, 1, 1);
+        for client in clients {
+            client.await.unwrap();
+        }
+    });
 }

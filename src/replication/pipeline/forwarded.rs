@@ -31,6 +31,7 @@ pub(super) fn sent(
             }
             Some(Settled::Retry)
         }
+        Standing::Unsent if partitions.is_empty() && !last => Some(Settled::Unsent),
         Standing::Unsent | Standing::Answered(Answered::Busy) if !last => Some(Settled::Retry),
         Standing::Unsent => Some(Settled::Error(
             "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written"
@@ -94,7 +95,7 @@ impl Pass {
         let is_refused = match settled {
             Settled::Reply(reply) => !reply.starts_with(b"*") || reply.starts_with(b"*-"),
             Settled::Error(_) => true,
-            Settled::Stands | Settled::Again | Settled::Retry => false,
+            Settled::Stands | Settled::Again | Settled::Retry | Settled::Unsent => false,
         };
         (was_sent && is_last && is_refused).then_some(item.asked.database)
     }

@@ -382,6 +382,22 @@ fn a_forwarded_write_is_not_sent_twice() {
     assert!(matches!(pass.settled(), [Settled::Error(text)] if text.starts_with("NOQUORUM")));
 }
 
+/// Regression: a commit that a stopping seat had declined counted as lost, and its client got `NOQUORUM`.
+#[test]
+fn an_internal_request_is_unsent_after_a_farewell_but_not_after_a_crash() {
+    let (mut world, mut pass) = (World::of_three(), Pass::default());
+    let (peer, crashes, stops) = (&mut world.peers[0], index(0, 1), index(0, 2));
+    for to in [crashes, stops] {
+        peer.plane
+            .inquire(to, [b"txn".as_slice()].into_iter(), &mut pass);
+    }
+    peer.plane.flush(&mut peer.stage);
+    peer.plane.disconnected(crashes);
+    peer.plane.link(stops).handle_farewell();
+    assert!(pass.advance(&mut peer.plane, false));
+    assert_eq!(pass.unsent(), [1]);
+}
+
 /// Counterexample F6: the third node's clock is behind, and it has missed an acknowledged write.
 fn third_is_behind() -> World {
     let mut world = World::of_three();

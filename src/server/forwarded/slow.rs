@@ -38,8 +38,7 @@ impl Forwarded {
     }
 
     /// Runs steps of a transaction for its executor.
-    pub(super) async fn transaction(self: Rc<Self>, ask: Ask) {
-        let serving = Serving::begin(&self.worker.node);
+    pub(super) async fn transaction(self: Rc<Self>, ask: Ask, serving: Serving) {
         let body = ask.words.argv().get(1).unwrap_or_default();
         let deadline_us = ask.deadline_us(self.worker.node.view.load().request_timeout_ms);
         let answers = transaction::serve(&self.worker, body, (deadline_us, ask.id)).await;

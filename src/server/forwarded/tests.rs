@@ -154,3 +154,21 @@ fn passed_on_commands_are_sent_in_one_piece() {
         }
     });
 }
+
+/// Regression: a stopping node could send its farewell between accepting a step and running it.
+#[test]
+fn a_transaction_step_delays_the_farewell_from_its_arrival() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    LocalSet::new().block_on(&runtime.expect("a runtime"), async {
+        let (worker, (wire, _far)) = (Worker::alone(), Wire::alone().await);
+        let forwarded = Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::new(wire), NodeId(2));
+        forwarded.run(vec![Ask {
+            inner: true,
+            words: OwnedArgv::from_words([rpc::TRANSACTION]),
+            ..ask(&["PING"])
+        }]);
+        assert_eq!(worker.node.stats.peers.serving.load(Ordering::Relaxed), 1);
+    });
+}

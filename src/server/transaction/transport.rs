@@ -31,6 +31,16 @@ const BRIEF_WAIT_MS: u64 = 500;
 const UNREACHABLE: &str =
     "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written";
 
+/// The steps that went to one node.
+struct Request {
+    partitions: Vec<PartitionId>,
+    /// Set for a one-phase commit that gets a receipt.
+    commit: Option<LostWrite>,
+    /// The steps get a retry if the node has not run them. Only a `Resolve` and a one-phase commit need that, because
+    /// their loss can fail the client. A node too old for receipts can run a commit even after its farewell.
+    may_reroute: bool,
+}
+
 /// Sends each step to its seat, and returns one answer per step, in any order.
 pub(super) async fn send(worker: &Rc<Worker>, terms: Terms, steps: Steps) -> Answers {
     relay(worker, terms, steps, (None, None)).await
@@ -46,7 +56,7 @@ async fn relay(
 ) -> Answers {
     let (mut answers, mut pass) = (Answers::with_capacity(steps.len()), Pass::default());
     let (mut here, mut asked) = (Steps::new(), Vec::new());
-    let (id, mut commit) = (id.filter(|_| steps.len() == 1), None);
+    let id = id.filter(|_| steps.len() == 1);
     let mut time_limit = Duration::ZERO;
     {
         let plane = &mut *worker.plane.borrow_mut();
@@ -70,12 +80,8 @@ async fn relay(
             }
         }
         for (to, steps) in remote {
-            asked.push(
-                steps
-                    .iter()
-                    .map(|(partition, _)| *partition)
-                    .collect::<Vec<PartitionId>>(),
-            );
+            let partitions: Vec<PartitionId> = steps.iter().map(|(at, _)| *at).collect();
+            let resolves = matches!(steps.first(), Some((_, Step::Resolve { .. })));
             let extra = if steps.iter().any(|(_, step)| reads_all(step)) {
                 LOAD_GRACE
             } else {
@@ -90,19 +96,21 @@ async fn relay(
             let slack_ms = hop_ms * u64::from(HOPS_MAX - terms.hops) + travel_ms(body.len());
             time_limit = time_limit.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
             let words = [rpc::TRANSACTION, &body].into_iter();
-            if commits {
-                let tracer =
-                    plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pass);
-                commit = tracer
-                    .zip(asked.last().cloned())
-                    .map(|(tracer, partitions)| LostWrite {
-                        seat: to,
-                        tracer,
-                        partitions,
-                    });
+            let tracer = if commits {
+                plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pass)
             } else {
                 plane.inquire(to, words, &mut pass);
-            }
+                None
+            };
+            asked.push(Request {
+                may_reroute: resolves || tracer.is_some(),
+                commit: tracer.map(|tracer| LostWrite {
+                    seat: to,
+                    tracer,
+                    partitions: partitions.clone(),
+                }),
+                partitions,
+            });
         }
     }
     let deadline = worker.node.clock.now() + time_limit;
@@ -118,21 +126,30 @@ async fn relay(
         }
         worker.settle(&mut pass, deadline).await;
     }
-    for (partitions, mut reply) in asked.into_iter().zip(pass.take_answers()) {
-        if let Some(lost) = commit.take_if(|it| reply.is_none() && it.partitions == partitions) {
+    let unsent = pass.unsent();
+    for (position, (request, mut reply)) in asked.into_iter().zip(pass.take_answers()).enumerate() {
+        let mut otherwise = Answer::Lost;
+        if request.may_reroute && unsent.contains(&position) {
+            otherwise = Answer::retry(UNREACHABLE);
+        } else if let Some(lost) = request.commit.filter(|_| reply.is_none()) {
             reply = Box::pin(recover(worker, lost, terms.wait_ms)).await;
         }
-        let decoded = reply.and_then(|reply| codec::decode::<Answers>(rpc::bulk(&reply)?).ok());
-        match decoded.filter(|decoded| decoded.len() == partitions.len()) {
-            Some(decoded) => answers.extend(decoded),
-            None => answers.extend(
-                partitions
-                    .into_iter()
-                    .map(|partition| (partition, Answer::Lost)),
-            ),
-        }
+        answers.extend(decode(reply.as_deref(), &request.partitions, &otherwise));
     }
     answers
+}
+
+/// One answer for each partition: those in the reply, or `otherwise` if there is no valid reply.
+fn decode(reply: Option<&[u8]>, partitions: &[PartitionId], otherwise: &Answer) -> Answers {
+    reply
+        .and_then(|reply| codec::decode::<Answers>(rpc::bulk(reply)?).ok())
+        .filter(|decoded| decoded.len() == partitions.len())
+        .unwrap_or_else(|| {
+            partitions
+                .iter()
+                .map(|at| (*at, otherwise.clone()))
+                .collect()
+        })
 }
 
 /// Asks the other owners for the result of a one-phase commit that the seat has not answered.
