@@ -89,12 +89,15 @@ def take_turns(lab: Lab, systems: Sequence[System], run: Callable[[System, int],
 def benchmark(
     lab: Lab, systems: Sequence[System], command: Sequence[str], depth: int = 16, keys: int | None = None
 ) -> list[list[Sample]]:
-    """Runs redis-benchmark in turns. Two warm-up runs find the number of requests that fills a turn."""
+    """Runs redis-benchmark in turns. Warm-up runs find the number of requests that fills a turn."""
     key_count, requests = keys or lab.options.keys, dict.fromkeys(systems, 200 * depth)
     for system in systems:
-        for seconds in (lab.options.seconds / 3, lab.options.seconds):
+        # A short run understates the rate, because it includes opening the connections. With TLS, that takes 0.3 s.
+        seconds = 0.0
+        while seconds < lab.options.seconds / 2:
             rate, _ = lab.rate(system, command, key_count, depth, requests[system])
-            requests[system] = max(200 * depth, int(rate * seconds))
+            seconds = requests[system] / rate
+            requests[system] = max(200 * depth, int(rate * lab.options.seconds))
         system.drain()
 
     def run(system: System, _: int) -> Sample:
