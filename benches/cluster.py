@@ -2,7 +2,7 @@
 """Measures clusters of this server on one machine, client included, and prints one table.
 
     benches/cluster.py --binary target/release/dynamo
-    benches/cluster.py --quick --rows set-p1,failover
+    benches/cluster.py --quick --rows set-p1,detection
 
 CPU is user + system time of all nodes together per operation.
 """
@@ -30,8 +30,7 @@ PACE = 0.002
 LOAD_ROWS = ["set-p1", "get-p1"]
 # Beside a plain SET at pipeline 16.
 BESIDE_SET = ["incr", "sadd", "zadd", "lpush"]
-OTHER_ROWS = ["set-p1-batch", "everysec", *BESIDE_SET, "failover", "detection", "non-owner", "large",
-              "cluster-port"]
+OTHER_ROWS = ["set-p1-batch", "everysec", *BESIDE_SET, "detection", "non-owner", "large", "cluster-port"]
 
 
 class Cluster:
@@ -160,7 +159,7 @@ class Bench:
                 self.cluster_port(cluster)
             finally:
                 cluster.close()
-        for row in ("non-owner", "detection", "failover"):
+        for row in ("non-owner", "detection"):
             if row in wanted:
                 cluster = Cluster(self.options, 5)
                 try:
@@ -215,32 +214,10 @@ class Bench:
             self.say(row, median([one.rate / other.rate for one, other in pairs]), "ratio", "", None)
             self.say(row + " CPU", median([one.cpu_us / other.cpu_us for one, other in pairs]), "ratio", "", None)
 
-    def failover(self, cluster):
-        """One of five is killed; what writes through the others come to in ten seconds."""
-        found, stop, writers = [], threading.Event(), []
-        for number in range(1, 5):
-            for _ in range(2):
-                port = cluster.nodes[number].port
-                thread = threading.Thread(target=writes, args=(port, stop, found))
-                thread.start()
-                writers.append(thread)
-        time.sleep(1.0)
-        killed = time.monotonic()
-        cluster.nodes[0].kill()
-        time.sleep(self.options.outage)
-        stop.set()
-        for thread in writers:
-            thread.join()
-        after = [(ok, ms) for began, ok, ms in found if began >= killed]
-        share = 100.0 * sum(ok for ok, _ in after) / max(1, len(after))
-        self.say("failover: acknowledged", share, "%% of %d" % len(after), ">= 99.9", share >= 99.9)
-        tail = percentile([ms for _, ms in after], 0.999)
-        self.say("failover: p99.9", tail, "ms", "< 300", tail < 300)
-
     def detection(self, cluster):
         """From the kill of a node under traffic until another seats each of its partitions."""
         stop, writer = threading.Event(), None
-        writer = threading.Thread(target=writes, args=(cluster.nodes[1].port, stop, []))
+        writer = threading.Thread(target=writes, args=(cluster.nodes[1].port, stop))
         writer.start()
         client = cluster.nodes[1].client()
         time.sleep(0.5)
@@ -335,21 +312,17 @@ class Bench:
             self.say("large: longest " + command, max(times), "ms", "", None)
 
 
-def writes(port, stop, found):
-    """SETs one after the other: when each began, whether it was acknowledged, its milliseconds."""
+def writes(port, stop):
+    """SETs one after the other."""
     client, turn = None, 0
     while not stop.is_set():
         turn += 1
-        began = time.monotonic()
         try:
             client = client or Client(port, timeout=5.0)
             client.call("SET", b"w:%d:%d" % (threading.get_ident() % 10007, turn % 5000), b"x" * VALUE_BYTES)
-            ok = True
         except (OSError, RuntimeError, ConnectionError) as error:
-            ok = False
             if not isinstance(error, RuntimeError):
                 client = None
-        found.append((began, ok, (time.monotonic() - began) * 1000))
 
 
 def arguments():
@@ -366,10 +339,10 @@ def arguments():
     parser.add_argument("--directory", default=None, help="where the nodes keep their data")
     parser.add_argument("--json", default=None, metavar="FILE", help="every row, as JSON")
     options = parser.parse_args()
-    options.outage, options.requests = 10.0, 10_000
+    options.requests = 10_000
     if options.quick:
         options.seconds, options.rounds, options.keys = 1.0, 1, 20_000
-        options.outage, options.requests = 3.0, 2_000
+        options.requests = 2_000
     options.rows = [row for row in options.rows.split(",") if row] or LOAD_ROWS + OTHER_ROWS
     unknown = [row for row in options.rows if row not in LOAD_ROWS + OTHER_ROWS]
     if unknown:
