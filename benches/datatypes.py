@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Measures hashes, sets, sorted sets and lists on one node, beside redis without persistence.
+"""Measures hashes, sets, sorted sets and lists on one node, beside Valkey without persistence.
 
     benches/datatypes.py --binary target/release/dynamo
     benches/datatypes.py --quick --rows commands,growth
 
-Everything that redis-benchmark has for them, ours and redis in turns; what one more element costs in a
+Everything that redis-benchmark has for them, ours and Valkey in turns; what one more element costs in a
 collection of a million; what an element takes in memory, and one SADD on the wire between three nodes; how long others
 wait for a delete that has not seen all of a large set.
 """
@@ -100,7 +100,7 @@ class Bench:
             for test, pairs in found.items():
                 ratio = median([one / other for one, other in pairs])
                 rate = median([one for one, _ in pairs])
-                self.say("%s-p%d" % (test, depth), ratio, "x redis", ">= 1.0", ratio >= 1.0 - SLACK)
+                self.say("%s-p%d" % (test, depth), ratio, "x Valkey", ">= 1.0", ratio >= 1.0 - SLACK)
                 self.say("", rate / 1000, "thousand/s")
         ours.close()
         redis.close()
@@ -195,7 +195,7 @@ class Bench:
             server.close()
             self.say("a member, " + name, growth[name], "bytes")
         ratio = growth["memory"] / growth["redis"]
-        self.say("a member", ratio, "x redis", "<= 3", ratio <= 3)
+        self.say("a member", ratio, "x Valkey", "<= 3", ratio <= 3)
 
     def wire(self):
         """What all nodes send each other for one SADD into a large set, one at a time and pipelined."""
@@ -274,7 +274,7 @@ def beside_reads(cluster, key, act):
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default=os.path.join(HERE, "..", "target", "release", "dynamo"))
-    parser.add_argument("--redis", default=tool("redis-server") or "redis-server")
+    parser.add_argument("--redis", "--valkey", default=tool("valkey-server") or "valkey-server")
     parser.add_argument("--benchmark", default=tool("redis-benchmark") or "redis-benchmark")
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--seconds", type=float, default=1.0, help="of each run, roughly")
