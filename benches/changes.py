@@ -92,6 +92,7 @@ class Bench:
         self.say(row + ": p99 before", before, "ms")
         most = max(2 * before, 20.0)
         self.say(row + ": p99 meanwhile", during, "ms", "< %.0f" % most, during < most if bound else None)
+        self.say(row + ": slowest request", max(ms for due, ms, _ in found if due + ms / 1000 >= began), "ms")
 
     # Rows.
 
