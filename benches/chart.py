@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from html import escape
 
-WIDTH, LABELS, BARS, LINE = 820, 400, 360, 22
+WIDTH, LABELS, BARS, LINE = 900, 480, 360, 22
 STYLE = """
 text { font: 13px system-ui, sans-serif; fill: #1f2328 } .title { font-weight: 600 } .page { fill: #fff }
 .ahead { fill: #0969da } .behind { fill: #8c959f } line { stroke: #1f2328; stroke-dasharray: 3 3 }
