@@ -276,6 +276,16 @@ impl<T> Requests<T> {
         self.end_all(self.slots.len().saturating_sub(unsent));
     }
 
+    /// Ends all open requests: those before `number` are lost, and the others are unsent.
+    pub(super) fn lose_before(&mut self, number: u64) {
+        self.end_all(self.place(number).unwrap_or(0));
+    }
+
+    /// The number of the first request for the next frame, if there is such a request.
+    pub(super) fn first_pending(&self) -> u64 {
+        self.pending_first
+    }
+
     /// Ends all open requests as unsent, because the peer has promised not to run them.
     pub(super) fn decline_all(&mut self) {
         self.end_all(0);

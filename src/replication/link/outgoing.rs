@@ -37,6 +37,8 @@ pub(super) struct FrameTiming {
     due_by_us: Option<u64>,
     /// Bodies of frames that wait for a reading of the peer's clock, each with the time at which it was due.
     undated: Vec<(u64, Vec<u8>)>,
+    /// The number of the first command in `undated`. No later one has left either.
+    first_undated: u64,
     /// When the unanswered clock probe was sent.
     probed_us: u64,
     /// The answer to that probe.
@@ -176,6 +178,7 @@ impl Link {
         let is_probing = !self.dates.undated.is_empty();
         if is_probing || has_write && clock.is_none() {
             if !is_probing {
+                self.dates.first_undated = self.commands.first_pending();
                 self.probe_clock(header, now_us);
             }
             let body = self.commands.take_pending();
@@ -224,7 +227,11 @@ impl Link {
 
     /// Handles a broken connection by ending all open requests.
     pub(in crate::replication) fn disconnected(&mut self) {
-        self.commands.lose_all();
+        if self.dates.undated.is_empty() {
+            self.commands.lose_all();
+        } else {
+            self.commands.lose_before(self.dates.first_undated);
+        }
         self.replaced();
         self.dates = FrameTiming::default();
     }

@@ -485,6 +485,27 @@ fn a_write_waits_for_the_peers_clock_and_keeps_its_due_time() {
     assert_eq!(dates(&mut link), [None], "a slow answer is not reused");
 }
 
+/// Regression: a stopping node accepted a connection and exited. Writes that had never left ended with `NOQUORUM`.
+#[test]
+fn a_write_that_waits_for_the_peers_clock_is_unsent_when_the_connection_breaks() {
+    for has_clock in [false, true] {
+        let mut link = up();
+        let earlier = link.command(&codec::transaction::PLAIN, [b"PING".as_slice()].into_iter());
+        link.flush(&HEADER, 0);
+        let [first, second] = [0, 0].map(|now_us| forward(&mut link, now_us, None));
+        if has_clock {
+            link.record_peer_clock(0, Some(0), 0);
+            link.flush(&HEADER, 0);
+        }
+        link.disconnected();
+        let is_unsent = |number| link.commands.take(number, false) == Standing::Unsent;
+        assert_eq!(
+            [earlier, first, second].map(is_unsent),
+            [false, !has_clock, !has_clock]
+        );
+    }
+}
+
 #[test]
 fn a_write_that_is_passed_on_keeps_its_deadline() {
     let mut link = up();
