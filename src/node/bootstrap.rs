@@ -175,6 +175,7 @@ impl Node {
             draining: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             parting: tokio::sync::watch::Sender::new(false),
+            farewell: tokio::sync::Notify::new(),
             slowlog_all: AtomicBool::new(false),
             snapshots: super::backup::ClusterSnapshots::default(),
             paused_until: AtomicU64::new(0),

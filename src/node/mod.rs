@@ -178,6 +178,9 @@ pub struct Node {
     /// The last step of a shutdown: no more forwarded commands are run. Each task that serves a peer holds a receiver
     /// until the peer disconnects.
     pub parting: tokio::sync::watch::Sender<bool>,
+    /// Wakes the peer connections once `parting` is set. The watch channel would wake them in a random order, which a
+    /// simulation cannot replay.
+    pub(crate) farewell: Notify,
     /// `slowlog.slower_than_us` is so low that every command must be checked.
     pub slowlog_all: std::sync::atomic::AtomicBool,
     /// When CLIENT PAUSE ends, in [`Node::mono_ms`], or 0 without a pause. See also `paused_all`.

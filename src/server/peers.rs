@@ -222,9 +222,13 @@ async fn write_answers(wire: &Wire, forwarded: &Forwarded) -> Broken {
 /// unread input could make the peer lose the last answers.
 async fn part(worker: &Worker, wire: &Wire) {
     let node = &worker.node;
-    let mut parting = node.parting.subscribe();
-    // The sender is part of the node, and outlives this.
-    let _ = parting.wait_for(|parting| *parting).await;
+    // The shutdown waits until this receiver is dropped.
+    let parting = node.parting.subscribe();
+    // Subscribe before the check, so that no update is missed.
+    let notified = node.farewell.notified();
+    if !*parting.borrow() {
+        notified.await;
+    }
     while node.stats.peers.serving.load(Relaxed) > 0 {
         sleep(Duration::from_millis(1)).await;
     }

@@ -127,6 +127,7 @@ pub(crate) async fn stop(
     }
     // Until peers learn of the new seats, reject their requests explicitly so that none is lost.
     node.parting.send_replace(true);
+    node.farewell.notify_waiters();
     tokio::select! {
         biased;
         () = node.parting.closed() => {}
