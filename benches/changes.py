@@ -93,6 +93,7 @@ class Bench:
         most = max(2 * before, 20.0)
         self.say(row + ": p99 meanwhile", during, "ms", "< %.0f" % most, during < most if bound else None)
         self.say(row + ": slowest request", max(ms for due, ms, _ in found if due + ms / 1000 >= began), "ms")
+        self.say(row + ": slowest once sent", max(probe.longest_ms for probe in probes), "ms")
 
     # Rows.
 

@@ -127,6 +127,7 @@ class Probe(threading.Thread):
         super().__init__()
         self.port, self.number, self.stop, self.found = port, number, stop, []
         self.may_hold = {}  # What each key may hold: the last value that was acknowledged, and later ones.
+        self.longest_ms = 0.0  # From sending a request to its reply, without the wait for earlier requests.
 
     def run(self):
         client, turn, due = None, 0, time.monotonic()
@@ -140,6 +141,7 @@ class Probe(threading.Thread):
                     client, due = None, time.monotonic()
                     continue
             turn += 1
+            sent = time.monotonic()
             try:
                 self.ask(client, turn)
                 error = None
@@ -148,6 +150,7 @@ class Probe(threading.Thread):
                 if not isinstance(failed, RuntimeError):
                     client = None
             self.found.append((due, (time.monotonic() - due) * 1000, error))
+            self.longest_ms = max(self.longest_ms, (time.monotonic() - sent) * 1000)
 
     def ask(self, client, turn):
         key = b"probe:%d:%08d" % (self.number, turn // 2 % self.KEYS)
