@@ -147,7 +147,7 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::TransferIsUnverified, 39, SEEN),
     (Wrong::FallbackExtends, 19, LOST),
     (Wrong::RunsGoByActor, 19, COUNTED),
-    (Wrong::FloorBeforeExchange, 70, LOST),
+    (Wrong::FloorBeforeExchange, 20, LOST),
     (Wrong::ForgetsWhenAllAgree, 71, RETURNS),
     (Wrong::ClearedIsAVector, 22, LOST),
     (Wrong::LeavesLackCells, 2, "owners converge"),
