@@ -206,7 +206,7 @@ impl Seats {
         }
         for partition in partition_ids(self.states.len()) {
             self.resume_claim(at, partition, node, batch);
-            let Some(state) = self.states.get(usize::from(partition.0)) else {
+            let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
                 continue;
             };
             let bit = state.bit(node);
@@ -214,7 +214,8 @@ impl Seats {
                 continue;
             }
             // Resend even if the node has yielded. If it has restarted, its refusal reveals that.
-            if let Some(claim) = &state.claim {
+            if let Some(claim) = &mut state.claim {
+                claim.returned |= bit;
                 batch.claim(node, claim.hlc, partition);
             }
             self.evaluate(at, partition, None, batch);
@@ -270,7 +271,7 @@ impl Seats {
                 // claim. It stops coordinating and forwards to them meanwhile.
                 claim.may_serve &= !claim.follows_stall || claim.yielded != 0;
                 let hlc = claim.hlc;
-                for to in state.waits_for(self.me, state.up(&self.down)) {
+                for to in state.resends_to(self.me, state.up(&self.down)) {
                     batch.claim(to, hlc, partition);
                 }
             }
@@ -334,7 +335,7 @@ impl Seats {
         for (partition, state) in partition_ids(self.states.len()).zip(&self.states) {
             let up = state.up(&self.down);
             let standing = state.standing(self.me, up, now);
-            waiting |= state.waits_for(self.me, up).next().is_some();
+            waiting |= state.resends_to(self.me, up).next().is_some();
             let seated = matches!(standing, Standing::Seated { .. });
             let before = matches!(self.map.standing(partition), Standing::Seated { .. });
             if seated && !before {

@@ -177,6 +177,7 @@ impl Seats {
             return;
         };
         claim.yielded |= bit;
+        claim.returned &= !bit;
         #[cfg(test)]
         if self.fault == super::tests::Fault::ReuseOutdatedSync {
             claim.kept |= bit;

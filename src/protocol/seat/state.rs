@@ -55,6 +55,8 @@ pub(super) struct Claim {
     /// The owners that have promised this claim. This and the next fields are bit masks over
     /// [`SeatState::order`].
     pub(super) yielded: u32,
+    /// The owners that have come up and not yielded since. One that has restarted has forgotten its promise.
+    pub(super) returned: u32,
     /// The owners with a sync in progress.
     pub(super) exchanging: u32,
     /// The owners that were synced after they yielded.
@@ -145,6 +147,7 @@ impl SeatState {
         let changed = order.len() != self.order.len() || !before.eq(quorums.iter().copied());
         let claim = self.claim.clone().map(|claim| Claim {
             yielded: moved(claim.yielded),
+            returned: moved(claim.returned),
             exchanging: moved(claim.exchanging),
             exchanged: moved(claim.exchanged),
             stale: moved(claim.stale),
@@ -274,6 +277,7 @@ impl SeatState {
             former: owner,
             former_non_owner: former.filter(|_| owner.is_none()),
             yielded: 0,
+            returned: 0,
             exchanging: 0,
             exchanged: 0,
             stale: 0,
@@ -290,6 +294,13 @@ impl SeatState {
         let owners = claim.map_or(0, |claim| up & !claim.yielded & !self.bit(me));
         let former_non_owner = claim.and_then(|claim| claim.former_non_owner);
         self.nodes(owners).chain(former_non_owner)
+    }
+
+    /// The reachable nodes whose answer to this node's claim is missing, or may be outdated.
+    pub(super) fn resends_to(&self, me: NodeId, up: u32) -> impl Iterator<Item = NodeId> + '_ {
+        let claim = self.claim.as_ref();
+        let outdated = claim.map_or(0, |claim| up & claim.yielded & claim.returned);
+        self.waits_for(me, up).chain(self.nodes(outdated))
     }
 
     /// Marks the claim `may_serve` once every reachable node has yielded. This is final: a node that

@@ -361,6 +361,24 @@ fn a_deferred_claimant_that_loses_its_rank_does_not_get_the_seat() {
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
 }
 
+/// The owner may have restarted, and its refusal may be lost.
+#[test]
+fn a_claim_is_resent_to_an_owner_that_has_returned_until_it_answers() {
+    let mut seats = seat_of_three();
+    step(&mut seats, 0, 13, received(3, yield_message(10, false)));
+    step(&mut seats, 0, 14, Input::BelievedDown(node(2)));
+    let resent = [send(2, claim(10))];
+    assert_eq!(step(&mut seats, 0, 15, Input::BelievedUp(node(2))), resent);
+    assert_eq!(step(&mut seats, RESEND_MS, 16, Input::Ticked), resent);
+    step(
+        &mut seats,
+        RESEND_MS,
+        17,
+        received(2, yield_message(10, false)),
+    );
+    assert_eq!(seats.deadline(), None);
+}
+
 #[test]
 fn a_stalled_seat_forwards_while_no_owner_yields() {
     let mut seats = seat_of_three();

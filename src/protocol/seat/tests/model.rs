@@ -141,6 +141,18 @@ proptest! {
     }
 }
 
+#[test]
+fn a_seat_claims_again_although_a_restarted_owners_refusal_is_lost() {
+    let setting = Setting {
+        loss: 25,
+        duplicates: 26,
+        delay_ms: 87,
+        ..lossy(5, 3, 2)
+    };
+    let outcome = run(setting, 2_382_885_189_233_573_671);
+    assert!(outcome.is_ok(), "{outcome:?}");
+}
+
 /// The first seed below `seeds` whose run fails.
 fn first_failing_seed(setting: Setting, seeds: u64) -> Option<u64> {
     (0..seeds).find(|seed| run(setting, *seed).is_err())
