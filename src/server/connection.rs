@@ -87,6 +87,7 @@ impl Connection {
                     pipeline.await_woken().await;
                 }
                 pipeline.end_batch(session, &step);
+                session.script_move.note_replies(&pipeline.output);
                 if may_fail && pipeline.cut_at_unknown_outcome() {
                     step = Step::Refuse;
                 }

@@ -28,3 +28,14 @@ pub(crate) struct ScriptMove {
     /// The SHA-1 and start time of each script in this batch whose speed is not known yet.
     pub(crate) trials: Vec<([u8; 40], Instant)>,
 }
+
+impl ScriptMove {
+    /// Cancels the trials if the first of these replies is an error. A script that was killed or refused within its
+    /// trial has not shown that it is quick.
+    #[inline]
+    pub(crate) fn note_replies(&mut self, replies: &[u8]) {
+        if !self.trials.is_empty() && replies.starts_with(b"-") {
+            self.trials.clear();
+        }
+    }
+}
