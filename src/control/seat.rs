@@ -281,13 +281,14 @@ impl Control {
     /// Waits in the background until every worker has sent its pending writes to the claimant `to`, and then reports
     /// `ticket` to the control task.
     fn hand_over(&self, scope: Writes, ticket: u64, partitions: &Partitions, to: NodeId) {
-        for partition in partitions.iter() {
-            // The lock is a barrier. Earlier holders used the old routing table and have queued their writes. Later
-            // ones see the new table.
-            drop(self.node.keyspace.lock(partition));
-        }
+        let (node, partitions) = (Arc::clone(&self.node), partitions.clone());
         let (workers, events) = (self.workers.clone(), self.events.clone());
         let run = async move {
+            for partition in partitions.iter() {
+                // The partition's lock is a barrier. Earlier holders used the old routing table and have queued their
+                // writes. Later ones see the new table.
+                node.keyspace.wait_while_stuck(partition).await;
+            }
             let mut sent = Vec::new();
             for worker in workers {
                 let (done, wait) = oneshot::channel();

@@ -205,7 +205,7 @@ impl Exchanger {
                 return idle_until.set(MonoMs(node.mono_ms() + IDLE_MS));
             }
             let partition = PartitionId(id);
-            let hashing = if view.route(partition).mine {
+            let hashing = if view.route(partition).mine && !node.keyspace.is_stuck(partition) {
                 node.keyspace.hash_page(partition, databases)
             } else {
                 build_cursor.set((id + 1, built));

@@ -71,6 +71,7 @@ async fn with_loaded_key<T>(
         token: key.token,
     };
     loop {
+        worker.node.keyspace.wait_while_stuck(key.partition).await;
         {
             let stage = &mut *worker.stage.borrow_mut();
             let now = worker.node.clock.wall();

@@ -80,7 +80,7 @@ impl Exchanger {
         let node = &self.worker.node;
         let (gc, keyspace) = (&self.gc, &node.keyspace);
         let now = node.mono_ms();
-        if view.alone || now < gc.due_ms.get() || !gc.is_settled(node) {
+        if view.alone || now < gc.due_ms.get() || !gc.is_settled(node) || keyspace.is_any_stuck() {
             return;
         }
         gc.due_ms.set(now + period_ms(&node.config.load()));

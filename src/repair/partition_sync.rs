@@ -290,6 +290,9 @@ impl Exchanger {
         {
             return;
         }
+        for id in floors.keys() {
+            node.keyspace.wait_while_stuck(*id).await;
+        }
         node.keyspace.raise_floors(floors, lost);
     }
 

@@ -20,6 +20,8 @@ async fn read(worker: Rc<Worker>, from: NodeIndex, answer: Late) {
     let mut hold = None;
     loop {
         let (database, key) = answer.key();
+        let keyspace = &worker.node.keyspace;
+        keyspace.wait_while_stuck(keyspace.partition_of(key)).await;
         worker.node.load(database, key).await;
         if is_over(&worker, from, &answer) {
             return;

@@ -117,6 +117,7 @@ impl<'w> Sending<'w> {
             token: key.token,
         };
         for _ in 0..LOAD_ATTEMPTS {
+            worker.node.keyspace.wait_while_stuck(key.partition).await;
             let record = {
                 let stage = &mut *worker.stage.borrow_mut();
                 let now = worker.node.clock.wall();

@@ -128,7 +128,7 @@ impl Plane {
                 heard: !unheard.contains(&number),
             };
             match said {
-                // A transaction has locked the key. The read runs again, at the seat.
+                // A transaction or a long script holds the key. The read runs again, at the seat.
                 DigestReply::Equal if locked.contains(&number) => told.compared = Compared::Grown,
                 DigestReply::Equal => {}
                 DigestReply::Nothing | DigestReply::Differs => {
@@ -178,7 +178,7 @@ impl Plane {
     }
 
     /// Merges a replica's differing record, and repairs the replica if it is behind. Returns `None` if the key must be
-    /// loaded first.
+    /// loaded first, or a long script holds it.
     fn differs(
         &self,
         from: NodeIndex,
@@ -193,7 +193,10 @@ impl Plane {
         let now = node.clock.wall();
         stage.ahead.copy_record(record);
         let mut locked = Locked::new(&node.keyspace, named.database, now, stage);
-        locked.lock_at(place.partition);
+        if locked.lock_unless_stuck(place.partition).is_err() {
+            locked.stage.ahead.clear();
+            return Ok(None);
+        }
         let ours_before = locked.digest_at(place, named.key, &self.actors);
         let incoming = Incoming {
             place,

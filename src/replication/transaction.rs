@@ -185,7 +185,13 @@ impl Participant {
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
-            keys.lock_at(self.partition);
+            if matches!(self.step, Step::Lock { .. }) {
+                keys.lock_unless_stuck(self.partition)
+                    .map_err(|_| Pending::Hold)?;
+            } else {
+                // A later step must not time out, because its transaction holds locks.
+                keys.lock_at(self.partition);
+            }
             // Checked under the lock, so that a snapshot finds every decision that precedes its pause.
             if matches!(self.step, Step::Decide { .. }) && node.is_paused_for_snapshot() {
                 return Err(Pending::Hold);

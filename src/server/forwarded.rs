@@ -248,6 +248,10 @@ impl Forwarded {
                     task::local("reached", Rc::clone(self).reached(ask));
                     continue;
                 }
+                Some(rpc::COUNT) if self.worker.node.keyspace.is_any_stuck() => {
+                    task::local("count", Rc::clone(self).count(ask));
+                    continue;
+                }
                 Some(rpc::PRINT)
                     if ask.words.argv().get(2) != Some(rpc::IN_ZONE)
                         && watch::may_be_stale(

@@ -219,6 +219,9 @@ impl<'a> Subrequests<'a> {
         }
         let (worker, mut cold) = (&self.worker, None);
         loop {
+            if words.first().is_some_and(|name| **name == *rpc::COUNT) {
+                worker.node.keyspace.wait_while_any_stuck().await;
+            }
             let reply = self.reply(|reply| {
                 let stage = &mut *worker.stage.borrow_mut();
                 cold = rpc::answer(&worker.node, stage, self.session.database, words, reply);

@@ -1,7 +1,8 @@
 //! The scripts that may run for long, and the partitions that they hold.
 //!
 //! A worker that blocks on such a partition stalls all its clients. So commands and periodic tasks lock through
-//! [`Keyspace::lock_unless_busy`], and try again later. A quick script on an ordinary worker is never listed here.
+//! [`Keyspace::lock_unless_busy`], and try again later. Repair and replica reads wait a little longer, until the
+//! partition is *stuck*. A quick script on an ordinary worker is never listed here.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::SeqCst};
@@ -12,10 +13,15 @@ use smallvec::SmallVec;
 
 use super::Keyspace;
 use super::partition::Partition;
+use crate::env::clock::sleep;
 use crate::types::PartitionId;
 
 /// Once a script has run for this long, `lock_unless_busy` stops waiting for it, and SCRIPT KILL can stop it.
 pub(crate) const SLICE: Duration = Duration::from_millis(5);
+
+/// A partition is stuck once one script has held it for this long. With a shorter time, a steady stream of slow scripts
+/// would keep its partition from ever being repaired.
+const STUCK: Duration = Duration::from_millis(100);
 
 /// How often a thread that waits for a partition checks whether a long script holds it.
 pub(super) const RECHECK: Duration = Duration::from_millis(1);
@@ -172,16 +178,56 @@ impl Keyspace {
     ) -> Result<MutexGuard<'_, Partition>, Busy> {
         match self.mutex(id).try_lock() {
             Some(guard) => Ok(guard),
-            None => self.wait_unless_busy(id),
+            None => self.wait_unless_held_for(SLICE, id),
+        }
+    }
+
+    /// Locks a partition, unless it is [stuck](STUCK).
+    #[inline]
+    pub(crate) fn lock_unless_stuck(
+        &self,
+        id: PartitionId,
+    ) -> Result<MutexGuard<'_, Partition>, Busy> {
+        match self.mutex(id).try_lock() {
+            Some(guard) => Ok(guard),
+            None => self.wait_unless_held_for(STUCK, id),
+        }
+    }
+
+    /// Blocks until a partition is free or [stuck](STUCK), and tells which. The caller must hold no partition.
+    pub(crate) fn is_stuck(&self, id: PartitionId) -> bool {
+        self.lock_unless_stuck(id).is_err()
+    }
+
+    /// Like [`Self::is_stuck`], before work that visits every partition.
+    pub(crate) fn is_any_stuck(&self) -> bool {
+        self.partition_ids().any(|id| self.is_stuck(id))
+    }
+
+    /// Lets the worker's other tasks run while a partition is stuck. Returns once it has locked and unlocked it.
+    pub(crate) async fn wait_while_stuck(&self, id: PartitionId) {
+        while self.is_stuck(id) {
+            sleep(SLICE).await;
+        }
+    }
+
+    /// Like [`Self::wait_while_stuck`], before work that visits every partition.
+    pub(crate) async fn wait_while_any_stuck(&self) {
+        while self.is_any_stuck() {
+            sleep(SLICE).await;
         }
     }
 
     #[cold]
-    fn wait_unless_busy(&self, id: PartitionId) -> Result<MutexGuard<'_, Partition>, Busy> {
+    fn wait_unless_held_for(
+        &self,
+        limit: Duration,
+        id: PartitionId,
+    ) -> Result<MutexGuard<'_, Partition>, Busy> {
         self.count_collision();
         loop {
             if let Some(busy) = self.long_scripts.holder_of(id)
-                && busy.0 >= SLICE
+                && busy.0 >= limit
             {
                 return Err(busy);
             }

@@ -272,7 +272,7 @@ impl Partition {
 
 impl crate::node::Keyspace {
     /// The concatenated hashes of `rows`. A partition is reported as unready if its trees are incomplete, it `lacks`
-    /// data, or it does not exist.
+    /// data, a long script holds it, or it does not exist.
     pub fn hashes(
         &self,
         rows: &[Row],
@@ -294,12 +294,14 @@ impl crate::node::Keyspace {
                     if lacks(id) {
                         UNREADY
                     } else {
-                        self.lock(id).root(databases)
+                        self.lock_unless_stuck(id)
+                            .map_or(UNREADY, |partition| partition.root(databases))
                     }
                 }));
                 hashes.resize(wanted, UNREADY);
-            } else if there(&first) {
-                let partition = self.lock(first);
+            } else if there(&first)
+                && let Ok(partition) = self.lock_unless_stuck(first)
+            {
                 let ready = !lacks(first) && partition.unhashed(databases).is_none();
                 if ready {
                     hashes.extend(partition.row(*row));

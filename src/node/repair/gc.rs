@@ -171,7 +171,8 @@ impl Keyspace {
         self.own_floors(moment, ids)
     }
 
-    /// Floors for this node's own writes up to `moment`, in the partitions where it has dropped none.
+    /// Floors for this node's own writes up to `moment`, in the partitions where it has dropped none. A stuck partition
+    /// keeps its earlier floor.
     pub(in crate::node) fn own_floors(
         &self,
         moment: &Moment,
@@ -182,7 +183,10 @@ impl Keyspace {
         }
         let actor = self.actor();
         let own = |id| Floor::from_iter([(actor, limited(moment.at, &moment.limits, id))]);
-        let is_known = |id: &PartitionId| self.lock(*id).last_dropped.is_none();
+        let is_known = |id: &PartitionId| {
+            self.lock_unless_stuck(*id)
+                .is_ok_and(|partition| partition.last_dropped.is_none())
+        };
         ids.filter(is_known).map(|id| (id, own(id))).collect()
     }
 

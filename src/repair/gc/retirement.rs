@@ -196,6 +196,7 @@ impl Exchanger {
         let uncovered = std::mem::take(&mut *retirement.uncovered.lock());
         let (mut floors, mut members) = (Floors::new(), Floor::default());
         for id in retired.partitions.iter() {
+            keyspace.wait_while_stuck(id).await;
             let floor = Arc::clone(&keyspace.lock(id).floor);
             members.join(&floor);
             for (actor, to) in uncovered.iter() {

@@ -77,8 +77,9 @@ impl Exchanger {
             if !is_urgent {
                 node.turn(Work::Trees).await;
             }
-            let began = node.mono_us();
             let keyspace = &node.keyspace;
+            keyspace.wait_while_stuck(partition).await;
+            let began = node.mono_us();
             let mut hashing = hash_pages(PAGES, || keyspace.hash_page(partition, databases));
             if hashing == Hashing::Cold {
                 hashing = self.hash_cold(partition, databases, 1).await;

@@ -36,6 +36,7 @@ impl Exchanger {
         if !self.is_urgent(job) {
             self.worker.node.turn(Work::Exchange).await;
         }
+        self.worker.node.keyspace.wait_while_stuck(partition).await;
         let began_us = self.worker.node.mono_us();
         let lost = self.worker.node.keyspace.floors.lost();
         let known = self.repair.known(partition);

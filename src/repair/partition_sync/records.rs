@@ -112,6 +112,7 @@ impl Repair {
     ) -> bool {
         let place = node::Place { partition, token };
         for _ in 0..LOAD_ATTEMPTS {
+            self.worker.node.keyspace.wait_while_stuck(partition).await;
             {
                 let stage = &mut *self.worker.stage.borrow_mut();
                 let now = self.worker.node.clock.wall();
@@ -170,6 +171,7 @@ impl Repair {
             .iter()
             .filter(|(place, _)| absent.binary_search(place).is_err());
         let differing = differing.map(|(place, key)| (place.database, key.as_slice()));
+        self.worker.node.keyspace.wait_while_stuck(partition).await;
         sending.writers = Writers::ask(&self.worker, to, differing).await;
         let mut loaded = 0;
         for (number, (place, key)) in keys.iter().enumerate() {
@@ -231,7 +233,8 @@ impl Repair {
         leaves: Option<&[u8]>,
     ) -> Option<Vec<u8>> {
         let offer = decode_offer(body).ok()?;
-        if offer.partition.0 >= self.worker.node.keyspace.partition_count() {
+        let keyspace = &self.worker.node.keyspace;
+        if offer.partition.0 >= keyspace.partition_count() {
             return None;
         }
         let (is_urgent, sends_records) = (how == rpc::URGENT, how != rpc::GIVES);
@@ -241,7 +244,8 @@ impl Repair {
         if sends_records && self.is_being_sent(&page_id).await {
             return None;
         }
-        let lost = self.worker.node.keyspace.floors.lost();
+        keyspace.wait_while_stuck(offer.partition).await;
+        let lost = keyspace.floors.lost();
         let floor = self.known(offer.partition);
         let (known, summary) =
             match known.map(|it| rpc::restore_abridged(&self.worker.node, it, &floor)) {
@@ -264,7 +268,7 @@ impl Repair {
         let page = self.worker.node.held(wanted).await?;
         // Records that were released during the read are missing from the page. The floor would
         // mark them as dead.
-        let is_lost = self.worker.node.keyspace.floors.lost() != lost;
+        let is_lost = keyspace.floors.lost() != lost;
         let floor = if is_lost { Floor::NONE } else { &floor };
         let floor = rpc::abridge(&self.worker.node, floor, summary);
         let compared_to = page.end;

@@ -194,7 +194,7 @@ pub(in crate::replication) fn answer(
         return None;
     }
     let mut keys = Locked::new(&node.keyspace, database, now, stage);
-    keys.lock_at(place.partition);
+    keys.lock_unless_stuck(place.partition).ok()?;
     keys.note_remote_read(place, item.key);
     let is_cold = item.digest == 0
         && node.may_be_cold()

@@ -26,7 +26,7 @@ use crate::replication::codec::{self, DigestReply, Malformed, ReadItem};
 use crate::replication::data_plane::Plane;
 use crate::replication::quorum::votes;
 use crate::store::log::append_record;
-use crate::types::{Database, MonoMs, WallMs};
+use crate::types::{Database, MonoMs, PartitionId, WallMs};
 use crate::version::Floor;
 use crate::version::wire::Reader;
 
@@ -54,6 +54,11 @@ fn copy_of<'l>(
     }
 }
 
+/// Is this node the partition's seat, in a cluster whose members all understand the answer "locked"?
+fn holds_locks(plane: &Plane, partition: PartitionId) -> bool {
+    plane.view.has_transactions() && plane.seat(partition) == Some(NodeIndex::ME)
+}
+
 /// Is this node the key's seat, and has a transaction locked the key?
 fn is_locked(plane: &Plane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool {
     let (locks, Place { partition, token }) = (&plane.node.transactions.locks, item.place);
@@ -67,8 +72,7 @@ fn is_locked(plane: &Plane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool {
         )
     };
     locks.may_block(keys)
-        && plane.view.has_transactions()
-        && plane.seat(partition) == Some(NodeIndex::ME)
+        && holds_locks(plane, partition)
         && locks.blocks(keys, (partition, &scope()), MonoMs(plane.pass_us / 1_000))
 }
 
@@ -225,7 +229,19 @@ impl Served {
             let lacks = node.wholeness.lacks(item.place.partition);
             let promised = seats.promised(item.place.partition);
             let mut locked = Locked::new(&node.keyspace, item.database, now, stage);
-            locked.lock_at(item.place.partition);
+            if consulting {
+                // Without a real answer, the coordinator would decide its write on a copy that may be stale.
+                locked.lock_at(item.place.partition);
+            } else if locked.lock_unless_stuck(item.place.partition).is_err() {
+                // A long script holds the key. The read waits for it at the seat, or does without this owner.
+                if holds_locks(plane, item.place.partition) {
+                    blocked.push(number);
+                } else {
+                    unheard.push(number);
+                }
+                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
+                continue;
+            }
             if !consulting && is_locked(plane, &locked, &item) {
                 blocked.push(number);
                 codec::put_digest_reply(&mut answers, number, DigestReply::Equal);

@@ -25,8 +25,8 @@ use crate::version::Floor;
 use crate::version::summary::Summary;
 use crate::version::wire::{Reader, put_varint};
 
-/// Encodes this node's floors for the partitions in the bitmap. Omits partitions that lack data, and the entries that
-/// the peer has according to its [`summaries`].
+/// Encodes this node's floors for the partitions in the bitmap. Omits partitions that lack data or are stuck, and the
+/// entries that the peer has according to its [`summaries`].
 pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
     let mut reader = Reader::new(held);
     let next = || {
@@ -38,7 +38,7 @@ pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
     let held: Vec<(&[u8], Summary)> = std::iter::from_fn(next).collect();
     let mut groups: Vec<(Floor, Vec<PartitionId>)> = Vec::new();
     for id in node.keyspace.partition_ids() {
-        if !has(wanted, id) || node.wholeness.lacks(id) {
+        if !has(wanted, id) || node.wholeness.lacks(id) || node.keyspace.is_stuck(id) {
             continue;
         }
         let mut floor = node.keyspace.known(id);
@@ -75,8 +75,11 @@ pub(crate) fn summary(node: &Node, floor: &Floor) -> Option<Summary> {
 pub(crate) fn summaries(node: &Node, ids: impl Iterator<Item = PartitionId>) -> Vec<u8> {
     let mut groups: BTreeMap<Summary, Vec<PartitionId>> = BTreeMap::new();
     for id in ids {
-        let floor = Arc::clone(&node.keyspace.lock(id).floor);
-        if let Some(summary) = summary(node, &floor) {
+        let floor = node
+            .keyspace
+            .lock_unless_stuck(id)
+            .map(|partition| Arc::clone(&partition.floor));
+        if let Some(summary) = floor.ok().and_then(|floor| summary(node, &floor)) {
             groups.entry(summary).or_default().push(id);
         }
     }

@@ -8,6 +8,7 @@ mod changes;
 mod forgetting;
 mod groups;
 mod large;
+mod long_scripts;
 mod long_work;
 mod outages;
 mod parts;

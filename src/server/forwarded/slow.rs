@@ -66,6 +66,14 @@ impl Forwarded {
         self.send(ask.number, &out);
     }
 
+    /// Counts keys once no long script holds a partition.
+    pub(super) async fn count(self: Rc<Self>, ask: Ask) {
+        self.worker.node.keyspace.wait_while_any_stuck().await;
+        let mut out = Vec::new();
+        self.with_tools(|tools| self.inner(&ask, tools.stage, &mut out));
+        self.send(ask.number, &out);
+    }
+
     /// Runs one step of a snapshot for its coordinator.
     pub(super) async fn snapshot(self: Rc<Self>, ask: Ask) {
         let body = ask.words.argv().get(1).unwrap_or_default();

@@ -5,6 +5,7 @@
 use super::Locked;
 use crate::node::keyspace::long_scripts::{Busy, Held, RECHECK};
 use crate::node::keyspace::{Keyspace, Place};
+use crate::types::PartitionId;
 
 impl Locked<'_> {
     /// Like [`Self::lock_one`], but can fail. The caller passes the key's location in `place` if it knows it.
@@ -15,6 +16,15 @@ impl Locked<'_> {
         self.guards.clear();
         let guard = self.keyspace.lock_unless_busy(place.partition)?;
         self.guards.push((place.partition, guard));
+        Ok(())
+    }
+
+    /// Like [`Self::lock_at`], but fails if the partition is stuck.
+    #[inline]
+    pub(crate) fn lock_unless_stuck(&mut self, id: PartitionId) -> Result<(), Busy> {
+        self.last_place = None;
+        self.guards.clear();
+        self.guards.push((id, self.keyspace.lock_unless_stuck(id)?));
         Ok(())
     }
 

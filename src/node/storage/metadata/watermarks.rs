@@ -116,6 +116,7 @@ impl Durable {
     /// log has failed, or if the loss counter no longer equals `lost`.
     pub async fn keep_floors(&self, floors: &Floors, lost: u64) -> bool {
         const STEP: Duration = Duration::from_millis(1);
+        self.keyspace.wait_while_any_stuck().await;
         let moment = self.keyspace.moment();
         while !moment.is_logged() {
             if self.failed.load(Ordering::Acquire) {
