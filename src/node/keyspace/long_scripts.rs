@@ -176,10 +176,7 @@ impl Keyspace {
         &self,
         id: PartitionId,
     ) -> Result<MutexGuard<'_, Partition>, Busy> {
-        match self.mutex(id).try_lock() {
-            Some(guard) => Ok(guard),
-            None => self.wait_unless_held_for(SLICE, id),
-        }
+        self.lock_unless_held_for(SLICE, id)
     }
 
     /// Locks a partition, unless it is [stuck](STUCK).
@@ -188,10 +185,7 @@ impl Keyspace {
         &self,
         id: PartitionId,
     ) -> Result<MutexGuard<'_, Partition>, Busy> {
-        match self.mutex(id).try_lock() {
-            Some(guard) => Ok(guard),
-            None => self.wait_unless_held_for(STUCK, id),
-        }
+        self.lock_unless_held_for(STUCK, id)
     }
 
     /// Blocks until a partition is free or [stuck](STUCK), and tells which. The caller must hold no partition.
@@ -215,6 +209,18 @@ impl Keyspace {
     pub(crate) async fn wait_while_any_stuck(&self) {
         while self.is_any_stuck() {
             sleep(SLICE).await;
+        }
+    }
+
+    #[inline]
+    fn lock_unless_held_for(
+        &self,
+        limit: Duration,
+        id: PartitionId,
+    ) -> Result<MutexGuard<'_, Partition>, Busy> {
+        match self.mutex(id).try_lock() {
+            Some(guard) => Ok(guard),
+            None => self.wait_unless_held_for(limit, id),
         }
     }
 

@@ -196,10 +196,7 @@ impl Hook<'_> {
             } else {
                 self.reader(partition)
             };
-            places.is_unreachable |= to.is_none();
-            let to = to.unwrap_or(NodeIndex::ME);
-            places.overtakes |= self.overtakes(command.write, (partition, key), to);
-            places.add(partition, to);
+            self.place_key(&mut places, command.write, (partition, key), to);
         }
         places
     }
@@ -242,12 +239,23 @@ impl Hook<'_> {
     ) {
         for key in keys {
             let partition = self.plane.node.keyspace.partition_of(key);
-            let to = self.writer(partition);
-            all.is_unreachable |= to.is_none();
-            let to = to.unwrap_or(NodeIndex::ME);
-            all.overtakes |= self.overtakes(write, (partition, key), to);
-            all.add(partition, to);
+            self.place_key(all, write, (partition, key), self.writer(partition));
         }
+    }
+
+    /// Adds a key that goes to the node `to`. Without a reachable node, it waits here.
+    #[inline]
+    fn place_key(
+        &self,
+        places: &mut Places,
+        write: bool,
+        (partition, key): (PartitionId, &[u8]),
+        to: Option<NodeIndex>,
+    ) {
+        places.is_unreachable |= to.is_none();
+        let to = to.unwrap_or(NodeIndex::ME);
+        places.overtakes |= self.overtakes(write, (partition, key), to);
+        places.add(partition, to);
     }
 }
 
