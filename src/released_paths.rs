@@ -15,7 +15,22 @@ pub mod coordinator {
     pub use crate::protocol::throttle as admission;
 }
 
-/// Modules that were directly in [`crate::node`], which re-exports them.
+/// Earlier names in [`crate::replication`], which re-exports them.
+pub(crate) mod replication {
+    pub use crate::replication::{DataPlane as Plane, PendingReplies as Pass, Router as Hook};
+}
+
+/// Earlier names in [`crate::node::replication::routing_table`], which re-exports them.
+pub(crate) mod routing_table {
+    pub use crate::node::replication::routing_table::{NodeInfo as Known, RoutingTable as View};
+}
+
+/// Earlier names in [`crate::node::storage`], which re-exports them.
+pub(crate) mod storage {
+    pub use crate::node::storage::DiskEngine as Durable;
+}
+
+/// Earlier names in [`crate::node`], which re-exports them.
 pub(crate) mod node {
     pub use crate::node::clients::script_cache as scripts;
     pub use crate::node::control::admin_queue as desk;
@@ -42,6 +57,7 @@ pub(crate) mod node {
     pub use crate::node::status::slowlog;
     pub use crate::node::status::stats;
     pub use crate::node::storage as durable;
+    pub use crate::node::{DiskEngine as Durable, WriteBatch as Stage};
 }
 
 /// Now [`crate::replication`].

@@ -18,7 +18,7 @@ use dynamo::config::{Config, Engine};
 use dynamo::env::Clock;
 use dynamo::node::keyspace::expiry::{forget, reap_due};
 use dynamo::node::status::stats::WorkerStats;
-use dynamo::node::{Locked, Node, Stage};
+use dynamo::node::{Locked, Node, WriteBatch};
 use dynamo::resp::{Argv, Limits, Progress, Request, RequestReader};
 use dynamo::session::{ClientHandle, ReplyMode, Session};
 use dynamo::types::Database;
@@ -126,7 +126,7 @@ struct Bench {
     node: Arc<Node>,
     time: Arc<AtomicU64>,
     sessions: [Session; 2],
-    stage: Stage,
+    stage: WriteBatch,
     stats: Arc<WorkerStats>,
     last_bulk: Vec<u8>,
 }
@@ -153,7 +153,7 @@ impl Bench {
             node,
             time,
             sessions,
-            stage: Stage::unlogged(),
+            stage: WriteBatch::unlogged(),
             stats,
             last_bulk: Vec::new(),
         }

@@ -13,7 +13,7 @@ use crate::config::{Config, Engine, Loaded, settings};
 use crate::env::{Clock, descriptors, files, log, task};
 use crate::http::{Connecting, Opening};
 use crate::node::Node;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::server::{Bound, Server, enter_or_rejoin, shutdown, take_part};
 
 /// Merges the flags before and after the subcommand, as in `dynamo --port 1 server --set a=b`.
@@ -193,7 +193,7 @@ fn listen(bind: &str, port: u16, what: &str) -> anyhow::Result<TcpListener> {
 }
 
 /// The startup banner: addresses, main settings and the node's current view of the cluster.
-fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
+fn banner(config: &Config, http: Option<SocketAddr>, view: &RoutingTable) -> String {
     let first = config.client_hosts().first().copied();
     let host = match first.unwrap_or("127.0.0.1") {
         v6 if v6.contains(':') => format!("[{v6}]"),
@@ -239,7 +239,7 @@ fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
 }
 
 /// The ring in one line of the banner.
-fn ring(config: &Config, view: &View) -> String {
+fn ring(config: &Config, view: &RoutingTable) -> String {
     let partitions = view.routes.len();
     let is_member = view.node(NodeIndex::ME).is_some_and(|me| me.member);
     if !is_member {
@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn the_banner_shows_the_effective_quorums() {
         let config = Config::default();
-        let mut view = View::alone(NodeId(7), 256);
+        let mut view = RoutingTable::alone(NodeId(7), 256);
         let one = banner(&config, None, &view);
         assert_eq!(one.lines().count(), 5);
         assert!(

@@ -39,7 +39,7 @@ use super::unread::{NO_OWNER, must_refuse};
 use super::{blocking, cluster, notifications, scripting, sort};
 use crate::membership::Capability;
 use crate::node::status::stats::WorkerStats;
-use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage};
+use crate::node::{AHEAD_BYTES, Locked, Node, Place, WriteBatch};
 use crate::resp::{Argv, REPLY_TOO_LONG, Reply};
 use crate::session::Session;
 use crate::types::{Database, WallMs};
@@ -49,7 +49,7 @@ pub struct Dispatch<'a, E = Alone> {
     /// The node.
     pub node: &'a Node,
     /// The worker's write batch.
-    pub stage: &'a mut Stage,
+    pub stage: &'a mut WriteBatch,
     /// The worker's counters.
     pub stats: &'a WorkerStats,
     /// The router, or `None` on a single node.
@@ -345,9 +345,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
 
 /// Copies a write's large arguments before its partitions are locked, so that the copy blocks no other command.
 #[inline]
-pub(super) fn copy_ahead(stage: &mut Stage, argv: Argv<'_>) {
+pub(super) fn copy_ahead(stage: &mut WriteBatch, argv: Argv<'_>) {
     #[cold]
-    fn copy(stage: &mut Stage, argv: Argv<'_>) {
+    fn copy(stage: &mut WriteBatch, argv: Argv<'_>) {
         stage.ahead.copy(argv.iter());
     }
     if argv.span() > AHEAD_BYTES {

@@ -17,7 +17,7 @@ use super::spec::Group;
 use super::{Trait, generic, payload};
 use crate::env::rng::Sampler;
 use crate::node::status::stats::WorkerStats;
-use crate::node::{Founding, Keyspace, Locked, Node, Stage};
+use crate::node::{Founding, Keyspace, Locked, Node, WriteBatch};
 use crate::record::collection::excerpt::is_excerpt;
 use crate::resp::{Argv, OwnedArgv, Reply};
 use crate::session::Session;
@@ -156,7 +156,7 @@ impl Scratch {
             complete: true,
         });
         keyspace.adopt_policies(real);
-        let mut stage = Stage::unlogged();
+        let mut stage = WriteBatch::unlogged();
         let now = node.clock.wall();
         let before = fill(&keyspace, now, &mut stage, (held, again.random_seed))?;
         stage.sampler = Sampler::seeded(again.random_seed);
@@ -197,7 +197,7 @@ impl Scratch {
 fn fill(
     keyspace: &Keyspace,
     now: WallMs,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     (held, serial): (&[Held], u64),
 ) -> Result<Vec<u64>, String> {
     let mut keys = Locked::new(keyspace, Database(0), now, stage);
@@ -226,7 +226,7 @@ fn fill(
 fn changed(
     keyspace: &Keyspace,
     now: WallMs,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     (held, before, serial): (&[Held], &[u64], u64),
     unites: bool,
 ) -> Vec<Touched> {

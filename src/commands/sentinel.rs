@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::sentinel::Sentinels;
 use crate::node::clients::slot_map::redis_id;
-use crate::node::replication::routing_table::{Known, View};
+use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
 
 const fn query(name: &'static str, arity: i16, summary: &'static str, run: Run) -> CommandSpec {
@@ -60,7 +60,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     ..CommandSpec::DEFAULT
 }];
 
-fn sentinels<'v>(context: &Context<'_>, view: &'v View) -> Sentinels<'v> {
+fn sentinels<'v>(context: &Context<'_>, view: &'v RoutingTable) -> Sentinels<'v> {
     let (handle, config) = (&context.session.handle, context.node.config.load());
     // A client of the Unix socket is sent to the plain port, if there is one.
     let port = match handle.unix_socket {
@@ -80,7 +80,7 @@ fn known_name(node: &Node, argv: Argv<'_>) -> Result<String, CommandError> {
 }
 
 /// The master of a name and its replicas, for a client that will connect to them.
-fn serving<'v>(context: &Context<'_>, sentinels: Sentinels<'v>, name: &str) -> Vec<&'v Known> {
+fn serving<'v>(context: &Context<'_>, sentinels: Sentinels<'v>, name: &str) -> Vec<&'v NodeInfo> {
     let node = context.node;
     node.isolation
         .note_sentinel_client(context.session.handle.peer.ip(), false);
@@ -156,7 +156,7 @@ fn describe_master(context: &mut Context<'_>, name: &str) {
 fn describe(
     reply: &mut Reply<'_>,
     (host, port): (&str, u16),
-    known: &Known,
+    known: &NodeInfo,
     fields: &[(&str, &str)],
 ) {
     let (port, id) = (port.to_string(), redis_id(known));

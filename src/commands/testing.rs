@@ -12,7 +12,7 @@ use crate::config::{Config, Engine};
 use crate::env::Clock;
 use crate::node::keyspace::expiry::reap_due;
 use crate::node::status::stats::WorkerStats;
-use crate::node::{Incoming, Locked, Node, Stage};
+use crate::node::{Incoming, Locked, Node, WriteBatch};
 use crate::resp::{Limits, Progress, Request, RequestReader, Value};
 use crate::session::{ClientHandle, Session};
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
@@ -23,7 +23,7 @@ pub(super) struct Bench {
     pub(super) node: Arc<Node>,
     pub(super) session: Session,
     time: Arc<AtomicU64>,
-    pub(super) stage: Stage,
+    pub(super) stage: WriteBatch,
     pub(super) stats: Arc<WorkerStats>,
 }
 
@@ -47,7 +47,7 @@ impl Bench {
             node,
             session: Session::new(Arc::new(handle), true),
             time,
-            stage: Stage::unlogged(),
+            stage: WriteBatch::unlogged(),
             stats: Arc::new(WorkerStats::new(Registry::get().len())),
         }
     }

@@ -86,7 +86,7 @@ impl Control {
                         kept = %hex(&kept.hash),
                         lost = %hex(&lost.hash),
                         "two layouts were committed with the same number; kept the one with the smaller hash. \
-                         Stage the other one's changes again; see RING STATUS and RING MAP"
+                         WriteBatch the other one's changes again; see RING STATUS and RING MAP"
                     );
                     self.look = true;
                 }

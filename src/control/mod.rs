@@ -1,6 +1,6 @@
 //! The control task: membership, gossip, failure detection, seats and layout changes.
 //!
-//! One task drives all these state machines. Their decisions reach the workers as a new routing table, [`View`].
+//! One task drives all these state machines. Their decisions reach the workers as a new routing table, [`RoutingTable`].
 //!
 //! ```text
 //!   accepted and dialled control connections ─► events ─► machines ─► effects ─► frames, files, view

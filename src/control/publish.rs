@@ -16,7 +16,7 @@ use crate::membership::{
 };
 use crate::node::clients::isolation::serves_zone;
 use crate::node::clients::sentinel::announce_switches;
-use crate::node::replication::routing_table::{Condition, View};
+use crate::node::replication::routing_table::{Condition, RoutingTable};
 use crate::peer::FrameKind;
 use crate::ring::LayoutId;
 use crate::types::{MonoMs, NodeId};
@@ -165,7 +165,7 @@ impl Control {
     }
 
     /// Replaces the routing table, and informs the parts of the node that depend on it.
-    fn install_view(&self, before: &View, mut next: View, now: MonoMs) {
+    fn install_view(&self, before: &RoutingTable, mut next: RoutingTable, now: MonoMs) {
         // A new number makes everything derived from the table be re-evaluated.
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));

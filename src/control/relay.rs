@@ -18,7 +18,7 @@ use crate::config::PeerTls;
 use crate::env::net::Stream;
 use crate::membership::Capability;
 use crate::node::Node;
-use crate::node::replication::routing_table::Known;
+use crate::node::replication::routing_table::NodeInfo;
 use crate::peer::dial::connect;
 use crate::peer::{Class, HANDSHAKE_TIMEOUT, Secrets};
 use crate::types::NodeId;
@@ -43,7 +43,7 @@ const GOOD_TESTS: u32 = 5;
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// Whether this node reaches a member without a relay.
-fn is_direct(known: &Known) -> bool {
+fn is_direct(known: &NodeInfo) -> bool {
     known.reachable && !known.gone && known.condition.via.is_none()
 }
 
@@ -129,7 +129,7 @@ async fn find_relay(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -
         return current;
     }
     let view = node.view.load_full();
-    let mut relays: Vec<&Known> = view.nodes.iter().skip(1).collect();
+    let mut relays: Vec<&NodeInfo> = view.nodes.iter().skip(1).collect();
     relays.retain(|known| {
         known.id != to && is_direct(known) && known.capabilities.contains(Capability::LinkHealth)
     });

@@ -1,4 +1,4 @@
-//! Builds the routing table, [`View`], from membership, the layout and the failure detector.
+//! Builds the routing table, [`RoutingTable`], from membership, the layout and the failure detector.
 
 pub(super) mod zone;
 
@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::membership::{Capabilities, MemberEntry, Members};
 use crate::node::replication::routing_table::{
-    Condition, Known, NodeIndex, Route, Share, Target, View,
+    Condition, NodeIndex, NodeInfo, Route, RoutingTable, Share, Target,
 };
 use crate::protocol::seat::{SeatMap, Standing};
 use crate::ring::{Layout, Targets, reachable};
@@ -75,11 +75,11 @@ pub struct Sources<'a> {
     pub seats: &'a Arc<SeatMap>,
     /// An earlier table with the same layouts and reachable nodes. Its routes are reused unless their seats have
     /// changed.
-    pub before: Option<&'a View>,
+    pub before: Option<&'a RoutingTable>,
 }
 
 /// Builds the routing table with sequence number `number`.
-pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
+pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> RoutingTable {
     let layout = sources.layout;
     for entry in sources.members.iter() {
         indexes.of(entry.id);
@@ -103,7 +103,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
         }
         known
     });
-    let mut nodes: Vec<Known> = nodes.collect();
+    let mut nodes: Vec<NodeInfo> = nodes.collect();
     let present = nodes.iter().filter(|known| !known.gone);
     let announced = present.map(|known| known.capabilities);
     let capabilities = announced.fold(Capabilities::all(), Capabilities::intersection);
@@ -112,11 +112,11 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
         .map(|other| other.replicas() as u8)
         .fold(n, u8::max);
     let partitions = || (0..layout.partitions()).map(PartitionId);
-    let is_like = |before: &View, partition: PartitionId| {
+    let is_like = |before: &RoutingTable, partition: PartitionId| {
         let seats = &before.seats;
         seats.routes_like(sources.seats, partition)
     };
-    let like = |before: &&View| partitions().all(|partition| is_like(before, partition));
+    let like = |before: &&RoutingTable| partitions().all(|partition| is_like(before, partition));
     let routes = if let Some(before) = sources.before.filter(like) {
         Arc::clone(&before.routes)
     } else {
@@ -144,7 +144,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
         request_timeout_ms,
         ..
     } = sources.quorums;
-    View {
+    RoutingTable {
         number,
         layout: layout.number(),
         written: live().map(Layout::number).max().unwrap_or_default(),
@@ -174,9 +174,9 @@ fn known(
     entry: Option<&MemberEntry>,
     (member, linked): (bool, bool),
     reachable: bool,
-) -> Known {
+) -> NodeInfo {
     let text = |field: fn(&MemberEntry) -> &String| entry.map(field).cloned().unwrap_or_default();
-    Known {
+    NodeInfo {
         id,
         name: text(|entry| &entry.name),
         zone: text(|entry| &entry.zone),
@@ -199,7 +199,7 @@ fn known(
 }
 
 /// Marks the owners to which writes of a partition coordinated here must carry an epoch.
-fn mark_unpromised(nodes: &mut [Known], partition: PartitionId, route: &Route, seats: &SeatMap) {
+fn mark_unpromised(nodes: &mut [NodeInfo], partition: PartitionId, route: &Route, seats: &SeatMap) {
     let owners = route
         .targets
         .iter()

@@ -10,7 +10,7 @@ use crate::node::replication::zone_lag::Lag;
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::memory;
 use crate::node::status::stats::CommandStats;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::{Node, REDIS_VERSION};
 
 pub(super) fn page(node: &Node) -> String {
@@ -342,7 +342,7 @@ fn keyspace(node: &Node, page: &mut Page) {
     }
 }
 
-fn storage(durable: &Durable, page: &mut Page) {
+fn storage(durable: &DiskEngine, page: &mut Page) {
     let report = durable.report();
     all(
         page,

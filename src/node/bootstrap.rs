@@ -14,9 +14,9 @@ use super::control::fault_injection::Faults;
 use super::control::heartbeats::Pulses;
 use super::identity::{Identity, IdentityError};
 use super::keyspace::{Founding, Keyspace};
-use super::replication::routing_table::View;
+use super::replication::routing_table::RoutingTable;
 use super::replication::zone_lag::ZoneLag;
-use super::storage::{self, Durable, DurableConfig, OpenError, Storage};
+use super::storage::{self, DiskEngine, DurableConfig, OpenError, Storage};
 use super::{Conflict, Guesses, Monitors, Node, Policies, Policy, SlowLog, Stats, Wholeness};
 use crate::config::{Config, Engine};
 use crate::env::{Clock, rng};
@@ -140,7 +140,7 @@ impl Node {
             transfers: super::control::rebalance::Transfers::default(),
             desk: super::control::admin_queue::Desk::default(),
             drained: AtomicBool::new(false),
-            view: ArcSwap::from_pointee(View::alone(identity.node, identity.partitions)),
+            view: ArcSwap::from_pointee(RoutingTable::alone(identity.node, identity.partitions)),
             viewed: tokio::sync::Notify::new(),
             keyspace,
             durable,
@@ -223,7 +223,7 @@ fn open_or_salvage(
     config: DurableConfig,
     clock: &Clock,
     storage: Storage,
-) -> Result<(Arc<Keyspace>, Arc<Durable>), OpenError> {
+) -> Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError> {
     let mut storage = storage::read_through(&config.directory, storage)?;
     let config = as_marked(config);
     let open = || storage::open(config.clone(), clock.clone(), storage.clone());

@@ -54,7 +54,7 @@ pub use keyspace::{Founding, Keyspace, Place};
 pub use repair::anti_entropy::Hashing;
 pub use repair::rebuild::Wholeness;
 pub use storage::wal::barrier::Moment;
-pub use storage::wal::batch::Stage;
+pub use storage::wal::batch::WriteBatch;
 pub use storage::wal::commit::{Committed, LOG_FAILED};
 
 use crate::config::Config;
@@ -69,13 +69,13 @@ use control::rebalance::Transfers;
 use control::settings::Facts;
 use repair::anti_entropy::status::Repairs;
 use repair::throttle::Pacing;
-use replication::routing_table::View;
+use replication::routing_table::RoutingTable;
 use status::latency::Events;
 pub use status::peers::Noticed;
 use status::peers::Others;
 use status::slowlog::SlowLog;
 use status::stats::Stats;
-pub use storage::Durable;
+pub use storage::DiskEngine;
 use tokio::sync::Notify;
 
 #[doc(hidden)]
@@ -94,7 +94,7 @@ pub struct Node {
     /// All keys.
     pub keyspace: Arc<Keyspace>,
     /// The disk engine, or `None` with the memory engine.
-    pub durable: Option<Arc<Durable>>,
+    pub durable: Option<Arc<DiskEngine>>,
     founded: Founded,
     began: Instant,
     /// The last request to and reply from each peer.
@@ -108,7 +108,7 @@ pub struct Node {
     /// Links cut on purpose, in demonstrations and tests.
     pub faults: Faults,
     /// The cluster as this node sees it.
-    pub view: ArcSwap<View>,
+    pub view: ArcSwap<RoutingTable>,
     /// Notified when `view` changes.
     pub viewed: Notify,
     /// Events from workers for the seat machine.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::gc::replication_barrier::Barrier;
-use super::partition_sync::{Exchanger, STEP};
+use super::partition_sync::{RepairDriver, STEP};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
@@ -18,7 +18,7 @@ use crate::protocol::gc::retirement::Pair;
 use crate::protocol::partition_sync::{Input, Purpose};
 use crate::protocol::transaction::ledger::Field;
 use crate::protocol::transaction::{TransactionId, codec};
-use crate::replication::{Pass, rpc};
+use crate::replication::{PendingReplies, rpc};
 use crate::types::{Database, PartitionId};
 use crate::worker::Worker;
 
@@ -49,7 +49,7 @@ impl ActivationState {
 pub(crate) async fn poll(worker: &Worker, task: Option<Task>) -> (Basis, Reports) {
     let (node, request) = (&worker.node, codec::encode(&task));
     let own = node.activation_report(task);
-    let (basis, mut pass, mut asked) = (own.basis.clone(), Pass::default(), Vec::new());
+    let (basis, mut pass, mut asked) = (own.basis.clone(), PendingReplies::default(), Vec::new());
     for id in basis.members.iter().filter(|id| **id != node.id) {
         let mut plane = worker.refreshed();
         if let Some(to) = plane.view.index_of(*id).filter(|to| plane.is_up(*to)) {
@@ -68,7 +68,7 @@ pub(crate) async fn poll(worker: &Worker, task: Option<Task>) -> (Basis, Reports
     (basis, reports)
 }
 
-impl Exchanger {
+impl RepairDriver {
     /// Starts the driver if a strong policy is pending. It runs until none is.
     pub(super) fn activation_step(self: &Rc<Self>) {
         if !self.worker.node.facts.activation.is_pending()

@@ -9,11 +9,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::partition_sync::{Exchanger, STEP};
+use super::partition_sync::{RepairDriver, STEP};
 use crate::env::{rng, task};
 use crate::node::repair::anti_entropy::status::{Compared, Demand};
 use crate::node::repair::throttle::Work;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Hashing, Node};
 use crate::protocol::anti_entropy::{Comparer, Effect, Input, Moment, Row};
 use crate::protocol::gc::retirement::Progress;
@@ -31,7 +31,7 @@ const IDLE_MS: u64 = 500;
 pub(crate) struct AntiEntropyState {
     machine: RefCell<Comparer>,
     /// The routing table from which the machine's shared partitions were last computed.
-    view: RefCell<Arc<View>>,
+    view: RefCell<Arc<RoutingTable>>,
     /// The partition being hashed, and the number of complete partitions found in this pass.
     build_cursor: Cell<(u16, u64)>,
     /// When the next pass starts, or 0 during a pass.
@@ -47,7 +47,7 @@ impl AntiEntropyState {
     }
 }
 
-impl Exchanger {
+impl RepairDriver {
     /// Runs on each tick: builds trees, starts requested repairs and advances the comparison.
     pub(super) fn compare_step(self: &Rc<Self>) {
         let node = &self.worker.node;
@@ -162,7 +162,7 @@ impl Exchanger {
     }
 
     /// Starts a requested repair with every other reachable owner.
-    fn repair(self: &Rc<Self>, view: &View, demand: Demand) {
+    fn repair(self: &Rc<Self>, view: &RoutingTable, demand: Demand) {
         let (partition, stretch) = match demand {
             Demand::Partition(partition) => (partition, Stretch::ALL),
             Demand::Key(database, place) => {
@@ -179,7 +179,7 @@ impl Exchanger {
     }
 
     /// Adds the next few pages to the Merkle trees.
-    fn build_trees(self: &Rc<Self>, view: &View) {
+    fn build_trees(self: &Rc<Self>, view: &RoutingTable) {
         let AntiEntropyState {
             build_cursor,
             idle_until,
@@ -253,7 +253,7 @@ pub(super) fn may_compare(node: &Node) -> bool {
 }
 
 /// The other owners of a partition that can be reached.
-pub(crate) fn others(view: &View, partition: PartitionId) -> Vec<NodeId> {
+pub(crate) fn others(view: &RoutingTable, partition: PartitionId) -> Vec<NodeId> {
     let owners = view.route(partition).owners.iter();
     let others = owners.filter(|owner| **owner != NodeIndex::ME);
     let known = others.filter_map(|owner| view.node(*owner));
@@ -262,7 +262,7 @@ pub(crate) fn others(view: &View, partition: PartitionId) -> Vec<NodeId> {
 }
 
 /// The partitions shared with each reachable peer, as runs of roots.
-fn shared(view: &View) -> BTreeMap<NodeId, Vec<Row>> {
+fn shared(view: &RoutingTable) -> BTreeMap<NodeId, Vec<Row>> {
     let mut all: BTreeMap<NodeId, Vec<Row>> = BTreeMap::new();
     for id in (0..view.routes.len() as u16).map(PartitionId) {
         if !view.route(id).mine {
@@ -304,7 +304,7 @@ mod tests {
 
     #[test]
     fn shared_partitions_are_listed_as_runs() {
-        let mut view = View::alone(NodeId(1), 8);
+        let mut view = RoutingTable::alone(NodeId(1), 8);
         let mut other = view.nodes.clone();
         other.iter_mut().for_each(|known| known.id = NodeId(2));
         view.nodes.append(&mut other);

@@ -9,9 +9,9 @@ mod retirement;
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::partition_sync::Exchanger;
+use super::partition_sync::RepairDriver;
 use crate::config::Config;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Moment, Node};
 use crate::protocol::anti_entropy::Row;
 use crate::protocol::gc::Rising;
@@ -58,7 +58,7 @@ impl GcState {
     }
 }
 
-impl Exchanger {
+impl RepairDriver {
     /// Requests a peer's floors for the partitions that are about to be compared.
     pub(super) async fn ask_floors(&self, with: NodeId, rows: &[Row]) {
         let node = &self.worker.node;
@@ -76,7 +76,7 @@ impl Exchanger {
     }
 
     /// Runs on each tick, and ends the current period if it is due.
-    pub(super) fn gc_step(&self, view: &View) {
+    pub(super) fn gc_step(&self, view: &RoutingTable) {
         let node = &self.worker.node;
         let (gc, keyspace) = (&self.gc, &node.keyspace);
         let now = node.mono_ms();

@@ -16,7 +16,7 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::throttle::Work;
 use crate::node::replication::outbox::Named;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Absorbed, Incoming, Locked, NotAbsorbed, Place};
 use crate::protocol::hints::{self, Hint};
 use crate::protocol::missed_keys::{self, Batch, MissedKey};
@@ -179,7 +179,7 @@ impl HandoffDriver {
     }
 
     /// The peers that have become reachable and connected since the last call.
-    fn newly_up(&mut self, view: &View) -> Vec<NodeIndex> {
+    fn newly_up(&mut self, view: &RoutingTable) -> Vec<NodeIndex> {
         // Refresh first: without the current routing table, the worker queues nothing for peers.
         let plane = self.worker.refreshed();
         let mut up = Vec::new();

@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::worker::Worker;
-use partition_sync::{Exchanger, PageId};
+use partition_sync::{PageId, RepairDriver};
 
 /// The repair state of one worker. Never leaves the worker's thread.
 pub(crate) struct Repair {
@@ -35,7 +35,7 @@ pub(crate) struct Repair {
     /// Pages of partition syncs whose records are being sent.
     sending_pages: RefCell<BTreeSet<PageId>>,
     /// Started on first use, and only on worker 0.
-    exchanger: OnceCell<Rc<Exchanger>>,
+    exchanger: OnceCell<Rc<RepairDriver>>,
 }
 
 impl Repair {
@@ -48,8 +48,8 @@ impl Repair {
     }
 
     /// The driver of partition syncs. One worker runs it for the whole node.
-    pub(crate) fn exchanger(self: &Rc<Self>) -> &Rc<Exchanger> {
+    pub(crate) fn exchanger(self: &Rc<Self>) -> &Rc<RepairDriver> {
         self.exchanger
-            .get_or_init(|| Exchanger::start(Rc::clone(self)))
+            .get_or_init(|| RepairDriver::start(Rc::clone(self)))
     }
 }

@@ -39,7 +39,7 @@ const IDLE_STEP: Duration = Duration::from_millis(100);
 const ALONE_STEP: Duration = Duration::from_millis(250);
 
 /// Runs this node's partition syncs, and the anti-entropy, GC and rebuild drivers that use them.
-pub(crate) struct Exchanger {
+pub(crate) struct RepairDriver {
     pub(crate) worker: Rc<Worker>,
     repair: Rc<Repair>,
     pub(crate) machine: RefCell<Exchanges>,
@@ -60,7 +60,7 @@ pub(crate) struct Exchanger {
     ended: RefCell<Vec<(NodeId, PartitionId, bool)>>,
 }
 
-impl Exchanger {
+impl RepairDriver {
     /// Starts the driver's task, which runs for the lifetime of the worker.
     pub(crate) fn start(repair: Rc<Repair>) -> Rc<Self> {
         let exchanger = Rc::new(Self {

@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
-use super::partition_sync::Exchanger;
-use crate::node::replication::routing_table::View;
+use super::partition_sync::RepairDriver;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::protocol::partition_sync::{Input, Purpose};
 use crate::types::{NodeId, PartitionId};
 
-impl Exchanger {
+impl RepairDriver {
     /// Starts the next syncs of a rebuild, if one is in progress.
-    pub(crate) fn rebuild_step(self: &Rc<Self>, view: &View) {
+    pub(crate) fn rebuild_step(self: &Rc<Self>, view: &RoutingTable) {
         let wholeness = &self.worker.node.wholeness;
         if !wholeness.is_partial() {
             return;

@@ -14,7 +14,7 @@ use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
 use crate::protocol::missed_keys::MissedKey;
-use crate::replication::{Fate, Plane};
+use crate::replication::{DataPlane, Fate};
 use crate::types::NodeId;
 use crate::worker::Worker;
 use crate::worker::large_records::Long;
@@ -53,7 +53,7 @@ impl Operations {
 
     /// The combined outcome. It is pending until the last operation has ended, which implies that
     /// all have.
-    pub(super) fn fate(&self, plane: &Plane, to: NodeIndex) -> Fate {
+    pub(super) fn fate(&self, plane: &DataPlane, to: NodeIndex) -> Fate {
         let fate = |run: &(u64, u64)| plane.fate(to, *run);
         match self.0.last().map_or(Fate::Committed, fate) {
             Fate::Committed if self.0.iter().any(|run| fate(run) != Fate::Committed) => Fate::Lost,
@@ -88,7 +88,7 @@ impl<'w> Sending<'w> {
     pub(crate) async fn has_room(&mut self) -> bool {
         if self.bytes > WINDOW_BYTES {
             let last = self.operations.last();
-            let has_ended = |plane: &Plane| plane.has_ended(self.to, last);
+            let has_ended = |plane: &DataPlane| plane.has_ended(self.to, last);
             let ended = self.worker.wait_for_peer(self.to, self.bytes, has_ended);
             if !ended.await {
                 return false;
@@ -172,8 +172,8 @@ impl<'w> Sending<'w> {
     /// Waits for the transfer to end, and returns whether the peer has committed every record.
     pub(crate) async fn arrived(self) -> bool {
         // Check every operation, because a peer with a full disk accepts some and refuses others.
-        let fate = |plane: &Plane| self.operations.fate(plane, self.to);
-        let is_known = |plane: &Plane| fate(plane) != Fate::OnTheirWay;
+        let fate = |plane: &DataPlane| self.operations.fate(plane, self.to);
+        let is_known = |plane: &DataPlane| fate(plane) != Fate::OnTheirWay;
         self.worker
             .wait_for_peer(self.to, self.bytes, is_known)
             .await
@@ -196,7 +196,7 @@ pub(super) async fn send_current(
     if has_sites && worker.plane.borrow().unacknowledged_bytes(index) > SITE_WINDOW_BYTES {
         // Wait for the present operations only, so that client writes cannot starve the batch.
         let last = worker.stage.borrow_mut().fanout.as_mut()?.batch(index).last;
-        let has_room = |plane: &Plane| {
+        let has_room = |plane: &DataPlane| {
             plane.has_ended(index, last) || plane.unacknowledged_bytes(index) <= SITE_WINDOW_BYTES
         };
         worker

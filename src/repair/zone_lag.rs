@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use super::anti_entropy::may_compare;
 use crate::env::files;
 use crate::node::Node;
-use crate::node::replication::routing_table::View;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::protocol::gc::retirement::Progress;
 use crate::protocol::missed_keys::Effect;
 use crate::protocol::transaction::codec;
@@ -30,7 +30,7 @@ pub(super) struct ZoneLagDriver {
 
 impl ZoneLagDriver {
     /// Appends the deliveries that should start now.
-    pub(super) fn step(&mut self, worker: &Worker, view: &View, effects: &mut Vec<Effect>) {
+    pub(super) fn step(&mut self, worker: &Worker, view: &RoutingTable, effects: &mut Vec<Effect>) {
         let node = &worker.node;
         if !view.has_sites() || node.mono_ms() < self.next_step_ms {
             return;
@@ -45,7 +45,7 @@ impl ZoneLagDriver {
         self.save(node, view);
     }
 
-    fn save(&mut self, node: &Node, view: &View) {
+    fn save(&mut self, node: &Node, view: &RoutingTable) {
         let is_free = self.saving.as_ref().is_none_or(JoinHandle::is_finished);
         let Some(file) = node.zone_lag.file.as_deref().filter(|_| is_free) else {
             return;
@@ -69,7 +69,7 @@ impl ZoneLagDriver {
 
 /// Moves the unverified partitions to the missed lists. Without comparisons, nothing else would deliver the writes that
 /// were in flight when the node stopped.
-fn sync_unverified(worker: &Worker, view: &View) {
+fn sync_unverified(worker: &Worker, view: &RoutingTable) {
     let (node, pairs) = (&worker.node, worker.node.zone_lag.unverified());
     if pairs.is_empty() {
         return;

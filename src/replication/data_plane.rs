@@ -1,4 +1,4 @@
-//! `Plane`: one worker's peer links and pending requests.
+//! `DataPlane`: one worker's peer links and pending requests.
 //!
 //! It never leaves the worker's thread. It wakes the tasks that wait for requests when answers arrive.
 
@@ -15,16 +15,16 @@ use super::quorum::restamp::Again;
 use super::route::reroute::Refusals;
 use super::wakeups::Waiting;
 use crate::node::replication::outbox::{Fanout, Missed};
-use crate::node::replication::routing_table::{NodeIndex, View};
-use crate::node::{Node, Stage};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::{Node, WriteBatch};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::types::Actor;
 
 /// One worker's peer links and pending requests.
-pub struct Plane {
+pub struct DataPlane {
     pub(crate) node: Arc<Node>,
     /// The routing table for the current pipeline batch.
-    pub view: Arc<View>,
+    pub view: Arc<RoutingTable>,
     links: Vec<Link>,
     /// The links used since the last commit group. Only these can have frames to send or operations to abandon.
     pub(super) flush_due: Vec<NodeIndex>,
@@ -61,7 +61,7 @@ pub struct Plane {
     pub(crate) has_strong: bool,
 }
 
-impl Plane {
+impl DataPlane {
     /// Creates a data plane without links. `in_flight_bytes_max` limits the in-flight bytes per peer.
     pub fn new(node: Arc<Node>, in_flight_bytes_max: usize) -> Self {
         let view = node.view.load_full();
@@ -91,7 +91,7 @@ impl Plane {
     }
 
     /// Adopts the latest routing table, and prepares the write batch to replicate its writes.
-    pub fn refresh(&mut self, stage: &mut Stage) {
+    pub fn refresh(&mut self, stage: &mut WriteBatch) {
         self.has_strong = self.node.keyspace.policies.load().has_strong();
         let newest = self.node.view.load();
         if !Arc::ptr_eq(&newest, &self.view) {
@@ -217,7 +217,7 @@ impl Plane {
 
     /// Whether the connection to this peer can be closed. A peer that has left all layouts stays connected until it has
     /// answered every request, because it may have run them.
-    pub fn is_needless(&self, view: &View, to: NodeIndex) -> bool {
+    pub fn is_needless(&self, view: &RoutingTable, to: NodeIndex) -> bool {
         let Some(known) = view.node(to) else {
             return true;
         };
@@ -283,7 +283,7 @@ impl Plane {
 
     /// Encodes the group's operations, commands and digests as frames. Returns whether there is anything to
     /// [write](Self::write).
-    pub fn flush(&mut self, stage: &mut Stage) -> bool {
+    pub fn flush(&mut self, stage: &mut WriteBatch) -> bool {
         if self.view.alone {
             return false;
         }
@@ -354,7 +354,7 @@ impl Plane {
 
     /// Adds to the missed lists the writes for owners without a fallback, and the operations for unreachable peers. The
     /// entries become durable with this group.
-    fn note_missed(&mut self, stage: &mut Stage) {
+    fn note_missed(&mut self, stage: &mut WriteBatch) {
         let view = Arc::clone(&self.view);
         let mut noted = match &mut stage.fanout {
             Some(fanout) => std::mem::take(&mut fanout.missed),
@@ -385,7 +385,7 @@ impl Plane {
         &mut self,
         from: NodeIndex,
         frame: &Parsed<'_>,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
     ) -> Result<(), Malformed> {
         if !self.node.observe(frame.header.hlc) {
             return Err(Malformed);

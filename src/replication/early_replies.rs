@@ -9,8 +9,8 @@ use super::codec::{Outcome, put_answer};
 use super::link::in_flight::Answered;
 use super::link::request_age::CLOCK;
 use super::pipeline::Waits;
-use super::{Ask, Pass, Plane};
-use crate::node::replication::routing_table::{NodeIndex, View};
+use super::{Ask, DataPlane, PendingReplies};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::peer::FrameKind;
 use crate::protocol::receipts::RequestId;
 use crate::types::NodeId;
@@ -27,7 +27,7 @@ pub(super) struct EarlyReplies {
 }
 
 impl EarlyReplies {
-    pub(super) fn adopt(&mut self, view: &View) {
+    pub(super) fn adopt(&mut self, view: &RoutingTable) {
         self.has_long_links = view
             .nodes
             .iter()
@@ -35,7 +35,7 @@ impl EarlyReplies {
     }
 }
 
-impl Plane {
+impl DataPlane {
     /// Whether some peer is far enough away for early replies.
     #[inline]
     pub(crate) fn has_long_links(&self) -> bool {
@@ -46,7 +46,7 @@ impl Plane {
     pub(crate) fn put_logged(
         &self,
         peer: NodeId,
-        (pass, asks): (&Pass, &[Ask]),
+        (pass, asks): (&PendingReplies, &[Ask]),
         out: &mut Vec<u8>,
     ) {
         let peer = self.view.index_of(peer);

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::data_plane::Plane;
+use super::data_plane::DataPlane;
 use crate::node::keyspace::events::{EXPIRED, KEY_MISS};
 use crate::node::keyspace::eviction::drop_overdue;
 use crate::node::keyspace::expiry::{Ended, Overdue};
-use crate::node::replication::routing_table::{NodeIndex, View};
-use crate::node::{Locked, Stage};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::{Locked, WriteBatch};
 use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, WallMs};
 
-/// The number of expired hash fields that one call of `Plane::end` removes, shared among its hashes.
+/// The number of expired hash fields that one call of `DataPlane::end` removes, shared among its hashes.
 const FIELDS_AT_ONCE: usize = 1_000;
 /// The smallest share of one hash.
 const FIELDS_PER_HASH: usize = 8;
@@ -24,13 +24,13 @@ const FIELDS_PER_HASH: usize = 8;
 /// The least grace period of a local key. In this time a write arrives from another zone, or that zone is marked down.
 const ZONE_GRACE_MS: u64 = 5_000;
 
-impl Plane {
+impl DataPlane {
     /// Deletes the collections that this node coordinates and that expired at least `grace_ms` ago, and removes expired
     /// hash fields. Returns the number of collections and fields removed. The deletes are replicated with the current
     /// group.
     ///
     /// With eviction on, it also evicts expired collections that their seat has failed to delete.
-    pub fn end(&mut self, stage: &mut Stage, overdue: &[Overdue], grace_ms: u64) -> u64 {
+    pub fn end(&mut self, stage: &mut WriteBatch, overdue: &[Overdue], grace_ms: u64) -> u64 {
         self.refresh(stage);
         let node = Arc::clone(&self.node);
         let now = node.clock.wall();
@@ -124,7 +124,7 @@ impl Plane {
 }
 
 /// Whether this node's copy of the partition has every acknowledged write.
-fn coordinates(view: &View, partition: PartitionId) -> bool {
+fn coordinates(view: &RoutingTable, partition: PartitionId) -> bool {
     let is_seat = view.route(partition).seat == Some(NodeIndex::ME);
     let is_seated = matches!(view.seats.standing(partition), Standing::Seated { .. });
     view.alone || is_seat && is_seated || is_planted(Wrong::CopiesEndThemselves)

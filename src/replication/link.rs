@@ -134,7 +134,7 @@ pub(crate) type Hidden = (u64, Vec<u8>, u64);
 pub struct Link {
     /// The connection is established.
     pub(crate) up: bool,
-    /// The next flush visits this link. See `Plane::link`.
+    /// The next flush visits this link. See `DataPlane::link`.
     pub(super) flush_due: bool,
     /// Bytes for the driver to write.
     pub out: Vec<u8>,

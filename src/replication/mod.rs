@@ -46,17 +46,20 @@ mod zone_lag;
 
 pub use codec::Malformed;
 pub use codec::forwarded::{Ask, NOT_SEAT_REPLY, TOO_LATE, put_answers, put_farewell};
-pub use data_plane::Plane;
+pub use data_plane::DataPlane;
 pub use link::{Fate, Link};
 pub(crate) use pipeline::lost::{Finding, LostWrite};
 pub(crate) use pipeline::overtime::GRACE_FROM_MS;
-pub use pipeline::{Anew, Asked, Pass, Span};
+pub use pipeline::{Anew, Asked, PendingReplies, Span};
 pub use quorum::hedge::travel_ms;
 pub use quorum::read_before_write::Consulted;
 pub use read_repair::Late;
 pub use replica::{Served, put_synced};
-pub use route::Hook;
+pub use route::Router;
 pub use rpc::client::{Question, Whom};
+
+#[doc(hidden)]
+pub use crate::released_paths::replication::*;
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
-//! `Pass`: the pending replies of one pipeline of requests, and what each still waits for. Most commands do not wait
+//! `PendingReplies`: the pending replies of one pipeline of requests, and what each still waits for. Most commands do not wait
 //! for one another (`order`, `fence`). Their replies leave together, in order, once the last of them has its quorum.
 //!
-//! The router (`Hook`) adds an `Item` for each reply that must wait. `Plane::poll` calls `Pass::advance` until every
-//! item is *settled*, which means that its outcome is known. Then `Pass::assemble` rewrites the connection's output,
+//! The router (`Router`) adds an `Item` for each reply that must wait. `DataPlane::poll` calls `PendingReplies::advance` until every
+//! item is *settled*, which means that its outcome is known. Then `PendingReplies::assemble` rewrites the connection's output,
 //! and retries the requests that need it.
 
 pub(super) mod fence;
@@ -17,7 +17,7 @@ use self::order::Order;
 use self::overtime::Overtime;
 pub(crate) use self::waits::Waits;
 use super::codec::forwarded::TOO_LATE;
-use super::data_plane::Plane;
+use super::data_plane::DataPlane;
 use super::link::in_flight::ReplyBytes;
 use super::quorum::read_before_write::Consulted;
 use crate::node::LOG_FAILED;
@@ -102,7 +102,7 @@ const MANY: usize = 32;
 
 /// The pending replies of one pipeline batch.
 #[derive(Debug, Default)]
-pub struct Pass {
+pub struct PendingReplies {
     pub(super) items: Vec<Item>,
     pub(super) order: Order,
     /// The outcomes of the first items, by index. Items settle in order.
@@ -116,7 +116,7 @@ pub struct Pass {
     pub(super) told: Vec<(NodeIndex, u64)>,
 }
 
-impl Pass {
+impl PendingReplies {
     /// Whether nothing is pending.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty() && self.told.is_empty()
@@ -177,7 +177,7 @@ impl Pass {
     }
 
     /// Abandons all pending replies.
-    pub fn give_up(&mut self, plane: &mut Plane) {
+    pub fn give_up(&mut self, plane: &mut DataPlane) {
         let mut given_up = std::mem::take(self);
         for item in &mut given_up.items {
             item.waits.forget(plane);
@@ -187,7 +187,7 @@ impl Pass {
 
     /// Replaces `replies`, which must be sorted, with errors because the commit log has failed. Other replies stay
     /// pending.
-    pub fn unlogged(&mut self, plane: &mut Plane, replies: &[Span]) {
+    pub fn unlogged(&mut self, plane: &mut DataPlane, replies: &[Span]) {
         self.items.retain_mut(|item| {
             let stays = replies.binary_search(&item.span).is_err();
             if !stays {
@@ -260,7 +260,7 @@ impl Pass {
     }
 
     /// Whether exactly `writes` commands wait for a write quorum, and each has it without this node's copy.
-    pub(crate) fn is_replicated(&self, plane: &Plane, writes: usize) -> bool {
+    pub(crate) fn is_replicated(&self, plane: &DataPlane, writes: usize) -> bool {
         let (mut count, mut last) = (0, None);
         for item in &self.items {
             if let Waits::Written { copies, wanted } = &item.waits {
@@ -289,7 +289,7 @@ impl Pass {
 
     /// Processes the answers so far, and returns whether all replies are settled. `last` means that the time is up, so
     /// open requests end.
-    pub(super) fn advance(&mut self, plane: &mut Plane, last: bool) -> bool {
+    pub(super) fn advance(&mut self, plane: &mut DataPlane, last: bool) -> bool {
         if self.settled.is_empty() {
             self.settled.reserve(self.items.len());
         }

@@ -9,10 +9,10 @@ use super::codec::epochs::{LOCKED, PROMISES, UNHEARD, take_hidden, take_promises
 use super::codec::operations::record_entry;
 use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, take_floors};
 use super::codec::{self, DigestReply, Malformed};
-use super::data_plane::Plane;
+use super::data_plane::DataPlane;
 use super::link::{Compared, ReplicaAnswer};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Absorbed, Incoming, Locked, Stage, translated_clock};
+use crate::node::{Absorbed, Incoming, Locked, WriteBatch, translated_clock};
 use crate::peer::Parsed;
 use crate::types::{ActorIndex, Database};
 use crate::version::Floor;
@@ -56,7 +56,7 @@ impl Late {
     }
 }
 
-impl Plane {
+impl DataPlane {
     /// Takes the peer's answers that were deferred since the last call.
     pub fn take_late(&mut self, from: NodeIndex) -> Vec<Late> {
         std::mem::take(&mut self.link(from).late)
@@ -64,7 +64,7 @@ impl Plane {
 
     /// Processes a deferred answer after a load. Returns false if the key is still not fully in memory and must be
     /// loaded again.
-    pub fn answer_late(&mut self, from: NodeIndex, late: &Late, stage: &mut Stage) -> bool {
+    pub fn answer_late(&mut self, from: NodeIndex, late: &Late, stage: &mut WriteBatch) -> bool {
         if !self.link(from).reads.is_waiting(late.number) {
             // The read was abandoned.
             return true;
@@ -87,7 +87,7 @@ impl Plane {
         &mut self,
         from: NodeIndex,
         frame: &Parsed<'_>,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
     ) -> Result<(), Malformed> {
         let promises = match frame.extensions.get(PROMISES) {
             Some(field) => take_promises(field)?,
@@ -184,7 +184,7 @@ impl Plane {
         from: NodeIndex,
         (entry, actors): (&[u8], &[ActorIndex]),
         floor: &Floor,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
     ) -> Result<Option<Compared>, Malformed> {
         let Some((named, place, record)) = record_entry(entry) else {
             return Err(Malformed);

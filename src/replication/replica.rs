@@ -21,10 +21,10 @@ use super::codec::Malformed;
 use super::codec::epochs::{self, Epochs};
 use super::codec::forwarded::{Ask, commands};
 use super::codec::operations::{Acknowledged, key_entry, name_actors, put_ack, put_flagged_ack};
-use super::data_plane::Plane;
+use super::data_plane::DataPlane;
 use crate::node::replication::outbox::PASSED_ON;
 use crate::node::storage::Searches;
-use crate::node::{Node, Stage, TOGETHER};
+use crate::node::{Node, TOGETHER, WriteBatch};
 use crate::peer::{FrameKind, Parsed};
 use crate::store::log::{Body, Entries, EntryKind, EntryRef};
 use crate::types::{ActorIndex, NodeId, WallMs};
@@ -86,9 +86,9 @@ impl Served {
     /// Handles one frame. Commands go to `asks`: the driver runs them, in order.
     pub fn received(
         &mut self,
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         frame: &Parsed<'_>,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         asks: &mut Vec<Ask>,
     ) -> Result<(), Malformed> {
         let node = Arc::clone(&plane.node);
@@ -120,7 +120,7 @@ impl Served {
         &mut self,
         node: &Node,
         body: &[u8],
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         let mut reader = Reader::new(body);
@@ -165,7 +165,7 @@ impl Served {
         entry: &EntryRef<'_>,
         bytes: &[u8],
         numbers: RangeInclusive<u64>,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         if self.is_late && entry.flags & PASSED_ON == 0 {
@@ -240,7 +240,7 @@ impl Served {
 
     /// Acknowledges the committed operations up to `number`, once. Adds notices for partitions whose seat the peer does
     /// not hold.
-    pub fn committed(&mut self, plane: &Plane, number: u64, synced: u64) {
+    pub fn committed(&mut self, plane: &DataPlane, number: u64, synced: u64) {
         if number <= self.acknowledged {
             return;
         }
@@ -270,7 +270,7 @@ impl Served {
 }
 
 /// Acknowledges, after [`Served::committed`], that the operations up to `number` are fsynced.
-pub fn put_synced(plane: &Plane, number: u64, out: &mut Vec<u8>) {
+pub fn put_synced(plane: &DataPlane, number: u64, out: &mut Vec<u8>) {
     let acknowledged = Acknowledged {
         committed: number,
         synced: number,

@@ -1,10 +1,10 @@
-//! Routing: `Hook` decides on which node a command runs.
+//! Routing: `Router` decides on which node a command runs.
 //!
 //! It sits between dispatch and the cluster, and also records what each reply waits for.
 //!
 //! Dispatch calls it through the trait `Elsewhere`, in three steps. `route` or `route_exec` chooses the node, and
 //! forwards the command if that is a peer. For a local command, `before` or `before_read` checks under the partition
-//! lock that it may run. Afterwards, `ran` or `ran_reads` adds its quorum wait to the `Pass`.
+//! lock that it may run. Afterwards, `ran` or `ran_reads` adds its quorum wait to the `PendingReplies`.
 
 mod atomicity;
 mod locate;
@@ -30,9 +30,9 @@ use self::scripts::user_for_scripts;
 use super::codec::forwarded::Ask;
 use super::codec::transaction::{item, quorum_of, unit_words};
 use super::codec::{LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, as_user, by_client, marks};
-use super::data_plane::Plane;
+use super::data_plane::DataPlane;
 use super::pipeline::fence::{Fence, Role};
-use super::pipeline::{Asked, Pass, Span, Waits};
+use super::pipeline::{Asked, PendingReplies, Span, Waits};
 use super::quorum::read_before_write::Consulted;
 use crate::commands::blocking::may_block;
 use crate::commands::elsewhere::{Before, Elsewhere, Routed};
@@ -50,9 +50,9 @@ use crate::types::{Database, PartitionId, Writes};
 use locate::{Places, is_local_getversions};
 
 /// The router for one pipeline batch of one connection.
-pub struct Hook<'a> {
-    plane: &'a mut Plane,
-    pass: &'a mut Pass,
+pub struct Router<'a> {
+    plane: &'a mut DataPlane,
+    pass: &'a mut PendingReplies,
     /// Another node forwarded the command.
     forwarded: bool,
     /// The command has been forwarded twice, so it must not be forwarded again.
@@ -105,9 +105,9 @@ pub struct Hook<'a> {
     reads_strong: bool,
 }
 
-impl<'a> Hook<'a> {
+impl<'a> Router<'a> {
     /// Creates the router for a client connection.
-    pub fn new(plane: &'a mut Plane, pass: &'a mut Pass) -> Self {
+    pub fn new(plane: &'a mut DataPlane, pass: &'a mut PendingReplies) -> Self {
         Self {
             plane,
             pass,
@@ -141,7 +141,7 @@ impl<'a> Hook<'a> {
     }
 
     /// Creates the router for a forwarded command.
-    pub fn forwarded(plane: &'a mut Plane, pass: &'a mut Pass, ask: &Ask) -> Self {
+    pub fn forwarded(plane: &'a mut DataPlane, pass: &'a mut PendingReplies, ask: &Ask) -> Self {
         let left_ms = ask.left_ms(plane.pass_us, plane.view.request_timeout_ms);
         Self {
             forwarded: true,
@@ -398,7 +398,7 @@ enum What<'a> {
     Unit,
 }
 
-impl Elsewhere for Hook<'_> {
+impl Elsewhere for Router<'_> {
     fn route(&mut self, session: &Session, command: &'static Command, argv: Argv<'_>) -> Routed {
         self.local_only = false;
         self.writes = Writes::Global;

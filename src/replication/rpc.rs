@@ -48,7 +48,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::codec::{Malformed, put_numbers};
 use crate::node::keyspace::flushdb::{Fixed, Marker};
-use crate::node::{Locked, Node, Stage};
+use crate::node::{Locked, Node, WriteBatch};
 use crate::protocol::anti_entropy::{decode_rows, encode_hashes};
 use crate::protocol::transaction::codec;
 use crate::resp::Reply;
@@ -135,7 +135,7 @@ pub fn bulk(reply: &[u8]) -> Option<&[u8]> {
 /// Answers an internal request in `reply`. If a key must be loaded first, returns it without replying.
 pub fn answer(
     node: &Node,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     database: Database,
     words: &[Box<[u8]>],
     reply: &mut Reply<'_>,

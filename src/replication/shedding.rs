@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use super::codec::operations::given_up;
-use super::data_plane::Plane;
-use crate::node::Stage;
-use crate::node::replication::routing_table::{Known, NodeIndex};
+use super::data_plane::DataPlane;
+use crate::node::WriteBatch;
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
 
-impl Plane {
+impl DataPlane {
     /// Removes the queued operations for a replica that is being skipped, and records their keys as missed.
-    pub(super) fn shed(&mut self, stage: &mut Stage) {
+    pub(super) fn shed(&mut self, stage: &mut WriteBatch) {
         let Some(fanout) = &mut stage.fanout else {
             return;
         };
@@ -28,7 +28,7 @@ impl Plane {
     }
 
     fn is_shed(&self, to: NodeIndex) -> bool {
-        let is_unwell = |known: &&Known| {
+        let is_unwell = |known: &&NodeInfo| {
             let condition = known.condition;
             known.linked
                 && (!known.reachable || condition.impairment.is_some() || condition.is_read_only)

@@ -4,7 +4,7 @@
 //! link that has owed an answer for a moment sends a ping, and no more commands until a frame arrives. If the failure
 //! detector marks the peer down instead, only the writes of that first moment fail.
 
-use super::data_plane::Plane;
+use super::data_plane::DataPlane;
 use crate::membership::{Capability, DOWN_AFTER_MS};
 use crate::node::replication::routing_table::NodeIndex;
 
@@ -15,7 +15,7 @@ const STALLED_AFTER_MS: u64 = 20;
 /// that, the link sends commands again.
 const VERDICT_MS: u64 = 100;
 
-impl Plane {
+impl DataPlane {
     /// Finds the links that are stalled. Returns whether there is something to send.
     pub(crate) fn check_stalls(&mut self) -> bool {
         // Without the capability, round trips are unknown.

@@ -3,7 +3,7 @@
 //! A step follows the rules of any write. It runs only at the partition's coordinator, an unseated coordinator reads
 //! other replicas first, and the answer waits for W. The driver (`server/transaction/seat.rs`) does the waiting.
 //!
-//! The driver calls `Participant::attempt`, which adds its requests to other replicas to a `Pass`. Once those have
+//! The driver calls `Participant::attempt`, which adds its requests to other replicas to a `PendingReplies`. Once those have
 //! ended, `Participant::settle` makes the answer final, or clears it so that the driver tries again. See
 //! `protocol::transaction` for the terms *intent*, *ledger* and *decision*.
 
@@ -14,16 +14,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Consulted;
-use super::data_plane::Plane;
-use super::pipeline::{Pass, Settled, Span};
-use super::route::Hook;
+use super::data_plane::DataPlane;
+use super::pipeline::{PendingReplies, Settled, Span};
+use super::route::Router;
 use crate::commands::ReplayRoom;
 use crate::commands::elsewhere::{Before, Elsewhere as _};
 use crate::commands::unread::NO_OWNER;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Ledger, Ticket, select};
-use crate::node::{Locked, Node, Stage};
+use crate::node::{Locked, Node, WriteBatch};
 use crate::protocol::seat::{Epoch, Standing};
 use crate::protocol::transaction::codec;
 use crate::protocol::transaction::effect::Effect;
@@ -46,7 +46,7 @@ pub(crate) const R_NONE: u8 = 0;
 pub(crate) type ColdKeys = BTreeSet<(Database, Box<[u8]>)>;
 
 /// Does this node hold the partition's seat, with every acknowledged write in its copy?
-pub(crate) fn is_seated(view: &View, partition: PartitionId) -> bool {
+pub(crate) fn is_seated(view: &RoutingTable, partition: PartitionId) -> bool {
     view.alone || matches!(view.seats.standing(partition), Standing::Seated { .. })
 }
 
@@ -58,7 +58,7 @@ struct Tenure {
 }
 
 impl Tenure {
-    fn of(view: &View, partition: PartitionId) -> Self {
+    fn of(view: &RoutingTable, partition: PartitionId) -> Self {
         Self {
             epoch: view.seats.promised(partition),
             is_seated: is_seated(view, partition),
@@ -66,7 +66,7 @@ impl Tenure {
     }
 
     /// Does the node still have that epoch, and is it still seated if it was?
-    fn holds(self, view: &View, partition: PartitionId) -> bool {
+    fn holds(self, view: &RoutingTable, partition: PartitionId) -> bool {
         let now = Self::of(view, partition);
         now.epoch == self.epoch && (now.is_seated || !self.is_seated)
     }
@@ -117,10 +117,10 @@ pub(crate) struct Participant {
 
 /// The worker's state that a step borrows for one attempt.
 pub(crate) struct StepContext<'a> {
-    pub(crate) plane: &'a mut Plane,
-    pub(crate) stage: &'a mut Stage,
+    pub(crate) plane: &'a mut DataPlane,
+    pub(crate) stage: &'a mut WriteBatch,
     pub(crate) stats: &'a WorkerStats,
-    pub(crate) pass: &'a mut Pass,
+    pub(crate) pass: &'a mut PendingReplies,
 }
 
 impl Participant {
@@ -177,7 +177,7 @@ impl Participant {
             pass,
         } = step_context;
         let (node, view) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
-        let mut hook = Hook::new(plane, pass);
+        let mut hook = Router::new(plane, pass);
         hook.set_deadline(self.deadline_us);
         self.confirmation.is_pending = false;
         stage.fan_out(true);
@@ -230,9 +230,9 @@ impl Participant {
     /// Returns the step's result if it ends or must wait before it touches its keys.
     fn admit(
         &mut self,
-        (node, view): (&Node, &View),
-        hook: &Hook<'_>,
-        stage: &mut Stage,
+        (node, view): (&Node, &RoutingTable),
+        hook: &Router<'_>,
+        stage: &mut WriteBatch,
         terms: &Terms,
     ) -> Option<Result<Answer, Pending>> {
         if self.step == Step::Release {
@@ -286,7 +286,7 @@ impl Participant {
     fn prepare_keys(
         &mut self,
         keys: &mut Locked<'_>,
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         terms: &Terms,
     ) -> Result<Option<Intent>, Pending> {
         let mut cold = ColdKeys::new();
@@ -349,8 +349,8 @@ impl Participant {
     /// `is_logged` says whether this node's commit log has their writes.
     pub(crate) fn settle(
         all: &mut [Self],
-        pass: &mut Pass,
-        plane: &Plane,
+        pass: &mut PendingReplies,
+        plane: &DataPlane,
         (terms, is_logged): (&Terms, bool),
     ) {
         for (index, settled) in pass.take_settled() {

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use smallvec::SmallVec;
 
-use super::data_plane::Plane;
-use super::pipeline::{Pass, Waits};
+use super::data_plane::DataPlane;
+use super::pipeline::{PendingReplies, Waits};
 use super::quorum::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
 
@@ -25,7 +25,7 @@ enum Awaited {
     Answer(NodeIndex, u64),
     /// An answer to one of these digest reads.
     Word(Sent),
-    /// A change in the acknowledgements of a write: its recipients, and the last result of `Plane::copies` for them.
+    /// A change in the acknowledgements of a write: its recipients, and the last result of `DataPlane::copies` for them.
     Copy(Sent, usize),
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Waiting {
 
 impl Waiting {
     /// Waits for the first unsettled reply of a pass.
-    fn of(plane: &Plane, pass: &Pass, deadline: Instant, waker: Waker) -> Self {
+    fn of(plane: &DataPlane, pass: &PendingReplies, deadline: Instant, waker: Waker) -> Self {
         let open = pass.items.get(pass.settled.len()).map(|item| &item.waits);
         if matches!(open, Some(Waits::Lock(ticket)) if ticket.subscribe(&waker)) {
             waker.wake_by_ref();
@@ -82,11 +82,11 @@ impl Waiting {
     }
 }
 
-impl Plane {
+impl DataPlane {
     /// Waits until a pass is settled, or its deadline is over. Poll again after each wake.
     pub fn poll(
         &mut self,
-        pass: &mut Pass,
+        pass: &mut PendingReplies,
         (now, deadline): (Instant, Instant),
         context: &mut Context<'_>,
     ) -> Poll<()> {

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use super::data_plane::Plane;
+use super::data_plane::DataPlane;
 use crate::node::replication::outbox::Missed;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::zone_lag::Backlog;
 
-impl Plane {
+impl DataPlane {
     /// Updates a link's gauge after an acknowledgement. After a refusal, the next flush does that.
     pub(super) fn measure_acknowledged(&mut self, from: NodeIndex) {
         if !self.node.zone_lag.is_measured() {

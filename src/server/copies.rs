@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use crate::env::clock::sleep;
 use crate::node::Node;
-use crate::node::replication::routing_table::{Known, NodeIndex, Route};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route};
 use crate::protocol::copies::{Peer, Report, Round};
 use crate::protocol::transaction::codec;
-use crate::replication::{Pass, rpc};
+use crate::replication::{PendingReplies, rpc};
 use crate::types::NodeId;
 use crate::worker::Worker;
 
@@ -23,7 +23,7 @@ pub(super) fn serve(node: &Node) -> Vec<u8> {
     codec::encode(&report(node))
 }
 
-fn steady_ms(node: &Node, peer: &Known) -> u64 {
+fn steady_ms(node: &Node, peer: &NodeInfo) -> u64 {
     node.mono_ms()
         .saturating_sub(node.others.of(peer.id).since.0)
 }
@@ -139,7 +139,7 @@ pub(super) async fn track_arrivals(worker: Rc<Worker>) {
 
 /// The reports of this node, and of the others that answer in time.
 async fn gather(worker: &Worker, deadline: Instant) -> Vec<Report> {
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     {
         let mut plane = worker.refreshed();
         for to in plane

@@ -13,12 +13,12 @@ use crate::env::clock::sleep;
 use crate::membership::Capability;
 use crate::node::keyspace::eviction::replicated::{evict_stored, is_seat};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::storage::disk_limit::ranking::{Page, Ranking};
 use crate::protocol::disk_limit::{Admission, Limit, Usage};
 use crate::protocol::transaction::{Key, codec};
 use crate::repair::gc::replication_barrier::Barrier;
-use crate::replication::{Pass, rpc};
+use crate::replication::{PendingReplies, rpc};
 use crate::types::PartitionId;
 use crate::worker::Worker;
 
@@ -114,7 +114,7 @@ pub(super) async fn serve(worker: &Worker, body: &[u8]) {
 
 struct Reclaimer<'a> {
     worker: &'a Worker,
-    durable: &'a Arc<Durable>,
+    durable: &'a Arc<DiskEngine>,
 }
 
 impl Reclaimer<'_> {
@@ -183,7 +183,7 @@ impl Reclaimer<'_> {
                 share.1 += (*bytes as f64 * kept) as u64;
             }
         }
-        let (own, mut pass) = (shares.remove(&NodeIndex::ME), Pass::default());
+        let (own, mut pass) = (shares.remove(&NodeIndex::ME), PendingReplies::default());
         for (seat, share) in shares {
             let (mut plane, body) = (worker.plane.borrow_mut(), codec::encode(&share));
             if plane.is_up(seat) && view.supports(Capability::DiskEviction) {

@@ -11,7 +11,7 @@ use crate::env::clock::sleep;
 use crate::node::keyspace::eviction::replicated::{Evictor, Verdict};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::transaction::{Key, codec};
-use crate::replication::{Pass, rpc};
+use crate::replication::{PendingReplies, rpc};
 use crate::types::{Database, NodeId};
 use crate::worker::Worker;
 
@@ -44,7 +44,7 @@ pub(super) async fn evict(worker: Rc<Worker>) {
 async fn round(worker: &Worker) -> Option<bool> {
     let node = &worker.node;
     let nominees = with_evictor(worker, |mut it| it.nominate())??;
-    let (mut pass, mut asked, mut verdicts) = (Pass::default(), Vec::new(), Vec::new());
+    let (mut pass, mut asked, mut verdicts) = (PendingReplies::default(), Vec::new(), Vec::new());
     for (seat, keys) in nominees {
         if seat == NodeIndex::ME {
             let own = with_evictor(worker, |mut it| it.serve(node.id, &keys));

@@ -26,9 +26,11 @@ use crate::commands::dispatch::{Dispatch, Ended, Foreseen, add_cold_keys, forese
 use crate::commands::{Wait, acl};
 use crate::env::task;
 use crate::node::storage::{LoadBatch, Searches};
-use crate::node::{Place, Stage, TOGETHER};
+use crate::node::{Place, TOGETHER, WriteBatch};
 use crate::repair::Repair;
-use crate::replication::{Ask, Consulted, Hook, Pass, Plane, Span, TOO_LATE, put_answers, rpc};
+use crate::replication::{
+    Ask, Consulted, DataPlane, PendingReplies, Router, Span, TOO_LATE, put_answers, rpc,
+};
 use crate::resp::{OwnedArgv, Reply};
 use crate::server::watch;
 use crate::session::{ClientHandle, Session, Turn};
@@ -52,8 +54,8 @@ pub(crate) struct Forwarded {
 /// The state that consecutive commands share.
 struct Tools<'a> {
     session: &'a mut Session,
-    stage: &'a mut Stage,
-    plane: &'a mut Plane,
+    stage: &'a mut WriteBatch,
+    plane: &'a mut DataPlane,
     now: WallMs,
     /// When the previous command ended.
     instant: Instant,
@@ -328,7 +330,7 @@ impl Forwarded {
         (ask, foreseen): (&Ask, Option<Place>),
         compared: bool,
         tools: &mut Tools<'_>,
-        (pass, consulted): (&mut Pass, &mut Consulted),
+        (pass, consulted): (&mut PendingReplies, &mut Consulted),
         output: &mut Vec<u8>,
         (from, place): (usize, usize),
     ) -> Ran {
@@ -363,7 +365,7 @@ impl Forwarded {
                 .fetch_max(now.0, Ordering::Relaxed);
         }
         stage.fan_out(true);
-        let mut hook = Hook::forwarded(tools.plane, pass, ask).allow_postponing();
+        let mut hook = Router::forwarded(tools.plane, pass, ask).allow_postponing();
         hook.set_consulted(std::mem::take(consulted));
         hook.set_compared(compared);
         let writes = stage.writes;
@@ -411,7 +413,7 @@ impl Forwarded {
     }
 
     /// Serves an internal request. Its writes are committed before it is answered.
-    fn inner(&self, ask: &Ask, stage: &mut Stage, output: &mut Vec<u8>) -> Ran {
+    fn inner(&self, ask: &Ask, stage: &mut WriteBatch, output: &mut Vec<u8>) -> Ran {
         let entries = stage.entries;
         let mut reply = Reply::new(output, protocol_of(ask));
         let words: Vec<Box<[u8]>> = ask.words.argv().iter().map(Box::from).collect();

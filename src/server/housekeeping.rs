@@ -12,7 +12,7 @@ use crate::env::clock::sleep;
 use crate::node::keyspace::eviction::Room;
 use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Moment, Node, Stage};
+use crate::node::{Moment, Node, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::repair::gc::{PERIODS, period_ms};
 use crate::resp::OwnedArgv;
@@ -318,7 +318,7 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
 }
 
 /// Removes one chunk of expired keys, and returns how many items it handled.
-fn reap(worker: &Worker, stage: &mut Stage, now: WallMs) -> usize {
+fn reap(worker: &Worker, stage: &mut WriteBatch, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
     let mut overdue = Vec::new();
     let reaped = reap_due(keyspace, stage, now, BUDGET, &mut overdue);
@@ -366,7 +366,7 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
-    use crate::node::replication::routing_table::{Route, View};
+    use crate::node::replication::routing_table::{Route, RoutingTable};
     use crate::node::{Deadline, Locked};
     use crate::types::{Database, NodeId};
 
@@ -394,7 +394,7 @@ mod tests {
         let worker = Worker::alone();
         let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
         let then = WallMs(node.clock.wall().0 - 2_000);
-        let mut view = View::clone(&node.view.load());
+        let mut view = RoutingTable::clone(&node.view.load());
         view.number += 1;
         node.view.store(Arc::new(view));
         let mut locked = Locked::new(&node.keyspace, Database(0), then, stage);
@@ -414,7 +414,7 @@ mod tests {
     #[test]
     fn a_partition_is_released_only_under_the_latest_routing_table() {
         let node = Arc::clone(&Worker::alone().node);
-        let mut view = View::clone(&node.view.load());
+        let mut view = RoutingTable::clone(&node.view.load());
         let route = Route {
             owners: [NodeIndex(1)].into_iter().collect(),
             ..Route::default()
@@ -429,7 +429,7 @@ mod tests {
                 .expect("the machine runs for longer"),
         };
         let mut before = calm(view.number);
-        let mut stage = Stage::unlogged();
+        let mut stage = WriteBatch::unlogged();
         let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), &mut stage);
         locked.lock_one(b"k");
         let set = locked.set(b"k", b"v", Deadline::Never);
@@ -463,7 +463,7 @@ mod tests {
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
         let clock = Clock::Manual(Arc::clone(&time));
         let node = Node::open(config, clock).expect("the memory engine opens nothing");
-        let mut view = View::clone(&node.view.load());
+        let mut view = RoutingTable::clone(&node.view.load());
         view.alone = false;
         node.view.store(Arc::new(view));
         let died = node.keyspace.tick(node.clock.wall());

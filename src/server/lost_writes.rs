@@ -14,7 +14,7 @@ use super::retry::RETRY;
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::{Repeat, Report, Verdict, judge};
-use crate::replication::{Finding, LostWrite, Pass, rpc};
+use crate::replication::{Finding, LostWrite, PendingReplies, rpc};
 use crate::types::{NodeId, PartitionId};
 use crate::worker::Worker;
 
@@ -173,7 +173,7 @@ impl Search<'_> {
         writes: &[&LostWrite],
         spreads: bool,
     ) -> Reports {
-        let (worker, mut pass) = (self.worker, Pass::default());
+        let (worker, mut pass) = (self.worker, PendingReplies::default());
         let inquiry = Inquiry {
             seat: self.seat_id,
             age_us: worker.node.mono_us().saturating_sub(self.sent_us),

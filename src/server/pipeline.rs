@@ -18,9 +18,9 @@ use self::commit::Deferred;
 use self::timings::{Timings, first_request};
 use super::socket::{OUTPUT_KEPT_BYTES, Socket, buffer_limit};
 use crate::commands::dispatch::{Dispatch, Ended};
-use crate::node::Stage;
+use crate::node::WriteBatch;
 use crate::node::storage::{CacheHold, Searches};
-use crate::replication::{Consulted, Hook, Pass, Plane, Span};
+use crate::replication::{Consulted, DataPlane, PendingReplies, Router, Span};
 use crate::resp::{Limits, OwnedArgv, Progress, Reply, Request, RequestReader, looks_like_http};
 use crate::session::{Session, Turn};
 use crate::types::WallMs;
@@ -41,7 +41,7 @@ pub(super) struct Pipeline {
     pub(super) next_bytes: usize,
     pub(super) output: Vec<u8>,
     /// Replies that wait for other nodes.
-    pub(super) pass: Pass,
+    pub(super) pass: PendingReplies,
     pub(super) held: Held,
     /// Commands run on this node without routing, as its share of a broadcast.
     pub(super) is_local: bool,
@@ -110,7 +110,7 @@ impl Pipeline {
             executed: 0,
             next_bytes: 0,
             output: Vec::new(),
-            pass: Pass::default(),
+            pass: PendingReplies::default(),
             held: Held::default(),
             is_local: false,
             searches: Searches::default(),
@@ -165,12 +165,12 @@ impl Pipeline {
         step
     }
 
-    /// Sets up dispatch, with a router (`Hook`) unless all commands run on this node, and runs the requests.
+    /// Sets up dispatch, with a router (`Router`) unless all commands run on this node, and runs the requests.
     fn run_routed(
         &mut self,
         session: &mut Session,
         worker: &Worker,
-        (plane, stage): (&mut Plane, &mut Stage),
+        (plane, stage): (&mut DataPlane, &mut WriteBatch),
         instant: Instant,
     ) -> Step {
         let now = worker.node.clock.wall();
@@ -194,7 +194,7 @@ impl Pipeline {
         }
         self.has_used_strong |= has_intents;
         let mut pass = std::mem::take(&mut self.pass);
-        let mut hook = Hook::new(plane, &mut pass).allow_postponing();
+        let mut hook = Router::new(plane, &mut pass).allow_postponing();
         hook.set_consulted(consulted);
         dispatch.elsewhere = Some(&mut hook);
         let step = self.run_all(session, worker, dispatch);
@@ -210,7 +210,7 @@ impl Pipeline {
         &mut self,
         session: &mut Session,
         worker: &Worker,
-        mut dispatch: Dispatch<'_, Hook<'_>>,
+        mut dispatch: Dispatch<'_, Router<'_>>,
     ) -> Step {
         let mut limits = self.limits(session);
         let mut trusted = session.authenticated;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::lost_writes;
 use crate::env::clock::sleep;
-use crate::replication::{Anew, Asked, Pass, Span};
+use crate::replication::{Anew, Asked, PendingReplies, Span};
 use crate::resp::{Protocol, Reply};
 use crate::types::Database;
 use crate::worker::Worker;
@@ -21,7 +21,7 @@ pub(super) type ColdKey = (Database, Box<[u8]>);
 /// Requests that have run, and whose replies may still depend on other nodes.
 pub(super) trait Retryable {
     /// The replies that wait for other nodes.
-    fn pending(&mut self) -> &mut Pass;
+    fn pending(&mut self) -> &mut PendingReplies;
 
     /// All replies so far, in order.
     fn output(&mut self) -> &mut Vec<u8>;
@@ -30,7 +30,7 @@ pub(super) trait Retryable {
     fn protocol(&self) -> Protocol;
 
     /// Every reply of `pass` has its outcome. Called before any request is retried.
-    fn settled(&mut self, pass: &mut Pass);
+    fn settled(&mut self, pass: &mut PendingReplies);
 
     /// Whether a lost write may run again. Only the node that has the client decides so.
     fn may_repeat(&self, _: Span, _: &Asked, _has_crashed: bool) -> bool {

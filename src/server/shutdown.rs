@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::env::clock::sleep;
 use crate::node::control::admin_queue::Request;
-use crate::node::replication::routing_table::{NodeIndex, View};
-use crate::node::{Durable, Node};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::{DiskEngine, Node};
 
 /// Timeout for the seat handover at shutdown, which normally takes only a moment.
 const HANDOVER: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 const FINISH: Duration = Duration::from_secs(10);
 
 /// Whether this node holds a seat that another owner could take.
-fn can_hand_over_seats(view: &View) -> bool {
+fn can_hand_over_seats(view: &RoutingTable) -> bool {
     let takes = |owner: &NodeIndex| {
         let known = view.node(*owner).filter(|_| *owner != NodeIndex::ME);
         known.is_some_and(|known| known.reachable && !known.drained)
@@ -54,7 +54,7 @@ async fn hand_over_seats(node: &Node) {
 /// Flushes the writes that are only in the commit log to the LSM tree.
 async fn flush_to_tree(
     node: &Node,
-    durable: &Durable,
+    durable: &DiskEngine,
     second_signal: impl Future<Output = &'static str>,
 ) -> Result<(), String> {
     let begun = node.clock.now();
@@ -85,7 +85,7 @@ async fn flush_to_tree(
 }
 
 /// Saves the Merkle trees, so that the next start need not rebuild them.
-fn save_merkle_trees(node: &Node, durable: &Durable) {
+fn save_merkle_trees(node: &Node, durable: &DiskEngine) {
     if durable.failure().is_some() {
         return;
     }

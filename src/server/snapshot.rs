@@ -13,7 +13,7 @@ use crate::node::backup::{Cursor, NO_INSTANT, NO_SNAPSHOT, SILENT_MS};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause};
 use crate::protocol::transaction::codec;
-use crate::replication::{Pass, rpc};
+use crate::replication::{PendingReplies, rpc};
 use crate::resp::Value;
 use crate::types::{PartitionId, WallMs};
 use crate::worker::Worker;
@@ -50,7 +50,7 @@ impl Round {
     /// Runs a step on all nodes at once. Fails unless each of them succeeds.
     async fn ask(&self, step: Step, timeout: Duration) -> Result<Vec<Answer>, String> {
         let (worker, node) = (&self.worker, &self.worker.node);
-        let (deadline, mut pass) = (node.clock.now() + timeout, Pass::default());
+        let (deadline, mut pass) = (node.clock.now() + timeout, PendingReplies::default());
         let body = codec::encode(&(self.id, step.clone()));
         for to in self.nodes.iter().filter(|to| **to != NodeIndex::ME) {
             worker

@@ -14,7 +14,7 @@ use super::socket::Socket;
 use crate::commands::dispatch::Ended;
 use crate::commands::{Wait, answer_at_once};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{Pass, Question, rpc};
+use crate::replication::{PendingReplies, Question, rpc};
 use crate::resp::{Protocol, Reply, Value, request, request_of};
 use crate::session::{Quorum, ReplyMode, Session, Watched};
 use crate::types::Database;
@@ -189,7 +189,7 @@ impl<'a> Subrequests<'a> {
     /// Sends each request to its node, which may be this one, all at once. `None`: no reply came in time.
     pub(super) async fn ask(&mut self, questions: &[Question]) -> Vec<Option<Value>> {
         let mut scope = self.with([With::Protocol(Protocol::Resp2)]);
-        let (deadline, mut pass) = (scope.deadline(), Pass::default());
+        let (deadline, mut pass) = (scope.deadline(), PendingReplies::default());
         {
             let mut plane = scope.worker.refreshed();
             for question in questions.iter().filter(|one| one.to != NodeIndex::ME) {

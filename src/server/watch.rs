@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::node::{Locked, Node};
 use crate::replication::transaction::is_seated;
-use crate::replication::{Hook, Pass};
+use crate::replication::{PendingReplies, Router};
 use crate::types::Database;
 use crate::worker::Worker;
 
@@ -25,7 +25,7 @@ pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
     if node.may_be_cold() {
         node.load(database, key).await;
     }
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     {
         let (stage, plane) = (
             &mut *worker.stage.borrow_mut(),
@@ -34,7 +34,7 @@ pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
         plane.refresh(stage);
         let mut keys = Locked::new(&node.keyspace, database, node.clock.wall(), stage);
         keys.lock_one(key);
-        Hook::new(plane, &mut pass).read_for_watch(&mut keys, key);
+        Router::new(plane, &mut pass).read_for_watch(&mut keys, key);
     }
     if !pass.is_empty() {
         worker.want_fan_out();

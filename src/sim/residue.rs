@@ -2,7 +2,7 @@
 
 use super::script::Cluster;
 use crate::env::net::simulated::{Host, with};
-use crate::node::{Locked, Stage};
+use crate::node::{Locked, WriteBatch};
 use crate::types::Database;
 
 impl Cluster {
@@ -11,7 +11,7 @@ impl Cluster {
         let Some(node) = self.at(node, |machine| machine.node()).flatten() else {
             return 0;
         };
-        let (mut stage, key) = (Stage::unlogged(), key.as_bytes());
+        let (mut stage, key) = (WriteBatch::unlogged(), key.as_bytes());
         let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), &mut stage);
         locked.lock_one(key);
         locked

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::node::replication::outbox::Named;
 use crate::node::{AHEAD_BYTES, spelled};
-use crate::replication::Plane;
+use crate::replication::DataPlane;
 use crate::types::{Database, NodeId, PartitionId, Token};
 use crate::version::Floor;
 use crate::worker::Worker;
@@ -96,7 +96,7 @@ impl Worker {
             fanout.repair_shared(to, named, &record);
             fanout.batch(to).last
         };
-        let has_it = |plane: &Plane| plane.has(to, last, false);
+        let has_it = |plane: &DataPlane| plane.has(to, last, false);
         self.wait_for_peer(to, long.record.len(), has_it).await
     }
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use crate::commands::dispatch::{Foreseen, foresee};
 use crate::node::{Keyspace, Place, TOGETHER};
-use crate::replication::Hook;
+use crate::replication::Router;
 use crate::resp::{Argv, Limits, Progress, Request, RequestReader};
 use crate::types::Database;
 
@@ -73,7 +73,7 @@ impl RequestLookahead {
         keyspace: &Keyspace,
         (present, mut behind): (Argv<'_>, &[u8]),
         database: Database,
-        hook: Option<&Hook<'_>>,
+        hook: Option<&Router<'_>>,
     ) -> Option<Place> {
         let read = self.requests.iter().take(self.left.end);
         let read = read.map(|(request, length)| {

@@ -32,9 +32,9 @@ use tokio::sync::Notify;
 use crate::commands::Registry;
 use crate::env::clock::sleep;
 use crate::node::status::stats::WorkerStats;
-use crate::node::{Committed, Node, Stage, Waiter};
+use crate::node::{Committed, Node, Waiter, WriteBatch};
 use crate::peer::Class;
-use crate::replication::{Pass, Plane};
+use crate::replication::{DataPlane, PendingReplies};
 use crate::session::Turn;
 use lookahead::RequestLookahead;
 use net::shared_writer::Wire;
@@ -49,7 +49,7 @@ pub(super) struct Worker {
     pub(super) spread: Arc<WorkerPool>,
     pub(super) stats: Arc<WorkerStats>,
     /// Writes since the last group.
-    pub(super) stage: RefCell<Stage>,
+    pub(super) stage: RefCell<WriteBatch>,
     /// The requests parsed ahead of the running one.
     pub(super) lookahead: RefCell<RequestLookahead>,
     /// The group now being filled; committed groups have smaller numbers.
@@ -75,7 +75,7 @@ pub(super) struct Worker {
     /// The bytes of the current group that were sent early.
     in_pieces: Cell<usize>,
     /// This worker's peer links.
-    pub(super) plane: RefCell<Plane>,
+    pub(super) plane: RefCell<DataPlane>,
     /// Blocked clients of other nodes that must be woken.
     invited: RefCell<Vec<Waiter>>,
     /// The sockets of the peer links, by node index.
@@ -107,7 +107,7 @@ impl Worker {
         } else {
             LINK_IN_FLIGHT_MAX
         };
-        let plane = RefCell::new(Plane::new(Arc::clone(&node), in_flight_bytes_max));
+        let plane = RefCell::new(DataPlane::new(Arc::clone(&node), in_flight_bytes_max));
         Rc::new(Self {
             plane,
             invited: RefCell::default(),
@@ -167,7 +167,7 @@ impl Worker {
     }
 
     /// Adds a batch's memory usage to the node's totals, and wakes the clients that it has unblocked.
-    pub(super) fn add_sums(&self, stage: &mut Stage) {
+    pub(super) fn add_sums(&self, stage: &mut WriteBatch) {
         let table_bytes = std::mem::take(&mut stage.table_bytes);
         self.node
             .keyspace
@@ -179,7 +179,7 @@ impl Worker {
     }
 
     /// Wakes the blocked clients whose keys have received data. The caller must hold no partition lock.
-    pub(super) fn invite(&self, stage: &mut Stage, turn: &Turn) {
+    pub(super) fn invite(&self, stage: &mut WriteBatch, turn: &Turn) {
         for waiter in stage.invited.drain(..) {
             if waiter.node != self.node.id {
                 self.invited.borrow_mut().push(waiter);
@@ -246,7 +246,7 @@ impl Worker {
     }
 
     /// Waits until a pass is settled, or its time is up.
-    pub(super) async fn settle(&self, pass: &mut Pass, deadline: Instant) {
+    pub(super) async fn settle(&self, pass: &mut PendingReplies, deadline: Instant) {
         if pass.wants_disk() {
             // The peers fsync meanwhile.
             let left = deadline.saturating_duration_since(self.node.clock.now());

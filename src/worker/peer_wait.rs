@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Worker;
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{Pass, Plane, rpc, travel_ms};
+use crate::replication::{DataPlane, PendingReplies, rpc, travel_ms};
 use crate::types::NodeId;
 
 /// An internal request fails after this time. It is long because a peer may have to read a page from disk. A broken
@@ -18,7 +18,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Worker {
     /// Borrows the data plane and updates its routing table, which may be stale on an idle worker.
-    pub(crate) fn refreshed(&self) -> RefMut<'_, Plane> {
+    pub(crate) fn refreshed(&self) -> RefMut<'_, DataPlane> {
         let mut plane = self.plane.borrow_mut();
         plane.refresh(&mut self.stage.borrow_mut());
         plane
@@ -27,7 +27,7 @@ impl Worker {
     /// Sends an internal request, and returns the bulk string of its answer.
     pub(crate) async fn call_rpc(&self, to: NodeId, words: &[&[u8]]) -> Option<Vec<u8>> {
         let to = self.node.view.load().index_of(to)?;
-        let mut pass = Pass::default();
+        let mut pass = PendingReplies::default();
         {
             let mut plane = self.refreshed();
             if !plane.is_up(to) {
@@ -48,7 +48,7 @@ impl Worker {
         &self,
         from: NodeIndex,
         bytes: usize,
-        is_answered: impl Fn(&Plane) -> bool,
+        is_answered: impl Fn(&DataPlane) -> bool,
     ) -> bool {
         const POLL_INTERVAL: Duration = Duration::from_millis(1);
         let before = self.plane.borrow().unacknowledged_bytes(from);

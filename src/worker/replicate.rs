@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::Worker;
 use crate::env::clock::sleep;
-use crate::node::Stage;
+use crate::node::WriteBatch;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::types::NodeId;
 use crate::worker::net::shared_writer::Wire;
@@ -24,7 +24,7 @@ const PIECES_BYTES: usize = 1 << 20;
 impl Worker {
     /// Whether to send a piece before running more commands. Starts the timer for the next piece if necessary.
     #[inline]
-    pub(crate) fn is_piece_due(&self, stage: &Stage, now: Instant) -> bool {
+    pub(crate) fn is_piece_due(&self, stage: &WriteBatch, now: Instant) -> bool {
         let since = self.unsent_since.get().unwrap_or(now);
         self.unsent_since.set(Some(since));
         now >= since + PIECE && self.in_pieces.get() + stage.waiting_bytes() <= PIECES_BYTES

@@ -7,8 +7,8 @@ use std::pin::pin;
 use std::task::Poll;
 
 use super::Worker;
-use crate::node::{Committed, Stage};
-use crate::replication::Pass;
+use crate::node::{Committed, WriteBatch};
+use crate::replication::PendingReplies;
 
 /// The limit on bytes queued for the next commit. Above it, client writes and peers' operations wait for the disk.
 const AHEAD_BYTES_MAX: usize = 8 << 20;
@@ -21,7 +21,7 @@ impl Worker {
     }
 
     /// Commits a group and times it.
-    pub(super) async fn commit_group(&self, group: &mut Stage) -> Committed {
+    pub(super) async fn commit_group(&self, group: &mut WriteBatch) -> Committed {
         // Large requests take long on any disk.
         if self.spread.is_large(self.number) {
             return self.node.commit(group).await;
@@ -42,7 +42,7 @@ impl Worker {
         committed
     }
 
-    async fn commit_while_sending(&self, group: &mut Stage) -> Committed {
+    async fn commit_while_sending(&self, group: &mut WriteBatch) -> Committed {
         let mut commit = pin!(self.node.commit(group));
         let mut is_next_wanted = false;
         let committed = loop {
@@ -64,7 +64,12 @@ impl Worker {
 
     /// Like [`Self::commit`] for a pass in which this many commands have written. While the disk lags, it also
     /// succeeds once each of them has W copies on other nodes.
-    pub(crate) async fn commit_or_replicate(&self, group: u64, pass: &Pass, writes: usize) -> bool {
+    pub(crate) async fn commit_or_replicate(
+        &self,
+        group: u64,
+        pass: &PendingReplies,
+        writes: usize,
+    ) -> bool {
         if !self.disk_lags.get() {
             return self.commit(group).await;
         }

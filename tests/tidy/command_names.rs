@@ -67,8 +67,8 @@ fn comparisons(text: &str) -> Vec<usize> {
 fn no_code_branches_on_a_command_name() {
     let mut wrong = Vec::new();
     for (path, text) in sources() {
-        // `legacy` serves a frozen set of commands to clusters with a member of the first release.
-        if !is_test_file(&path) && !path.iter().any(|part| part == "legacy") {
+        // `key_by_key` serves a frozen set of commands where no transaction can run.
+        if !is_test_file(&path) && !path.iter().any(|part| part == "key_by_key") {
             wrong.extend(
                 comparisons(&text)
                     .iter()

@@ -4,7 +4,7 @@ use crate::commands::{Command, CommandError, Flag, Trait, is_to_write};
 use crate::node::Node;
 use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::slot_map::{SlotMap, host_and_port};
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::resp::Argv;
 use crate::session::{Reads, Session, Writes};
 use crate::types::{Slot, slot_of};
@@ -49,7 +49,7 @@ pub(in crate::commands) fn redirect(
 /// Answers MOVED if the keys of a call are in one slot, and another node is its primary.
 fn redirect_to_primary(
     node: &Node,
-    view: &View,
+    view: &RoutingTable,
     session: &Session,
     (command, argv): (&Command, Argv<'_>),
 ) -> Result<(), CommandError> {
@@ -76,7 +76,7 @@ fn redirect_to_primary(
 /// The slot of the first key for which the reachable nodes cannot meet the call's quorum.
 fn slot_without_quorum(
     node: &Node,
-    view: &View,
+    view: &RoutingTable,
     session: &Session,
     (command, argv): (&Command, Argv<'_>),
 ) -> Option<Slot> {
@@ -116,7 +116,7 @@ fn slot_without_quorum(
     key.map(slot_of)
 }
 
-fn moved(view: &View, slot: Slot, to: NodeIndex) -> CommandError {
+fn moved(view: &RoutingTable, slot: Slot, to: NodeIndex) -> CommandError {
     let (host, port) = host_and_port(view.node(to).map_or("", |it| &it.cluster_address));
     format!("MOVED {} {host}:{port}", slot.0).into()
 }

@@ -8,12 +8,12 @@ use super::require_cluster_port;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::slot_map::{SlotMap, host_and_port, redis_id};
-use crate::node::replication::routing_table::{Known, NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
 use crate::types::SLOTS;
 
 /// Fails if this node is starting or cut off, because its map would claim all slots. The client then asks another node.
-fn require_map(view: &View) -> Result<(), CommandError> {
+fn require_map(view: &RoutingTable) -> Result<(), CommandError> {
     let down = CommandError::text("CLUSTERDOWN this node is starting or cut off; ask another node");
     (view.has_layout() && !is_cut_off(view))
         .then_some(())
@@ -28,7 +28,7 @@ pub(super) fn slots(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     reply.array(ranges.len());
     for range in ranges {
         let indexes = std::iter::once(range.primary).chain(range.replicas);
-        let nodes: Vec<&Known> = indexes.filter_map(|index| view.node(index)).collect();
+        let nodes: Vec<&NodeInfo> = indexes.filter_map(|index| view.node(index)).collect();
         reply.array(2 + nodes.len());
         reply.integer(range.first.into());
         reply.integer(range.last.into());
@@ -67,7 +67,7 @@ pub(super) fn shards(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-fn describe(known: &Known, has_tls: bool, reply: &mut Reply<'_>) {
+fn describe(known: &NodeInfo, has_tls: bool, reply: &mut Reply<'_>) {
     let text = |reply: &mut Reply<'_>, name: &str, value: &str| {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
@@ -123,7 +123,7 @@ pub(super) fn info(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
         ("fail", 0, SLOTS)
     };
     let known = map.nodes().count();
-    let has_slots = |(index, _): &(NodeIndex, &Known)| !map.slots_of(*index).is_empty();
+    let has_slots = |(index, _): &(NodeIndex, &NodeInfo)| !map.slots_of(*index).is_empty();
     let size = map.nodes().filter(has_slots).count();
     let text = format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{ok}\r\n\

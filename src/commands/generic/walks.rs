@@ -7,7 +7,7 @@ use crate::commands::collection::cursor;
 use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
-use crate::node::{Locked, Node, Select, Stage, cursor_at, partition_of};
+use crate::node::{Locked, Node, Select, WriteBatch, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Reply};
 use crate::types::{Database, PartitionId, WallMs, slot_of};
@@ -135,7 +135,7 @@ pub fn step_blocking(
     now: WallMs,
     reply: &mut Reply<'_>,
 ) -> bool {
-    let mut stage = Stage::unlogged();
+    let mut stage = WriteBatch::unlogged();
     let mut locked = Locked::new(&node.keyspace, database, now, &mut stage);
     step(walk, &mut locked, node, reply)
 }
@@ -297,7 +297,7 @@ mod tests {
         let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
         let now = node.clock.wall();
         for i in 0..5_000 {
-            let (mut stage, key) = (Stage::unlogged(), format!("key-{i}"));
+            let (mut stage, key) = (WriteBatch::unlogged(), format!("key-{i}"));
             let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
             locked.lock_one(key.as_bytes());
             let set = locked.set(key.as_bytes(), b"v", Deadline::Unset);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::control::fault_injection::Cut;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::resp::Argv;
 use crate::types::NodeId;
 
@@ -13,7 +13,7 @@ const NOT_ALLOWED: CommandError = CommandError::text(
     "ERR RING CUT not allowed. Start the node with --allow-faults to enable it.",
 );
 
-fn other(view: &View, name: &[u8]) -> Result<NodeId, CommandError> {
+fn other(view: &RoutingTable, name: &[u8]) -> Result<NodeId, CommandError> {
     let others = view.nodes.iter().skip(usize::from(NodeIndex::ME.0) + 1);
     let found = others
         .filter(|known| known.name.as_bytes() == name || known.id.to_string().as_bytes() == name)

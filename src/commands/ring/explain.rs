@@ -7,7 +7,7 @@ use super::{age_ms, name_at, name_of};
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::Node;
 use crate::node::repair::hints::OfKey;
-use crate::node::replication::routing_table::{NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::record::{Kind, Record, Version};
 use crate::resp::Argv;
 use crate::types::{ActorIndex, NodeId, Printable, WallMs, slot_of};
@@ -84,7 +84,7 @@ fn policy(node: &Node, key: &[u8]) -> String {
 /// the delete.
 fn remembered(
     node: &Node,
-    view: &View,
+    view: &RoutingTable,
     (record, floor): (&Record, &Floor),
     now: WallMs,
 ) -> Vec<String> {
@@ -126,7 +126,12 @@ fn remembered(
 }
 
 /// The node whose present incarnation is this actor.
-fn writer(node: &Node, view: &View, actors: &ActorTable, by: ActorIndex) -> Option<NodeIndex> {
+fn writer(
+    node: &Node,
+    view: &RoutingTable,
+    actors: &ActorTable,
+    by: ActorIndex,
+) -> Option<NodeIndex> {
     if by == node.keyspace.actor() {
         return Some(NodeIndex::ME);
     }
@@ -138,7 +143,7 @@ fn writer(node: &Node, view: &View, actors: &ActorTable, by: ActorIndex) -> Opti
 }
 
 /// Where a write goes from here, and the unreachable owners that have no fallback.
-fn targets(view: &View, route: &Route) -> (Vec<String>, Vec<String>) {
+fn targets(view: &RoutingTable, route: &Route) -> (Vec<String>, Vec<String>) {
     if let Some(seat) = route.seat.filter(|seat| *seat != NodeIndex::ME) {
         let seat = format!("{}, which coordinates it; ask there", name_at(view, seat));
         return (vec![seat], Vec::new());
@@ -157,7 +162,7 @@ fn targets(view: &View, route: &Route) -> (Vec<String>, Vec<String>) {
 
 fn describe(
     node: &Node,
-    view: &View,
+    view: &RoutingTable,
     (record, floor): (&Record, &Floor),
     now: WallMs,
 ) -> LocalRecord {
@@ -210,7 +215,7 @@ fn describe(
 }
 
 /// This node's hints for the key, and the owners known to have missed it.
-fn owed(view: &View, kept: &OfKey, now: WallMs) -> Owed {
+fn owed(view: &RoutingTable, kept: &OfKey, now: WallMs) -> Owed {
     let hints = kept.hints.iter().map(|(owner, bytes, taken)| {
         let age = age_ms(now, taken.wall());
         format!("{}: {bytes} bytes, {age} ms old", name_of(view, *owner))

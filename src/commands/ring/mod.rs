@@ -18,12 +18,12 @@ pub(crate) use others::check_report;
 pub use plan::write_plan;
 pub(super) use table::COMMANDS;
 
-use crate::node::replication::routing_table::{Known, NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::resp::Reply;
 use crate::types::{NodeId, WallMs};
 
 /// A node's name, or its ID if it has no name yet.
-pub(crate) fn name(known: &Known) -> String {
+pub(crate) fn name(known: &NodeInfo) -> String {
     if known.name.is_empty() {
         known.id.to_string()
     } else {
@@ -32,8 +32,8 @@ pub(crate) fn name(known: &Known) -> String {
 }
 
 /// An unambiguous name for a node: its ID if it has left and another node has taken its name.
-fn told(view: &View, known: &Known) -> String {
-    let has_taken = |other: &Known| !other.gone && other.name == known.name;
+fn told(view: &RoutingTable, known: &NodeInfo) -> String {
+    let has_taken = |other: &NodeInfo| !other.gone && other.name == known.name;
     if known.gone && view.nodes.iter().any(has_taken) {
         known.id.to_string()
     } else {
@@ -41,13 +41,13 @@ fn told(view: &View, known: &Known) -> String {
     }
 }
 
-fn name_at(view: &View, index: NodeIndex) -> String {
+fn name_at(view: &RoutingTable, index: NodeIndex) -> String {
     let known = view.node(index);
     known.map_or_else(String::new, |known| told(view, known))
 }
 
 /// The name of a node, or its ID if it is no longer in the routing table.
-fn name_of(view: &View, id: NodeId) -> String {
+fn name_of(view: &RoutingTable, id: NodeId) -> String {
     let known = view.nodes.iter().find(|known| known.id == id);
     known.map_or_else(|| id.to_string(), |known| told(view, known))
 }

@@ -5,14 +5,15 @@ use super::report::{self, Field as _, Move, Planned, Transfer};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::node::control::admin_queue::{Plan, Request, Wanted};
-use crate::node::replication::routing_table::{Known, NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
 use crate::types::{NodeId, Printable};
 
 /// Finds a known node by name or ID. If several share the name, prefers one that has not left.
-fn named(view: &View, name: &[u8]) -> Result<NodeId, CommandError> {
-    let is_it =
-        |known: &&Known| known.name.as_bytes() == name || known.id.to_string().as_bytes() == name;
+fn named(view: &RoutingTable, name: &[u8]) -> Result<NodeId, CommandError> {
+    let is_it = |known: &&NodeInfo| {
+        known.name.as_bytes() == name || known.id.to_string().as_bytes() == name
+    };
     let found = view.nodes.iter().filter(is_it);
     let found = found.min_by_key(|known| known.gone);
     found.map(|known| known.id).ok_or_else(|| {
@@ -112,7 +113,7 @@ pub(super) fn lost(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 /// Counts the partitions of `node` that have another owner that is unreachable. A lost owner counts until it is
 /// replaced.
-fn others_silent(view: &View, node: NodeId) -> usize {
+fn others_silent(view: &RoutingTable, node: NodeId) -> usize {
     let index = view.nodes.iter().position(|known| known.id == node);
     let is_silent =
         |owner: &NodeIndex| Some(usize::from(owner.0)) != index && !view.is_reachable(*owner);
@@ -203,7 +204,7 @@ mod tests {
     /// When a second node is declared lost, the first is still in the layout.
     #[test]
     fn a_lost_owner_counts_as_unreachable() {
-        let mut view = View::alone(NodeId(1), 2);
+        let mut view = RoutingTable::alone(NodeId(1), 2);
         for id in 2..=3 {
             let mut other = view.nodes[0].clone();
             other.id = NodeId(id);

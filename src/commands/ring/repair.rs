@@ -7,7 +7,7 @@ use super::{age_ms, name_at, name_of};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::repair::anti_entropy::status::Demand;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::resp::Argv;
 use crate::types::PartitionId;
 
@@ -68,14 +68,14 @@ pub(super) fn compared(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 /// Validates a partition number.
-pub(super) fn known_partition(view: &View, id: i64) -> Result<PartitionId, CommandError> {
+pub(super) fn known_partition(view: &RoutingTable, id: i64) -> Result<PartitionId, CommandError> {
     let known = u16::try_from(id).ok().map(PartitionId);
     let known = known.filter(|id| usize::from(id.0) < view.routes.len());
     known.ok_or_else(|| format!("ERR there is no partition {id}").into())
 }
 
 /// Counts the owners that this node can sync the partition with now. If it is no owner, the error lists the owners.
-fn partners(view: &View, partition: PartitionId) -> Result<usize, CommandError> {
+fn partners(view: &RoutingTable, partition: PartitionId) -> Result<usize, CommandError> {
     let route = view.route(partition);
     if !route.mine {
         let owners = route.owners.iter().map(|owner| name_at(view, *owner));

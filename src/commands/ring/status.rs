@@ -7,13 +7,13 @@ use super::{age_ms, name, name_at, name_of};
 use crate::commands::{Context, Flow, Outcome};
 use crate::node::control::rebalance::{Held, Report, Step};
 use crate::node::repair::hints::Kept;
-use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::cluster_stats::is_below_quorum;
 use crate::resp::Argv;
 use crate::types::{NodeId, SLOTS};
 
 /// Partitions owned and seated, by node.
-fn shares(view: &View) -> Vec<(u64, u64)> {
+fn shares(view: &RoutingTable) -> Vec<(u64, u64)> {
     let mut shares = vec![(0, 0); view.nodes.len()];
     let mut add = |index: NodeIndex, owned, seated| {
         if let Some(share) = shares.get_mut(usize::from(index.0)) {
@@ -96,7 +96,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 /// Describes a change of `cluster.n` that no layout has yet.
-fn pending(view: &View, asked: u8) -> Option<String> {
+fn pending(view: &RoutingTable, asked: u8) -> Option<String> {
     let members = view.nodes.iter().filter(|known| known.member).count();
     let (now, next) = (usize::from(view.n), members.min(asked.into()));
     (next > 0 && next != now && view.layout == view.written).then(|| {
@@ -104,13 +104,13 @@ fn pending(view: &View, asked: u8) -> Option<String> {
     })
 }
 
-fn names(view: &View, ids: &[NodeId]) -> String {
+fn names(view: &RoutingTable, ids: &[NodeId]) -> String {
     let names: Vec<String> = ids.iter().map(|id| name_of(view, *id)).collect();
     names.join(", ")
 }
 
 /// Describes why a layout change cannot start.
-fn waits(view: &View, held: &Held) -> String {
+fn waits(view: &RoutingTable, held: &Held) -> String {
     let (waiting, silent) = (names(view, &held.waiting), names(view, &held.silent));
     format!(
         "none: {waiting} waits for a layout while {silent} is unreachable; start {silent}, or run `dynamo admin stage \
@@ -119,7 +119,7 @@ fn waits(view: &View, held: &Held) -> String {
 }
 
 /// Describes the layout change in progress.
-fn change(view: &View, report: Option<Report>) -> String {
+fn change(view: &RoutingTable, report: Option<Report>) -> String {
     let Some(report) = report else {
         return "none".to_owned();
     };
@@ -133,7 +133,7 @@ fn change(view: &View, report: Option<Report>) -> String {
 }
 
 fn member(
-    (index, known): (usize, &Known),
+    (index, known): (usize, &NodeInfo),
     (repairing, has_tls): (bool, bool),
     (owned, seated): (u64, u64),
     kept: Kept,
@@ -160,7 +160,7 @@ fn member(
     }
 }
 
-fn state(index: usize, known: &Known, repairing: bool) -> &'static str {
+fn state(index: usize, known: &NodeInfo, repairing: bool) -> &'static str {
     if known.gone {
         return "left";
     }
@@ -175,7 +175,7 @@ fn state(index: usize, known: &Known, repairing: bool) -> &'static str {
     }
 }
 
-fn health(view: &View, route: &Route) -> Health {
+fn health(view: &RoutingTable, route: &Route) -> Health {
     match view.owners_up(route) {
         0 => Health::Unavailable,
         _ if is_below_quorum(view, route) => Health::BelowQuorum,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::commands::testing::Bench;
-use crate::node::Stage;
+use crate::node::WriteBatch;
 use crate::node::backup::{Ask, Claims};
 use crate::node::keyspace::expiry;
-use crate::node::replication::routing_table::{Known, NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::store::disk::RealDisk;
 use crate::store::log::{Body, Entries, EntryKind, SavedRef, replay};
 use crate::types::{Database, NodeId, PartitionId};
@@ -32,8 +32,8 @@ fn a_single_node_reports_capped_quorums() {
 #[test]
 fn a_lost_node_is_distinguished_from_its_namesake() {
     let mut bench = Bench::new();
-    let mut view = View::clone(&bench.node.view.load());
-    let n3 = |id, gone| Known {
+    let mut view = RoutingTable::clone(&bench.node.view.load());
+    let n3 = |id, gone| NodeInfo {
         id: NodeId(id),
         name: "n3".to_owned(),
         gone,
@@ -93,8 +93,8 @@ fn keys_are_counted_only_on_request_and_hidden_from_tenants() {
 #[test]
 fn the_health_of_a_partition_follows_its_reachable_owners() {
     let mut bench = Bench::new();
-    let mut view = View::clone(&bench.node.view.load());
-    let others = [true, false, false].map(|reachable| Known {
+    let mut view = RoutingTable::clone(&bench.node.view.load());
+    let others = [true, false, false].map(|reachable| NodeInfo {
         reachable,
         ..view.nodes[0].clone()
     });
@@ -369,7 +369,7 @@ fn forget(bench: &Bench, other: &Bench) {
     let floors = keyspace.partition_ids().map(|id| (id, floor.clone()));
     keyspace.raise_floors(&floors.collect(), keyspace.floors.lost());
     let now = bench.node.clock.wall();
-    expiry::forget(keyspace, &mut Stage::unlogged(), now, 1_000);
+    expiry::forget(keyspace, &mut WriteBatch::unlogged(), now, 1_000);
 }
 
 /// An owner missed a delete whose tombstone has since been dropped. Its copy in the backup must not resurrect the key.

@@ -23,7 +23,7 @@ use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
     Call, Copies, Draft, Effect, Key, Parts, Query, Replica, Snapshot, Sources, Text, Want,
 };
-use crate::node::{Keyspace, Locked, Node, Refusal, Stage, is_as_it_was};
+use crate::node::{Keyspace, Locked, Node, Refusal, WriteBatch, is_as_it_was};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply};
 use crate::session::{ClientHandle, Session, Watched};
 use crate::types::planted::{Wrong, is_planted};
@@ -353,7 +353,7 @@ impl Workspace {
     }
 }
 
-fn lock<'a>(keyspace: &'a Keyspace, now: WallMs, stage: &'a mut Stage) -> Locked<'a> {
+fn lock<'a>(keyspace: &'a Keyspace, now: WallMs, stage: &'a mut WriteBatch) -> Locked<'a> {
     let mut keys = Locked::new(keyspace, Database(0), now, stage);
     keys.lock_all();
     keys

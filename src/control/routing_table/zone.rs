@@ -6,7 +6,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::{Indexes, Part, Sources, spread};
-use crate::node::replication::routing_table::{NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::node::replication::zone_table::ZoneTable;
 use crate::protocol::seat::SeatMap;
 use crate::ring::{Layout, reachable};
@@ -16,7 +16,7 @@ use crate::types::{NodeId, PartitionId};
 pub(in crate::control) struct ZoneSources<'a> {
     pub(in crate::control) cluster: &'a Sources<'a>,
     /// The routing table that was built from `cluster`.
-    pub(in crate::control) view: &'a View,
+    pub(in crate::control) view: &'a RoutingTable,
     /// The members in this node's zone.
     pub(in crate::control) members: &'a BTreeSet<NodeId>,
     pub(in crate::control) seats: Arc<SeatMap>,

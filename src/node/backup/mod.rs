@@ -37,7 +37,7 @@ pub(crate) use saved_key::{Collector, SavedKey, SavedValue};
 pub(crate) use snapshot::{ClusterSnapshots, Cursor};
 
 use super::Node;
-use super::replication::routing_table::View;
+use super::replication::routing_table::RoutingTable;
 use crate::protocol::seat::Standing;
 use crate::types::{PartitionId, WallMs};
 
@@ -166,7 +166,7 @@ impl Node {
 
     /// Whether this copy is authoritative. A seated replica has every acknowledged write (`docs/internals/seats.md`).
     fn is_authoritative(&self, id: PartitionId) -> bool {
-        let view: Arc<View> = self.view.load_full();
+        let view: Arc<RoutingTable> = self.view.load_full();
         let is_seated = matches!(view.seats.standing(id), Standing::Seated { .. });
         (view.alone || is_seated) && !self.wholeness.lacks(id)
     }

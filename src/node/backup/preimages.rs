@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::node::Durable;
+use crate::node::DiskEngine;
 use crate::node::keyspace::collection::slab::Collections;
 use crate::node::keyspace::partition::Space;
 use crate::protocol::snapshot::Position;
@@ -76,7 +76,7 @@ impl Budget {
 pub(super) struct Preimages {
     partition: PartitionId,
     database: Database,
-    durable: Option<Arc<Durable>>,
+    durable: Option<Arc<DiskEngine>>,
     budget: Arc<Budget>,
     /// Keys with a smaller token have been copied. `None` once all keys have been copied, or the budget is exceeded.
     next: Option<Token>,
@@ -123,7 +123,7 @@ impl Preimages {
     pub(super) fn attach(
         space: &mut Space,
         (partition, database): (PartitionId, Database),
-        durable: Option<Arc<Durable>>,
+        durable: Option<Arc<DiskEngine>>,
         budget: Arc<Budget>,
     ) -> Arc<Mutex<Self>> {
         let shared = Arc::new(Mutex::new(Self {

@@ -9,7 +9,7 @@ use crate::membership::Capability;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::write::Deadline;
 use crate::node::keyspace::{Founding, Keyspace};
-use crate::node::{Incoming, Node, Stage};
+use crate::node::{Incoming, Node, WriteBatch};
 use crate::record::collection::delta::Delta;
 use crate::record::{Collection, Kind, Record, Version};
 use crate::types::{ActorIndex, Database, Hlc, WallMs};
@@ -307,7 +307,7 @@ fn in_scratch<T>(
         floor: Floor::default(),
         complete: true,
     });
-    let mut stage = Stage::unlogged();
+    let mut stage = WriteBatch::unlogged();
     if let Some(real) = policies {
         keyspace.adopt_policies(real);
     }

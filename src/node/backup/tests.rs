@@ -10,7 +10,7 @@ use super::{Ask, Restored};
 use crate::config::{Config, Engine};
 use crate::env::Clock;
 use crate::node::keyspace::partition::Known;
-use crate::node::{Committed, Locked, Node, Stage};
+use crate::node::{Committed, Locked, Node, WriteBatch};
 use crate::record::{self, Kind, Payload, Record, Simple};
 use crate::store::log::{Body, Entries, SavedRef};
 use crate::types::{Actor, ActorIndex, Database, Hlc, WallMs};
@@ -78,7 +78,7 @@ fn a_record_from_the_future_is_restored_only_with_anew() {
     let (mut record, mut saved) = (Vec::new(), Vec::new());
     record::encode_simple(&written, &mut record);
     portable::encode(&record, &table(), &mut saved).expect("a record");
-    let mut stage = Stage::unlogged();
+    let mut stage = WriteBatch::unlogged();
     let mut keys = Locked::new(&node.keyspace, Database(0), now, &mut stage);
     keys.lock_one(b"k");
     assert!(node.restore(&mut keys, b"k", &saved).is_err());

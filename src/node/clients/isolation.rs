@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 
-use crate::node::replication::routing_table::{Route, View};
+use crate::node::replication::routing_table::{Route, RoutingTable};
 use crate::node::{Node, Policies};
 use crate::session::{ClientHandle, ClientKind};
 use crate::types::Writes;
@@ -30,7 +30,7 @@ fn canonical(host: IpAddr) -> IpAddr {
 }
 
 /// Whether the reachable nodes of this zone meet the quorums of some local policy, in every partition.
-pub(crate) fn serves_zone(view: &View, policies: &Policies) -> bool {
+pub(crate) fn serves_zone(view: &RoutingTable, policies: &Policies) -> bool {
     let local = policies
         .iter()
         .filter(|(_, it)| it.writes == Some(Writes::Local));
@@ -47,7 +47,7 @@ pub(crate) fn serves_zone(view: &View, policies: &Policies) -> bool {
 /// Whether this node lacks a default quorum, and the members that it cannot reach would serve clients better. With
 /// exactly half of the members, that holds only if every partition lacks a quorum. A site that serves alone is not
 /// cut off.
-pub(crate) fn is_cut_off(view: &View) -> bool {
+pub(crate) fn is_cut_off(view: &RoutingTable) -> bool {
     if view.serves_zone {
         return false;
     }
@@ -141,7 +141,7 @@ pub(crate) mod tests {
     use crate::node::clients::slot_map::tests::three_nodes;
 
     /// The first of three nodes, which reaches no other.
-    pub(crate) fn cut_off() -> View {
+    pub(crate) fn cut_off() -> RoutingTable {
         let mut view = three_nodes();
         (view.n, view.widest, view.r, view.w) = (3, 3, 2, 2);
         view.nodes[1].reachable = false;

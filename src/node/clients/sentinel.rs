@@ -9,7 +9,7 @@ use siphasher::sip::SipHasher13;
 use super::isolation::is_cut_off;
 use super::slot_map::host_and_port;
 use crate::node::Node;
-use crate::node::replication::routing_table::{Known, View};
+use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::session::ClientHandle;
 
 const SWITCH: &str = "+switch-master";
@@ -19,17 +19,17 @@ const REPLICA_UP: &str = "+slave";
 /// The sentinels of one routing table, for the clients of the plain port or of the TLS port.
 #[derive(Clone, Copy)]
 pub(crate) struct Sentinels<'a> {
-    pub(crate) view: &'a View,
+    pub(crate) view: &'a RoutingTable,
     pub(crate) has_tls: bool,
 }
 
 impl<'a> Sentinels<'a> {
-    pub(crate) fn address(self, known: &'a Known) -> (&'a str, u16) {
+    pub(crate) fn address(self, known: &'a NodeInfo) -> (&'a str, u16) {
         host_and_port(self.address_text(known))
     }
 
     /// The address of a member as a replica: its replica port, if that suits these clients.
-    pub(crate) fn replica_address(self, known: &'a Known) -> (&'a str, u16) {
+    pub(crate) fn replica_address(self, known: &'a NodeInfo) -> (&'a str, u16) {
         let (host, port) = self.address(known);
         let is_suitable = self.has_tls || known.tls_address.is_empty();
         (
@@ -38,7 +38,7 @@ impl<'a> Sentinels<'a> {
         )
     }
 
-    fn address_text(self, known: &'a Known) -> &'a str {
+    fn address_text(self, known: &'a NodeInfo) -> &'a str {
         match self.has_tls {
             true => &known.tls_address,
             false if known.client_address == known.tls_address => "",
@@ -48,7 +48,7 @@ impl<'a> Sentinels<'a> {
 
     /// The members that have an address for these clients, reachable or not. Until this node has a layout, it treats
     /// every known node as a member.
-    pub(crate) fn all(self) -> impl Iterator<Item = &'a Known> {
+    pub(crate) fn all(self) -> impl Iterator<Item = &'a NodeInfo> {
         let is_starting = !self.view.has_layout();
         self.view.nodes.iter().filter(move |it| {
             (it.member || is_starting) && !it.gone && !self.address_text(it).is_empty()
@@ -58,7 +58,7 @@ impl<'a> Sentinels<'a> {
     /// The members that clients should use, the best first. A drained, loading or impaired one comes last.
     ///
     /// A node that is cut off names the members that it cannot reach, because some clients ask only one sentinel.
-    fn ranked(self, name: &str) -> Vec<&'a Known> {
+    fn ranked(self, name: &str) -> Vec<&'a NodeInfo> {
         let is_cut_off = is_cut_off(self.view);
         let mut ranked: Vec<_> = self.all().filter(|it| it.reachable != is_cut_off).collect();
         ranked.sort_by_key(|known| {
@@ -77,12 +77,12 @@ impl<'a> Sentinels<'a> {
     }
 
     /// Whether clients should avoid a member because it is in another site.
-    pub(crate) fn is_remote(self, known: &Known) -> bool {
+    pub(crate) fn is_remote(self, known: &NodeInfo) -> bool {
         self.view.serves_zone && known.condition.is_in_other_zone
     }
 
     /// The master, followed by its replicas. This node is among them only if it is ready.
-    pub(crate) fn serving(self, node: &Node, name: &str) -> Vec<&'a Known> {
+    pub(crate) fn serving(self, node: &Node, name: &str) -> Vec<&'a NodeInfo> {
         let mut ranked = self.ranked(name);
         ranked.retain(|known| known.id != node.id || node.readiness().is_ok());
         ranked
@@ -92,8 +92,8 @@ impl<'a> Sentinels<'a> {
     fn events(
         self,
         name: &str,
-        before: &[&'a Known],
-        next: &[&'a Known],
+        before: &[&'a NodeInfo],
+        next: &[&'a NodeInfo],
     ) -> Vec<(&'static str, String)> {
         let (Some((old, old_replicas)), Some((new, replicas))) =
             (before.split_first(), next.split_first())
@@ -146,7 +146,7 @@ pub(crate) fn reported_master(node: &Node, client: &ClientHandle) -> Option<(Str
 }
 
 /// Tells this node's subscribers of each master and replica that has changed.
-pub(crate) fn announce_switches(node: &Node, before: &View, next: &View) {
+pub(crate) fn announce_switches(node: &Node, before: &RoutingTable, next: &RoutingTable) {
     let channels = [SWITCH, REPLICA_DOWN, REPLICA_UP];
     if channels
         .iter()
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
     use crate::node::clients::slot_map::tests::three_nodes;
 
-    fn master(view: &View, has_tls: bool) -> Option<u128> {
+    fn master(view: &RoutingTable, has_tls: bool) -> Option<u128> {
         let ranked = Sentinels { view, has_tls }.ranked("mymaster");
         ranked.first().map(|known| known.id.0)
     }

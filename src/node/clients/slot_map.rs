@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::types::{PartitionId, SLOTS, Writes};
 
 /// A node that has lost a slot keeps serving it for this long. The new primary may not know yet, and would send the
@@ -25,16 +25,16 @@ pub(crate) struct SlotRange {
 
 /// The slots of one routing table.
 #[derive(Clone, Copy)]
-pub(crate) struct SlotMap<'a>(pub(crate) &'a View);
+pub(crate) struct SlotMap<'a>(pub(crate) &'a RoutingTable);
 
 impl<'a> SlotMap<'a> {
     /// The nodes that have a cluster port, reachable or not.
-    pub(crate) fn nodes(self) -> impl Iterator<Item = (NodeIndex, &'a Known)> {
+    pub(crate) fn nodes(self) -> impl Iterator<Item = (NodeIndex, &'a NodeInfo)> {
         let all = (0..).map(NodeIndex).zip(&self.0.nodes);
         all.filter(move |(_, known)| self.lists(known))
     }
 
-    fn lists(self, known: &Known) -> bool {
+    fn lists(self, known: &NodeInfo) -> bool {
         let is_remote = self.0.serves_zone && known.condition.is_in_other_zone;
         !known.gone && !known.cluster_address.is_empty() && !is_remote
     }
@@ -157,7 +157,7 @@ pub(crate) struct Handovers(Mutex<BTreeMap<PartitionId, u64>>);
 
 impl Handovers {
     /// Records the partitions of which this node stops being the primary. Call this before `next` is published.
-    pub(crate) fn note(&self, before: &View, next: &View, now_ms: u64) {
+    pub(crate) fn note(&self, before: &RoutingTable, next: &RoutingTable, now_ms: u64) {
         if !SlotMap(before).serves(NodeIndex::ME) {
             return;
         }
@@ -180,7 +180,7 @@ pub(crate) fn host_and_port(address: &str) -> (&str, u16) {
 }
 
 /// A node's ID in the 40 digits that Redis's tools expect.
-pub(crate) fn redis_id(known: &Known) -> String {
+pub(crate) fn redis_id(known: &NodeInfo) -> String {
     format!("{:032x}00000000", known.id.0)
 }
 
@@ -190,9 +190,9 @@ pub(crate) mod tests {
     use crate::types::NodeId;
 
     /// Three nodes that own all 16 partitions, and take turns as seats.
-    pub(crate) fn three_nodes() -> View {
-        let mut view = View::alone(NodeId(1), 16);
-        let node = |number: u16| Known {
+    pub(crate) fn three_nodes() -> RoutingTable {
+        let mut view = RoutingTable::alone(NodeId(1), 16);
+        let node = |number: u16| NodeInfo {
             id: NodeId(u128::from(number) + 1),
             client_address: format!("10.0.0.{number}:6379"),
             cluster_address: format!("10.0.0.{number}:7000"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::{Config, PolicyConfig, check_strong_count};
-use crate::node::replication::routing_table::{Known, Route, View};
+use crate::node::replication::routing_table::{NodeInfo, Route, RoutingTable};
 use crate::node::{Node, Policies, Policy};
 use crate::ring::Layout;
 use crate::types::{PartitionId, Printable, Writes};
@@ -30,7 +30,7 @@ fn problem(policy: &Policy, config: &Config) -> Option<String> {
     .problem(config)
 }
 
-fn zones(view: &View) -> BTreeSet<&str> {
+fn zones(view: &RoutingTable) -> BTreeSet<&str> {
     let members = view.nodes.iter().filter(|it| it.linked && !it.gone);
     members.map(|it| it.zone.as_str()).collect()
 }
@@ -42,7 +42,7 @@ fn no_owner(zone: &str) -> String {
     )
 }
 
-fn require_owner(view: &View, zone: &str) -> Result<(), String> {
+fn require_owner(view: &RoutingTable, zone: &str) -> Result<(), String> {
     let has_owner = |route: &Route| {
         route
             .keepers()
@@ -98,7 +98,7 @@ impl Node {
 
     pub(crate) fn require_all_members(&self) -> Result<(), String> {
         let view = self.view.load();
-        let is_absent = |it: &&Known| !(it.gone || it.reachable && it.linked);
+        let is_absent = |it: &&NodeInfo| !(it.gone || it.reachable && it.linked);
         view.nodes.iter().find(is_absent).map_or(Ok(()), |it| {
             let (name, state) = (
                 &it.name,

@@ -16,7 +16,7 @@ use super::lazy_free::free_collection;
 use super::partition::{Partition, Space};
 use super::write::unindex;
 use crate::env::rng::Sampler;
-use crate::node::storage::wal::batch::Stage;
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::LockId;
 use crate::record::collection::packed_deadline;
@@ -69,7 +69,7 @@ impl Candidate {
 
 /// The bytes that count against the limit, with those that this worker has not yet published.
 #[inline]
-pub(in crate::node) fn used_bytes(keyspace: &Keyspace, stage: &Stage) -> u64 {
+pub(in crate::node) fn used_bytes(keyspace: &Keyspace, stage: &WriteBatch) -> u64 {
     (keyspace.sums.table_bytes.load(Ordering::Relaxed) + stage.table_bytes as i64).max(0) as u64
 }
 
@@ -88,7 +88,7 @@ pub enum Room {
 /// the next write.
 pub fn evict_until(
     keyspace: &Keyspace,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     sampler: &mut Sampler,
     (bound, most): (u64, usize),
 ) -> Room {
@@ -147,7 +147,7 @@ impl Reach {
 /// Drops the oldest tombstone of some partition, even if an owner has not seen it.
 fn forget_oldest(
     keyspace: &Keyspace,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     sampler: &mut Sampler,
     reach: Reach,
 ) -> bool {
@@ -162,7 +162,12 @@ fn forget_oldest(
         .any(|id| forget_first(keyspace, stage, id, Hlc(u64::MAX)))
 }
 
-fn evict_one(keyspace: &Keyspace, stage: &mut Stage, sampler: &mut Sampler, reach: Reach) -> bool {
+fn evict_one(
+    keyspace: &Keyspace,
+    stage: &mut WriteBatch,
+    sampler: &mut Sampler,
+    reach: Reach,
+) -> bool {
     Search::anywhere(keyspace, sampler, reach).is_some_and(|chosen| {
         let key = (chosen.database, chosen.token, &*chosen.key);
         let partition = keyspace.lock_unless_busy(chosen.id);
@@ -300,7 +305,7 @@ fn expiry_of(space: &Space, slot: &Slot) -> Option<WallMs> {
 
 /// Drops the local copy of a long-expired collection. The seat may have evicted its own copy, and would then never
 /// delete it.
-pub fn drop_overdue(keyspace: &Keyspace, stage: &mut Stage, overdue: &Overdue) {
+pub fn drop_overdue(keyspace: &Keyspace, stage: &mut WriteBatch, overdue: &Overdue) {
     let mut partition = keyspace.lock(overdue.partition);
     let token = keyspace.place(&overdue.key).token;
     let space = partition.space_mut(overdue.database);
@@ -320,7 +325,7 @@ pub fn drop_overdue(keyspace: &Keyspace, stage: &mut Stage, overdue: &Overdue) {
 fn drop_key(
     keyspace: &Keyspace,
     partition: &mut Partition,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     (database, token, key): (Database, Token, &[u8]),
 ) -> bool {
     let space = partition.space_mut(database);

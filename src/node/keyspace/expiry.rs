@@ -15,7 +15,7 @@ use super::Keyspace;
 use super::events::EXPIRED;
 use super::locked::Locked;
 use super::partition::Space;
-use crate::node::storage::wal::batch::Stage;
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::LockId;
 use crate::record::{self, Peek, Record};
@@ -31,7 +31,7 @@ pub(crate) use fields::Expired;
 /// added to `overdue` instead, and checked again later.
 pub fn reap_due(
     keyspace: &Keyspace,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     now: WallMs,
     budget: usize,
     overdue: &mut Vec<Overdue>,
@@ -145,7 +145,7 @@ struct Reaped<'k> {
 fn reap(
     keyspace: &Keyspace,
     space: &mut Space,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     at: &Reaped<'_>,
     now: WallMs,
 ) -> bool {
@@ -223,7 +223,7 @@ pub fn count_dead(keyspace: &Keyspace) {
 
 /// Drops tombstones that the floor covers or, with eviction on, that all owners have. Examines up to `budget`, and
 /// returns the number examined.
-pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize) -> usize {
+pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: usize) -> usize {
     let until = Hlc(keyspace.floors.until.load(Ordering::Relaxed));
     let heard = keyspace.floors.have_all_heard();
     let everywhere = keyspace.everywhere();
@@ -294,7 +294,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
 /// Drops a partition's oldest tombstone, even if some owner lacks it. Returns false if it finds none up to `until`.
 pub(super) fn forget_first(
     keyspace: &Keyspace,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     id: PartitionId,
     until: Hlc,
 ) -> bool {
@@ -341,7 +341,7 @@ enum Fate {
 /// Drops the key's record if it is a tombstone and `goes` accepts it.
 fn forget_one(
     space: &mut Space,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     token: Token,
     key: &[u8],
     goes: impl Fn(&Record) -> bool,

@@ -9,7 +9,7 @@ use super::scan::DatabaseSummary;
 use super::write::Deadline;
 use super::{Founding, Keyspace};
 use crate::env::rng::Sampler;
-use crate::node::storage::wal::batch::Stage;
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::record::{self, Collection};
 use crate::store::table::Entry;
 use crate::types::{Actor, Database, Hlc, WallMs};
@@ -35,7 +35,7 @@ impl Keyspace {
 /// A keyspace and the one worker that writes to it.
 pub(in crate::node) struct Fixture {
     pub(in crate::node) keyspace: Arc<Keyspace>,
-    pub(in crate::node) stage: Stage,
+    pub(in crate::node) stage: WriteBatch,
     pub(in crate::node) now: WallMs,
 }
 

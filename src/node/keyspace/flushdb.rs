@@ -291,9 +291,9 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
-    use crate::node::Stage;
+    use crate::node::WriteBatch;
     use crate::node::keyspace::fixture::Fixture;
-    use crate::node::replication::routing_table::{NodeIndex, View};
+    use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 
     #[test]
     fn a_running_actors_reported_time_takes_precedence() {
@@ -318,7 +318,7 @@ mod tests {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("opens");
-        let mut view = View::clone(&node.view.load());
+        let mut view = RoutingTable::clone(&node.view.load());
         let other = view.nodes[0].clone();
         view.nodes.push(other);
         node.view.store(Arc::new(view));
@@ -327,7 +327,7 @@ mod tests {
         node.pulses.named(peer, former);
         node.pulses.lives(peer, former, Hlc(4));
         let flushed = |theirs: Fixed| {
-            let (now, mut stage) = (node.clock.wall(), Stage::unlogged());
+            let (now, mut stage) = (node.clock.wall(), WriteBatch::unlogged());
             let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
             let marker = joined(&[node.fix(&mut locked), theirs]);
             let to = marker.into_iter().find(|(actor, _)| *actor == former);

@@ -20,7 +20,7 @@ use super::merge_policy::MergeFailure;
 use super::partition::{Partition, Space};
 use super::prefetch::glance;
 use super::{Keyspace, Place};
-use crate::node::storage::wal::batch::Stage;
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::record::{CodecError, Collection, Record};
 use crate::store::table::{Entry, entry};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, WallMs};
@@ -54,7 +54,7 @@ pub struct Locked<'a> {
     /// The wall-clock time of the current pipeline batch.
     pub now: WallMs,
     /// The worker's write batch.
-    pub stage: &'a mut Stage,
+    pub stage: &'a mut WriteBatch,
     /// The access time to record in entries.
     pub(in crate::node) used: Use,
     /// Reads record no access (CLIENT NO-TOUCH).
@@ -92,7 +92,7 @@ impl<'a> Locked<'a> {
         keyspace: &'a Keyspace,
         database: Database,
         now: WallMs,
-        stage: &'a mut Stage,
+        stage: &'a mut WriteBatch,
     ) -> Self {
         Self {
             keyspace,
@@ -307,7 +307,10 @@ impl<'a> Locked<'a> {
 
     /// Borrows a locked partition and the write batch together, as a write needs both.
     #[inline]
-    pub(super) fn partition_and_stage(&mut self, id: PartitionId) -> (&mut Partition, &mut Stage) {
+    pub(super) fn partition_and_stage(
+        &mut self,
+        id: PartitionId,
+    ) -> (&mut Partition, &mut WriteBatch) {
         let index = self.guard_index(id);
         #[allow(clippy::indexing_slicing, reason = "found just above")]
         (&mut self.guards[index].1, self.stage)

@@ -21,7 +21,7 @@ use super::Place;
 use super::flushdb::reclaim::Emptied;
 use super::locked::Locked;
 use crate::env::rng::Sampler;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::record::Kind;
 use crate::store::table::{Slot, entry};
 use crate::types::{Database, PartitionId, Token};
@@ -93,7 +93,7 @@ struct Stretch {
 impl Locked<'_> {
     /// One step of SCAN: about `count` keys, or fewer if most entries are tombstones. Reading cold keys from `durable`
     /// may block, so the caller then runs this on a reader thread.
-    pub fn scan(&mut self, cursor: u64, count: usize, durable: Option<&Durable>) -> Scanned {
+    pub fn scan(&mut self, cursor: u64, count: usize, durable: Option<&DiskEngine>) -> Scanned {
         self.scan_of(cursor, count, durable, &|_| true)
     }
 
@@ -103,7 +103,7 @@ impl Locked<'_> {
         &mut self,
         cursor: u64,
         count: usize,
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Scanned {
         self.scan_for(Select::Live, (cursor, count), durable, mine)
@@ -114,7 +114,7 @@ impl Locked<'_> {
         &mut self,
         select: Select<'_>,
         (cursor, count): (u64, usize),
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Scanned {
         let (mut id, mut from) = place_of(cursor);
@@ -167,7 +167,7 @@ impl Locked<'_> {
         id: PartitionId,
         from: Token,
         (wanted, left): (usize, usize),
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
     ) -> Stretch {
         let (database, now, keyspace) = (self.database, self.now, self.keyspace());
         let (mut known, mut end, complete, mut looked) = self.with_partition(id, |partition| {
@@ -219,7 +219,7 @@ impl Locked<'_> {
     /// A random key of the partitions that `mine` accepts. Samples random pages first, and falls back to a scan.
     pub fn random_key(
         &mut self,
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Option<Vec<u8>> {
         let mut sampler = std::mem::replace(&mut self.stage.sampler, Sampler::seeded(0));
@@ -231,7 +231,7 @@ impl Locked<'_> {
     fn sampled_key(
         &mut self,
         sampler: &mut Sampler,
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Option<Vec<u8>> {
         const TRIES: usize = 100;
@@ -269,7 +269,7 @@ impl Locked<'_> {
     fn first_key(
         &mut self,
         mut cursor: u64,
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Option<Vec<u8>> {
         loop {

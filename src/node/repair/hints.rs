@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use crate::node::keyspace::Place;
 use crate::node::replication::outbox::Missed;
-use crate::node::replication::routing_table::{NodeIndex, View};
-use crate::node::storage::wal::batch::Stage;
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::protocol::hints::{
     self, Hint, HintBook, HintFaults, HintLimits, HintMetrics, Owners, Taken, encode_entry,
 };
@@ -134,7 +134,7 @@ impl Handoff {
 
     /// Stores a hint, and adds its log entry to the batch. Returns false if it is refused, and so must not count toward
     /// W.
-    pub fn take(&self, hint: Hint, stage: &mut Stage) -> bool {
+    pub fn take(&self, hint: Hint, stage: &mut WriteBatch) -> bool {
         match self.0.lock().book.take(hint) {
             Taken::Stored(entry) => {
                 let mut bytes = Vec::new();
@@ -149,7 +149,7 @@ impl Handoff {
     }
 
     /// Records missed keys, and adds their log entries to the batch.
-    pub fn note(&self, view: &View, noted: &[Missed], stage: &mut Stage) {
+    pub fn note(&self, view: &RoutingTable, noted: &[Missed], stage: &mut WriteBatch) {
         let machines = &mut *self.0.lock();
         let mut bytes = Vec::new();
         if is_planted(Wrong::MissedAreForgotten) {
@@ -170,7 +170,7 @@ impl Handoff {
     }
 
     /// Schedules a partition sync with an owner to which a key could not be sent, and adds the log entry to the batch.
-    pub fn note_partition(&self, owner: NodeId, partition: PartitionId, stage: &mut Stage) {
+    pub fn note_partition(&self, owner: NodeId, partition: PartitionId, stage: &mut WriteBatch) {
         let machines = &mut *self.0.lock();
         let mut bytes = Vec::new();
         let entry = machines.missed.note_partition(owner, partition);
@@ -181,7 +181,7 @@ impl Handoff {
 
     /// Passes the time, the routing table and the newly reachable peers (`up`) to both machines, and returns their
     /// effects.
-    pub fn step(&self, now: MonoMs, hlc: Hlc, view: &View, up: &[NodeIndex]) -> Due {
+    pub fn step(&self, now: MonoMs, hlc: Hlc, view: &RoutingTable, up: &[NodeIndex]) -> Due {
         let machines = &mut *self.0.lock();
         let mut due = Due::default();
         let is_start = machines.view == 0;
@@ -354,7 +354,7 @@ fn hint_faults() -> HintFaults {
     }
 }
 
-fn owners(view: &View) -> Owners {
+fn owners(view: &RoutingTable) -> Owners {
     let ids = |route: &crate::node::replication::routing_table::Route| {
         let owners = route.keepers();
         owners

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::env::files;
-use crate::node::replication::routing_table::{NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
@@ -128,7 +128,7 @@ impl Wholeness {
     }
 
     /// The partitions of this node that lack data.
-    pub fn lacking(&self, view: &View) -> Vec<PartitionId> {
+    pub fn lacking(&self, view: &RoutingTable) -> Vec<PartitionId> {
         if !self.is_partial() {
             return Vec::new();
         }
@@ -138,7 +138,7 @@ impl Wholeness {
     }
 
     /// Whether each partition of this node has been synced with its other owners in this zone.
-    pub(crate) fn has_synced_zone(&self, view: &View) -> bool {
+    pub(crate) fn has_synced_zone(&self, view: &RoutingTable) -> bool {
         let guard = self.lost.lock();
         let Some(lost) = &*guard else {
             return true;
@@ -169,7 +169,7 @@ impl Wholeness {
     ///
     /// Partitions that this node is about to own are included, because their old owners wait for them. Owners are
     /// synced one at a time, so that data is not transferred twice.
-    pub fn advance(&self, view: &View) -> io::Result<Vec<(PartitionId, NodeId)>> {
+    pub fn advance(&self, view: &RoutingTable) -> io::Result<Vec<(PartitionId, NodeId)>> {
         let mut wanted = Vec::new();
         let mut guard = self.lost.lock();
         let Some(lost) = &mut *guard else {
@@ -218,8 +218,8 @@ mod tests {
     use super::*;
 
     /// Three owners of two partitions; N = 3, W = 2.
-    fn view(up: [bool; 2]) -> View {
-        let mut view = View::alone(NodeId(1), 2);
+    fn view(up: [bool; 2]) -> RoutingTable {
+        let mut view = RoutingTable::alone(NodeId(1), 2);
         for (place, reachable) in up.into_iter().enumerate() {
             let mut known = view.nodes[0].clone();
             (known.id, known.reachable) = (NodeId(place as u128 + 2), reachable);
@@ -339,7 +339,7 @@ mod tests {
     fn a_single_node_finishes_its_rebuild_at_once() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
-        let alone = View::alone(NodeId(1), 2);
+        let alone = RoutingTable::alone(NodeId(1), 2);
         assert_eq!(wholeness.advance(&alone).expect("no file"), []);
         assert!(!wholeness.is_partial());
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::routing_table::{NodeIndex, View};
+use super::routing_table::{NodeIndex, RoutingTable};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::large_values::OmittedRecords;
 use crate::store::log::{
@@ -118,7 +118,7 @@ pub struct Touched {
 #[derive(Debug)]
 pub struct Fanout {
     /// The routing table in use.
-    pub view: Arc<View>,
+    pub view: Arc<RoutingTable>,
     /// By node index.
     pub batches: Vec<Batch>,
     /// The nodes with a non-empty batch, in order of their first operation. A group usually concerns few of all known
@@ -161,7 +161,7 @@ impl Named<'_> {
 
 impl Fanout {
     /// An empty outbox.
-    pub fn new(view: Arc<View>) -> Self {
+    pub fn new(view: Arc<RoutingTable>) -> Self {
         Self {
             view,
             batches: Vec::new(),

@@ -1,4 +1,4 @@
-//! `View`: the routing table.
+//! `RoutingTable`: the routing table.
 //!
 //! It lists the known nodes and their reachability, and each partition's owners, seat and write targets. It is an
 //! immutable snapshot that is replaced on every change. A worker uses one view for a whole pipeline batch.
@@ -15,7 +15,10 @@ use crate::protocol::seat::{SeatMap, Standing};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
-/// A node's index in [`View::nodes`]. It is stable for the life of the process.
+#[doc(hidden)]
+pub use crate::released_paths::routing_table::*;
+
+/// A node's index in [`RoutingTable::nodes`]. It is stable for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeIndex(pub u16);
 
@@ -26,7 +29,7 @@ impl NodeIndex {
 
 /// A node's entry in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct NodeInfo {
     /// The node's permanent ID.
     pub id: NodeId,
     /// Unique in the cluster.
@@ -76,7 +79,7 @@ pub(crate) struct Condition {
     pub(crate) is_in_other_zone: bool,
 }
 
-impl Known {
+impl NodeInfo {
     /// The order in which reads choose among owners: healthy ones first, and of those the ones in this node's zone.
     pub(crate) fn read_rank(&self) -> (bool, bool) {
         let is_slow = self.rests() || self.condition.impairment.is_some();
@@ -155,7 +158,7 @@ impl Route {
 
 /// An immutable snapshot of the cluster's nodes and routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
+pub struct RoutingTable {
     /// Grows with each change that this process has seen.
     pub number: u64,
     /// The layout that reads use.
@@ -165,7 +168,7 @@ pub struct View {
     /// The oldest layout that a coordinator may still use. Other nodes already rely on the later ones.
     pub least: u64,
     /// All nodes seen since the start, this node first.
-    pub nodes: Vec<Known>,
+    pub nodes: Vec<NodeInfo>,
     /// Indexed by partition. Successive views share it while the routes are unchanged.
     pub routes: Arc<[Route]>,
     /// The number of replicas in the read layout. It is at most the number of members.
@@ -194,7 +197,7 @@ pub struct View {
     pub(crate) capabilities: Capabilities,
 }
 
-impl View {
+impl RoutingTable {
     /// A cluster of one.
     pub fn alone(me: NodeId, partitions: u16) -> Self {
         let route = Route {
@@ -208,7 +211,7 @@ impl View {
             layout: 1,
             written: 1,
             least: 0,
-            nodes: vec![Known {
+            nodes: vec![NodeInfo {
                 id: me,
                 name: String::new(),
                 zone: String::new(),
@@ -365,7 +368,7 @@ impl View {
     }
 
     /// A node.
-    pub fn node(&self, index: NodeIndex) -> Option<&Known> {
+    pub fn node(&self, index: NodeIndex) -> Option<&NodeInfo> {
         self.nodes.get(usize::from(index.0))
     }
 
@@ -410,7 +413,7 @@ mod tests {
 
     #[test]
     fn a_node_without_a_layout_owns_and_coordinates_nothing() {
-        let mut view = View::alone(NodeId(1), 64);
+        let mut view = RoutingTable::alone(NodeId(1), 64);
         assert!(view.has_layout());
         view.take_no_part();
         assert!(!view.has_layout());

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::routing_table::{Known, NodeIndex, View};
+use super::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::env::files;
 use crate::membership::Capability;
 use crate::node::Node;
@@ -105,7 +105,7 @@ impl ZoneLag {
     }
 
     /// Adopts a routing table before the workers see it. The first one with a layout names the unverified pairs.
-    pub(crate) fn adopt(&self, view: &View) {
+    pub(crate) fn adopt(&self, view: &RoutingTable) {
         let is_first = view.has_layout() && !self.has_view.swap(true, Release);
         if view.remote_nodes().next().is_none() {
             return;
@@ -174,9 +174,9 @@ impl ZoneLag {
     }
 }
 
-impl View {
+impl RoutingTable {
     /// The nodes of other zones that receive writes.
-    pub(crate) fn remote_nodes(&self) -> impl Iterator<Item = &Known> {
+    pub(crate) fn remote_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
         let linked = self
             .nodes
             .iter()
@@ -205,7 +205,7 @@ impl Node {
     }
 
     /// The writes that each peer has not confirmed.
-    pub(crate) fn backlogs(&self, view: &View) -> Backlogs {
+    pub(crate) fn backlogs(&self, view: &RoutingTable) -> Backlogs {
         let (lag, mut all) = (&self.zone_lag, Backlogs::new());
         let mut add = |peer: NodeId, more: Backlog| {
             all.entry(peer)

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::routing_table::{Route, View};
+use super::routing_table::{Route, RoutingTable};
 use crate::membership::Capability;
 use crate::node::keyspace::Keyspace;
 use crate::protocol::seat::{SeatMap, Standing};
@@ -20,7 +20,7 @@ pub(crate) struct ZoneTable {
     pub(crate) seats: Arc<SeatMap>,
 }
 
-impl View {
+impl RoutingTable {
     /// The route of a partition's ordinary or local keys. They are the same until the zone has a table.
     #[inline]
     pub(crate) fn route_for(&self, writes: Writes, partition: PartitionId) -> &Route {

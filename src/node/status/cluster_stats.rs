@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use crate::node::Node;
-use crate::node::replication::routing_table::{NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::protocol::hints::HintMetrics;
 use crate::protocol::missed_keys::MissedMetrics;
 use crate::resp::ErrorCode;
@@ -115,12 +115,12 @@ impl Report {
 }
 
 /// Whether fewer owners of a partition are reachable than R or W.
-pub(crate) fn is_below_quorum(view: &View, route: &Route) -> bool {
+pub(crate) fn is_below_quorum(view: &RoutingTable, route: &Route) -> bool {
     let quorum = usize::from(view.r.max(view.w));
     view.owners_up(route) < quorum.min(route.owners.len())
 }
 
-fn peers(view: &View) -> Vec<(String, bool)> {
+fn peers(view: &RoutingTable) -> Vec<(String, bool)> {
     let others = view.nodes.iter().skip(1).filter(|known| known.member);
     others
         .map(|known| {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 
-use crate::node::replication::routing_table::View;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::types::{MonoMs, NodeId};
 
 /// Clock samples kept per peer. With gossip every second, they span ten to thirty seconds.
@@ -59,7 +59,7 @@ pub struct Others {
 
 impl Others {
     /// Records the changes of layout and reachability in a new routing table.
-    pub fn looked(&self, view: &View, now: MonoMs) {
+    pub fn looked(&self, view: &RoutingTable, now: MonoMs) {
         let mut written = self.written.lock();
         if written.0 != view.written {
             *written = (view.written, now);
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn a_joining_peer_is_up_at_once_and_brief_changes_do_not_count() {
         for is_joining in [true, false] {
-            let (others, mut view) = (Others::default(), View::alone(NodeId(1), 2));
+            let (others, mut view) = (Others::default(), RoutingTable::alone(NodeId(1), 2));
             let mut known = view.nodes[0].clone();
             (known.id, known.member) = (NodeId(2), !is_joining);
             view.nodes.push(known);
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn since_is_the_last_change_of_reachability() {
         let others = Others::default();
-        let mut view = View::alone(NodeId(1), 2);
+        let mut view = RoutingTable::alone(NodeId(1), 2);
         let mut known = view.nodes[0].clone();
         known.id = NodeId(2);
         view.nodes.push(known);

@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::Node;
-use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::peers::STEADY_MS;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::types::MonoMs;
 
 impl Node {
     /// Whether a rebuild has fetched all that this site has, and no other site has been reachable for a while.
-    fn rebuild_waits_for_other_site(&self, view: &View) -> bool {
-        let is_away = |known: &Known| {
+    fn rebuild_waits_for_other_site(&self, view: &RoutingTable) -> bool {
+        let is_away = |known: &NodeInfo| {
             !known.reachable && self.mono_ms() >= self.others.of(known.id).since.0 + STEADY_MS
         };
         view.serves_zone && view.remote_nodes().all(is_away) && self.wholeness.has_synced_zone(view)
@@ -19,7 +19,7 @@ impl Node {
 
     /// Whether the node is still warming its cache or rebuilding lost data.
     pub fn warms(&self) -> bool {
-        let is_warm = |durable: &Durable| durable.is_warm();
+        let is_warm = |durable: &DiskEngine| durable.is_warm();
         !self.durable.as_deref().is_none_or(is_warm) || self.wholeness.is_partial()
     }
 
@@ -81,7 +81,7 @@ impl Node {
             return Ok(());
         }
         let now = MonoMs(self.mono_ms());
-        let answers = |known: &Known| self.others.of(known.id).is_steadily_up(now);
+        let answers = |known: &NodeInfo| self.others.of(known.id).is_steadily_up(now);
         let (of, all) = (
             unwritable(&view, self.config.load().cluster.sloppy, answers),
             view.routes.len(),
@@ -102,7 +102,7 @@ impl Node {
 
 /// Partitions without a reachable owner, if this node reaches fewer than half of the members. Otherwise no other node
 /// would serve clients better, and a few failures must not take a whole cluster out of service.
-fn ownerless_in_minority(view: &View, answers: impl Fn(&Known) -> bool) -> usize {
+fn ownerless_in_minority(view: &RoutingTable, answers: impl Fn(&NodeInfo) -> bool) -> usize {
     let is_up = |node: &NodeIndex| *node == NodeIndex::ME || view.node(*node).is_some_and(&answers);
     let members = (0..)
         .map(NodeIndex)
@@ -119,21 +119,21 @@ fn ownerless_in_minority(view: &View, answers: impl Fn(&Known) -> bool) -> usize
 
 /// Whether this node has a former member's name, and is not in the layout that reads use yet. It could serve by
 /// forwarding. But the cluster may be a copy short, and an orchestrator stops the next node once this one is ready.
-fn is_replacing(view: &View) -> bool {
+fn is_replacing(view: &RoutingTable) -> bool {
     view.nodes.split_first().is_some_and(|(me, others)| {
         !me.member && !me.gone && others.iter().any(|other| other.name == me.name)
     })
 }
 
 /// Whether this node coordinates any partition. A node that refuses writes does so only if no other owner can.
-fn has_seats(view: &View) -> bool {
+fn has_seats(view: &RoutingTable) -> bool {
     let mut seats = view.routes.iter().map(|route| route.seat);
     seats.any(|seat| seat == Some(NodeIndex::ME))
 }
 
 /// Whether this node is warming while each of its partitions has a warm owner. If all nodes start together, they must
 /// serve while warming.
-fn others_are_warm(view: &View) -> bool {
+fn others_are_warm(view: &RoutingTable) -> bool {
     let is_warm = |owner: &NodeIndex| {
         let known = view.node(*owner);
         known.is_some_and(|known| known.reachable && !known.rests())
@@ -144,7 +144,7 @@ fn others_are_warm(view: &View) -> bool {
 }
 
 /// The number of partitions that cannot reach W. Without `sloppy` only owners count, and with it all members do.
-fn unwritable(view: &View, sloppy: bool, answers: impl Fn(&Known) -> bool) -> usize {
+fn unwritable(view: &RoutingTable, sloppy: bool, answers: impl Fn(&NodeInfo) -> bool) -> usize {
     let nodes = view.nodes.iter().enumerate();
     let up: Vec<bool> = nodes
         .map(|(place, known)| known.member && (place == 0 || answers(known)))
@@ -176,10 +176,10 @@ mod tests {
     use crate::node::status::stats::WorkerStats;
     use crate::types::NodeId;
 
-    fn three(owners: &[u16]) -> View {
-        let mut view = View::alone(NodeId(1), 4);
+    fn three(owners: &[u16]) -> RoutingTable {
+        let mut view = RoutingTable::alone(NodeId(1), 4);
         for id in 2..=3 {
-            let other = Known {
+            let other = NodeInfo {
                 id: NodeId(id),
                 ..view.nodes[0].clone()
             };
@@ -223,7 +223,7 @@ mod tests {
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
         assert_eq!(node.readiness(), Ok(()));
-        let mut view = View::clone(&node.view.load());
+        let mut view = RoutingTable::clone(&node.view.load());
         view.take_no_part();
         node.view.store(Arc::new(view));
         let why = node.readiness().expect_err("it knows nobody to turn to");
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(unwritable(&view, true, |_| false), 4);
         // This node is the only owner of the other partitions.
         assert_eq!(unwritable(&view, false, |_| false), 1);
-        let mut alone = View::alone(NodeId(1), 4);
+        let mut alone = RoutingTable::alone(NodeId(1), 4);
         assert_eq!(unwritable(&alone, true, |_| false), 0);
         alone.w = 2;
         assert_eq!(

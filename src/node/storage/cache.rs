@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::Durable;
+use super::DiskEngine;
 use super::load::filter_scan::FilterScan;
 use crate::env::clock::sleep;
 use crate::env::rng::Sampler;
@@ -56,7 +56,7 @@ struct Victim {
 /// evicted before the last one is loaded.
 #[derive(Debug)]
 pub struct CacheHold {
-    durable: Arc<Durable>,
+    durable: Arc<DiskEngine>,
     _turn: tokio::sync::OwnedSemaphorePermit,
 }
 
@@ -67,7 +67,7 @@ impl Drop for CacheHold {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Suspends eviction for one command at a time. The memtable gets time to shrink between holders, so it exceeds its
     /// limit by at most one command's keys. Returns `None` if the node is stopping.
     pub async fn hold_cache(self: &Arc<Self>) -> Option<CacheHold> {
@@ -247,7 +247,7 @@ impl Durable {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Returns a predicate for entries whose current state is in the LSM tree. The caller holds their partition's lock.
     pub(in crate::node) fn has(&self) -> impl Fn(&Entry) -> bool + use<> {
         let epoch = self.applier.epoch.load(Ordering::Acquire);

@@ -28,7 +28,7 @@ pub struct Storage {
     /// The tree.
     pub tree: Arc<dyn Tree>,
     /// Whether the engine starts its background threads. Without them, the node's driver calls
-    /// [`super::Durable::each_second`], and must run any flushes itself.
+    /// [`super::DiskEngine::each_second`], and must run any flushes itself.
     pub threads: bool,
 }
 

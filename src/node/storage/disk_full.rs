@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Durable;
+use super::DiskEngine;
 use crate::store::log::LogError;
 use crate::store::tree::TreeError;
 use crate::types::Hlc;
@@ -40,7 +40,7 @@ impl Stall {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Records that the log has a backlog. The caller holds the log's lock.
     #[cold]
     pub(super) fn begin_stall(&self) {

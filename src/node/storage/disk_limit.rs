@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Durable;
+use super::DiskEngine;
 use crate::env::clock::sleep;
 use crate::protocol::disk_limit::{Admission, Limit};
 
@@ -72,7 +72,7 @@ impl DiskLimit {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     pub(super) fn set_max_disk(&self, bytes: u64) {
         self.disk_limit.bytes.store(bytes, Relaxed);
         self.disk_limit.is_stuck.store(false, Relaxed);

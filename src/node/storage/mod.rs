@@ -65,6 +65,9 @@ use flush::flusher::Applier;
 use metadata::watermarks::LoggedFloors;
 use wal::batch::Change;
 
+#[doc(hidden)]
+pub use crate::released_paths::storage::*;
+
 /// A larger group is written in pieces, so that it does not block other workers for several milliseconds.
 const LARGE_GROUP_BYTES: usize = 4 << 20;
 
@@ -86,7 +89,7 @@ struct Writer {
 }
 
 /// The disk engine of one node: the commit log, the LSM tree and their background threads.
-pub struct Durable {
+pub struct DiskEngine {
     keyspace: Arc<Keyspace>,
     clock: Clock,
     durability: Mutex<Durability>,
@@ -141,7 +144,7 @@ pub struct Durable {
     stopping: AtomicBool,
 }
 
-impl std::fmt::Debug for Durable {
+impl std::fmt::Debug for DiskEngine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Durable")
             .field("failed", &self.failure.get())
@@ -180,7 +183,7 @@ pub struct DurableReport {
     pub last_drain_ms: u64,
 }
 
-impl Durable {
+impl DiskEngine {
     /// Wakes the thread that syncs.
     fn want_sync(&self) {
         *self.sync_wanted.lock() = true;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::Durable;
+use super::DiskEngine;
 use super::load::loader::Job;
 use crate::env::clock::sleep;
 use crate::env::rng::{self, Sampler};
@@ -38,7 +38,7 @@ pub(super) fn run_later(job: Job) {
     });
 }
 
-impl Durable {
+impl DiskEngine {
     /// Starts the tasks that replace the storage threads.
     pub(crate) fn start_tasks(self: &Arc<Self>) {
         self.loader.loads.is_simulated.store(true, Relaxed);

@@ -30,20 +30,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Durable, DurableConfig, OpenError, Storage};
+use super::{DiskEngine, DurableConfig, OpenError, Storage};
 use crate::config::Durability;
 use crate::env::Clock;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::write::Deadline;
-use crate::node::storage::wal::batch::Stage;
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::storage::wal::commit::Committed;
 use crate::store::tree::Tree;
 use crate::types::{Database, WallMs};
 
 struct Store {
     keyspace: Arc<Keyspace>,
-    durable: Arc<Durable>,
+    durable: Arc<DiskEngine>,
     runtime: tokio::runtime::Runtime,
     clock: Clock,
 }
@@ -67,7 +67,7 @@ fn config(directory: &Path) -> DurableConfig {
     }
 }
 
-type Opened = Result<(Arc<Keyspace>, Arc<Durable>), OpenError>;
+type Opened = Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError>;
 
 fn open(config: DurableConfig, clock: Clock) -> Opened {
     open_with(config, clock, |_| ())

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use self::elements::element_operations;
 use super::{Replica, Sources, own_actor, select};
 use crate::env::rng::Sampler;
-use crate::node::{Founding, Keyspace, Locked, Stage};
+use crate::node::{Founding, Keyspace, Locked, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
 use crate::record::Kind;
@@ -84,7 +84,7 @@ struct Tracked {
     writer: Option<Writer>,
 }
 
-/// What one run on copies has done so far. It lives in that run's [`Stage`].
+/// What one run on copies has done so far. It lives in that run's [`WriteBatch`].
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
     keys: BTreeMap<Key, Tracked>,
@@ -166,7 +166,7 @@ fn encoded(value: &Value) -> Text {
     value.with_bytes(|bytes| bytes.into())
 }
 
-/// The locked private keyspace that holds a run's copies. Its write batch (`Stage`) holds the draft.
+/// The locked private keyspace that holds a run's copies. Its write batch (`WriteBatch`) holds the draft.
 pub(crate) struct Copies<'l, 'a>(pub(crate) &'l mut Locked<'a>);
 
 impl Copies<'_, '_> {
@@ -175,7 +175,7 @@ impl Copies<'_, '_> {
         real: &Keyspace,
         replica: Option<&Replica>,
         seed: u64,
-    ) -> (Arc<Keyspace>, Stage) {
+    ) -> (Arc<Keyspace>, WriteBatch) {
         let mut actors = replica.map_or_else(ActorTable::default, |replica| replica.actors.clone());
         let (actor, _) = actors.intern(DRAFT_ACTOR);
         let keyspace = Keyspace::new(Founding {
@@ -191,7 +191,7 @@ impl Copies<'_, '_> {
             complete: true,
         });
         keyspace.adopt_policies(real);
-        let mut stage = Stage::sampling(Sampler::seeded(seed));
+        let mut stage = WriteBatch::sampling(Sampler::seeded(seed));
         // List positions end in their writer's name, which must differ between nodes.
         stage.minted_by = Some((actor, own_actor(real).0));
         (keyspace, stage)

@@ -11,8 +11,8 @@ use super::snapshot::{digest_of, local_excerpt, snapshot_of};
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
 use crate::node::keyspace::partition::Known;
-use crate::node::replication::routing_table::View;
-use crate::node::{Keyspace, Locked, Node, Stage};
+use crate::node::replication::routing_table::RoutingTable;
+use crate::node::{Keyspace, Locked, Node, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot};
 use crate::record::collection::{LEAST_CELLS, Lack, Lacking, MOST_CELLS};
@@ -35,7 +35,7 @@ pub(super) enum LocalCopy {
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     keyspace: Arc<Keyspace>,
-    view: Arc<View>,
+    view: Arc<RoutingTable>,
     /// The actors that the node knew when the attempt began. Reads fail once it knows more.
     pub(super) actors: ActorTable,
 }
@@ -134,7 +134,7 @@ impl Replica {
         if !self.view.route(place.partition).mine {
             return None;
         }
-        let mut stage = Stage::sampling(Sampler::seeded(0));
+        let mut stage = WriteBatch::sampling(Sampler::seeded(0));
         let mut keys = Locked::new(&self.keyspace, key.database, now, &mut stage);
         keys.try_lock_one(&key.name, Some(place)).ok()?;
         let partition = keys.partition(place.partition);

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::period_ms;
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{Pass, rpc};
+use crate::replication::{PendingReplies, rpc};
 use crate::types::Hlc;
 use crate::worker::Worker;
 use crate::worker::inbox::WorkerMessage;
@@ -90,7 +90,7 @@ impl Barrier<'_> {
     /// may have unsent writes.
     pub(crate) async fn all_reached(&self, what: &[u8], within: Duration) -> bool {
         const YES: &[u8] = b":1\r\n";
-        let mut pass = Pass::default();
+        let mut pass = PendingReplies::default();
         {
             let mut plane = self.0.refreshed();
             let whom = plane.whom();

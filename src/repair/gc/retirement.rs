@@ -10,13 +10,13 @@ use super::replication_barrier::Barrier;
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::gc::retirement::Retired;
-use crate::node::replication::routing_table::View;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::protocol::gc::Floors;
 use crate::protocol::gc::retirement::{Census, Next, Progress, Round};
 use crate::protocol::seat::Partitions;
 use crate::protocol::transaction::codec;
 use crate::repair::anti_entropy::others;
-use crate::repair::partition_sync::Exchanger;
+use crate::repair::partition_sync::RepairDriver;
 use crate::replication::rpc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, NodeId, PartitionId};
@@ -60,10 +60,10 @@ impl Rounds {
     }
 }
 
-impl Exchanger {
+impl RepairDriver {
     /// Starts a round if an actor may have died, if a record waits for the floor of a dead one, or if this node has
     /// abandoned reservations. A round brings it every write that another seat has merged from their intents.
-    pub(in crate::repair) fn retirement_step(self: &Rc<Self>, view: &Arc<View>) {
+    pub(in crate::repair) fn retirement_step(self: &Rc<Self>, view: &Arc<RoutingTable>) {
         let (node, rounds) = (&self.worker.node, &self.gc.rounds);
         let (keyspace, now) = (&node.keyspace, node.mono_ms());
         if rounds.next_ms.get() == 0 || !self.is_stable(view) {
@@ -123,7 +123,7 @@ impl Exchanger {
     }
 
     /// Whether the nodes and the layout are still those of `before`, and all nodes are reachable.
-    fn is_stable(&self, before: &View) -> bool {
+    fn is_stable(&self, before: &RoutingTable) -> bool {
         let (node, view) = (&self.worker.node, self.worker.node.view.load());
         let mut peers = view.nodes.iter().skip(1).chain(before.nodes.iter().skip(1));
         let are_all_there = peers.all(|known| known.gone || known.reachable);
@@ -136,7 +136,7 @@ impl Exchanger {
     }
 
     /// Returns the retired actors, or `None` if the cluster has changed.
-    async fn run_round(&self, view: &View) -> Option<Floor> {
+    async fn run_round(&self, view: &RoutingTable) -> Option<Floor> {
         let rounds = &self.gc.rounds;
         loop {
             let census = self.census(view).await?;
@@ -167,7 +167,7 @@ impl Exchanger {
 
     /// Asks every member which actors can still write, and then checks that all earlier writes have reached their
     /// owners and that no other node holds any. Returns `None` if a step fails.
-    async fn census(&self, view: &View) -> Option<Census> {
+    async fn census(&self, view: &RoutingTable) -> Option<Census> {
         let node = &self.worker.node;
         let mut census = Census::from([(node.id, node.presence()?)]);
         for known in view

@@ -111,7 +111,7 @@ fn set_view_with(
     others: &[NodeId],
     reachable: bool,
 ) {
-    let mut view = View::alone(worker.node.id, PARTITIONS);
+    let mut view = RoutingTable::alone(worker.node.id, PARTITIONS);
     for id in others {
         let mut other = view.nodes[0].clone();
         (other.id, other.reachable) = (*id, reachable);

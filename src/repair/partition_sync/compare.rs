@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::Exchanger;
+use super::RepairDriver;
 use crate::node::Hashing;
 use crate::node::repair::throttle::Work;
 use crate::protocol::anti_entropy::{Descent, Row, decode_hashes, encode_rows};
@@ -17,7 +17,7 @@ use crate::types::{NodeId, PartitionId};
 /// The memtable pages hashed before yielding to other tasks.
 const PAGES: usize = 8;
 
-impl Exchanger {
+impl RepairDriver {
     /// Executes [`Effect::Look`](crate::protocol::partition_sync::Effect::Look).
     pub(super) async fn compare_trees(
         self: Rc<Self>,

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::Exchanger;
+use super::RepairDriver;
 use super::records::keys_at;
 use crate::node::HeldPage;
 use crate::node::repair::throttle::Work;
@@ -30,7 +30,7 @@ pub(super) struct Page {
     absent: Vec<Place>,
 }
 
-impl Exchanger {
+impl RepairDriver {
     /// Reads the first page of local digests in `stretch`, and passes it to the state machine.
     pub(super) async fn read(self: Rc<Self>, job: JobId, partition: PartitionId, stretch: Stretch) {
         if !self.is_urgent(job) {

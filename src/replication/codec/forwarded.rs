@@ -6,7 +6,7 @@ use crate::peer::{FrameKind, Parsed};
 use crate::protocol::receipts::{Repeat, RequestId};
 use crate::protocol::tracking::Writer;
 use crate::replication::codec;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::request_age::{CLOCK, begin_window_us, clock_of};
 use crate::resp::OwnedArgv;
 use crate::session::{Quorum, Reads};
@@ -70,7 +70,7 @@ impl Ask {
 }
 
 /// Encodes the replies to forwarded commands. `None` means that this node is not the seat and did not run the command.
-pub fn put_answers(plane: &Plane, replies: &[(u64, Option<&[u8]>)], out: &mut Vec<u8>) {
+pub fn put_answers(plane: &DataPlane, replies: &[(u64, Option<&[u8]>)], out: &mut Vec<u8>) {
     if replies.is_empty() {
         return;
     }
@@ -88,7 +88,7 @@ pub fn put_answers(plane: &Plane, replies: &[(u64, Option<&[u8]>)], out: &mut Ve
 }
 
 /// Tells a peer that its unanswered commands have not run and never will.
-pub fn put_farewell(plane: &Plane, out: &mut Vec<u8>) {
+pub fn put_farewell(plane: &DataPlane, out: &mut Vec<u8>) {
     put_frame(&plane.header(), FrameKind::FAREWELL, out, |_| {});
 }
 

@@ -6,7 +6,7 @@ use super::Malformed;
 use super::epochs::{Epochs, HIDDEN, NOTICES, put_epochs, put_hidden, take_epochs, take_hidden};
 use super::framing::put_extended;
 use crate::node::replication::outbox::{Missed, Named, PASSED_ON};
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Node, Place};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::record::Patch;
@@ -166,7 +166,7 @@ pub(in crate::replication) fn take_ack(frame: &Parsed<'_>) -> Result<Acknowledge
 }
 
 /// For the partitions that `ops` write, returns the epochs that the peer has not promised yet.
-pub(in crate::replication) fn stamps(view: &View, to: NodeIndex, ops: &[u8]) -> Epochs {
+pub(in crate::replication) fn stamps(view: &RoutingTable, to: NodeIndex, ops: &[u8]) -> Epochs {
     let mut stamps = Epochs::new();
     let Some(known) = view.node(to).filter(|known| known.unpromised) else {
         return stamps;
@@ -189,7 +189,7 @@ pub(in crate::replication) fn stamps(view: &View, to: NodeIndex, ops: &[u8]) -> 
 /// Adds to `noted` the keys of operations that a peer will never acknowledge.
 pub(in crate::replication) fn given_up(
     to: NodeIndex,
-    view: &View,
+    view: &RoutingTable,
     groups: &[Vec<u8>],
     noted: &mut Vec<Missed>,
 ) {

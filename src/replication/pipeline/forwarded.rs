@@ -1,8 +1,8 @@
 //! The outcome of a forwarded command.
 
-use super::{Order, Pass, Settled, Waits};
+use super::{Order, PendingReplies, Settled, Waits};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Standing};
 use crate::resp::{ErrorCode, MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use crate::types::planted::{Wrong, is_planted};
@@ -11,7 +11,7 @@ use crate::types::{Database, PartitionId};
 /// Returns a forwarded command's outcome, or `None` while it may still be answered. `is_unit` marks an EXEC, which goes
 /// to the seat even if it only reads. `is_lost` is set for a write of unknown outcome.
 pub(super) fn sent(
-    plane: &mut Plane,
+    plane: &mut DataPlane,
     order: &Order,
     (to, number, is_unit): (NodeIndex, u64, bool),
     (write, partitions): (bool, &[PartitionId]),
@@ -66,7 +66,7 @@ pub(super) fn lacks_read_quorum(settled: &Settled) -> bool {
 /// be reachable from here before it reaches them.
 #[cold]
 pub(super) fn reroutes_read(
-    plane: &mut Plane,
+    plane: &mut DataPlane,
     order: &Order,
     (to, number): (NodeIndex, u64),
     partitions: &[PartitionId],
@@ -84,7 +84,7 @@ pub(super) fn reroutes_read(
     is_rerouted
 }
 
-impl Pass {
+impl PendingReplies {
     /// Returns the database to restore if the last request, which ends at `asked_to`, is a forwarded EXEC that
     /// apparently did not run. A SELECT inside it must then have no effect.
     pub fn not_chosen(&self, asked_to: usize) -> Option<Database> {

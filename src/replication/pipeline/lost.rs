@@ -1,19 +1,19 @@
 //! Recovers the replies of *lost writes*: forwarded writes that the seat never answered.
 //!
 //! The seat sends a *receipt*, which holds the reply, to the other owners with each forwarded write. If the answer is
-//! lost, the entry node (`server/retry.rs`) takes `Pass::lost_writes`, asks the owners about them, and gives the
-//! findings to `Pass::recover`. See `protocol::receipts`.
+//! lost, the entry node (`server/retry.rs`) takes `PendingReplies::lost_writes`, asks the owners about them, and gives the
+//! findings to `PendingReplies::recover`. See `protocol::receipts`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Asked, Pass, Settled, Span, Waits};
+use super::{Asked, PendingReplies, Settled, Span, Waits};
 use crate::membership::Capability;
-use crate::node::Stage;
+use crate::node::WriteBatch;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::own_actor;
 use crate::protocol::receipts::{NO_REPLY, Receipt, Repeat, RequestId};
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::types::{Hlc, PartitionId};
 
 /// What the entry node needs in order to ask about a forwarded write.
@@ -44,7 +44,7 @@ pub(crate) enum Finding {
     Unknown,
 }
 
-impl Plane {
+impl DataPlane {
     /// The tracer of a request that has just been queued. `None`: some member does not support receipts.
     #[inline]
     pub(in crate::replication) fn tracer(&mut self, to: NodeIndex, number: u64) -> Option<Tracer> {
@@ -80,13 +80,13 @@ impl Plane {
     }
 }
 
-impl Pass {
+impl PendingReplies {
     /// At the seat: queues a receipt for each node that gets the operations of the request that has just run. `index`
     /// identifies the request, and equals `asked_from` of its span.
     #[inline]
     pub(crate) fn issue_receipt(
         &self,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         index: usize,
         id: RequestId,
         reply: &[u8],
@@ -140,7 +140,7 @@ impl Pass {
     /// whether a request is safe to run twice. Its last argument is whether the seat has crashed.
     pub(crate) fn recover(
         &mut self,
-        plane: &Plane,
+        plane: &DataPlane,
         mut findings: Vec<Finding>,
         may_repeat: impl Fn(Span, &Asked, bool) -> bool,
     ) {
@@ -190,7 +190,7 @@ impl Pass {
 /// Turns any error of a repeated write into an unknown outcome. The error must not claim that nothing was written,
 /// because the first run may still become visible.
 #[cold]
-pub(super) fn of_repeat(plane: &Plane, settled: Settled) -> Settled {
+pub(super) fn of_repeat(plane: &DataPlane, settled: Settled) -> Settled {
     match settled {
         Settled::Reply(reply) if !reply.starts_with(b"-") => Settled::Reply(reply),
         Settled::Reply(_) | Settled::Error(_) => Settled::Error(plane.unknown_outcome()),

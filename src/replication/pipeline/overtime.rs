@@ -5,10 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Pass, Waits};
+use super::{PendingReplies, Waits};
 use crate::membership::DOWN_AFTER_MS;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 
 /// The longest wait beyond the timeout.
 pub(in crate::replication) const OVERTIME_MAX: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ pub(super) struct Overtime {
     retry_until: Option<Instant>,
 }
 
-impl Pass {
+impl PendingReplies {
     /// Lets the pass wait beyond its timeout. This must not override a timeout that the client has set.
     #[inline]
     pub(crate) fn allow_overtime(&mut self) {
@@ -37,7 +37,7 @@ impl Pass {
 
     /// The extra time for finding and repeating lost writes. There is none if overtime is not allowed, or if the
     /// timeout is below `GRACE_FROM_MS`.
-    pub(crate) fn recovery_time(&self, plane: &Plane) -> Option<Duration> {
+    pub(crate) fn recovery_time(&self, plane: &DataPlane) -> Option<Duration> {
         let timeout_ms = plane.view.request_timeout_ms;
         (self.overtime.is_allowed && timeout_ms >= GRACE_FROM_MS)
             .then(|| Duration::from_millis(timeout_ms))
@@ -52,7 +52,7 @@ impl Pass {
     #[cold]
     pub(in crate::replication) fn is_out_of_time(
         &mut self,
-        plane: &Plane,
+        plane: &DataPlane,
         now: Instant,
         deadline: Instant,
     ) -> bool {
@@ -76,7 +76,11 @@ impl Pass {
 
 impl Waits {
     /// Whether a live peer for which `is_meant` is true has yet to answer.
-    pub(super) fn is_owed_by(&self, plane: &Plane, is_meant: impl Fn(NodeIndex) -> bool) -> bool {
+    pub(super) fn is_owed_by(
+        &self,
+        plane: &DataPlane,
+        is_meant: impl Fn(NodeIndex) -> bool,
+    ) -> bool {
         let live = |to| {
             plane
                 .link_of(to)

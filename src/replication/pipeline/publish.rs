@@ -3,13 +3,13 @@
 //! As with PUBLISH, the reply waits for delivery. This keeps a client's messages in order, and stops it from publishing
 //! faster than the nodes receive.
 
-use super::{Item, Pass, Span};
-use crate::replication::data_plane::Plane;
+use super::{Item, PendingReplies, Span};
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 
-impl Pass {
+impl PendingReplies {
     /// Whether every recipient has answered or gone. `last` means that the time is up.
-    pub(super) fn is_publish_done(&mut self, plane: &mut Plane, last: bool) -> bool {
+    pub(super) fn is_publish_done(&mut self, plane: &mut DataPlane, last: bool) -> bool {
         while let Some((to, number)) = self.told.pop() {
             if plane.take_answer(to, number, last) == Standing::Waiting {
                 self.told.push((to, number));
@@ -20,7 +20,7 @@ impl Pass {
     }
 
     /// Discards the recipients' answers.
-    pub(super) fn discard_publish_answers(&mut self, plane: &mut Plane) {
+    pub(super) fn discard_publish_answers(&mut self, plane: &mut DataPlane) {
         for (to, number) in self.told.drain(..) {
             plane.link(to).commands.forget(number);
         }

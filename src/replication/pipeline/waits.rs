@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::lost::Tracer;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::majority::Majority;
 use crate::replication::quorum::read::Read;
 use crate::replication::quorum::read_before_write::{self, Consulted};
@@ -63,7 +63,7 @@ pub(crate) enum Waits {
 
 impl Waits {
     /// Abandons the requests that this reply waits for.
-    pub(super) fn forget(&mut self, plane: &mut Plane) {
+    pub(super) fn forget(&mut self, plane: &mut DataPlane) {
         match self {
             Self::Read(read) => read.forget(plane),
             Self::Before(asked) => plane.forget_reads(&mut asked.sent),

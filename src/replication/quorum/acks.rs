@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::operations::{Acknowledged, given_up};
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 
 /// An acknowledgement from a replica that has promised a later epoch. It counts only after this node is unseated.
 pub(crate) struct Held {
@@ -17,7 +17,7 @@ pub(crate) struct Held {
     ack: Acknowledged,
 }
 
-impl Plane {
+impl DataPlane {
     /// Counts an acknowledgement. One with a notice, and all later ones from that peer, wait until the seat state
     /// machine has handled the notice.
     pub(in crate::replication) fn acknowledged(&mut self, from: NodeIndex, ack: Acknowledged) {

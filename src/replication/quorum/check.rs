@@ -1,12 +1,12 @@
 //! Checks whether a write has its quorum.
 
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::Settled;
 use crate::replication::quorum::write::{Copies, Wanted};
 
 /// Settles a write once W distinct nodes have each operation and DW have fsynced it, or when the time is up (`last`).
 pub(crate) fn written(
-    plane: &mut Plane,
+    plane: &mut DataPlane,
     copies: &[Copies],
     wanted: Wanted,
     last: bool,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Standing};
 
 /// The minimum hedge delay. Any machine can pause for 2 ms.
@@ -29,7 +29,7 @@ pub fn travel_ms(bytes: usize) -> u64 {
     bytes as u64 / BYTES_PER_MS
 }
 
-impl Plane {
+impl DataPlane {
     /// The current extension of all timeouts, for data in flight. A set of a million members takes seconds to
     /// replicate.
     pub(in crate::replication) fn timeout_extension(&self) -> Duration {

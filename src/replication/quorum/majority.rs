@@ -3,7 +3,7 @@
 use super::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::seat::Epoch;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::Settled;
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
@@ -23,7 +23,7 @@ pub(crate) struct Majority {
 
 impl Majority {
     /// Settles the write once it has its majority, or can no longer get one. `last` means that the time is up.
-    pub(in crate::replication) fn advance(&self, plane: &Plane, last: bool) -> Option<Settled> {
+    pub(in crate::replication) fn advance(&self, plane: &DataPlane, last: bool) -> Option<Settled> {
         // An acknowledgement with a notice counts only once the newest routing table reflects it (see `acks`).
         let view = plane.node.view.load();
         let is_seat = view.seats.strong_epoch(self.partition) == Some(self.epoch)

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use smallvec::SmallVec;
 
 use crate::node::Place;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::replication::codec::ReadItem;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::Compared;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::pipeline::Settled;
@@ -45,7 +45,7 @@ struct Key {
 }
 
 impl Key {
-    fn ask(&mut self, plane: &mut Plane, to: NodeIndex) {
+    fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         let number = plane.link(to).compare(&ReadItem {
             place: self.place,
             database: self.database,
@@ -57,7 +57,7 @@ impl Key {
     }
 
     /// The best reachable owner that has not been asked.
-    fn next_owner(&self, plane: &Plane) -> Option<NodeIndex> {
+    fn next_owner(&self, plane: &DataPlane) -> Option<NodeIndex> {
         let (view, route) = (
             &plane.view,
             plane.view.route_for(self.writes, self.place.partition),
@@ -80,7 +80,7 @@ impl Key {
     }
 
     /// Asks owners until enough requests are open or none is left. An available read then lowers its quorum.
-    fn ask_owners(&mut self, plane: &mut Plane) {
+    fn ask_owners(&mut self, plane: &mut DataPlane) {
         while self.is_short()
             && let Some(to) = self.next_owner(plane)
         {
@@ -92,7 +92,7 @@ impl Key {
     }
 
     /// Asks another owner if too many requests are late. Returns whether a later hedge is possible.
-    fn hedge(&mut self, plane: &mut Plane) -> bool {
+    fn hedge(&mut self, plane: &mut DataPlane) -> bool {
         let open = self.open.iter();
         let late = open.filter(|(to, number)| plane.is_kept_waiting(*to, *number));
         let late: SmallVec<[NodeIndex; 2]> = late.map(|(to, _)| *to).collect();
@@ -113,7 +113,7 @@ impl Key {
     }
 
     /// Whether this node still holds the copy that the reply shows.
-    fn is_unchanged(&self, plane: &Plane) -> bool {
+    fn is_unchanged(&self, plane: &DataPlane) -> bool {
         let keyspace = &plane.node.keyspace;
         keyspace.digest(self.database, self.place, &self.name, &plane.actors) == Some(self.digest)
     }
@@ -153,7 +153,7 @@ impl Read {
     /// Asks enough replicas about a key to reach R. `counts_own` says whether this node's copy is one of the R.
     pub(in crate::replication) fn add(
         &mut self,
-        (plane, view): (&mut Plane, &View),
+        (plane, view): (&mut DataPlane, &RoutingTable),
         item: &ReadItem<'_>,
         (r, is_available): (u8, bool),
         counts_own: bool,
@@ -218,13 +218,13 @@ impl Read {
     }
 
     /// When to check next whether to hedge, in microseconds.
-    pub(in crate::replication) fn next_hedge_us(&self, plane: &Plane) -> Option<u64> {
+    pub(in crate::replication) fn next_hedge_us(&self, plane: &DataPlane) -> Option<u64> {
         let due_us = plane.hedges_from_us(self.open().filter(|_| !self.is_exhausted))?;
         Some(due_us.max(self.hedges_from_us))
     }
 
     /// Drops the open requests.
-    pub(in crate::replication) fn forget(&mut self, plane: &mut Plane) {
+    pub(in crate::replication) fn forget(&mut self, plane: &mut DataPlane) {
         for key in &mut self.keys {
             plane.forget_reads(&mut key.open);
         }
@@ -234,7 +234,7 @@ impl Read {
     /// `is_late`: the timeout has passed, though overtime may still let open requests finish.
     pub(in crate::replication) fn advance(
         &mut self,
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         last: bool,
         is_late: bool,
     ) -> Option<Settled> {
@@ -248,7 +248,7 @@ impl Read {
 
     /// For client-side caching, marks the reads that the seat did not answer as unconfirmed. Invalidates each such key
     /// that has changed since the read.
-    fn report_unconfirmed(&self, plane: &Plane) {
+    fn report_unconfirmed(&self, plane: &DataPlane) {
         for key in self.keys.iter().filter(|key| key.seat.is_some()) {
             plane.node.note_unconfirmed_read();
             if !key.is_unchanged(plane) {
@@ -263,7 +263,7 @@ impl Read {
     }
 
     /// The outcome if too few replicas are reachable.
-    fn retry_or_fail(&self, plane: &mut Plane, answered: u8, is_late: bool) -> Settled {
+    fn retry_or_fail(&self, plane: &mut DataPlane, answered: u8, is_late: bool) -> Settled {
         if self.may_postpone && plane.retries_read(is_late) {
             Settled::Retry
         } else {
@@ -271,7 +271,7 @@ impl Read {
         }
     }
 
-    fn outcome(&mut self, plane: &mut Plane, last: bool, is_late: bool) -> Option<Settled> {
+    fn outcome(&mut self, plane: &mut DataPlane, last: bool, is_late: bool) -> Option<Settled> {
         if let Some(answered) = self.short {
             return Some(self.retry_or_fail(plane, answered, is_late));
         }
@@ -317,7 +317,7 @@ impl Read {
     }
 
     /// Counts the answers that have arrived. Returns whether some key lacks an answer that no reachable node has.
-    fn take_answers(&mut self, plane: &mut Plane, last: bool) -> bool {
+    fn take_answers(&mut self, plane: &mut DataPlane, last: bool) -> bool {
         let mut is_final = false;
         for key in &mut self.keys {
             for (to, number) in std::mem::take(&mut key.open) {

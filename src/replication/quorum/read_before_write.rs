@@ -15,7 +15,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
 use crate::protocol::seat::{Epoch, SeatMap};
 use crate::replication::codec::ReadItem;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::read_repair::collections::Ahead;
 use crate::types::{Database, NodeId, PartitionId, Token};
@@ -106,7 +106,7 @@ pub(crate) struct Asked {
 
 impl Asked {
     /// Asks one owner.
-    pub(in crate::replication) fn ask(&mut self, plane: &mut Plane, to: NodeIndex) {
+    pub(in crate::replication) fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         let number = plane.link(to).consult(&ReadItem {
             place: self.place,
             database: self.database,
@@ -118,7 +118,7 @@ impl Asked {
     }
 
     /// Processes the answers so far. Returns true if there are enough, or no more will arrive.
-    pub(in crate::replication) fn advance(&mut self, plane: &mut Plane, last: bool) -> bool {
+    pub(in crate::replication) fn advance(&mut self, plane: &mut DataPlane, last: bool) -> bool {
         if last || self.unlinked.iter().any(|to| plane.is_up(*to)) {
             for to in std::mem::take(&mut self.unlinked) {
                 if plane.is_up(to) {
@@ -158,7 +158,7 @@ impl Asked {
     }
 
     /// Does this node still hold the claim that it reads for?
-    fn holds(&self, plane: &Plane) -> bool {
+    fn holds(&self, plane: &DataPlane) -> bool {
         let seats = &plane.node.view.load().seats;
         Some(seats.promised(self.place.partition)) == self.epoch
     }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use super::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Locked, Stage};
+use crate::node::{Locked, WriteBatch};
 use crate::replication::codec::operations::record_entry;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::Hidden;
 
 /// The number of restamped writes to track. A request times out long before this many follow it.
@@ -136,9 +136,9 @@ impl Again {
     }
 }
 
-impl Plane {
+impl DataPlane {
     /// Restamps the shadowed writes into the group that is being filled.
-    pub(in crate::replication) fn restamp_shadowed(&mut self, stage: &mut Stage) {
+    pub(in crate::replication) fn restamp_shadowed(&mut self, stage: &mut WriteBatch) {
         for (from, (number, entry, until_us)) in std::mem::take(&mut self.again.hidden) {
             match self.restamp_one(stage, &entry, until_us) {
                 Ok(Some(copies)) => self.again.record_replacement((from, number), copies),
@@ -152,7 +152,7 @@ impl Plane {
 
     fn restamp_one(
         &mut self,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         entry: &[u8],
         until_us: u64,
     ) -> Result<Option<Copies>, CannotRestamp> {

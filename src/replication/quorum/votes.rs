@@ -6,11 +6,11 @@
 use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Locked, Place, Stage};
+use crate::node::{Locked, Place, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
 use crate::replication::codec::ReadItem;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::pipeline::Settled;
 use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
@@ -42,7 +42,7 @@ impl Votes {
         }
     }
 
-    fn ask(&mut self, plane: &mut Plane, to: NodeIndex, item: &ReadItem<'_>) {
+    fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex, item: &ReadItem<'_>) {
         if to != NodeIndex::ME && plane.is_up(to) {
             self.open.push((to, plane.link(to).compare(item)));
         }
@@ -50,7 +50,7 @@ impl Votes {
 
     /// Asks the other owners to confirm this seat's epoch.
     pub(in crate::replication) fn for_epoch(
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         partition: PartitionId,
         epoch: Epoch,
     ) -> Self {
@@ -74,7 +74,7 @@ impl Votes {
 
     /// Asks for the votes that show this node's copy of a key to be current. `keys` still holds the read's lock.
     pub(in crate::replication) fn for_key(
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         keys: &mut Locked<'_>,
         key: &[u8],
     ) -> Self {
@@ -104,7 +104,7 @@ impl Votes {
     /// Counts the answers so far. Without a majority the read must run again. `last` means that the time is up.
     pub(in crate::replication) fn advance(
         &mut self,
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         last: bool,
     ) -> Option<Settled> {
         for (to, number) in std::mem::take(&mut self.open) {
@@ -121,7 +121,7 @@ impl Votes {
         self.open.is_empty().then_some(Settled::Again)
     }
 
-    fn count(&mut self, plane: &Plane, from: NodeIndex, promised: Option<Epoch>) {
+    fn count(&mut self, plane: &DataPlane, from: NodeIndex, promised: Option<Epoch>) {
         let Some(promised) = promised.filter(|it| *it != Epoch::NONE) else {
             return;
         };
@@ -136,7 +136,7 @@ impl Votes {
         }
     }
 
-    fn is_majority(&self, plane: &Plane) -> bool {
+    fn is_majority(&self, plane: &DataPlane) -> bool {
         self.epoch.is_some_and(|epoch| {
             let own = promise(plane, self.partition)
                 .filter(|it| *it <= epoch)
@@ -151,7 +151,7 @@ impl Votes {
 }
 
 /// This node's newest promise, unless it may have forgotten a later one.
-fn promise(plane: &Plane, partition: PartitionId) -> Option<Epoch> {
+fn promise(plane: &DataPlane, partition: PartitionId) -> Option<Epoch> {
     let node = &plane.node;
     node.wholeness
         .may_vote()
@@ -159,7 +159,7 @@ fn promise(plane: &Plane, partition: PartitionId) -> Option<Epoch> {
 }
 
 /// This node's epoch, if it is the key's seat and no transaction has locked the key.
-fn epoch_if_unlocked(plane: &Plane, keys: &Locked<'_>, place: Place) -> Option<Epoch> {
+fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Option<Epoch> {
     let epoch = plane.node.view.load().seats.strong_epoch(place.partition)?;
     let lock = LockId {
         database: keys.database,
@@ -180,9 +180,9 @@ pub(in crate::replication) fn is_request(item: &ReadItem<'_>) -> bool {
 
 /// Answers a request for a vote. `None` denies it.
 pub(in crate::replication) fn answer(
-    plane: &Plane,
+    plane: &DataPlane,
     item: &ReadItem<'_>,
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
     now: WallMs,
 ) -> Option<Epoch> {
     let (node, place) = (&plane.node, item.place);

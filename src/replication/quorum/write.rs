@@ -7,7 +7,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::{NodeIndex, Route, Share};
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::types::planted::{Wrong, is_planted};
 
 /// What a write waits for.
@@ -52,7 +52,7 @@ impl Copies {
     /// Returns the copy counts if a quorum is not met, or `None` if all are met.
     pub(in crate::replication) fn short(
         &self,
-        plane: &Plane,
+        plane: &DataPlane,
         wanted: Wanted,
     ) -> Option<CopyCounts> {
         let of = |one: &Self| {
@@ -67,7 +67,11 @@ impl Copies {
     }
 
     /// Whether the quorums are met without this node's copy.
-    pub(in crate::replication) fn is_met_by_others(&self, plane: &Plane, wanted: Wanted) -> bool {
+    pub(in crate::replication) fn is_met_by_others(
+        &self,
+        plane: &DataPlane,
+        wanted: Wanted,
+    ) -> bool {
         let others = Self {
             own: false,
             ..self.clone()
@@ -76,7 +80,7 @@ impl Copies {
     }
 
     /// Whether no operation was refused, shadowed or abandoned. If so, a node that has the last one has them all.
-    fn all_count(&self, plane: &Plane) -> bool {
+    fn all_count(&self, plane: &DataPlane) -> bool {
         let mut sent = self.sent.iter();
         sent.all(|(to, last)| plane.all_count(*to, (last + 1 - u64::from(self.count), *last)))
     }
@@ -92,7 +96,7 @@ impl Copies {
     }
 
     /// Like `short`, for the last operation only. Checks each live layout.
-    fn short_of_last(&self, plane: &Plane, wanted: Wanted) -> Option<CopyCounts> {
+    fn short_of_last(&self, plane: &DataPlane, wanted: Wanted) -> Option<CopyCounts> {
         let Some(shares) = &self.shares else {
             return self.short_of(plane, wanted, self.own, |_| true);
         };
@@ -112,7 +116,7 @@ impl Copies {
     /// Checks the quorum of one layout. `own` and `counts` say whether this node and each peer count in it.
     fn short_of(
         &self,
-        plane: &Plane,
+        plane: &DataPlane,
         wanted: Wanted,
         own: bool,
         counts: impl Fn(NodeIndex) -> bool,

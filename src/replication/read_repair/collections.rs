@@ -5,7 +5,7 @@
 
 use crate::node::Place;
 use crate::node::repair::anti_entropy::status::Demand;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::types::Database;
 use crate::version::{Floor, History};
 
@@ -28,7 +28,7 @@ pub(crate) struct Ahead {
 
 impl Ahead {
     /// Whether the local copy has caught up. Requests a repair if that takes too long.
-    pub(in crate::replication) fn has_caught_up(&mut self, plane: &Plane) -> bool {
+    pub(in crate::replication) fn has_caught_up(&mut self, plane: &DataPlane) -> bool {
         let node = &plane.node;
         let keyspace = &node.keyspace;
         let all = (&self.heard, &self.former);

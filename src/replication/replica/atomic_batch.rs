@@ -7,7 +7,7 @@ use super::Served;
 use super::merge::{Merged, Operation};
 use crate::node::clients::tracking::Cause;
 use crate::node::replication::outbox::{Named, PASSED_ON, UNITED};
-use crate::node::{Absorbed, Incoming, Locked, Node, Stage};
+use crate::node::{Absorbed, Incoming, Locked, Node, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::record::CodecError;
 use crate::replication::codec::framing::UNIT_BYTES;
@@ -54,7 +54,7 @@ impl Served {
         node: &Node,
         (entries, loaded): (&'a [u8], Loaded),
         origin: (u64, Option<Epoch>),
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         now: WallMs,
     ) -> Option<(Named<'a>, Loaded)> {
         let all = Operation::all(entries, origin);

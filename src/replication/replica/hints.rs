@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Served;
-use crate::node::{Node, Stage, translated_delta, translated_record};
+use crate::node::{Node, WriteBatch, translated_delta, translated_record};
 use crate::protocol::hints::Hint;
 use crate::replication::codec::Malformed;
 use crate::replication::codec::operations::{Payload, key_entry_of};
@@ -15,7 +15,7 @@ impl Served {
         &self,
         node: &Node,
         bytes: &[u8],
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
     ) -> Result<bool, Malformed> {
         let (owner, entry) = bytes.split_first_chunk::<16>().ok_or(Malformed)?;
         let (named, payload) = key_entry_of(entry).ok_or(Malformed)?;

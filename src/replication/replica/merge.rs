@@ -9,7 +9,7 @@ use super::atomic_batch::Loaded;
 use crate::node::clients::tracking::Cause;
 use crate::node::replication::outbox::{EXACT, Named, PASSED_ON, ZONE_LOCAL};
 use crate::node::storage::LoadBatch;
-use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, Stage};
+use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::record::collection::delta::Delta;
 use crate::replication::codec::operations::{Payload, key_entry};
@@ -134,7 +134,7 @@ impl Served {
         node: &Node,
         (first, is_unit): (Operation<'_>, bool),
         entries: &[u8],
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         now: WallMs,
     ) {
         let (named, origin) = (first.named, (first.number, first.stamp));
@@ -176,7 +176,13 @@ impl Served {
     }
 
     /// Merges or refuses one operation. Returns false if the key must be loaded first.
-    fn merge(&mut self, node: &Node, one: &Operation<'_>, stage: &mut Stage, now: WallMs) -> bool {
+    fn merge(
+        &mut self,
+        node: &Node,
+        one: &Operation<'_>,
+        stage: &mut WriteBatch,
+        now: WallMs,
+    ) -> bool {
         if node.may_merge(one.bytes().len(), stage).is_err() && !self.may_use_reserve(node, one) {
             self.refused.push(one.number);
             return true;
@@ -263,7 +269,7 @@ impl Served {
     }
 
     /// Retries the waiting operations in order, after a load.
-    pub fn warmed(&mut self, node: &Node, stage: &mut Stage) {
+    pub fn warmed(&mut self, node: &Node, stage: &mut WriteBatch) {
         let now = node.clock.wall();
         while let Some(mut cold) = self.cold.pop_front() {
             let (entries, origin) = (&*cold.entries, (cold.number, cold.stamp));

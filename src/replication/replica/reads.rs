@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::Served;
 use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Locked, Place, Stage, TOGETHER, digest_of};
+use crate::node::{Locked, Place, TOGETHER, WriteBatch, digest_of};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
@@ -23,7 +23,7 @@ use crate::replication::codec::epochs;
 use crate::replication::codec::framing::{put_extended, put_frame};
 use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
 use crate::replication::codec::{self, DigestReply, Malformed, ReadItem};
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::votes;
 use crate::store::log::append_record;
 use crate::types::{Database, MonoMs, PartitionId, WallMs};
@@ -55,12 +55,12 @@ fn copy_of<'l>(
 }
 
 /// Is this node the partition's seat, in a cluster whose members all understand the answer "locked"?
-fn holds_locks(plane: &Plane, partition: PartitionId) -> bool {
+fn holds_locks(plane: &DataPlane, partition: PartitionId) -> bool {
     plane.view.has_transactions() && plane.seat(partition) == Some(NodeIndex::ME)
 }
 
 /// Is this node the key's seat, and has a transaction locked the key?
-fn is_locked(plane: &Plane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool {
+fn is_locked(plane: &DataPlane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool {
     let (locks, Place { partition, token }) = (&plane.node.transactions.locks, item.place);
     let scope = || {
         Scope::Keys(
@@ -103,7 +103,7 @@ impl HintMatch {
 }
 
 /// Compares a digest with the hints stored for unreachable owners.
-fn compare_with_hints(plane: &Plane, item: &ReadItem<'_>) -> HintMatch {
+fn compare_with_hints(plane: &DataPlane, item: &ReadItem<'_>) -> HintMatch {
     let route = plane.view.route(item.place.partition);
     let owners = route.keepers().filter_map(|owner| plane.view.node(owner));
     let owners = owners.map(|known| known.id);
@@ -168,9 +168,9 @@ pub(super) struct Unread {
 impl Served {
     pub(super) fn read(
         &mut self,
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         frame: &Parsed<'_>,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         let consulting = frame.extensions.get(epochs::PROMISES).is_some();
@@ -184,7 +184,7 @@ impl Served {
     }
 
     /// Answers the deferred reads after a load. A read whose key was evicted again keeps waiting.
-    pub fn read_again(&mut self, plane: &mut Plane, stage: &mut Stage) {
+    pub fn read_again(&mut self, plane: &mut DataPlane, stage: &mut WriteBatch) {
         let now = plane.node.clock.wall();
         for one in std::mem::take(&mut self.unread) {
             // The request was validated on arrival.
@@ -196,9 +196,9 @@ impl Served {
     /// the coordinator reads before a write, and wants this node's promised epochs.
     pub(super) fn compare(
         &mut self,
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         (body, consulting): (&[u8], bool),
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         let node = Arc::clone(&plane.node);
@@ -313,7 +313,7 @@ impl Served {
 
     fn send_answers(
         &mut self,
-        plane: &mut Plane,
+        plane: &mut DataPlane,
         extensions: &[Option<(u64, &[u8])>],
         answers: &[u8],
     ) {
@@ -331,7 +331,7 @@ impl Served {
     }
 
     /// Sends the actors that the peer has not been sent yet, because the records may refer to them.
-    fn announce(&mut self, plane: &mut Plane, header: &Header) {
+    fn announce(&mut self, plane: &mut DataPlane, header: &Header) {
         plane.refresh_actors();
         let new = plane.actors.get(self.announced..).unwrap_or_default();
         if new.is_empty() {

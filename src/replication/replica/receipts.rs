@@ -13,7 +13,7 @@ use crate::peer::Parsed;
 use crate::protocol::receipts::Holding;
 use crate::replication::codec::Malformed;
 use crate::replication::codec::operations::Acknowledged;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::version::wire::Reader;
 
 #[derive(Debug, Default)]
@@ -73,7 +73,7 @@ impl Served {
     }
 
     /// Marks the acknowledged groups as clean, unless `ack` reports a refusal, a shadowed write or another seat.
-    pub(super) fn acknowledge_receipts(&mut self, plane: &Plane, ack: &Acknowledged) {
+    pub(super) fn acknowledge_receipts(&mut self, plane: &DataPlane, ack: &Acknowledged) {
         let objects = !(ack.refused.is_empty() && ack.hidden.is_empty() && ack.notices.is_empty());
         if objects && self.receipts.is_open() {
             self.receipts.group.holding = Holding::Trace;

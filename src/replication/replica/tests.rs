@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::*;
 use crate::config::{Config, Engine};
 use crate::env::Clock;
-use crate::node::replication::routing_table::{NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::node::{Deadline, Locked, Place};
 use crate::peer::FrameReader;
 use crate::replication::codec::epochs::{UNHEARD, take_hidden};
@@ -32,8 +32,8 @@ fn a_cold_key_is_loaded_before_its_read_is_answered() {
     let is_complete = |yes| node.keyspace.lock(place.partition).complete = yes;
     node.keyspace.may_be_cold.store(true, Relaxed);
     is_complete(false);
-    let mut plane = Plane::new(Arc::clone(&node), usize::MAX);
-    let mut stage = Stage::unlogged();
+    let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
+    let mut stage = WriteBatch::unlogged();
     let mut body = vec![1, 1];
     let item = ReadItem {
         place,
@@ -62,7 +62,7 @@ fn a_key_evicted_during_a_read_is_not_reported_missing() {
     let place = node.keyspace.place(b"k");
     let collisions = || node.keyspace.sums.collisions.load(Relaxed);
     let compare = || {
-        let mut plane = Plane::new(Arc::clone(&node), usize::MAX);
+        let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
         let mut body = vec![1, 1];
         let item = ReadItem {
             place,
@@ -71,7 +71,7 @@ fn a_key_evicted_during_a_read_is_not_reported_missing() {
             digest: 7,
         };
         put_read(&mut body, &item);
-        let (mut served, mut stage) = (Served::of(NodeId(2)), Stage::unlogged());
+        let (mut served, mut stage) = (Served::of(NodeId(2)), WriteBatch::unlogged());
         let compared = served.compare(&mut plane, (&body, false), &mut stage, WallMs(0));
         assert_eq!(compared, Ok(()));
         served.unread().len()
@@ -102,7 +102,7 @@ fn an_unreadable_key_is_not_reported_missing() {
     let lost = node.keyspace.floors.lost();
     node.keyspace
         .raise_floors(&[(place.partition, floor)].into(), lost);
-    let mut plane = Plane::new(Arc::clone(&node), usize::MAX);
+    let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
     let mut body = vec![1, 1];
     let item = ReadItem {
         place,
@@ -115,7 +115,7 @@ fn an_unreadable_key_is_not_reported_missing() {
     let compared = served.compare(
         &mut plane,
         (&body, false),
-        &mut Stage::unlogged(),
+        &mut WriteBatch::unlogged(),
         WallMs(0),
     );
     assert_eq!(compared, Ok(()));
@@ -137,7 +137,7 @@ fn an_unreadable_key_is_not_reported_missing() {
 #[test]
 fn operations_are_counted_from_one_and_their_numbers_do_not_overflow() {
     let node = node();
-    let mut stage = Stage::unlogged();
+    let mut stage = WriteBatch::unlogged();
     for (first, count) in [(0, 0), (0, 1), (7, 0), (u64::MAX, 1), (u64::MAX, 2), (1, 1)] {
         let mut body = Vec::new();
         put_varint(&mut body, first);
@@ -157,14 +157,14 @@ fn operations_are_counted_from_one_and_their_numbers_do_not_overflow() {
 #[test]
 fn a_non_owner_does_not_report_a_key_missing() {
     let node = node();
-    let mut view = View::clone(&node.view.load());
+    let mut view = RoutingTable::clone(&node.view.load());
     let route = Route {
         owners: [NodeIndex(1)].into_iter().collect(),
         ..Route::default()
     };
     view.routes = vec![route; view.routes.len()].into();
     node.view.store(Arc::new(view));
-    let mut plane = Plane::new(Arc::clone(&node), usize::MAX);
+    let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
     let mut body = vec![1, 1];
     let item = ReadItem {
         place: node.keyspace.place(b"k"),
@@ -175,7 +175,7 @@ fn a_non_owner_does_not_report_a_key_missing() {
     put_read(&mut body, &item);
     for consulting in [false, true] {
         let mut served = Served::of(NodeId(2));
-        let mut stage = Stage::unlogged();
+        let mut stage = WriteBatch::unlogged();
         let compared = served.compare(&mut plane, (&body, consulting), &mut stage, WallMs(0));
         assert_eq!(compared, Ok(()));
         let mut reader = FrameReader::new(node.cluster);
@@ -201,7 +201,7 @@ fn a_connection_refuses_only_operations_that_it_received() {
     put_varint(&mut body, 1);
     append_record(&mut body, 0, partition, Database(0), token, b"k", b"");
     let mut served = Served::of(NodeId(2));
-    let taken = served.apply(&node, &body, &mut Stage::unlogged(), WallMs(0));
+    let taken = served.apply(&node, &body, &mut WriteBatch::unlogged(), WallMs(0));
     assert_eq!((taken, served.merged()), (Ok(()), 100_000_000));
     assert!(served.owes(served.merged()));
     served.refuse_through(served.merged());
@@ -257,7 +257,7 @@ fn operations_are_refused_while_the_flusher_is_far_behind() {
 fn a_hint_beyond_the_bound_is_refused() {
     let node = node();
     node.keyspace.handoff.bound_hints(1_500);
-    let (mut stage, now) = (Stage::unlogged(), node.clock.wall());
+    let (mut stage, now) = (WriteBatch::unlogged(), node.clock.wall());
     let mut operations = vec![1, 2];
     for key in [b"a", b"b"] {
         let place @ Place { partition, token } = node.keyspace.place(key);

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::Hook;
+use super::Router;
 use super::atomicity::{is_per_key, placement_of};
 use crate::commands::blocking::is_blocking_pop;
 use crate::commands::elsewhere::Routed;
@@ -10,8 +10,8 @@ use crate::commands::{
     Command, CommandError, Group, Placement, Trait, check_stream_capability, is_script,
 };
 use crate::membership::Capability;
-use crate::node::replication::routing_table::{Known, NodeIndex};
-use crate::replication::Plane;
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
+use crate::replication::DataPlane;
 use crate::replication::transaction::is_seated;
 use crate::resp::Argv;
 use crate::session::Session;
@@ -32,7 +32,7 @@ pub(super) struct Places {
     pub(super) is_unreachable: bool,
 }
 
-impl Plane {
+impl DataPlane {
     /// Whether a blocking pop at another seat runs as a transaction.
     fn has_safe_pops(&self) -> bool {
         self.view.supports(Capability::RevocablePops) && self.node.config.load().client.safe_pops
@@ -62,7 +62,7 @@ impl Places {
     }
 }
 
-impl Hook<'_> {
+impl Router<'_> {
     /// The node that serves a read of this partition.
     fn reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.plane.view.route(partition);
@@ -79,7 +79,7 @@ impl Hook<'_> {
             let lacks_quorum = link.is_some_and(|it| it.lacks_quorum_until_us > self.plane.pass_us);
             (
                 lacks_quorum,
-                self.plane.view.node(**to).map(Known::read_rank),
+                self.plane.view.node(**to).map(NodeInfo::read_rank),
             )
         };
         let nearest = route.owners.iter().filter(live).min_by_key(rank);

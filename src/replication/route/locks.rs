@@ -11,7 +11,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{Ticket, age, lock_id, new_owner};
 use crate::protocol::transaction::LockId;
 use crate::protocol::transaction::locks::Scope;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::types::{Database, MonoMs, PartitionId};
 
 /// The state of a command that may have to wait for transaction locks.
@@ -36,7 +36,7 @@ impl LockGate {
     #[cold]
     pub(super) fn check(
         &mut self,
-        plane: &Plane,
+        plane: &DataPlane,
         keys: &Locked<'_>,
         named: &[(Database, &[u8])],
     ) -> Option<Arc<Ticket>> {

@@ -5,11 +5,11 @@
 
 use super::locate::Places;
 use super::quorum::OVERLOAD;
-use super::{Hook, Send};
+use super::{Router, Send};
 use crate::commands::CommandError;
 use crate::commands::elsewhere::Routed;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::Waits;
 use crate::session::{ReplyMode, Session};
 use crate::types::Writes;
@@ -28,7 +28,7 @@ const FAIL_FAST_US: u64 = 10_000_000;
 /// owner's error, and not that of an unanswered request.
 const LAST_TRY_MS: u64 = 50;
 
-impl Plane {
+impl DataPlane {
     /// Notes that a request has been rejected.
     pub(in crate::replication) fn fail_fast(&mut self) {
         self.fails_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
@@ -50,7 +50,7 @@ impl Plane {
     }
 }
 
-impl Hook<'_> {
+impl Router<'_> {
     /// Lets the router postpone a request instead of rejecting it. The caller must retry the postponed requests.
     #[must_use]
     pub(crate) fn allow_postponing(mut self) -> Self {

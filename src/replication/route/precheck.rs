@@ -2,14 +2,14 @@
 //!
 //! The check precedes the write, so the client learns that nothing was written.
 
-use super::{Hook, What};
+use super::{Router, What};
 use crate::commands::{CommandError, is_to_write, queued};
 use crate::node::replication::routing_table::{NodeIndex, Route};
 use crate::replication::codec::transaction::quorum_of;
 use crate::session::Session;
 use crate::types::PartitionId;
 
-impl Hook<'_> {
+impl Router<'_> {
     /// Returns the error that rejects the current write, if any.
     #[inline]
     pub(super) fn precheck_error(

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
-use super::Hook;
+use super::Router;
 use crate::commands::CommandError;
 use crate::node::Locked;
 use crate::node::replication::outbox::{Fanout, Touched};
@@ -51,7 +51,7 @@ pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
     copies
 }
 
-impl Hook<'_> {
+impl Router<'_> {
     /// Counts a command that is refused because too few nodes are reachable.
     pub(super) fn count_unreachable(&self) {
         let peers = &self.plane.node.stats.peers;

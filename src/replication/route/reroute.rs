@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::types::PartitionId;
 
 /// How long other owners are tried. An owner that has yielded keeps naming a seat that it cannot reach for the same
@@ -18,7 +18,7 @@ const REROUTE_US: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(BTreeMap<PartitionId, (usize, u64)>);
 
-impl Plane {
+impl DataPlane {
     /// Records that the presumed seat refused a write.
     pub(in crate::replication) fn refused_by_seat(&mut self, partition: PartitionId) {
         let now_us = self.node.mono_us();

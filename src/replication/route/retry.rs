@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Hook;
+use super::Router;
 use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::Repeat;
@@ -10,7 +10,7 @@ use crate::replication::codec::{BRIEF, CommandItem};
 use crate::replication::pipeline::{Asked, Waits};
 use crate::replication::quorum::read_before_write::Consulted;
 
-impl Hook<'_> {
+impl Router<'_> {
     /// Restores the quorum reads and the lock ticket from the next command's previous attempt.
     pub fn set_consulted(&mut self, mut consulted: Consulted) {
         self.gate.ticket = consulted.ticket.take();

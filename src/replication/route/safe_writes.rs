@@ -8,13 +8,13 @@ use super::quorum_of;
 use crate::commands::blocking::is_blocking_pop;
 use crate::commands::{Command, Group, Plan, queued};
 use crate::membership::Capability;
-use crate::replication::Plane;
+use crate::replication::DataPlane;
 use crate::resp::Argv;
 use crate::session::{Quorum, Session};
 
 /// Whether a transaction can replace this request with no other change. It cannot if the client has chosen its own
 /// quorums or versions, or must not wait for another zone. Nor can it under NOLOOP, which transactions ignore.
-pub(super) fn can_be_transaction(plane: &Plane, session: &Session, what: &What<'_>) -> bool {
+pub(super) fn can_be_transaction(plane: &DataPlane, session: &Session, what: &What<'_>) -> bool {
     let policies = plane.node.keyspace.policies.load();
     let is_ordinary = |command: &Command, argv: Argv<'_>| {
         command.spec.group != Group::Dynamo

@@ -3,7 +3,7 @@
 //! A client cannot resend a script in the middle of a pipeline or transaction. So its node caches the script, and sends
 //! it to the node that will run it.
 
-use super::{Hook, What};
+use super::{Router, What};
 use crate::commands::{is_script, named_script, queued};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::transaction::PLAIN;
@@ -22,7 +22,7 @@ pub(super) fn user_for_scripts(session: &Session, what: &What<'_>) -> Option<Vec
     has_script.then(|| [user.name.as_bytes(), &user.describe_permissions()].join(&b' '))
 }
 
-impl Hook<'_> {
+impl Router<'_> {
     /// Sends `to` the scripts of a request that is about to be forwarded there.
     pub(super) fn send_scripts(&mut self, session: &Session, to: NodeIndex, what: &What<'_>) {
         match what {

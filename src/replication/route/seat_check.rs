@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::Hook;
+use super::Router;
 use crate::commands::elsewhere::Before;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
@@ -15,7 +15,7 @@ use crate::replication::quorum::read_before_write::{Asked, Heard, wanted_epoch};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, NodeId};
 
-impl Hook<'_> {
+impl Router<'_> {
     /// May a write run now? It waits for the locks of transactions, and for the reads of an unseated coordinator.
     #[inline]
     pub(super) fn may_write(

@@ -5,7 +5,7 @@
 
 use super::locate::Places;
 use super::quorum::copies_of;
-use super::{Hook, Send, What};
+use super::{Router, Send, What};
 use crate::commands::elsewhere::Routed;
 use crate::commands::{Command, CommandError, is_script, queued};
 use crate::node::Locked;
@@ -13,7 +13,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::LedgerView;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::message::NO_MAJORITY;
-use crate::replication::Plane;
+use crate::replication::DataPlane;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::majority::Majority;
 use crate::replication::quorum::votes::Votes;
@@ -25,7 +25,7 @@ use crate::types::{Database, PartitionId};
 const UNKNOWN_MEMBERS: CommandError =
     CommandError::text("TRYAGAIN this node does not know all members yet; nothing was written");
 
-impl Plane {
+impl DataPlane {
     /// Whether a node that is alone still has intents from its time in a cluster. Its commands must then pass the
     /// router, which makes them wait for locks.
     pub(crate) fn has_leftover_intents(&mut self) -> bool {
@@ -38,7 +38,7 @@ impl Plane {
     }
 }
 
-impl Hook<'_> {
+impl Router<'_> {
     /// Whether some keys need majorities. A single node runs everything in place.
     #[inline]
     pub(super) fn has_strong(&self) -> bool {

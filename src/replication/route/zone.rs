@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::atomicity::is_per_key;
 use super::locate::Places;
-use super::{Hook, Send, What};
+use super::{Router, Send, What};
 use crate::commands::blocking::may_block;
 use crate::commands::elsewhere::{Before, Routed};
 use crate::commands::sort::names_others;
@@ -45,7 +45,7 @@ const UNTRACKED: CommandError = CommandError::text(
 /// are refused at the limit, and for published messages.
 const LINK_SHARE: usize = 4;
 
-impl Hook<'_> {
+impl Router<'_> {
     /// A quick test: whether the next request can have a local key.
     #[inline]
     pub(super) fn may_be_local(&self, session: &Session) -> bool {

@@ -7,9 +7,9 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::record::Kind;
 use crate::replication::codec::transaction::{PLAIN, item};
 use crate::replication::codec::{CommandItem, INNER, LOCAL};
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::lost::Tracer;
-use crate::replication::pipeline::{Pass, Span, Waits};
+use crate::replication::pipeline::{PendingReplies, Span, Waits};
 use crate::replication::rpc;
 use crate::resp::Argv;
 use crate::session::Session;
@@ -35,7 +35,7 @@ pub struct Whom {
     pub down: Vec<NodeIndex>,
 }
 
-impl Plane {
+impl DataPlane {
     /// All members.
     pub fn whom(&self) -> Whom {
         let mut whom = Whom::default();
@@ -75,7 +75,7 @@ impl Plane {
     }
 
     /// Sends a request to a peer. `pass` collects the answers in request order.
-    pub fn ask(&mut self, session: &Session, question: &Question, pass: &mut Pass) {
+    pub fn ask(&mut self, session: &Session, question: &Question, pass: &mut PendingReplies) {
         let item = item(session, if question.inner { INNER } else { LOCAL });
         let words = question.words.iter().map(|word| &**word);
         let number = self.link(question.to).command(&item, words);
@@ -87,7 +87,7 @@ impl Plane {
         &mut self,
         to: NodeIndex,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
-        pass: &mut Pass,
+        pass: &mut PendingReplies,
     ) {
         let number = self.link(to).command(&PLAIN, words);
         Self::await_answer(to, number, pass);
@@ -100,7 +100,7 @@ impl Plane {
         to: NodeIndex,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
         (timeout_ms, deadline_us): (u64, Option<u64>),
-        pass: &mut Pass,
+        pass: &mut PendingReplies,
     ) -> Option<Tracer> {
         let item = CommandItem {
             timeout_ms,
@@ -111,7 +111,7 @@ impl Plane {
         self.tracer(to, number)
     }
 
-    fn await_answer(to: NodeIndex, number: u64, pass: &mut Pass) {
+    fn await_answer(to: NodeIndex, number: u64, pass: &mut PendingReplies) {
         let waits = Waits::Sent {
             to,
             number,

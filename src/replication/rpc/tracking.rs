@@ -3,7 +3,7 @@
 use super::CHANGED;
 use crate::node::Node;
 use crate::replication::codec::transaction::PLAIN;
-use crate::replication::data_plane::Plane;
+use crate::replication::data_plane::DataPlane;
 use crate::resp::Reply;
 use crate::types::{MonoMs, NodeId};
 
@@ -35,7 +35,7 @@ pub(super) fn changed(node: &Node, argument: &[u8], reply: &mut Reply<'_>) {
     reply.ok();
 }
 
-impl Plane {
+impl DataPlane {
     /// Tells a peer that this node's feed has grown. If this is lost, the peer's next periodic read finds out.
     pub(crate) fn wake_reader(&mut self, reader: NodeId) {
         if let Some(to) = self.view.index_of(reader).filter(|to| self.is_up(*to)) {

@@ -18,7 +18,7 @@ fn each_of_several_operations_of_a_command_needs_its_copies() {
     let two = keys.find(|key| place(key) == place(&one));
     let two = two.expect("one of ten thousand in the same partition");
     for refused in [None, Some(first), Some(first + 1), Some(first + 2)] {
-        let mut pass = Pass::default();
+        let mut pass = PendingReplies::default();
         let words = ["MSET", &one, "1", &two, "2", "another", "3"];
         let peer = &mut world.peers[0];
         let last = peer.stage.fanout.as_mut().expect("three nodes");
@@ -55,9 +55,9 @@ fn a_link_to_a_leaving_node_stays_open_until_it_has_answered() {
     let mut running = Running::new(None, &["SET", "k", "v"]);
     world.peers[2].advance(&mut running, false);
     assert!(!running.is_settled(), "the first is the seat");
-    let mut view = View::clone(&world.peers[2].node.view.load());
+    let mut view = RoutingTable::clone(&world.peers[2].node.view.load());
     let to = index(2, 0);
-    let plane = |world: &World, view: &View| world.peers[2].plane.is_needless(view, to);
+    let plane = |world: &World, view: &RoutingTable| world.peers[2].plane.is_needless(view, to);
     assert!(!plane(&world, &view));
     view.nodes[usize::from(to.0)].linked = false;
     assert!(!plane(&world, &view), "it has not answered");

@@ -29,7 +29,11 @@ fn a_flush_visits_only_the_links_in_use() {
         peer.plane.write(|_, out| out.clear());
     }
     assert_eq!(peer.plane.flush_due, []);
-    peer.execute(&["GET", "k"], Some(&mut Pass::default()), &mut Vec::new());
+    peer.execute(
+        &["GET", "k"],
+        Some(&mut PendingReplies::default()),
+        &mut Vec::new(),
+    );
     assert_eq!(peer.plane.flush_due, [index(0, 1)]);
 }
 
@@ -37,7 +41,7 @@ fn a_flush_visits_only_the_links_in_use() {
 #[test]
 fn writes_for_an_abandoned_peer_join_its_missed_list_with_the_next_group() {
     let mut world = World::of_three();
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[0];
     peer.execute(&["SET", "k", "v"], Some(&mut pass), &mut output);
     peer.plane.disconnected(index(0, 1));

@@ -35,9 +35,9 @@ use crate::control::seat::effects::{Act, Seating};
 use crate::env::Clock;
 use crate::membership::Members;
 use crate::node::replication::outbox::{Fanout, Named};
-use crate::node::replication::routing_table::{Known, NodeIndex, Route, Target, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable, Target};
 use crate::node::status::stats::WorkerStats;
-use crate::node::{Founded, HeldPage, Identity, Locked, Node, Part, Stage, Wanted};
+use crate::node::{Founded, HeldPage, Identity, Locked, Node, Part, Wanted, WriteBatch};
 use crate::peer::FrameReader;
 use crate::protocol::partition_sync::{Place, Stretch, compare};
 use crate::protocol::seat::{Input, Standing};
@@ -48,8 +48,8 @@ use crate::types::{ClusterId, Database, Hlc, MonoMs, NodeId, PartitionId, WallMs
 
 struct Peer {
     node: Arc<Node>,
-    plane: Plane,
-    stage: Stage,
+    plane: DataPlane,
+    stage: WriteBatch,
     stats: WorkerStats,
     session: Session,
     /// Indexed by the requesting peer.
@@ -73,7 +73,7 @@ struct Running {
     /// The forwarding node and its request.
     ask: Option<(usize, Ask)>,
     words: Vec<String>,
-    pass: Pass,
+    pass: PendingReplies,
     output: Vec<u8>,
     executed: bool,
     /// This node refused the command because it is not the seat.
@@ -354,7 +354,7 @@ impl World {
 
     /// Gives `me` a routing table in which the nodes in `up` are reachable.
     fn set_view(&mut self, me: usize, up: &[usize]) {
-        let known = |id: usize| Known {
+        let known = |id: usize| NodeInfo {
             id: NodeId(id as u128 + 1),
             name: format!("n{id}"),
             zone: String::new(),
@@ -396,7 +396,7 @@ impl World {
             ..Route::default()
         };
         let peer = &mut self.peers[me];
-        let view = View {
+        let view = RoutingTable {
             number: peer.plane.view.number + 1,
             layout: 2,
             written: 2,
@@ -571,7 +571,7 @@ impl Running {
         Self {
             ask,
             words: words.iter().map(|word| (*word).to_owned()).collect(),
-            pass: Pass::default(),
+            pass: PendingReplies::default(),
             output: Vec::new(),
             executed: false,
             refused: false,
@@ -596,14 +596,14 @@ impl Peer {
             has_copies: true,
         };
         let node = Node::open_as(&identity, config, Clock::System, part).expect("opens");
-        let mut stage = Stage::unlogged();
+        let mut stage = WriteBatch::unlogged();
         stage.fanout = Some(Box::new(Fanout::new(node.view.load_full())));
         let mut indexes = Indexes::new(node_id);
         for other in 0..3 {
             indexes.of(NodeId(other + 1));
         }
         Self {
-            plane: Plane::new(Arc::clone(&node), 32 << 20),
+            plane: DataPlane::new(Arc::clone(&node), 32 << 20),
             node,
             stage,
             stats: WorkerStats::new(Registry::get().len()),
@@ -620,7 +620,12 @@ impl Peer {
         }
     }
 
-    fn execute(&mut self, words: &[&str], pass: Option<&mut Pass>, output: &mut Vec<u8>) -> Ended {
+    fn execute(
+        &mut self,
+        words: &[&str],
+        pass: Option<&mut PendingReplies>,
+        output: &mut Vec<u8>,
+    ) -> Ended {
         self.execute_for(None, words, pass, &mut Consulted::default(), output)
     }
 
@@ -628,19 +633,19 @@ impl Peer {
         &mut self,
         ask: Option<&Ask>,
         words: &[&str],
-        pass: Option<&mut Pass>,
+        pass: Option<&mut PendingReplies>,
         consulted: &mut Consulted,
         output: &mut Vec<u8>,
     ) -> Ended {
         self.plane.refresh(&mut self.stage);
         let argv = OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
         let start = output.len();
-        let mut nothing = Pass::default();
+        let mut nothing = PendingReplies::default();
         let routed = pass.is_some();
         let pass = pass.unwrap_or(&mut nothing);
         let mut hook = match ask {
-            Some(ask) => Hook::forwarded(&mut self.plane, pass, ask),
-            None => Hook::new(&mut self.plane, pass),
+            Some(ask) => Router::forwarded(&mut self.plane, pass, ask),
+            None => Router::new(&mut self.plane, pass),
         };
         hook.set_consulted(std::mem::take(consulted));
         hook.set_compared(std::mem::take(&mut self.compared));
@@ -675,7 +680,7 @@ impl Peer {
                     if !running.pass.advance(&mut self.plane, last) {
                         return;
                     }
-                    running.pass = Pass::default();
+                    running.pass = PendingReplies::default();
                 }
                 let ask = running.ask.as_ref().map(|(_, ask)| ask);
                 // Rounds are not timed here, however busy the machine is.

@@ -28,7 +28,7 @@ fn a_read_overtaken_by_a_replicated_write_runs_again() {
 fn the_first_view_of_a_worker_fans_out_too() {
     let world = World::of_three();
     let node = Arc::clone(&world.peers[0].node);
-    let (mut plane, mut stage) = (Plane::new(node, 32 << 20), Stage::unlogged());
+    let (mut plane, mut stage) = (DataPlane::new(node, 32 << 20), WriteBatch::unlogged());
     plane.refresh(&mut stage);
     let fanout = stage.fanout.expect("its writes go to others");
     assert!(!fanout.view.alone);
@@ -39,7 +39,7 @@ fn the_first_view_of_a_worker_fans_out_too() {
 fn an_abandoned_operation_never_counts() {
     let mut world = World::of_three();
     world.cut.extend([(0, 1), (0, 2)]);
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     world.peers[0].execute(&["SET", "k", "v"], Some(&mut pass), &mut Vec::new());
     world.pump();
     for other in [1, 2] {
@@ -76,7 +76,7 @@ fn a_peer_that_is_believed_down_is_not_asked() {
 fn a_lost_read_is_not_retried_after_a_later_write() {
     let mut world = World::of_three();
     let other = world.key_apart("k");
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["SET", "k", "v"][..],
@@ -102,7 +102,7 @@ fn a_lost_read_is_not_retried_after_a_later_write() {
 #[test]
 fn a_retried_exec_keeps_its_commands_and_database() {
     let mut world = World::of_three();
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["SELECT", "3"][..],
@@ -128,7 +128,7 @@ fn a_retried_exec_keeps_its_commands_and_database() {
 #[test]
 fn a_retried_write_keeps_its_quorum() {
     let mut world = World::of_three();
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["QUORUM", "W", "3"][..],
@@ -149,7 +149,7 @@ fn a_retried_write_keeps_its_quorum() {
 #[test]
 fn a_retried_exec_keeps_its_watched_keys() {
     let mut world = World::of_three();
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let peer = &mut world.peers[0];
     for words in [&["WATCH", "k"][..], &["MULTI"], &["GET", "k"], &["EXEC"]] {
         peer.execute(words, Some(&mut pass), &mut Vec::new());
@@ -174,7 +174,7 @@ fn a_forwarded_exec_that_does_not_run_selects_no_database() {
         ("-OOM no room\r\n", Some(Database(0))),
     ] {
         let mut world = World::of_three();
-        let mut pass = Pass::default();
+        let mut pass = PendingReplies::default();
         let peer = &mut world.peers[1];
         for words in [
             &["MULTI"][..],
@@ -200,7 +200,7 @@ fn an_exec_that_is_refused_leaves_nothing_queued() {
     world.set_view(1, &[]);
     let peer = &mut world.peers[1];
     for words in [&["MULTI"][..], &["SET", "k", "v"], &["EXEC"]] {
-        peer.execute(words, Some(&mut Pass::default()), &mut Vec::new());
+        peer.execute(words, Some(&mut PendingReplies::default()), &mut Vec::new());
     }
     assert!(peer.session.queue.is_none());
 }

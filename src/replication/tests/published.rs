@@ -9,7 +9,7 @@ const MESSAGE: &[u8] = b"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$2\r\nhi\r\n";
 fn without_transactions() -> World {
     let mut world = World::of_three();
     for peer in &mut world.peers {
-        let mut view = View::clone(&peer.node.view.load());
+        let mut view = RoutingTable::clone(&peer.node.view.load());
         view.capabilities = crate::membership::Capabilities::default();
         peer.node.view.store(Arc::new(view));
         peer.plane.refresh(&mut peer.stage);
@@ -105,7 +105,7 @@ fn messages_skip_a_node_that_is_far_behind() {
 fn a_request_that_published_is_settled_by_itself() {
     let mut world = without_transactions();
     let script = format!("redis.call('set', KEYS[1], 'v') {PUBLISHES}");
-    let (mut pass, mut output) = (Pass::default(), b"+OK\r\n".to_vec());
+    let (mut pass, mut output) = (PendingReplies::default(), b"+OK\r\n".to_vec());
     world.peers[0].execute(&["EVAL", &script, "1", "k"], Some(&mut pass), &mut output);
     assert_eq!(output, b"+OK\r\n:0\r\n");
     let mut apart = pass.part_told(0).expect("others are told");

@@ -320,7 +320,7 @@ fn a_refused_operation_does_not_count() {
     let header = world.peers[0].plane.header();
     let mut ack = Vec::new();
     world.cut.extend([(0, 1), (0, 2)]);
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let mut output = Vec::new();
     world.peers[0].execute(&["SET", "k", "v"], Some(&mut pass), &mut output);
     let peer = &mut world.peers[0];
@@ -363,7 +363,7 @@ fn a_refused_operation_does_not_count() {
 #[test]
 fn a_forwarded_write_is_not_sent_twice() {
     let mut world = World::of_three();
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     world.peers[1].execute(&["SET", "k", "v"], Some(&mut pass), &mut Vec::new());
     let peer = &mut world.peers[1];
     peer.plane.disconnected(index(1, 0));
@@ -371,7 +371,7 @@ fn a_forwarded_write_is_not_sent_twice() {
     assert!(pass.retries(), "it never left");
 
     let mut world = World::of_three();
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     world.peers[1].execute(&["SET", "k", "v"], Some(&mut pass), &mut Vec::new());
     let peer = &mut world.peers[1];
     peer.plane.flush(&mut peer.stage);
@@ -385,7 +385,7 @@ fn a_forwarded_write_is_not_sent_twice() {
 /// Regression: a commit that a stopping seat had declined counted as lost, and its client got `NOQUORUM`.
 #[test]
 fn an_internal_request_is_unsent_after_a_farewell_but_not_after_a_crash() {
-    let (mut world, mut pass) = (World::of_three(), Pass::default());
+    let (mut world, mut pass) = (World::of_three(), PendingReplies::default());
     let (peer, crashes, stops) = (&mut world.peers[0], index(0, 1), index(0, 2));
     for to in [crashes, stops] {
         peer.plane
@@ -519,7 +519,7 @@ fn restamping_keeps_siblings_and_skips_writes_with_a_context() {
 fn a_slow_local_batch_does_not_trigger_a_hedge() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     world.peers[0].execute(&["GET", "k"], Some(&mut pass), &mut output);
     std::thread::sleep(std::time::Duration::from_millis(110));
     assert!(
@@ -536,7 +536,7 @@ fn a_slow_local_batch_does_not_trigger_a_hedge() {
 fn a_request_does_not_time_out_while_its_reply_is_arriving() {
     let mut world = World::of_three();
     world.cut.insert((0, 1));
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     world.peers[1].execute(&["INCR", "n"], Some(&mut pass), &mut Vec::new());
     world.pump();
     world.peers[1].pass_deadlines();
@@ -558,7 +558,7 @@ fn log_failure_errors_keep_their_order_among_pending_replies() {
         asked_from: from,
         asked_to: from + 1,
     };
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let sent = |number| Waits::Sent {
         to: index(0, 1),
         number,
@@ -588,8 +588,8 @@ fn a_silent_request_stays_silent_across_retries() {
     let mut world = World::of_three();
     let plane = &mut world.peers[0].plane;
     for silent in [true, false] {
-        let mut pass = Pass::default();
-        let mut hook = Hook::new(plane, &mut pass);
+        let mut pass = PendingReplies::default();
+        let mut hook = Router::new(plane, &mut pass);
         hook.try_again(silent);
         hook.place(Span::default());
         assert!(pass.advance(plane, false));
@@ -613,7 +613,7 @@ fn a_log_failure_replaces_many_replies_at_once() {
         asked_from: at,
         asked_to: at + 1,
     };
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     (0..MANY).for_each(|at| pass.again(Consulted::default(), span(at)));
     let unlogged: Vec<Span> = (0..MANY).step_by(2).map(span).collect();
     let mut world = World::of_three();
@@ -662,7 +662,7 @@ fn a_slow_owner_is_hedged() {
 fn a_write_waits_for_the_reads_before_it() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[0];
     let mut run = |words: &[&str]| peer.execute(words, Some(&mut pass), &mut output);
     assert_eq!(run(&["GET", "k"]), Ended::Replied);
@@ -676,7 +676,7 @@ fn a_write_waits_for_the_reads_before_it() {
 fn a_write_that_goes_elsewhere_waits_for_the_reads_before_it() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[1];
     let mut run = |words: &[&str]| peer.execute(words, Some(&mut pass), &mut output);
     assert_eq!(run(&["GET", "k"]), Ended::Replied);
@@ -692,7 +692,7 @@ fn a_write_that_goes_elsewhere_waits_for_the_reads_before_it() {
 fn an_abandoned_read_discards_all_its_requests() {
     let mut world = World::of_three();
     world.peers[0].session.quorum.r = Some(3);
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     world.peers[0].execute(&["GET", "k"], Some(&mut pass), &mut output);
     world.peers[0].plane.disconnected(index(0, 2));
     assert!(pass.advance(&mut world.peers[0].plane, false));
@@ -715,7 +715,7 @@ fn a_local_read_delays_no_write() {
     let peer = &mut world.peers[0];
     peer.node.wholeness.lose().expect("no file");
     peer.session.quorum.r = Some(1);
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     peer.execute(&["GET", "k"], Some(&mut pass), &mut output);
     assert!(pass.is_empty(), "it has the key");
     let ended = peer.execute(&["SET", "k", "v2"], Some(&mut pass), &mut output);
@@ -727,7 +727,7 @@ fn a_local_read_delays_no_write() {
 fn a_fallback_answers_only_for_keys_that_it_holds() {
     let mut world = World::of_three();
     let peer = &mut world.peers[0];
-    let mut view = View::clone(&peer.node.view.load());
+    let mut view = RoutingTable::clone(&peer.node.view.load());
     let dead = index(0, 1);
     view.number += 1;
     (view.n, view.widest, view.r, view.w) = (1, 1, 1, 1);
@@ -770,7 +770,7 @@ fn a_script_that_waits_for_a_cold_key_registers_no_quorum_read() {
     may_be_cold.store(true, std::sync::atomic::Ordering::Relaxed);
     let script = "redis.call('GET', '{q}:job') return redis.call('INCR', KEYS[1])";
     let words = ["EVAL", script, "1", "{q}:wait"];
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     let ended = peer.execute(&words, Some(&mut pass), &mut output);
     assert_eq!(ended, Ended::Load(Database(0), b"{q}:job"[..].into()));
     assert!(pass.is_empty() && output.is_empty());
@@ -781,10 +781,10 @@ fn a_script_that_waits_for_a_cold_key_registers_no_quorum_read() {
 fn hello_and_subscribe_wait_for_earlier_replies() {
     let mut world = World::of_three();
     for words in [["HELLO", "3"], ["SUBSCRIBE", "news"]] {
-        let (peer, mut pass) = (&mut world.peers[0], Pass::default());
+        let (peer, mut pass) = (&mut world.peers[0], PendingReplies::default());
         peer.execute(&["GET", "k"], Some(&mut pass), &mut Vec::new());
-        let mut run = |pass: &mut Pass| peer.execute(&words, Some(pass), &mut Vec::new());
+        let mut run = |pass: &mut PendingReplies| peer.execute(&words, Some(pass), &mut Vec::new());
         assert_eq!(run(&mut pass), Ended::Again);
-        assert_eq!(run(&mut Pass::default()), Ended::Replied);
+        assert_eq!(run(&mut PendingReplies::default()), Ended::Replied);
     }
 }

@@ -194,7 +194,7 @@ fn a_new_seat_reads_in_each_database_that_it_writes_to() {
     world.detect(0, false);
     let peer = &mut world.peers[heir];
     let mut asked = |words: &[&str]| {
-        let mut pass = Pass::default();
+        let mut pass = PendingReplies::default();
         peer.execute(words, Some(&mut pass), &mut Vec::new());
         pass.len()
     };
@@ -219,7 +219,11 @@ fn a_new_seat_reads_watched_keys_before_exec() {
         assert_eq!(world.peers[heir].own(&key), "$2\r\nv1\r\n");
         let run = |world: &mut World, line: &str| {
             let words: Vec<&str> = line.split(' ').collect();
-            world.peers[heir].execute(&words, Some(&mut Pass::default()), &mut Vec::new());
+            world.peers[heir].execute(
+                &words,
+                Some(&mut PendingReplies::default()),
+                &mut Vec::new(),
+            );
         };
         // The key stays watched in its original database.
         world.peers[heir].execute(&["WATCH", &key], None, &mut Vec::new());
@@ -350,7 +354,7 @@ fn commands_after_a_passed_on_write_follow_it() {
     let key = world.key_of(0);
     let [_, second, third] = world.owners(&key);
     let other = world.key_of(third);
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[second];
     let mut run = |passed_on, words: &[&str]| {
         let (ask, mut consulted) = (ask(passed_on), Consulted::default());
@@ -376,7 +380,7 @@ fn commands_after_a_passed_on_write_follow_it() {
 #[test]
 fn a_read_after_a_refused_write_is_retried_with_it() {
     let mut world = World::of_three();
-    let (mut pass, mut output) = (Pass::default(), Vec::new());
+    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[1];
     for words in [&["SET", "k", "v"][..], &["GET", "k"]] {
         let ended = peer.execute(words, Some(&mut pass), &mut output);
@@ -388,7 +392,7 @@ fn a_read_after_a_refused_write_is_retried_with_it() {
     assert!(pass.advance(&mut peer.plane, false));
     assert_eq!(pass.settled(), [Settled::Retry, Settled::Retry]);
     // While the write waits for something, so does the read.
-    let mut anew = Pass::default();
+    let mut anew = PendingReplies::default();
     anew.again(Consulted::default(), Span::default());
     let ended = peer.execute(&["GET", "k"], Some(&mut anew), &mut output);
     assert_eq!(ended, Ended::Again);
@@ -399,7 +403,7 @@ fn a_read_after_a_refused_write_is_retried_with_it() {
 fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
     let mut world = World::of_three();
     let other = world.key_apart("k");
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["SET", &other, "v"][..],
@@ -426,7 +430,7 @@ fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
 #[test]
 fn an_exec_that_was_refused_is_sent_to_another_owner() {
     let mut world = World::of_three();
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [&["MULTI"][..], &["GET", "k"], &["EXEC"]] {
         peer.execute(words, Some(&mut pass), &mut Vec::new());
@@ -447,7 +451,7 @@ fn an_exec_goes_where_the_keys_of_its_subcommands_are() {
     let peer = &mut world.peers[2];
     let mut exec = |second: &[&str]| {
         peer.session.queue = None;
-        let mut pass = Pass::default();
+        let mut pass = PendingReplies::default();
         for words in [&["MULTI"][..], &["SET", &key, "1"], second] {
             peer.execute(words, Some(&mut pass), &mut Vec::new());
         }
@@ -468,8 +472,8 @@ fn no_write_overtakes_a_refused_write_of_its_batch() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, _] = world.owners(&key);
-    let mut pass = Pass::default();
-    let run = |world: &mut World, passed_on, pass: &mut Pass| {
+    let mut pass = PendingReplies::default();
+    let run = |world: &mut World, passed_on, pass: &mut PendingReplies| {
         let (ask, mut consulted) = (ask(passed_on), Consulted::default());
         let (peer, words) = (&mut world.peers[heir], ["SET", &key, "v"]);
         let mut output = Vec::new();
@@ -481,16 +485,16 @@ fn no_write_overtakes_a_refused_write_of_its_batch() {
     world.detect(0, false);
     world.pass_time(1_200);
     assert!(run(&mut world, false, &mut pass.successor()));
-    assert!(!run(&mut world, false, &mut Pass::default()));
+    assert!(!run(&mut world, false, &mut PendingReplies::default()));
 }
 
 /// Returns a pass in which this local write is postponed for a retry.
-fn postponed(peer: &mut Peer, words: &[&str]) -> Pass {
-    let mut pass = Pass::default();
+fn postponed(peer: &mut Peer, words: &[&str]) -> PendingReplies {
+    let mut pass = PendingReplies::default();
     let argv = OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
     let command = Registry::get().find(words[0].as_bytes());
     peer.plane.refresh(&mut peer.stage);
-    let mut hook = Hook::new(&mut peer.plane, &mut pass);
+    let mut hook = Router::new(&mut peer.plane, &mut pass);
     let routed = hook.route(&peer.session, command.expect("a command"), argv.argv());
     assert_eq!(routed, Routed::Here);
     hook.try_again(false);
@@ -510,7 +514,7 @@ fn no_write_overtakes_a_retry_in_its_partition() {
     assert_eq!(run(&["SET", &key, "2"]), Ended::Again);
     assert_eq!(run(&["SET", &other, "2"]), Ended::Sent);
     // Nor is it sent ahead to a node that has become the seat since.
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let partition = peer.node.keyspace.place(other.as_bytes()).partition;
     pass.order.postpone(&[partition]);
     let ended = peer.execute(&["SET", &other, "2"], Some(&mut pass), &mut Vec::new());
@@ -528,12 +532,12 @@ fn a_postponed_write_starts_its_quorum_read_early() {
     let peer = &mut world.peers[heir];
     let mut pass = postponed(peer, &["SET", &key, "1"]);
     let mut consulted = Consulted::default();
-    let mut run = |pass: &mut Pass| {
+    let mut run = |pass: &mut PendingReplies| {
         let words = ["SET", &key, "2"];
         peer.execute_for(None, &words, Some(pass), &mut consulted, &mut Vec::new())
     };
     assert_eq!(run(&mut pass), Ended::Again);
-    assert_eq!(run(&mut Pass::default()), Ended::Replied);
+    assert_eq!(run(&mut PendingReplies::default()), Ended::Replied);
 }
 
 /// Regression: the last seat named the first owner, which still named the last seat.

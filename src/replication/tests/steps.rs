@@ -67,8 +67,8 @@ impl RunningStep {
     }
 
     /// Tries the step, and returns its requests to the other replicas.
-    pub(super) fn attempt(&mut self, world: &mut World) -> Pass {
-        let (peer, mut pass) = (&mut world.peers[self.at], Pass::default());
+    pub(super) fn attempt(&mut self, world: &mut World) -> PendingReplies {
+        let (peer, mut pass) = (&mut world.peers[self.at], PendingReplies::default());
         peer.plane.refresh(&mut peer.stage);
         let context = StepContext {
             plane: &mut peer.plane,
@@ -81,7 +81,7 @@ impl RunningStep {
     }
 
     /// Delivers the requests and their replies.
-    pub(super) fn settle(&mut self, world: &mut World, mut pass: Pass) {
+    pub(super) fn settle(&mut self, world: &mut World, mut pass: PendingReplies) {
         for last in [false, false, true] {
             world.pump();
             pass.advance(&mut world.peers[self.at].plane, last);

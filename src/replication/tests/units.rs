@@ -39,7 +39,11 @@ fn a_long_group_is_cut_between_commands() {
     let peer = &mut world.peers[0];
     for _ in 0..2 {
         let words = ["MSET", "{t}a", &value, "{t}b", &value, "{t}c", &value];
-        peer.execute(&words, Some(&mut Pass::default()), &mut Vec::new());
+        peer.execute(
+            &words,
+            Some(&mut PendingReplies::default()),
+            &mut Vec::new(),
+        );
     }
     let mut counts = Vec::new();
     peer.plane.flush(&mut peer.stage);

@@ -28,7 +28,7 @@ impl Woken {
 }
 
 /// Polls a pass once, and checks that it is pending. `times` holds the current time and the deadline.
-fn wait_until(peer: &mut Peer, pass: &mut Pass, times: (Instant, Instant)) -> Arc<Woken> {
+fn wait_until(peer: &mut Peer, pass: &mut PendingReplies, times: (Instant, Instant)) -> Arc<Woken> {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
     let polled = peer
@@ -39,7 +39,7 @@ fn wait_until(peer: &mut Peer, pass: &mut Pass, times: (Instant, Instant)) -> Ar
 }
 
 /// Like `wait_until`, with a deadline that no test reaches.
-fn wait(peer: &mut Peer, pass: &mut Pass) -> Arc<Woken> {
+fn wait(peer: &mut Peer, pass: &mut PendingReplies) -> Arc<Woken> {
     let now = peer.node.clock.now();
     wait_until(peer, pass, (now, now + Duration::from_hours(1)))
 }
@@ -56,7 +56,7 @@ fn receive(peer: &mut Peer, from: NodeIndex, bytes: &[u8]) {
 #[test]
 fn an_answer_wakes_only_its_waiter() {
     let mut world = World::of_three();
-    let (mut first, mut second) = (Pass::default(), Pass::default());
+    let (mut first, mut second) = (PendingReplies::default(), PendingReplies::default());
     let peer = &mut world.peers[1];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "k", "2"], Some(&mut second), &mut Vec::new());
@@ -81,9 +81,9 @@ fn a_delayed_command_is_forwarded_with_its_remaining_timeout() {
     let peer = &mut world.peers[1];
     let argv = OwnedArgv::from_words([b"SET".as_slice(), b"k", b"v"]);
     let command = Registry::get().find(b"SET").expect("it is known");
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     for left_ms in [400, 5_000] {
-        let mut hook = Hook::new(&mut peer.plane, &mut pass);
+        let mut hook = Router::new(&mut peer.plane, &mut pass);
         hook.set_left(Duration::from_millis(left_ms));
         let routed = hook.route(&peer.session, command, argv.argv());
         assert_eq!(routed, Routed::Sent);
@@ -105,7 +105,7 @@ fn a_delayed_command_is_forwarded_with_its_remaining_timeout() {
 #[test]
 fn a_tick_wakes_only_waiters_that_are_due() {
     let mut world = World::of_three();
-    let (mut first, mut second) = (Pass::default(), Pass::default());
+    let (mut first, mut second) = (PendingReplies::default(), PendingReplies::default());
     let peer = &mut world.peers[1];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "k", "2"], Some(&mut second), &mut Vec::new());
@@ -124,7 +124,7 @@ fn a_tick_wakes_only_waiters_that_are_due() {
 #[test]
 fn a_tick_handles_hedges_and_abandoned_links() {
     let mut world = World::of_three();
-    let (mut forwarded, mut read) = (Pass::default(), Pass::default());
+    let (mut forwarded, mut read) = (PendingReplies::default(), PendingReplies::default());
     let peer = &mut world.peers[1];
     peer.execute(&["SET", "k", "1"], Some(&mut forwarded), &mut Vec::new());
     peer.plane.flush(&mut peer.stage);
@@ -143,7 +143,7 @@ fn a_tick_handles_hedges_and_abandoned_links() {
 #[test]
 fn a_read_answer_wakes_only_its_waiter() {
     let mut world = World::of_three();
-    let (mut first, mut second) = (Pass::default(), Pass::default());
+    let (mut first, mut second) = (PendingReplies::default(), PendingReplies::default());
     let peer = &mut world.peers[0];
     peer.execute(&["GET", "k"], Some(&mut first), &mut Vec::new());
     let a = wait(peer, &mut first);
@@ -163,7 +163,7 @@ fn a_read_answer_wakes_only_its_waiter() {
 #[test]
 fn any_frame_wakes_a_read_that_may_hedge() {
     let mut world = World::of_three();
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     let peer = &mut world.peers[0];
     peer.execute(&["GET", "k"], Some(&mut pass), &mut Vec::new());
     let woken = wait(peer, &mut pass);
@@ -179,7 +179,7 @@ fn any_frame_wakes_a_read_that_may_hedge() {
 fn an_acknowledgement_wakes_only_its_waiter() {
     let mut world = World::of_three();
     let header = world.peers[1].plane.header();
-    let (mut first, mut second) = (Pass::default(), Pass::default());
+    let (mut first, mut second) = (PendingReplies::default(), PendingReplies::default());
     let peer = &mut world.peers[0];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "k", "2"], Some(&mut second), &mut Vec::new());
@@ -203,7 +203,7 @@ fn an_acknowledgement_wakes_only_its_waiter() {
 fn a_restamp_wakes_no_other_waiter() {
     let mut world = World::of_three();
     let header = world.peers[1].plane.header();
-    let (mut first, mut second) = (Pass::default(), Pass::default());
+    let (mut first, mut second) = (PendingReplies::default(), PendingReplies::default());
     let peer = &mut world.peers[0];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "other", "2"], Some(&mut second), &mut Vec::new());

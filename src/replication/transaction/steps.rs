@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{ColdKeys, Participant, Pending, SEAT_MOVING, Tenure, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
-use crate::node::replication::routing_table::View;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Applier, Ledger, Ticket, lock_id, renew, select, snapshot};
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
@@ -23,7 +23,7 @@ use crate::protocol::transaction::message::{
     Answer, CONTENDED, Content, Parts, Reads, Step, Terms, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
-use crate::replication::route::Hook;
+use crate::replication::route::Router;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
 
@@ -32,7 +32,7 @@ type Tried = Result<Answer, Pending>;
 /// The node that carries a step out.
 pub(super) struct Seat<'a> {
     pub(super) node: &'a Arc<Node>,
-    pub(super) view: &'a View,
+    pub(super) view: &'a RoutingTable,
     pub(super) stats: &'a WorkerStats,
     pub(super) terms: &'a Terms,
 }
@@ -44,7 +44,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
         if one.merged.is_none()
@@ -150,7 +150,7 @@ impl<'a> Seat<'a> {
             .pin((partition, self.id()), locks, until)
     }
 
-    fn replicate(&self, keys: &mut Locked<'_>, hook: &mut Hook<'_>) {
+    fn replicate(&self, keys: &mut Locked<'_>, hook: &mut Router<'_>) {
         if self.terms.is_strong && !self.view.alone {
             return hook.wrote_strong(keys, self.terms.w, self.terms.dw);
         }
@@ -219,7 +219,7 @@ impl<'a> Seat<'a> {
     fn commit(
         &self,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         (partition, writes): (PartitionId, &Writes),
         pop_forgets: Option<&[TransactionId]>,
     ) -> Tried {
@@ -261,7 +261,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         keys: &mut Locked<'_>,
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         effects: &[Effect],
     ) -> Tried {
         let (partition, view) = (one.partition, self.view);

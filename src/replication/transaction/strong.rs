@@ -10,7 +10,7 @@ use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Decision, Field};
 use crate::protocol::transaction::message::{Answer, NO_MAJORITY, STRONG_KEY, Step};
 use crate::protocol::transaction::{Key, Verdict};
-use crate::replication::route::Hook;
+use crate::replication::route::Router;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, PartitionId};
 
@@ -32,7 +32,7 @@ impl Participant {
 }
 
 impl Confirmation {
-    fn ask(&mut self, hook: &mut Hook<'_>, partition: PartitionId, epoch: Epoch) {
+    fn ask(&mut self, hook: &mut Router<'_>, partition: PartitionId, epoch: Epoch) {
         (self.epoch, self.is_pending) = (Some(epoch), true);
         hook.confirm_epoch(partition, epoch);
     }
@@ -43,7 +43,7 @@ impl Seat<'_> {
     pub(super) fn check_strong(
         &self,
         one: &mut Participant,
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         has_intent: bool,
     ) -> Option<Result<Answer, Pending>> {
         let (partition, retry) = (one.partition, |error: &str| Some(Ok(Answer::retry(error))));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Forwarded;
 use super::batch::Batch;
 use crate::commands::dispatch::Ended;
-use crate::replication::{Anew, NOT_SEAT_REPLY, Pass, Span, travel_ms};
+use crate::replication::{Anew, NOT_SEAT_REPLY, PendingReplies, Span, travel_ms};
 use crate::resp::Protocol;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
 
@@ -51,7 +51,7 @@ struct Running<'a> {
 }
 
 impl Retryable for Running<'_> {
-    fn pending(&mut self) -> &mut Pass {
+    fn pending(&mut self) -> &mut PendingReplies {
         &mut self.batch.pass
     }
 
@@ -63,7 +63,7 @@ impl Retryable for Running<'_> {
         self.forwarded.session.borrow().protocol
     }
 
-    fn settled(&mut self, pass: &mut Pass) {
+    fn settled(&mut self, pass: &mut PendingReplies) {
         self.batch.pass = pass.successor();
     }
 

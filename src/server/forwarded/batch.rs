@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::session::protocol_of;
 use crate::commands::dispatch::Ended;
-use crate::node::{LOG_FAILED, Stage};
-use crate::replication::{Ask, Consulted, Pass, Plane};
+use crate::node::{LOG_FAILED, WriteBatch};
+use crate::replication::{Ask, Consulted, DataPlane, PendingReplies};
 use crate::resp::{Reply, reply_length};
 
 /// Replies beyond this size are sent before more commands run, because many clients share the buffer.
@@ -26,7 +26,7 @@ pub(super) struct Batch {
     pub(super) asks: Vec<Ask>,
     pub(super) output: Vec<u8>,
     /// The replies that wait for other nodes.
-    pub(super) pass: Pass,
+    pub(super) pass: PendingReplies,
     pub(super) wrote: bool,
     /// The number of commands that have written since the last commit.
     pub(super) writes: usize,
@@ -65,7 +65,7 @@ impl Batch {
     }
 
     /// Whether the batch must be answered before more commands run.
-    pub(super) fn is_long(&self, stage: &Stage) -> bool {
+    pub(super) fn is_long(&self, stage: &WriteBatch) -> bool {
         self.output.len() >= ANSWER_EARLY_BYTES || self.wrote && stage.is_long()
     }
 
@@ -112,7 +112,7 @@ impl Batch {
     }
 
     /// Replaces all replies with errors, because the commit log has failed.
-    pub(super) fn log_failed(&mut self, plane: &mut Plane) {
+    pub(super) fn log_failed(&mut self, plane: &mut DataPlane) {
         self.output.clear();
         for ask in &self.asks {
             Reply::new(&mut self.output, protocol_of(ask)).error(LOG_FAILED);

@@ -4,7 +4,7 @@
 
 mod blocking;
 mod broadcast;
-mod legacy;
+mod key_by_key;
 mod listing;
 mod migrate_keys;
 mod per_key;
@@ -130,7 +130,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
         }
         Plan::Exec | Plan::Keyed => match Box::pin(sort::run(sub, command, argv)).await {
             Some(sorted) => sorted,
-            None => return Box::pin(legacy::run(sub, command, argv)).await,
+            None => return Box::pin(key_by_key::run(sub, command, argv)).await,
         },
     };
     sub.reply(|reply| value.write(reply))

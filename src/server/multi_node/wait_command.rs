@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Subrequests;
 use crate::commands::Wait;
 use crate::node::Policies;
-use crate::node::replication::routing_table::View;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::rpc;
 use crate::server::copies::CopyCounter;
@@ -91,7 +91,7 @@ async fn confirmed(
 }
 
 /// The lowest W that an acknowledged write may have had. `chosen` is the lowest that the client asked for.
-fn lowest_w(chosen: u8, policies: &Policies, view: &View) -> u8 {
+fn lowest_w(chosen: u8, policies: &Policies, view: &RoutingTable) -> u8 {
     let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
     let least = by_policy.fold(chosen.min(view.w).min(view.n), u8::min);
     least.max(1)
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn only_the_lowest_w_is_guaranteed() {
-        let mut view = View::alone(NodeId(1), 64);
+        let mut view = RoutingTable::alone(NodeId(1), 64);
         (view.n, view.w) = (3, 2);
         let mut policies = Policies::default();
         for (chosen, copies) in [(u8::MAX, 2), (3, 2), (1, 1)] {
@@ -134,7 +134,7 @@ mod tests {
             let mut config = node.config.load().as_ref().clone();
             config.storage.durability = Durability::Always;
             node.config.store(Arc::new(config));
-            let mut view = View::alone(node.id, 64);
+            let mut view = RoutingTable::alone(node.id, 64);
             (view.n, view.w) = (3, 2);
             node.view.store(Arc::new(view));
             let timeout = Some(Duration::ZERO);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{Pipeline, Step, first_request};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::commands::{Plan, is_script, resolve};
-use crate::replication::{Anew, Asked, Hook, Pass, Span, travel_ms};
+use crate::replication::{Anew, Asked, PendingReplies, Router, Span, travel_ms};
 use crate::resp::{OwnedArgv, Protocol, Reply};
 use crate::server::multi_node;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
@@ -176,7 +176,7 @@ impl Pipeline {
         let mut pass = std::mem::take(&mut self.pass);
         let repeat = how.asked.repeat.clone();
         let unknown = repeat.is_some().then(|| plane.unknown_outcome());
-        let mut hook = Hook::new(&mut plane, &mut pass).allow_postponing();
+        let mut hook = Router::new(&mut plane, &mut pass).allow_postponing();
         hook.set_repeat(repeat.as_deref().copied());
         hook.set_consulted(how.consulted);
         hook.set_compared(how.compared);
@@ -263,7 +263,7 @@ impl Pipeline {
 
 /// A pipeline retries through `Subrequests`, because a retried request may turn into a multi-node command.
 impl Retryable for Subrequests<'_> {
-    fn pending(&mut self) -> &mut Pass {
+    fn pending(&mut self) -> &mut PendingReplies {
         &mut self.parent.pass
     }
 
@@ -275,7 +275,7 @@ impl Retryable for Subrequests<'_> {
         self.session.protocol
     }
 
-    fn settled(&mut self, pass: &mut Pass) {
+    fn settled(&mut self, pass: &mut PendingReplies) {
         self.parent.timings.settled(pass);
         if let Some(database) = pass.not_chosen(self.parent.executed) {
             self.session.database = database;

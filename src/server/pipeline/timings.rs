@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::commands::report_end;
-use crate::replication::{Pass, Span};
+use crate::replication::{PendingReplies, Span};
 use crate::resp::{Argv, Limits, OwnedArgv, Progress, Request, RequestReader};
 use crate::session::{Session, Timing};
 use crate::types::MAX_BULK_BYTES;
@@ -45,7 +45,7 @@ impl Timings {
     }
 
     /// Updates the timings of the commands whose final reply is an error or a null.
-    pub(super) fn settled(&mut self, pass: &Pass) {
+    pub(super) fn settled(&mut self, pass: &PendingReplies) {
         for (span, reply) in pass.failures_and_nulls() {
             let found = self
                 .waiting

@@ -20,7 +20,7 @@ use crate::protocol::transaction::message::{
     Answer, Answers, CONTENDED, Parts, Snapshot, Step, Steps, Terms, Want,
 };
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
-use crate::replication::{Pass, rpc, travel_ms};
+use crate::replication::{PendingReplies, rpc, travel_ms};
 use crate::server::retry::RETRY;
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
@@ -344,7 +344,7 @@ async fn count_subscribers(
     if counts.is_empty() {
         return counts;
     }
-    let mut pass = Pass::default();
+    let mut pass = PendingReplies::default();
     {
         let plane = &mut *worker.plane.borrow_mut();
         let channels = codec::encode(&counts.keys().cloned().collect::<Vec<Text>>());

@@ -10,7 +10,7 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
 use crate::node::keyspace::long_scripts::Busy;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::codec;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, Participants};
@@ -126,7 +126,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
     Ok(entries)
 }
 
-fn orphan(view: &View, partition: PartitionId, intent: &[u8]) -> Option<Entry> {
+fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Option<Entry> {
     let Intent { participants, .. } = codec::decode(intent).ok()?;
     // A seat needs W replicas, and a new one has to hear from N − W + 1.
     let needed = usize::from(view.w.max((view.n + 1).saturating_sub(view.w)));

@@ -9,7 +9,7 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
-use crate::replication::Pass;
+use crate::replication::PendingReplies;
 use crate::replication::transaction::{ColdKeys, Participant, Pending, StepContext};
 use crate::worker::Worker;
 
@@ -41,7 +41,7 @@ pub(super) async fn carry_out(
         .collect();
     let (mut loads, mut hold) = (0, None);
     loop {
-        let (mut pass, mut cold, mut waits) = (Pass::default(), ColdKeys::new(), false);
+        let (mut pass, mut cold, mut waits) = (PendingReplies::default(), ColdKeys::new(), false);
         // A strong read cannot run at a replica that still has the intent.
         let only_removes =
             !terms.is_strong && !terms.is_recovery() && all.iter().all(Participant::has_result);

@@ -13,7 +13,7 @@ use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::codec;
 use crate::protocol::transaction::message::{Answer, Answers, Parts, Step, Steps, Terms};
 use crate::replication::transaction::SEAT_MOVING;
-use crate::replication::{Finding, LostWrite, Pass, rpc, travel_ms};
+use crate::replication::{Finding, LostWrite, PendingReplies, rpc, travel_ms};
 use crate::server::lost_writes;
 use crate::types::PartitionId;
 use crate::worker::Worker;
@@ -54,7 +54,10 @@ async fn relay(
     steps: Steps,
     (deadline_us, id): (Option<u64>, Option<RequestId>),
 ) -> Answers {
-    let (mut answers, mut pass) = (Answers::with_capacity(steps.len()), Pass::default());
+    let (mut answers, mut pass) = (
+        Answers::with_capacity(steps.len()),
+        PendingReplies::default(),
+    );
     let (mut here, mut asked) = (Steps::new(), Vec::new());
     let id = id.filter(|_| steps.len() == 1);
     let mut time_limit = Duration::ZERO;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::env::clock::sleep;
 use crate::env::net::Stream;
 use crate::node::Node;
-use crate::node::replication::routing_table::{Known, NodeIndex};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
 use crate::peer::dial::dial_via;
 use crate::peer::{
     self, Class, DialError, Established, HANDSHAKE_TIMEOUT, Local, Secrets, Versions,
@@ -47,7 +47,7 @@ pub(crate) fn local_of(node: &Node) -> Local {
     }
 }
 
-fn look_up<T: Default>(node: &Node, id: NodeId, read: impl FnOnce(&Known) -> T) -> T {
+fn look_up<T: Default>(node: &Node, id: NodeId, read: impl FnOnce(&NodeInfo) -> T) -> T {
     let view = node.view.load();
     let known = view.index_of(id).and_then(|index| view.node(index));
     known.map(read).unwrap_or_default()
@@ -63,7 +63,7 @@ pub(crate) fn is_reachable(node: &Node, id: NodeId) -> bool {
 }
 
 /// Waits until `holds` is true of the peer's entry in the routing table.
-pub(crate) async fn until(node: &Node, id: NodeId, holds: impl Fn(&Known) -> bool) {
+pub(crate) async fn until(node: &Node, id: NodeId, holds: impl Fn(&NodeInfo) -> bool) {
     loop {
         // Made before the check, so that no newer table is missed.
         let viewed = node.viewed.notified();

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
-    use crate::node::replication::routing_table::{Known, View};
+    use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 
     /// Regression: a peer with a stalled disk got a new connection every few seconds, and could close none.
     #[test]
@@ -107,8 +107,8 @@ mod tests {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
-        let mut view = View::alone(node.id, 4);
-        view.nodes.push(Known {
+        let mut view = RoutingTable::alone(node.id, 4);
+        view.nodes.push(NodeInfo {
             id: NodeId(2),
             reachable: false,
             ..view.nodes[0].clone()

@@ -17,14 +17,14 @@ use crate::commands::dispatch::Ended;
 use crate::commands::testing::{Bench, render};
 use crate::config::{Config, Durability};
 use crate::env::rng::Sampler;
-use crate::node::Durable;
+use crate::node::DiskEngine;
 
 const LARGE: usize = 6_000;
 
 /// A node that evicts its entire memtable in `make_cold`, and nothing otherwise.
 struct OnDisk {
     bench: Bench,
-    durable: Arc<Durable>,
+    durable: Arc<DiskEngine>,
     runtime: tokio::runtime::Runtime,
     hold: Option<Box<dyn Any>>,
     _directory: tempfile::TempDir,

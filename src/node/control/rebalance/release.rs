@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::lazy_free::free;
 use crate::node::keyspace::partition::Partition;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::store::log::LogError;
 use crate::store::table::entry;
 use crate::types::{Hlc, PartitionId};
@@ -69,7 +69,7 @@ impl Keyspace {
     pub fn let_go(
         &self,
         id: PartitionId,
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         may: impl FnOnce() -> bool,
     ) -> Result<bool, LogError> {
         let mut partition = self.lock(id);

@@ -11,7 +11,7 @@ use crate::node::keyspace::eviction::victims::Use;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::keyspace::write::{Write, drop_collection, is_tree, unindex};
-use crate::node::storage::wal::batch::{Shape, Stage};
+use crate::node::storage::wal::batch::{Shape, WriteBatch};
 use crate::record::{self, Collection, Record};
 use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Hlc, WallMs};
@@ -110,7 +110,7 @@ impl Settled<'_> {
     pub(in crate::node) fn settle(
         &self,
         partition: &mut Partition,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         mut collection: Box<Collection>,
         shape: Shape<'_>,
     ) {
@@ -212,7 +212,7 @@ impl Settled<'_> {
     fn settle_packed(
         &self,
         space: &mut Space,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         collection: Box<Collection>,
         shape: Shape<'_>,
     ) {
@@ -254,7 +254,7 @@ impl Settled<'_> {
     fn entry_bytes(
         &self,
         space: &mut Space,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         (mut collection, before): (Box<Collection>, usize),
     ) -> SmallVec<[u8; 32]> {
         let token = self.place.token;
@@ -283,7 +283,7 @@ impl Settled<'_> {
     fn settle_in_place(
         &self,
         space: &mut Space,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         (number, mut collection): (u32, Box<Collection>),
         (Shape::Delta(bytes) | Shape::Record(bytes)): Shape<'_>,
     ) -> i8 {

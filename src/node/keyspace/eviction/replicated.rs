@@ -18,9 +18,9 @@ use crate::env::rng::Sampler;
 use crate::membership::Capability;
 use crate::node::keyspace::events::EVICTED;
 use crate::node::keyspace::expiry::{count_dead, forget_first};
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::transaction::{Key, LedgerView};
-use crate::node::{Locked, Node, Place, Stage};
+use crate::node::{Locked, Node, Place, WriteBatch};
 use crate::protocol::seat::Standing;
 use crate::protocol::transaction::LockId;
 use crate::record::Record;
@@ -79,15 +79,15 @@ impl Verdict {
 /// Evicts keys on one worker. The caller must hold no partition lock, and replicates the write batch afterwards.
 pub(crate) struct Evictor<'a> {
     node: &'a Node,
-    stage: &'a mut Stage,
-    view: Arc<View>,
+    stage: &'a mut WriteBatch,
+    view: Arc<RoutingTable>,
     sampler: Sampler,
     limit: u64,
 }
 
 impl<'a> Evictor<'a> {
     /// Returns `None` if this node evicts nothing, or only its own copies.
-    pub(crate) fn new(node: &'a Node, stage: &'a mut Stage) -> Option<Self> {
+    pub(crate) fn new(node: &'a Node, stage: &'a mut WriteBatch) -> Option<Self> {
         let (eviction, view) = (&node.keyspace.eviction, &stage.fanout.as_ref()?.view);
         let applies = eviction.is_on()
             && !node.is_logged()
@@ -337,7 +337,12 @@ impl<'a> Evictor<'a> {
 
 /// Evicts a key from the disk engine if this node coordinates it. Returns false if the key stays, for example because
 /// it is not loaded.
-pub(crate) fn evict_stored(node: &Node, stage: &mut Stage, view: &Arc<View>, key: &Key) -> bool {
+pub(crate) fn evict_stored(
+    node: &Node,
+    stage: &mut WriteBatch,
+    view: &Arc<RoutingTable>,
+    key: &Key,
+) -> bool {
     // Routing table 0 describes a single node even if the node belongs to a cluster.
     let coordinates =
         view.number > 0 && (view.alone || is_seat(view, node.keyspace.partition_of(&key.name)));
@@ -346,8 +351,8 @@ pub(crate) fn evict_stored(node: &Node, stage: &mut Stage, view: &Arc<View>, key
 
 fn evict_at_seat(
     node: &Node,
-    stage: &mut Stage,
-    view: &Arc<View>,
+    stage: &mut WriteBatch,
+    view: &Arc<RoutingTable>,
     (database, key): (Database, &[u8]),
 ) -> bool {
     let keyspace = &node.keyspace;
@@ -381,7 +386,7 @@ fn evict_at_seat(
     is_evicted
 }
 
-pub(crate) fn is_seat(view: &View, id: PartitionId) -> bool {
+pub(crate) fn is_seat(view: &RoutingTable, id: PartitionId) -> bool {
     view.route(id).seat == Some(NodeIndex::ME)
         && matches!(view.seats.standing(id), Standing::Seated { .. })
 }

@@ -13,7 +13,7 @@ use crate::node::keyspace::expiry;
 use crate::node::keyspace::fixture::Fixture;
 use crate::node::keyspace::write::Deadline;
 use crate::node::replication::outbox::Fanout;
-use crate::node::replication::routing_table::View;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::node::{Locked, Refusal};
 use crate::record::{self, Kind};
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
@@ -294,7 +294,7 @@ fn what_is_removed_after_a_flush_stays_removed_in_any_order() {
 /// A node in a cluster.
 fn owner(name: u64) -> Fixture {
     let mut fixture = Fixture::of(Actor(name), 2, true);
-    let view = View::alone(NodeId(name.into()), 2);
+    let view = RoutingTable::alone(NodeId(name.into()), 2);
     fixture.stage.fanout = Some(Box::new(Fanout::new(Arc::new(view))));
     fixture
 }

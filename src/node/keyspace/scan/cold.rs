@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Select, Stretch, behind};
 use crate::node::keyspace::locked::Locked;
-use crate::node::storage::{Durable, surviving_flushdb};
+use crate::node::storage::{DiskEngine, surviving_flushdb};
 use crate::record::Kind;
 use crate::store::key::{parse_record_key, parse_record_value, token_range};
 use crate::types::{PartitionId, Token};
@@ -15,7 +15,7 @@ use crate::types::{PartitionId, Token};
 /// memtable has. Stops at a cursor boundary after it has found `wanted` keys or examined `left` entries.
 pub(super) fn cold_keys(
     locked: &Locked<'_>,
-    durable: &Durable,
+    durable: &DiskEngine,
     (select, id): (Select<'_>, PartitionId),
     (from, end): (Token, Option<Token>),
     (wanted, left): (usize, usize),

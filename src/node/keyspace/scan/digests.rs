@@ -9,7 +9,7 @@ use siphasher::sip::SipHasher13;
 use super::Locked;
 use super::stored::{Found, Where, stored};
 use crate::node::keyspace::merge::digest_in;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::protocol::partition_sync::{Held, Place, Stretch};
 use crate::store::table::entry;
 use crate::types::{Actor, Database, PartitionId, Token};
@@ -67,7 +67,7 @@ impl Locked<'_> {
     pub fn held(
         &mut self,
         wanted: &Wanted,
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         actors: &[Actor],
     ) -> Option<HeldPage> {
         let mut page = HeldPage {
@@ -106,7 +106,7 @@ impl Locked<'_> {
         wanted: &Wanted,
         at: Place,
         items: usize,
-        durable: Option<&Durable>,
+        durable: Option<&DiskEngine>,
         actors: &[Actor],
     ) -> Option<(Vec<Found>, Option<Token>)> {
         let (id, database, from) = (wanted.partition, at.database, at.token);

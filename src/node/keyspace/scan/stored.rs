@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::merge::{digest_of, digest_of_dots};
-use crate::node::storage::{Durable, surviving_flushdb};
+use crate::node::storage::{DiskEngine, surviving_flushdb};
 use crate::record::collection::stored::{Head, StoredDigest};
 use crate::store::key::{
     RecordKey, parse_cell_name, parse_record_key, parse_record_value, token_range,
@@ -32,7 +32,7 @@ pub(in crate::node) struct Where {
 /// stopped early. Returns `None` on a read error.
 pub(in crate::node) fn stored(
     keyspace: &Keyspace,
-    durable: &Durable,
+    durable: &DiskEngine,
     at: Where,
     items: usize,
     actors: &[Actor],

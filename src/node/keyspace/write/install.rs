@@ -7,7 +7,7 @@ use crate::node::keyspace::expiry::index::Deadlines;
 use crate::node::keyspace::lazy_free::{free, free_collection, is_long};
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
-use crate::node::storage::wal::batch::Stage;
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::record::collection::packed_deadline;
 use crate::record::{self, Peek, Simple};
 use crate::store::table::{Content, Entry, entry};
@@ -33,7 +33,7 @@ impl Write<'_> {
     pub(in crate::node) fn apply(
         &self,
         partition: &mut Partition,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         content: Content<impl FnOnce(&mut [u8])>,
     ) {
         let space = partition.space_mut(self.database);
@@ -55,10 +55,10 @@ impl Write<'_> {
     pub(in crate::node::keyspace) fn install(
         &self,
         space: &mut Space,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
         (content, state): (Content<impl FnOnce(&mut [u8])>, u8),
         [old_digest, new_digest]: [Option<u64>; 2],
-        note: impl FnOnce(&mut Stage, &Entry, i8),
+        note: impl FnOnce(&mut WriteBatch, &Entry, i8),
     ) {
         let token = self.place.token;
         space.preserve(token, self.key);
@@ -125,7 +125,7 @@ impl Write<'_> {
 
     /// Adds the record to the write batch.
     #[inline]
-    fn note(&self, stage: &mut Stage, entry: &Entry, change: i8) {
+    fn note(&self, stage: &mut WriteBatch, entry: &Entry, change: i8) {
         let (Place { partition, token }, database) = (self.place, self.database);
         if let Some(record) = entry.shared() {
             let place = (partition, database, token);
@@ -162,7 +162,7 @@ pub(in crate::node) fn drop_collection(
     (collections, expiring, hashes): (&mut Collections, &mut Deadlines, &mut Hashes),
     stale: &mut bool,
     (found, token): (&Entry, Token),
-    stage: &mut Stage,
+    stage: &mut WriteBatch,
 ) {
     if let Ok(Peek::Collection(number)) = record::peek(found.record())
         && let Some(gone) = collections.remove(number)

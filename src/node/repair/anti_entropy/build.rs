@@ -12,7 +12,7 @@ use super::{Kept, UNREADABLE};
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::scan::{Where, stored};
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::protocol::anti_entropy::contribution;
 use crate::record::{self, Peek};
 use crate::store::table::entry;
@@ -55,7 +55,7 @@ impl Keyspace {
     }
 
     /// Like [`Self::hash_page`], for a partition with cold keys. Blocks. Returns [`Hashing::Cold`] after a read error.
-    pub fn hash_cold(&self, id: PartitionId, databases: u8, durable: &Durable) -> Hashing {
+    pub fn hash_cold(&self, id: PartitionId, databases: u8, durable: &DiskEngine) -> Hashing {
         let (at, evictions) = {
             let partition = self.lock(id);
             let Some((database, from)) = partition.unhashed(databases) else {

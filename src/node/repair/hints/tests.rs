@@ -43,7 +43,7 @@ fn members(writes: std::ops::Range<u64>) -> Hint {
 /// It is called every few milliseconds, under the lock that writes need.
 #[test]
 fn is_empty_does_not_merge_pending_deltas() {
-    let (handoff, mut stage) = (Handoff::default(), Stage::unlogged());
+    let (handoff, mut stage) = (Handoff::default(), WriteBatch::unlogged());
     assert!(handoff.is_empty());
     assert!(handoff.take(members(1..100), &mut stage));
     assert!(handoff.take(members(100..101), &mut stage));

@@ -11,7 +11,7 @@ use super::sites::Sites;
 use crate::membership::Impairment;
 use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
-use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -232,19 +232,19 @@ impl Facts {
     }
 }
 
-fn name(known: &Known) -> String {
+fn name(known: &NodeInfo) -> String {
     match known.name.as_str() {
         "" => known.id.to_string(),
         name => name.to_owned(),
     }
 }
 
-fn named(view: &View, id: &NodeId) -> String {
+fn named(view: &RoutingTable, id: &NodeId) -> String {
     let known = view.nodes.iter().find(|known| known.id == *id);
     known.map_or_else(|| id.to_string(), name)
 }
 
-fn outdated(view: &View) -> Vec<(String, Vec<String>)> {
+fn outdated(view: &RoutingTable) -> Vec<(String, Vec<String>)> {
     let present = view
         .nodes
         .iter()
@@ -261,7 +261,7 @@ fn outdated(view: &View) -> Vec<(String, Vec<String>)> {
     with_missing.collect()
 }
 
-fn ring(node: &Node, view: &View) -> Ring {
+fn ring(node: &Node, view: &RoutingTable) -> Ring {
     let quorum = usize::from(view.r.max(view.w));
     let up = |route: &Route| view.owners_up(route);
     let owned = || view.routes.iter().filter(|route| !route.owners.is_empty());
@@ -276,7 +276,7 @@ fn ring(node: &Node, view: &View) -> Ring {
     }
 }
 
-fn others(node: &Node, view: &View, now: WallMs) -> Vec<Other> {
+fn others(node: &Node, view: &RoutingTable, now: WallMs) -> Vec<Other> {
     let kept = node.keyspace.handoff.kept();
     let mono_ms = node.mono_ms();
     let ago = |at: MonoMs| mono_ms.saturating_sub(at.0);
@@ -305,7 +305,7 @@ fn others(node: &Node, view: &View, now: WallMs) -> Vec<Other> {
         .collect()
 }
 
-fn change(node: &Node, view: &View) -> Option<Change> {
+fn change(node: &Node, view: &RoutingTable) -> Option<Change> {
     let (report, still_ms) = node.transfers.stands_since(node.mono_ms())?;
     let answers = |id: &&NodeId| {
         let known = view.nodes.iter().find(|known| known.id == **id);

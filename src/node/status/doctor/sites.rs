@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::words::{size, span};
 use super::{Facts, Findings, catalog};
 use crate::node::Node;
-use crate::node::replication::routing_table::{Route, View};
+use crate::node::replication::routing_table::{Route, RoutingTable};
 use crate::node::replication::zone_lag::Lag;
 
 /// A zone catches up within this time after a brief outage.
@@ -27,7 +27,7 @@ pub(crate) struct Sites {
 }
 
 impl Sites {
-    pub(super) fn of(node: &Node, view: &View) -> Self {
+    pub(super) fn of(node: &Node, view: &RoutingTable) -> Self {
         let members = view.nodes.iter().filter(|it| it.member);
         let zones: BTreeSet<&str> = members.map(|it| it.zone.as_str()).collect();
         let here = |route: &Route| {

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use crate::env::rng;
 use crate::node::Node;
 use crate::node::keyspace::eviction::victims::{EvictionPolicy, LFU_START, decayed};
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::surviving_flushdb;
 use crate::protocol::transaction::Key;
 use crate::record::collection::stored::Head;
@@ -126,7 +126,7 @@ pub(crate) struct Page {
     pub(crate) next: Option<Vec<u8>>,
 }
 
-impl Durable {
+impl DiskEngine {
     /// Saves the access time or frequency of a key that leaves the memtable, unless its last write implies the same
     /// rank.
     pub(in crate::node::storage) fn remember_use(&self, token: Token, found: &Entry) {

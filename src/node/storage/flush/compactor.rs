@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use parking_lot::Mutex;
 
 use crate::env::task;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::store::tree::{TreeError, TreeSizes};
 
 /// The threshold under load, at which two thirds of the entries are garbage. At 200, the compaction cost per SET was
@@ -56,7 +56,7 @@ impl Compactor {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Starts a compaction if the tree has more than `percent` entries per 100 live ones.
     pub(in crate::node::storage) fn compact_past(self: &Arc<Self>, percent: u64) {
         self.compact_if(|| self.is_bloated(percent));

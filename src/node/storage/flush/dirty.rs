@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::flusher::Absent;
 use crate::node::keyspace::partition::Space;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{cell_change, head_change, index_change};
 use crate::record::collection::{Changed, Indexed, packed_deadline};
 use crate::record::{self, Peek, Simple};
@@ -35,7 +35,7 @@ struct TakenCells {
     indexed: Vec<Indexed>,
 }
 
-impl Durable {
+impl DiskEngine {
     /// Takes the dirty records of one partition for the flush `epoch`, sorted in tree order. Adds the dropped keys to
     /// `absent` and the dirty bytes to `collected`. Sets `sweep` if the GC scan will have work.
     pub(in crate::node::storage) fn collect(

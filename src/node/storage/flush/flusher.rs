@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::compactor::{BUSY_PERCENT, REST_PERCENT};
 use super::sweep::Walk;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::store::tree::TreeSizes;
 use crate::types::{Database, PartitionId, Token, WallMs};
 
@@ -189,7 +189,7 @@ impl Applier {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// The flusher thread. Runs until the node stops.
     pub(in crate::node::storage) fn run_flusher_thread(self: &Arc<Self>) {
         let mut last = self.clock.now();

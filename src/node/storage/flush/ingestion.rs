@@ -7,7 +7,7 @@ use super::flusher::Absent;
 use super::retained::Retained;
 use crate::node::storage::disk_full::NO_ROOM;
 use crate::node::storage::metadata::meta;
-use crate::node::storage::{Durable, Writer};
+use crate::node::storage::{DiskEngine, Writer};
 use crate::store::disk::is_out_of_room;
 use crate::store::log::Synced;
 use crate::store::table::entry;
@@ -33,7 +33,7 @@ pub(in crate::node::storage) struct Flush {
     collected: i64,
 }
 
-impl Durable {
+impl DiskEngine {
     /// Flushes the dirty records, and returns the number of tree entries written. The simulator takes the same steps.
     pub(in crate::node::storage) fn ingest_dirty(&self) -> Result<u64, String> {
         let mut flush = self.begin_flush()?;

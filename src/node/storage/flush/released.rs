@@ -5,13 +5,13 @@
 
 use std::ops::ControlFlow;
 
-use crate::node::storage::{Durable, Writer};
+use crate::node::storage::{DiskEngine, Writer};
 use crate::store::key::partition_range;
 use crate::store::log::{EntryKind, LogError};
 use crate::store::tree::Change;
 use crate::types::PartitionId;
 
-impl Durable {
+impl DiskEngine {
     /// Logs the release of a partition, which voids all its earlier data. The caller holds the partition's lock.
     pub fn log_given_up(&self, partition: PartitionId) -> Result<(), LogError> {
         let entry = (EntryKind::GIVEN_UP, partition.0.to_le_bytes().to_vec());

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::dirty::is_permanent;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{head_of, surviving_flushdb};
 use crate::node::storage::metadata::meta;
 use crate::protocol::gc::Floors;
@@ -85,7 +85,7 @@ impl StepFindings {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Scans the next records of the tree. Deletes collectable tombstones and records that a FLUSHDB covers. Loads
     /// expired records into the memtable, where they are reaped.
     pub(in crate::node::storage) fn sweep_step(&self) {

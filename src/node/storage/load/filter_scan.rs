@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 
 use crate::node::keyspace::cold_filter::ColdFilter;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::surviving_flushdb;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range, token_range};
 use crate::store::tree::TreeError;
@@ -25,7 +25,7 @@ pub(in crate::node::storage) struct FilterScan {
 /// The keys that one step has read, and where the next step begins.
 type Step = (Vec<(Database, Token)>, Option<Vec<u8>>);
 
-impl Durable {
+impl DiskEngine {
     /// Runs one step of the scan, or begins the next queued one. Returns false if there is neither. Blocks on disk I/O.
     pub(in crate::node::storage) fn scan_filter(&self, scan: &mut Option<FilterScan>) -> bool {
         if let Some(running) = scan.take() {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::node::Node;
 use crate::node::keyspace::partition::{Cells, Known};
 use crate::node::keyspace::{Keyspace, Place};
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::record::Kind;
 use crate::types::{Database, PartitionId, Token};
 
@@ -133,7 +133,7 @@ impl<'k> LoadBatch<'k> {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Loads a cold key.
     pub async fn load(&self, database: Database, key: &[u8]) {
         let mut batch = LoadBatch::new(&self.keyspace);

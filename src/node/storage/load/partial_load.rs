@@ -10,7 +10,7 @@ use super::point_read::{enter, in_place_of_collection};
 use super::range_read::Part;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::{Known, Partition, Space};
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::storage::cache::is_evictable;
 use crate::node::storage::cells::{self, DecodeContext, Found};
 use crate::record::collection::Lack;
@@ -164,7 +164,7 @@ fn end(keyspace: &Keyspace, space: &mut Space, (token, key): (Token, &[u8]), num
     enter(keyspace, space, token, left);
 }
 
-impl Durable {
+impl DiskEngine {
     /// Loads a key for a caller that cannot release the partition's lock. Blocks.
     pub(in crate::node) fn read_in_place(
         &self,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::partial_load::complete;
 use super::point_read::install_found;
 use crate::node::keyspace::partition::Partition;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{DecodeContext, Found, Gathered, head_of};
 use crate::record::Collection;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range};
@@ -26,7 +26,7 @@ const LOAD_WAIT_MS: usize = 1_000;
 /// Records installed under one hold of a partition's lock while warming.
 const WARM_BATCH: usize = 512;
 
-impl Durable {
+impl DiskEngine {
     /// Whether warming has finished.
     pub fn is_warm(&self) -> bool {
         self.warmed.load(Ordering::Acquire) || !self.keyspace.may_be_cold.load(Ordering::Acquire)

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use crate::node::keyspace::Keyspace;
-use crate::node::storage::Durable;
+use crate::node::storage::DiskEngine;
 use crate::protocol::anti_entropy::HashTree;
 use crate::store::log::{EntryKind, LogError};
 use crate::types::{Database, PartitionId};
@@ -58,7 +58,7 @@ impl Hashed {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Logs the Merkle trees of each partition that has complete ones, and returns the number of such partitions. Call
     /// it after writes have ended and the engine was told to stop. Any further write makes the next start rebuild the
     /// trees.

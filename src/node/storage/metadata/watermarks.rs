@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::meta;
 use crate::env::clock::sleep;
 use crate::node::storage::wal::barrier::Moment;
-use crate::node::storage::{Durable, FAILED, Writer};
+use crate::node::storage::{DiskEngine, FAILED, Writer};
 use crate::protocol::gc::Floors;
 use crate::store::log::{EntryKind, LogError};
 use crate::types::{ActorIndex, PartitionId};
@@ -76,7 +76,7 @@ impl LoggedFloors {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Logs floors. Every write that they cover must already be in the log: see [`Moment`]. Returns the group's
     /// sequence number. The floors may be used once it is [synced](Self::is_synced).
     pub fn log_floors(&self, floors: &Floors) -> Result<u64, LogError> {

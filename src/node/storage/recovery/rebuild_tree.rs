@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use crate::env::files;
 use crate::node::Wholeness;
 use crate::node::storage::data_dir::{NEW_TREE, TREE, open_tree};
-use crate::node::storage::{Durable, OpenError, Storage};
+use crate::node::storage::{DiskEngine, OpenError, Storage};
 use crate::record::collection::stored::Head;
 use crate::store::disk::Disk as _;
 use crate::store::key::{append_record_value, parse_record_key, parse_record_value};
@@ -30,7 +30,7 @@ const NOTE: &str = "unread";
 const TEXT: &str = "Part of this node's LSM tree was unreadable, or the tree has failed. If other nodes have \
     copies, the next start verifies the whole tree and removes this file. Otherwise see `dynamo check`.\n";
 
-impl Durable {
+impl DiskEngine {
     /// Writes the marker file after a read error or a failure of the tree.
     pub(in crate::node::storage) fn watch_tree(&self) {
         let unread = self.keyspace.sums.unreadable.load(Ordering::Relaxed) > 0;

@@ -22,7 +22,7 @@ use crate::node::storage::load::loader::Loader;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
-use crate::node::storage::{Durable, Storage, Writer};
+use crate::node::storage::{DiskEngine, Storage, Writer};
 use crate::store::high_water::{HighWater, HighWaterError};
 use crate::store::lock::LockError;
 use crate::store::log::{EntryKind, EntryRef, Log, LogConfig, LogError, Reason};
@@ -136,7 +136,7 @@ pub fn open(
     config: DurableConfig,
     clock: Clock,
     storage: Storage,
-) -> Result<(Arc<Keyspace>, Arc<Durable>), OpenError> {
+) -> Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError> {
     let shown = config.directory.display().to_string();
     let Storage {
         lock,
@@ -225,7 +225,7 @@ pub fn open(
             .iter()
             .any(|marker| !marker.is_empty());
     let sequence = log.position().sequence;
-    let durable = Arc::new(Durable {
+    let durable = Arc::new(DiskEngine {
         keyspace: Arc::clone(&keyspace),
         clock,
         durability: config.durability.into(),
@@ -387,7 +387,7 @@ impl Begun {
     }
 }
 
-fn start_threads(durable: &Arc<Durable>) -> std::io::Result<()> {
+fn start_threads(durable: &Arc<DiskEngine>) -> std::io::Result<()> {
     let syncer = Arc::clone(durable);
     task::thread("log-sync", move || syncer.run_sync_thread())?;
     let applier = Arc::clone(durable);

@@ -328,7 +328,7 @@ fn a_sync_page_includes_concurrently_evicted_keys() {
         items: 10,
         databases: 1,
     };
-    let page = node.held_now(&wanted, &mut Stage::unlogged());
+    let page = node.held_now(&wanted, &mut WriteBatch::unlogged());
     let keys = page.expect("the tree can be read").keys;
     assert!(keys.iter().map(|(_, key)| key.as_slice()).eq([b"k"]));
     store.durable.stop();

@@ -169,7 +169,7 @@ fn a_merkle_tree_is_not_saved_while_tombstone_gc_is_unflushed() {
 /// Concatenates all pages of a range.
 fn held(store: &Store, mut stretch: Stretch, items: usize) -> HeldPage {
     let actors = store.keyspace.actors.lock().entries().to_vec();
-    let mut stage = Stage::unlogged();
+    let mut stage = WriteBatch::unlogged();
     let mut locked = Locked::new(&store.keyspace, Database(0), WallMs(0), &mut stage);
     let mut all = HeldPage::default();
     loop {

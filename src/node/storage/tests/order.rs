@@ -10,7 +10,7 @@ use crate::node::keyspace::expiry::forget;
 
 /// A worker's uncommitted writes.
 pub(super) struct Worker {
-    stage: Stage,
+    stage: WriteBatch,
     /// For each write, the key's index and the index in its list of states.
     wrote: Vec<(usize, usize)>,
 }

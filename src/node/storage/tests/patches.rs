@@ -4,7 +4,7 @@ use super::*;
 use crate::version::Floor;
 
 /// A worker, whose write batch remembers string versions across commits.
-struct Worker(Stage);
+struct Worker(WriteBatch);
 
 impl Worker {
     fn new(store: &Store) -> Self {

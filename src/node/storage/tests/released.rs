@@ -56,7 +56,7 @@ fn a_second_release_drops_a_write_made_after_the_first() {
     let (store, halfway) = open_halfway(&config(directory.path()));
     store.set("{gone}0", "old");
     let id = store.keyspace.place(b"{gone}").partition;
-    let part = move |keyspace: &Keyspace, durable: &Durable| {
+    let part = move |keyspace: &Keyspace, durable: &DiskEngine| {
         keyspace.let_go(id, Some(durable), || true).ok()
     };
     assert_eq!(part(&store.keyspace, &store.durable), Some(true));

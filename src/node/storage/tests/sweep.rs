@@ -40,7 +40,7 @@ impl Store {
     }
 }
 
-fn flush(keyspace: &Keyspace, durable: &Durable, now: WallMs) {
+fn flush(keyspace: &Keyspace, durable: &DiskEngine, now: WallMs) {
     let mut stage = keyspace.stage(true);
     let mut locked = Locked::new(keyspace, Database(0), now, &mut stage);
     locked.flush(&[Database(0)], true);

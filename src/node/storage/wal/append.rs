@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
-use super::batch::{Change, Stage};
+use super::batch::{Change, WriteBatch};
 use super::commit::Committed;
 use crate::node::storage::metadata::meta;
-use crate::node::storage::{Durable, LARGE_GROUP_BYTES, Writer};
+use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES, Writer};
 use crate::store::log::{EntryKind, LogError, append_opaque, pieces};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, PartitionId};
@@ -16,9 +16,9 @@ use crate::types::{Actor, ActorIndex, Database, PartitionId};
 /// How long a large group waits for a segment rotation. After that, it is written in one piece.
 const ROTATION_WAIT: Duration = Duration::from_millis(100);
 
-impl Durable {
+impl DiskEngine {
     /// Commits one worker's group, as durably as the settings say.
-    pub async fn commit(&self, stage: &mut Stage) -> Committed {
+    pub async fn commit(&self, stage: &mut WriteBatch) -> Committed {
         stage.complete();
         let sequence = match self.append(stage) {
             Ok(sequence) => {
@@ -49,7 +49,7 @@ impl Durable {
     }
 
     /// Appends a group in one write, or in pieces if it is large enough to delay other workers.
-    fn append(&self, stage: &Stage) -> Result<u64, LogError> {
+    fn append(&self, stage: &WriteBatch) -> Result<u64, LogError> {
         let mut sequence = None;
         if stage.log.len() > LARGE_GROUP_BYTES
             && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATION_WAIT)

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::batch::Stage;
+use super::batch::WriteBatch;
 use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::Keyspace;
 use crate::types::{Hlc, PartitionId};
@@ -112,8 +112,8 @@ impl Moment {
 
 impl Keyspace {
     /// Creates a write batch. If `logged`, its entries go to the commit log.
-    pub fn stage(&self, logged: bool) -> Stage {
-        let mut stage = Stage::unlogged();
+    pub fn stage(&self, logged: bool) -> WriteBatch {
+        let mut stage = WriteBatch::unlogged();
         stage.notices = Notices::of(&self.tracking);
         if logged {
             stage.log_as(self.staged.join());

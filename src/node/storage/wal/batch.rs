@@ -1,4 +1,4 @@
-//! `Stage`: the write batch of one worker.
+//! `WriteBatch`: the write batch of one worker.
 //!
 //! It holds the log entries and size changes of the worker's commands since its last group commit. Other threads see
 //! them only per group. It is filled under partition locks, and has no lock of its own.
@@ -48,7 +48,7 @@ pub enum Shape<'a> {
 
 /// Staged writes of one worker.
 #[derive(Debug)]
-pub struct Stage {
+pub struct WriteBatch {
     /// The encoded log entries, without the bytes of large records. Empty if there is no log.
     pub log: Vec<u8>,
     left_out: OmittedRecords,
@@ -97,7 +97,7 @@ pub struct Stage {
     pub(in crate::node) captured: Option<Box<Captured>>,
 }
 
-impl Stage {
+impl WriteBatch {
     /// An empty stage without a log; [`Keyspace::stage`](crate::node::Keyspace::stage) makes those with one.
     pub fn unlogged() -> Self {
         Self::sampling(Sampler::from_system())

@@ -12,8 +12,8 @@ use crate::env::rng::{self, Sampler};
 use crate::node::keyspace::eviction::replicated::Evictor;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::keyspace::eviction::{Room, evict_until, used_bytes};
-use crate::node::storage::{CacheHold, Durable};
-use crate::node::{HeldPage, Locked, Node, Stage, Wanted};
+use crate::node::storage::{CacheHold, DiskEngine};
+use crate::node::{HeldPage, Locked, Node, Wanted, WriteBatch};
 use crate::protocol::anti_entropy::Row;
 use crate::types::{Actor, ActorIndex, Database, Hlc};
 
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// Commits a worker's group.
-    pub async fn commit(&self, stage: &mut Stage) -> Committed {
+    pub async fn commit(&self, stage: &mut WriteBatch) -> Committed {
         match &self.durable {
             Some(durable) if !stage.is_empty() => {
                 let committed = durable.commit(stage).await;
@@ -143,7 +143,9 @@ impl Node {
 
     /// Has the log written every group that it was given?
     pub(crate) fn is_log_current(&self) -> bool {
-        self.durable.as_deref().is_none_or(Durable::is_log_current)
+        self.durable
+            .as_deref()
+            .is_none_or(DiskEngine::is_log_current)
     }
 
     /// May some key be in the tree only?
@@ -220,13 +222,13 @@ impl Node {
 
     /// Evicts a limited number of keys if the memory engine is above its limit.
     #[inline]
-    pub fn make_room(&self, stage: &mut Stage) -> Room {
+    pub fn make_room(&self, stage: &mut WriteBatch) -> Room {
         self.make_room_for(0, stage)
     }
 
     /// Like [`Self::make_room`], before a write of `length` bytes.
     #[inline]
-    fn make_room_for(&self, length: usize, stage: &mut Stage) -> Room {
+    fn make_room_for(&self, length: usize, stage: &mut WriteBatch) -> Room {
         /// This many evictions take well under a millisecond.
         const MOST: usize = 500;
         let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
@@ -236,7 +238,7 @@ impl Node {
         if let Some(mut evictor) = Evictor::new(self, stage) {
             return evictor.admit(length);
         }
-        let Stage { sampler, .. } = stage;
+        let WriteBatch { sampler, .. } = stage;
         let mut sampler = std::mem::replace(sampler, Sampler::seeded(0));
         let room = evict_until(&self.keyspace, stage, &mut sampler, (bound, MOST));
         stage.sampler = sampler;
@@ -250,7 +252,7 @@ impl Node {
         &self,
         denyoom: bool,
         length: usize,
-        stage: &mut Stage,
+        stage: &mut WriteBatch,
     ) -> Result<(), &'static str> {
         if let Some(durable) = &self.durable {
             return durable.admit(denyoom, length);
@@ -261,7 +263,11 @@ impl Node {
 
     /// Admits a write inside a script. Eviction ran before the script: it may lock any partition, and the script
     /// already holds some.
-    pub fn may_write_in_script(&self, denyoom: bool, stage: &Stage) -> Result<(), &'static str> {
+    pub fn may_write_in_script(
+        &self,
+        denyoom: bool,
+        stage: &WriteBatch,
+    ) -> Result<(), &'static str> {
         match &self.durable {
             Some(durable) => durable.admit(denyoom, 0),
             None => has_room(denyoom, stage),
@@ -269,7 +275,7 @@ impl Node {
     }
 
     /// Admits a write of `length` bytes from a peer.
-    pub fn may_merge(&self, length: usize, stage: &mut Stage) -> Result<(), &'static str> {
+    pub fn may_merge(&self, length: usize, stage: &mut WriteBatch) -> Result<(), &'static str> {
         match &self.durable {
             Some(durable) => durable.may_merge(length),
             None => self.may_write(false, length, stage),
@@ -340,7 +346,7 @@ impl Node {
     pub async fn held(self: &Arc<Self>, wanted: Wanted) -> Option<HeldPage> {
         let node = Arc::clone(self);
         let job = move || {
-            let mut stage = Stage::unlogged();
+            let mut stage = WriteBatch::unlogged();
             node.held_now(&wanted, &mut stage)
         };
         match self.durable.as_ref().filter(|_| self.may_be_cold()) {
@@ -351,7 +357,7 @@ impl Node {
     }
 
     /// Like [`Self::held`], on the calling thread. Keys evicted before the partition is locked are read from the tree.
-    pub fn held_now(&self, wanted: &Wanted, stage: &mut Stage) -> Option<HeldPage> {
+    pub fn held_now(&self, wanted: &Wanted, stage: &mut WriteBatch) -> Option<HeldPage> {
         let actors = self.keyspace.actors.lock().entries().to_vec();
         let now = self.clock.wall();
         let mut locked = Locked::new(&self.keyspace, wanted.stretch.from.database, now, stage);
@@ -381,7 +387,7 @@ impl Node {
     }
 }
 
-fn has_room(denyoom: bool, stage: &Stage) -> Result<(), &'static str> {
+fn has_room(denyoom: bool, stage: &WriteBatch) -> Result<(), &'static str> {
     if denyoom && stage.is_full {
         return Err("OOM command not allowed when used memory > 'maxmemory'.");
     }

@@ -16,7 +16,7 @@ use parking_lot::MutexGuard;
 use crate::config::Durability;
 use crate::node::status::stats::SLOW_DISK_US;
 use crate::node::storage::metadata::meta;
-use crate::node::storage::{Durable, FAILED, Writer};
+use crate::node::storage::{DiskEngine, FAILED, Writer};
 use crate::store::disk::{Disk as _, is_out_of_room};
 use crate::store::log::{EntryKind, LogError, Synced};
 use crate::types::Hlc;
@@ -37,7 +37,7 @@ impl Delegation {
     }
 }
 
-impl Durable {
+impl DiskEngine {
     /// Runs until the node stops.
     pub(in crate::node::storage) fn run_sync_thread(self: &Arc<Self>) {
         let mut last_housekeeping = self.clock.now();

@@ -13,7 +13,7 @@ use crate::node::transaction::{Applier, DryRun, Ledger, Unmerged, merge_deltas, 
 use crate::node::{Locked, Node, Refusal};
 use crate::protocol::transaction::ledger::{Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Replies, Terms, UNANSWERED, Writes};
-use crate::replication::route::Hook;
+use crate::replication::route::Router;
 use crate::replication::transaction::{Participant, Pending, SEAT_MOVING, Tenure};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, PartitionId};
@@ -32,7 +32,7 @@ impl<'a> Seat<'a> {
     pub(super) fn prepare(
         &self,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         (partition, writes): (PartitionId, &mut Writes),
         participants: &Participants,
     ) -> Tried {
@@ -88,7 +88,7 @@ impl<'a> Seat<'a> {
     fn store_intent(
         &self,
         keys: &mut Locked<'_>,
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         partition: PartitionId,
         intent: &Intent,
     ) -> Answer {
@@ -107,7 +107,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
         let (partition, tenure) = (one.partition, Tenure::of(self.view, one.partition));
@@ -161,7 +161,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         keys: &mut Locked<'_>,
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
     ) -> Answer {
         let (partition, view) = (one.partition, self.view);
         let (id, tenure) = ((partition, self.id()), Tenure::of(view, partition));

@@ -12,7 +12,7 @@ use crate::protocol::transaction::effect::{Effect, Text};
 use crate::protocol::transaction::ledger::{Intent, Prepared};
 use crate::protocol::transaction::message::Answer;
 use crate::record::counter::{IntentId, Receipt};
-use crate::replication::route::Hook;
+use crate::replication::route::Router;
 use crate::replication::transaction::{Participant, Pending, Tenure, is_seated};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
@@ -48,7 +48,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         (intent, has_lease): (&Intent, bool),
     ) -> Tried {
         let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
@@ -116,7 +116,7 @@ impl<'a> Seat<'a> {
     fn read_replicas(
         &self,
         keys: &mut Locked<'_>,
-        hook: &mut Hook<'_>,
+        hook: &mut Router<'_>,
         partition: PartitionId,
         intent: &Intent,
     ) {
