@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
+use std::pin::Pin;
 use std::str::FromStr;
 use std::thread::JoinHandle;
 
@@ -14,6 +15,7 @@ where
     /// Room for a script's deepest values. Untouched pages take no memory.
     const STACK_BYTES: usize = 16 << 20;
     let builder = std::thread::Builder::new().name(name.to_owned());
+    let run: Box<dyn FnOnce() + Send> = Box::new(run);
     builder.stack_size(STACK_BYTES).spawn(run)
 }
 
@@ -38,6 +40,8 @@ pub fn local<F>(_name: &'static str, future: F) -> tokio::task::JoinHandle<()>
 where
     F: Future<Output = ()> + 'static,
 {
+    // With one type for all futures, Tokio's task code is compiled once.
+    let future: Pin<Box<dyn Future<Output = ()>>> = Box::pin(future);
     tokio::task::spawn_local(future)
 }
 
