@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::admin;
 use crate::common::server::{Launch, Server, page};
+use crate::common::wire::{Reply, Wire};
 
 pub(crate) const NODES: usize = 3;
 
@@ -58,6 +59,19 @@ impl Cluster {
 
     pub(crate) fn port(&self, n: usize) -> u16 {
         self.launches[n].port
+    }
+
+    /// Gives a prefix a strong policy, and waits until it is active on every node.
+    pub(crate) fn make_strong(&self, prefix: &str) {
+        for n in 0..NODES {
+            let mut wire = Wire::connect(self.port(n)).unwrap();
+            wait_until(
+                || match wire.ask(&format!("POLICY SET {prefix} STRONG")).unwrap() {
+                    Reply::Error(text) => Err(text),
+                    _ => Ok(()),
+                },
+            );
+        }
     }
 
     /// Stops a node with SIGTERM.

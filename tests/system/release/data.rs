@@ -117,6 +117,7 @@ const ARCHIVE: &str = "stored.tar.xz";
 const PREFIXES: [&str; 3] = ["tree:", "both:", "log:"];
 
 #[test]
+#[ignore = "second tier: earlier releases"]
 fn a_data_directory_of_each_release_opens_with_all_its_data() {
     require!(Program("tar"), Program("xz"));
     for release in releases() {
@@ -150,6 +151,7 @@ fn a_data_directory_of_each_release_opens_with_all_its_data() {
 }
 
 #[test]
+#[ignore = "second tier: earlier releases"]
 fn a_backup_of_each_release_restores_all_its_data() {
     require!(Program("tar"), Program("xz"));
     for release in releases() {

@@ -1,13 +1,14 @@
 //! The release gate: stored data, the public interface and running clusters of a release keep working with this build.
 //!
 //! `tests/fixtures/releases/COMMIT` holds what the release wrote. To record a new release, change `RELEASE` and run
-//! `cargo test --test system release:: -- --ignored`. Never change the files of an earlier release.
+//! `BLESS=1 cargo test --test system is_recorded`. Never change the files of an earlier release.
 //! `RELEASE_BINARY` names a ready binary of the latest release. `.ci/build-release` builds any other from git history.
 
 mod cluster;
 mod data;
 mod field_expiry;
 mod interface;
+mod restarts;
 mod streams;
 mod transactions;
 mod upgrade;
@@ -17,10 +18,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::common::needs::require;
 use crate::common::wire::Reply;
 
 /// The commit of the latest release.
-const RELEASE: &str = "cbf02725";
+const RELEASE: &str = "6f2b72b7";
+
+/// The commit of 0.2.0, which has no strong keys.
+const SECOND_RELEASE: &str = "cbf02725";
 
 /// The commit of 0.1.0, which has no capabilities.
 const FIRST_RELEASE: &str = "308fefee";
@@ -28,23 +33,35 @@ const FIRST_RELEASE: &str = "308fefee";
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 #[test]
-#[ignore = "records the fixtures of a new release"]
-fn record_the_release() {
+fn every_release_is_recorded() {
     let directory = Path::new(ROOT)
         .join("tests/fixtures/releases")
         .join(RELEASE);
-    fs::create_dir(&directory).expect("a release is recorded only once");
-    let program = release_binary(RELEASE);
-    data::record(&program, &directory);
-    transactions::record(&program, &directory);
-    interface::record(&program, &directory);
+    if std::env::var_os("BLESS").is_some() && !directory.exists() {
+        fs::create_dir(&directory).unwrap();
+        let program = release_binary(RELEASE);
+        data::record(&program, &directory);
+        transactions::record(&program, &directory);
+        restarts::record(&program, &directory);
+        interface::record(&program, &directory);
+    }
+    for release in releases() {
+        assert!(release.join("interface.txt").exists(), "{release:?}");
+    }
+}
+
+#[test]
+#[ignore = "second tier: earlier releases"]
+fn the_rust_api_of_each_release_is_still_offered() {
+    require!(Commit(FIRST_RELEASE));
+    run(&mut Command::new(Path::new(ROOT).join(".ci/check-api")));
 }
 
 /// The fixture directory of every release.
 fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(Path::new(ROOT).join("tests/fixtures/releases")).unwrap();
     let all: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-    for commit in [FIRST_RELEASE, RELEASE] {
+    for commit in [FIRST_RELEASE, SECOND_RELEASE, RELEASE] {
         assert!(all.iter().any(|path| path.ends_with(commit)));
     }
     all

@@ -7,6 +7,7 @@ use crate::common::needs::require;
 use crate::common::server::binary;
 
 #[test]
+#[ignore = "second tier: earlier releases"]
 fn no_stream_is_written_until_every_node_is_upgraded() {
     require!(Commit(FIRST_RELEASE));
     let mut cluster = Cluster::start(&release_binary(FIRST_RELEASE), &[]);

@@ -21,6 +21,7 @@ const ACKNOWLEDGED: &str = "acknowledged.json";
 const CLIENTS: usize = 24;
 
 #[test]
+#[ignore = "second tier: earlier releases"]
 fn the_open_transactions_of_each_release_end_whole_and_count_once() {
     require!(Program("tar"), Program("xz"));
     for release in releases().iter().filter(|it| !it.ends_with(FIRST_RELEASE)) {

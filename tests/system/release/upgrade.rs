@@ -10,7 +10,7 @@ use std::thread;
 use parking_lot::RwLock;
 
 use super::cluster::{Cluster, NODES, wait_until};
-use super::{FIRST_RELEASE, RELEASE, admin, release_binary, run, words};
+use super::{FIRST_RELEASE, RELEASE, SECOND_RELEASE, admin, release_binary, run, words};
 use crate::common::needs::require;
 use crate::common::report::say;
 use crate::common::server::{Launch, binary};
@@ -26,24 +26,33 @@ const SCRIPT: &str =
     "local r = {} for i, key in ipairs(KEYS) do r[i] = redis.call('INCR', key) end return r";
 
 #[test]
+#[ignore = "second tier: earlier releases"]
 fn a_cluster_of_the_first_release_is_upgraded_without_an_error_or_a_lost_write() {
     upgrade(FIRST_RELEASE, "0.1.0");
 }
 
 #[test]
-fn a_cluster_of_the_latest_release_is_upgraded_without_an_error_or_a_lost_write() {
-    upgrade(RELEASE, "0.2.0");
+#[ignore = "second tier: earlier releases"]
+fn a_cluster_of_the_second_release_is_upgraded_without_an_error_or_a_lost_write() {
+    upgrade(SECOND_RELEASE, "0.2.0");
 }
 
 #[test]
+#[ignore = "second tier: earlier releases"]
+fn a_cluster_of_the_latest_release_is_upgraded_without_an_error_or_a_lost_write() {
+    upgrade(RELEASE, "0.3.0");
+}
+
+#[test]
+#[ignore = "second tier: earlier releases"]
 fn a_strong_policy_and_an_older_node_exclude_each_other() {
-    require!(Commit(RELEASE));
+    require!(Commit(SECOND_RELEASE));
     let directory = tempfile::tempdir().unwrap();
     let new = Launch::fjall(&directory.path().join("new"), "everysec").flag("--found");
     let older = |name: &str| {
         let mut launch = Launch::fjall(&directory.path().join(name), "everysec")
             .set(&format!("node.name={name}"));
-        launch.program = release_binary(RELEASE);
+        launch.program = release_binary(SECOND_RELEASE);
         launch
     };
     let server = new.start();
@@ -91,6 +100,11 @@ fn expect_versions(cluster: &Cluster, upgraded: usize, old: &str) {
 fn upgrade(commit: &str, version: &str) {
     require!(Commit(commit));
     let mut cluster = Cluster::start(&release_binary(commit), &[]);
+    if commit == RELEASE {
+        // The keys of the first client are strong.
+        cluster.make_strong("0:");
+        cluster.make_strong("{0}:");
+    }
     let load = Load {
         in_service: std::array::from_fn(|n| RwLock::new(Node::released(cluster.port(n), commit))),
         rounds: Default::default(),

@@ -15,6 +15,7 @@ pub(crate) fn until(port: u16, command: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "second tier: earlier releases"]
 fn a_downgraded_node_admits_no_user_and_runs_no_script_for_one() {
     require!(Commit(FIRST_RELEASE));
     let mut cluster = Cluster::start(&binary(), &[]);
