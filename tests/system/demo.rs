@@ -102,6 +102,7 @@ fn both_sides_of_a_partition_write_and_hints_bring_a_killed_node_up_to_date() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_node_is_added_while_another_dies_and_a_third_loses_its_disk() {
     let said = demo(3, &story("dynamo demo --nodes 3"));
     let plan = after(&said, "RING PLAN");
@@ -253,6 +254,7 @@ for ending, code in [(b"\x04", 0), (b"\x03", 130), (None, 130)]:
 "#;
 
 #[test]
+#[ignore = "second tier: Python"]
 fn the_prompt_edits_recalls_and_restores_the_terminal() {
     require!(Program("python3"));
     let done = Command::new("python3")

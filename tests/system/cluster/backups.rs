@@ -62,6 +62,7 @@ fn piped(port: u16, words: &[&str], input: &[u8]) -> Output {
 
 /// A backup that is not a point-in-time snapshot would lose or duplicate jobs that move between lists.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn moving_jobs_are_saved_once_also_with_a_node_down() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();

@@ -96,6 +96,7 @@ fn change(cluster: &Cluster, command: &str, members: i64) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn restarts_and_changes_of_members_are_not_noticed() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);

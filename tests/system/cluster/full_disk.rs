@@ -1,16 +1,14 @@
 //! One node's disk fills suddenly under writes.
 
 use super::nodes::{Cluster, Engine, figure};
-use crate::common::mount::{Mount, NO_MOUNT};
-use crate::common::report::skip;
+use crate::common::mount::Mount;
 use crate::common::writers::{Writers, until, verify};
 
 #[test]
+#[ignore = "second tier: root"]
 fn a_node_whose_disk_filled_catches_up_without_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(mount) = Mount::tmpfs(directory.path().join("n2"), 512) else {
-        return skip(NO_MOUNT);
-    };
+    let mount = Mount::tmpfs(directory.path().join("n2"), 512);
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     let writers = Writers::start(cluster.wires());
     let is_full = || figure(&mut cluster.wire(1), "disk_full") == 1;

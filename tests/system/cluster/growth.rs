@@ -100,6 +100,7 @@ pub(super) fn refused(history: &[Op]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn one_node_with_records_grows_to_three_under_load() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 1, Engine::Fjall);
@@ -137,6 +138,7 @@ fn one_node_with_records_grows_to_three_under_load() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn members_join_and_leave_under_load() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);

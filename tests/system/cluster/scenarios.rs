@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::faults::{Fault, run_fault};
 use super::hosts::Hosts;
 use super::nodes::{Cluster, Engine};
-use crate::common::report::skip;
 
 /// A fault in which no node loses data.
 fn cut<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
@@ -93,6 +92,7 @@ fn flapping(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn three_nodes_without_a_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
@@ -105,6 +105,7 @@ fn three_nodes_without_a_disk() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn three_nodes_with_a_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -146,6 +147,7 @@ fn rolled_back(cluster: &mut Cluster, n: usize, copy: &std::path::Path) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn five_nodes_without_a_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 5, Engine::Memory);
@@ -155,6 +157,7 @@ fn five_nodes_without_a_disk() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn five_nodes_with_a_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 5, Engine::Fjall);
@@ -176,6 +179,7 @@ fn five_nodes_with_a_disk() {
 
 /// Uses links that drop packets silently, as between real machines.
 #[test]
+#[ignore = "second tier: root"]
 fn faults_between_network_namespaces() {
     on_hosts(3, |cluster| {
         isolated(cluster, 2);
@@ -189,10 +193,7 @@ fn faults_between_network_namespaces() {
 }
 
 fn on_hosts(count: usize, faults: impl FnOnce(&mut Cluster)) {
-    let hosts = match Hosts::new(count) {
-        Ok(hosts) => Some(hosts),
-        Err(reason) => return skip(&format!("no {count} hosts of their own: {reason}")),
-    };
+    let hosts = Some(Hosts::new(count).expect("network namespaces need root"));
     let directory = tempfile::tempdir().unwrap();
     faults(&mut Cluster::start_on(
         directory.path(),

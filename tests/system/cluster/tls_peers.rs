@@ -73,6 +73,7 @@ impl Load<'_> {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_cluster_under_load_switches_to_tls_node_by_node_without_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let ca = Authority::new(directory.path(), "ca");

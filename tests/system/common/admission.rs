@@ -48,6 +48,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("demo::", BUSY),
     ("hostile::", MEDIUM),
     ("redis_rs::long_scripts::", BUSY),
+    ("release::the_rust_api_", TIMED),
     ("release::upgrade::", TIMED),
     ("release::", BUSY),
 ];
@@ -98,7 +99,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         *LOAD.lock().unwrap() -= self.weight;
         LOAD_FELL.notify_all();
-        // The harness's own timing would include the wait for admission. `.ci/run` reads these lines.
+        // The harness's own timing would include the wait for admission.
         if std::env::var_os("TEST_DURATIONS").is_some() {
             let seconds = self.began.elapsed().as_secs_f64();
             say(&format!("test {} ... ran <{seconds:.3}s>", self.test));

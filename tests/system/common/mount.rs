@@ -5,10 +5,6 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Why a test is skipped where [`Mount::tmpfs`] fails.
-pub(crate) const NO_MOUNT: &str =
-    "no full disk: mounting a small tmpfs needs root and CAP_SYS_ADMIN";
-
 /// A file system of a fixed size, unmounted on drop.
 pub(crate) struct Mount {
     pub(crate) path: PathBuf,
@@ -16,14 +12,18 @@ pub(crate) struct Mount {
 }
 
 impl Mount {
-    pub(crate) fn tmpfs(path: PathBuf, mebibytes: u64) -> Option<Self> {
+    pub(crate) fn tmpfs(path: PathBuf, mebibytes: u64) -> Self {
         fs::create_dir(&path).unwrap();
         let done = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "tmpfs"])
             .arg(&path)
             .output()
-            .ok()?;
-        done.status.success().then_some(Self { path, mebibytes })
+            .unwrap();
+        assert!(
+            done.status.success(),
+            "mounting a tmpfs needs root: {done:?}"
+        );
+        Self { path, mebibytes }
     }
 
     pub(crate) fn resize(&self, mebibytes: u64) {

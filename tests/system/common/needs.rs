@@ -1,4 +1,4 @@
-//! What tests need beyond Rust, a C compiler and make.
+//! What tests of the second tier need beyond Rust, a C compiler and make.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,11 +8,11 @@ use super::admission::admit;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Skips the calling test unless the machine meets every [`Need`]: `require!(Program("xz"), Part("node"))`.
+/// Fails the calling test unless the machine meets every [`Need`]: `require!(Program("xz"), Part("node"))`.
 macro_rules! require {
     ($($kind:ident($name:expr)),+) => {
         $(if let Err(reason) = $crate::common::needs::Need::$kind($name).provide() {
-            return $crate::common::report::skip(&reason);
+            panic!("{reason}");
         })+
     };
 }
@@ -31,10 +31,15 @@ pub(crate) enum Need<'a> {
 impl Need<'_> {
     /// The error says how to get what is missing.
     pub(crate) fn provide(self) -> Result<(), String> {
+        assert!(
+            std::env::args().any(|flag| flag == "--ignored" || flag == "--include-ignored"),
+            "a test with needs belongs to the second tier: mark it with `#[ignore]`"
+        );
         match self {
             Self::Program(name) => find_program(name).map(drop),
             Self::Part(name) => install(name),
             Self::Commit(commit) => {
+                admit();
                 for program in ["bash", "flock", "tar"] {
                     find_program(program)?;
                 }
@@ -86,7 +91,7 @@ fn install(part: &str) -> Result<(), String> {
         .args(["--only", part])
         .output()
         .unwrap();
-    // The script reports an unavailable part on standard output. A traceback is a bug, and no reason to skip.
+    // The script reports an unavailable part on standard output, and a bug on standard error.
     let errors = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.success() || errors.is_empty(), "{errors}");
     if root.join("target/compat/stamps").join(part).exists() {

@@ -1,4 +1,4 @@
-//! Output of passing tests, above all why a test cannot run on this machine.
+//! Output of passing tests.
 
 use std::io::Write as _;
 
@@ -6,15 +6,4 @@ use std::io::Write as _;
 pub(crate) fn say(text: &str) {
     let line = format!("{text}\n");
     std::io::stderr().write_all(line.as_bytes()).unwrap();
-}
-
-/// Reports a test that cannot run on this machine. In CI, where every test must run, this fails the test.
-pub(crate) fn skip(reason: &str) {
-    let is_ci = std::env::var("CI").is_ok_and(|value| !matches!(&*value, "" | "0" | "false"));
-    assert!(!is_ci, "CI may not skip this test: {reason}");
-    let thread = std::thread::current();
-    say(&format!(
-        "SKIPPED {}: {reason}",
-        thread.name().unwrap_or("a test")
-    ));
 }

@@ -112,6 +112,7 @@ fn three_nodes(directory: &Path) -> [Server; 3] {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn a_removed_item_stays_removed_in_python_node_and_rust() {
     require!(Part("python"), Part("node"));
     let directory = tempfile::tempdir().unwrap();
@@ -181,6 +182,7 @@ fn a_removed_item_stays_removed_in_python_node_and_rust() {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn siblings_merge_after_a_restart_and_after_a_restore() {
     let directory = tempfile::tempdir().unwrap();
     let launch =

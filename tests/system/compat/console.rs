@@ -8,6 +8,7 @@ use crate::common::ports::free_ports;
 use crate::common::server::binary;
 
 #[test]
+#[ignore = "second tier: the browser"]
 fn the_console_shows_a_partition_and_resolves_its_siblings() {
     require!(Program("chromium"), Part("node"));
     run(Command::new("node")

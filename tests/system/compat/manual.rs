@@ -213,6 +213,7 @@ fn run_in_shell(script: &str) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn shell_blocks_work_when_pasted() {
     require!(Program("bash"), Program("openssl"), Part("debian"));
     let mut outputs = BTreeMap::new();
@@ -245,6 +246,7 @@ fn shell_blocks_work_when_pasted() {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn redis_cli_sessions_give_the_replies_shown() {
     // redis-cli handles `clear` itself, so its output marks the end of a reply without a request to the node.
     const CLEARED: &[u8] = b"\x1b[H\x1b[2J";
@@ -360,6 +362,7 @@ fn the_info_page_has_every_field_of_the_dynamo_section() {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn wrong_examples_are_caught() {
     require!(Program("bash"), Part("debian"));
     assert!(run_in_shell("redis-cli INCRBY a many\necho done\n").is_err());

@@ -10,9 +10,8 @@ mod tls;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::needs::{Need, require};
+use crate::common::needs::require;
 use crate::common::ports::free_ports;
-use crate::common::report::skip;
 use crate::common::server::Launch;
 
 /// Enough to run every generated command many times, within a minute.
@@ -28,15 +27,16 @@ const FRESH_COMMANDS: &str = "10000";
 const CLUSTER_COMMANDS: &str = "8000";
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn real_clients_and_applications_pass() {
-    require!(Part("debian"), Part("python"), Part("node"));
-    try_to_install(&["glide"]);
+    require!(Part("debian"), Part("python"), Part("node"), Part("glide"));
     run_suites("run.py", "");
 }
 
 /// The same random commands to Debian's redis-server and to both engines: every byte of every reply
 /// is compared. A difference is printed with the commands that show it.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn random_commands_are_answered_as_redis_answers_them() {
     require!(Part("debian"));
     let fresh = std::env::var("DIFFERENTIAL_SEED");
@@ -63,6 +63,7 @@ fn random_commands_are_answered_as_redis_answers_them() {
 /// The same comparison on three nodes, with each connection at another node. Half of the commands are
 /// multi-key commands, transactions and scripts on keys without hash tags.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn three_nodes_answer_random_commands_as_redis_does() {
     require!(Part("debian"));
     // WAIT counts replicas, and the Redis of the comparison has none.
@@ -81,14 +82,22 @@ fn three_nodes_answer_random_commands_as_redis_does() {
 /// Job queues and concurrent transactions on three nodes.
 /// `compat/run_cluster.py` runs every suite on one, three and five nodes, which takes too long for CI.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn applications_and_transactions_are_correct_on_clusters() {
-    require!(Part("debian"), Part("python"), Part("node"));
-    try_to_install(&["current", "glide", "sidekiq"]);
+    require!(
+        Part("debian"),
+        Part("python"),
+        Part("node"),
+        Part("current"),
+        Part("glide"),
+        Part("sidekiq")
+    );
     run_suites("run_cluster.py", "--nodes 3");
 }
 
 /// A short run of `compat/run_clients.py`, without Java.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn cluster_and_sentinel_clients_survive_a_cut_and_a_kill() {
     require!(Part("go"), Part("node"));
     let options = "--suite failover --library go_redis --library ioredis";
@@ -96,6 +105,7 @@ fn cluster_and_sentinel_clients_survive_a_cut_and_a_kill() {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn transactions_are_correct_on_five_nodes() {
     require!(Part("python"));
     run_suites(
@@ -106,12 +116,14 @@ fn transactions_are_correct_on_five_nodes() {
 
 /// Porcupine accepts the histories of strong keys under faults, and rejects those of ordinary keys.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn strong_keys_are_linearizable() {
     require!(Part("python"), Part("go"));
     run_suites("run_strong.py", "--suite linearizability");
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn locks_and_job_queues_on_strong_keys_survive_a_split() {
     require!(Part("python"));
     run_suites("run_strong.py", "--suite strong_applications");
@@ -119,6 +131,7 @@ fn locks_and_job_queues_on_strong_keys_survive_a_split() {
 
 /// The programs of `examples/` print what their page says.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn examples_print_what_their_page_says() {
     require!(Part("python"));
     let directory = tempfile::tempdir().unwrap();
@@ -147,6 +160,7 @@ fn examples_print_what_their_page_says() {
 
 /// Compares blocking commands on several connections with Redis.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn blocked_clients_are_served_as_in_redis() {
     require!(Part("debian"));
     for engine in ["memory", "fjall"] {
@@ -162,18 +176,21 @@ fn blocked_clients_are_served_as_in_redis() {
 
 /// Random ACL rules allow and deny the same calls as in Redis, on one node and on three.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn users_may_do_what_redis_lets_them_do() {
     compare_on_one_and_three_nodes("acl.py", [&["--users", "60"], &["--users", "15"]]);
 }
 
 /// A subscriber on any node hears the keyspace notifications that it would hear from Redis.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn keyspace_notifications_are_those_of_redis() {
     compare_on_one_and_three_nodes("notifications.py", [&[], &[]]);
 }
 
 /// Tracking clients get the replies and invalidations that they would get from Redis.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn client_side_caching_is_that_of_redis() {
     compare_on_one_and_three_nodes("tracking.py", [&[], &[]]);
 }
@@ -181,21 +198,23 @@ fn client_side_caching_is_that_of_redis() {
 /// redis-py with its local cache, and all of `valkey-benchmark`, on one node. The test of applications runs them on
 /// three.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn caching_clients_and_valkey_benchmark_work_on_one_node() {
-    require!(Part("python"));
-    try_to_install(&["current"]);
+    require!(Part("python"), Part("current"));
     let suites = "--nodes 1 --suite redis_py_caching --suite valkey_benchmark";
     run_suites("run_cluster.py", suites);
 }
 
 /// Lua's libraries and FUNCTION answer as in Redis.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn scripts_and_functions_are_those_of_redis() {
     compare_on_one_and_three_nodes("scripting.py", [&[], &[]]);
 }
 
 /// Random stream commands, blocking reads and DUMP payloads agree with Redis, on one node and on three.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn streams_behave_as_in_redis() {
     compare_on_one_and_three_nodes(
         "streams.py",
@@ -205,6 +224,7 @@ fn streams_behave_as_in_redis() {
 
 /// The TTLs of hash fields agree with Redis 8, on one node and on three.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn hash_fields_expire_as_in_redis() {
     let flags: [&[&str]; 2] = [&["--steps", "1500"], &["--steps", "500"]];
     compare_with("redis-server-8", "hash_fields.py", flags);
@@ -212,6 +232,7 @@ fn hash_fields_expire_as_in_redis() {
 
 /// The commands and options added after Redis 7.2 agree with the servers that have them, on one node and on three.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn newer_commands_are_those_of_redis_and_valkey() {
     for oracle in ["redis-server-8", "valkey-server"] {
         compare_with(
@@ -223,12 +244,14 @@ fn newer_commands_are_those_of_redis_and_valkey() {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn newer_commands_publish_the_events_of_redis_8() {
     compare_with("redis-server-8", "notifications.py", [&[], &[]]);
 }
 
 /// Redis 8 agrees on the newer stream commands, the lag of groups and the blocks of approximate trimming.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn streams_behave_as_in_redis_8() {
     compare_with(
         "redis-server-8",
@@ -239,12 +262,14 @@ fn streams_behave_as_in_redis_8() {
 
 /// MIGRATE and SWAPDB agree with Redis, and MIGRATE keeps a key that changes meanwhile.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn keys_move_between_servers_and_databases_as_in_redis() {
     compare_on_one_and_three_nodes("moves.py", [&[], &[]]);
 }
 
 /// The package, the compose file, the chart, the dashboard and the alerts of `deploy/`.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn deployment_files_work() {
     require!(Part("deploy"));
     run_suites("deploy/run.py", "");
@@ -252,25 +277,26 @@ fn deployment_files_work() {
 
 /// The files and changes of real servers arrive whole, also through faults, and Redis loads the export.
 #[test]
+#[ignore = "second tier: outside programs"]
 fn data_moves_in_and_out_unchanged() {
-    require!(Part("debian"));
-    try_to_install(&["current"]);
+    require!(Part("debian"), Part("current"));
     let printed = run(Command::new("python3")
         .arg(compat().join("differential/migration.py"))
         .arg("--programs")
         .arg(root().join("target/compat/bin"))
         .arg("--binary")
         .arg(crate::common::server::binary()));
-    let is_skipped = |line: &&str| line.starts_with("skipped ");
-    printed.lines().filter(is_skipped).for_each(skip);
+    expect_no_skips(&printed);
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn aofs_clusters_and_servers_without_sync_are_imported() {
     run_with_current_servers("import_sources.py");
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn the_files_of_current_servers_and_of_openssl_work() {
     run_with_current_servers("saved_files.py");
 }
@@ -317,9 +343,7 @@ fn run_suites(runner: &str, options: &str) {
         .args(options.split_whitespace())
         .arg("--binary")
         .arg(crate::common::server::binary()));
-    // A suite is skipped when its client cannot be installed.
-    let is_skipped = |line: &&str| line.starts_with("skipped ");
-    printed.lines().filter(is_skipped).for_each(skip);
+    expect_no_skips(&printed);
 }
 
 fn root() -> &'static Path {
@@ -330,11 +354,10 @@ fn compat() -> PathBuf {
     root().join("compat")
 }
 
-/// Installs parts that only some of a runner's suites need. If that fails, the runner reports those suites as skipped.
-fn try_to_install(parts: &[&str]) {
-    for part in parts {
-        let _ = Need::Part(part).provide();
-    }
+/// A runner skips a suite whose client is not installed.
+fn expect_no_skips(printed: &str) {
+    let skipped = printed.lines().find(|line| line.starts_with("skipped "));
+    assert_eq!(skipped, None);
 }
 
 /// Runs a command to completion, and panics with its output if it fails.

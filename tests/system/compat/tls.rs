@@ -12,6 +12,7 @@ use crate::common::needs::require;
 use crate::common::server::binary;
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn real_clients_work_over_tls_on_three_nodes() {
     require!(
         Program("openssl"),

@@ -1,5 +1,4 @@
-//! Tests a full disk and a failing fsync. They need a mount and a C compiler respectively. Without these the tests are
-//! skipped, or fail in CI.
+//! Tests a full disk and a failing fsync. They need a mount and a C compiler respectively.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::common::mount::Mount;
-use crate::common::report::skip;
 use crate::common::server::{Launch, Server};
 use crate::common::wire::{Reply, Wire};
 
@@ -17,12 +15,10 @@ const DISK_MIB: u64 = 512;
 const VALUE_BYTES: usize = 32 << 10;
 
 #[test]
+#[ignore = "second tier: root"]
 fn a_full_disk_refuses_writes_serves_reads_and_loses_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(mount) = Mount::tmpfs(directory.path().join("disk"), DISK_MIB) else {
-        skip("no full disk: mounting a small tmpfs needs root and CAP_SYS_ADMIN");
-        return;
-    };
+    let mount = Mount::tmpfs(directory.path().join("disk"), DISK_MIB);
     let launch = Launch::fjall(&mount.path.join("data"), "always");
     let server = launch.start();
     let mut wire = server.connect();
@@ -66,10 +62,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_loses_nothing() {
 #[test]
 fn a_failed_fsync_stops_acknowledging_and_a_restart_has_what_was_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(shim) = compile_shim(directory.path(), "fsync_eio") else {
-        skip("no failing fsync: no C compiler `cc` to build tests/shims/fsync_eio.c");
-        return;
-    };
+    let shim = compile_shim(directory.path(), "fsync_eio");
     let flag = directory.path().join("fail-now");
     let launch = Launch::fjall(&directory.path().join("data"), "always");
     let failing = launch
@@ -110,10 +103,7 @@ fn a_failed_fsync_stops_acknowledging_and_a_restart_has_what_was_acknowledged() 
 #[test]
 fn a_write_with_dw_is_not_acknowledged_if_its_fsync_fails() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(shim) = compile_shim(directory.path(), "fsync_eio") else {
-        skip("no failing fsync: no C compiler `cc` to build tests/shims/fsync_eio.c");
-        return;
-    };
+    let shim = compile_shim(directory.path(), "fsync_eio");
     let flag = directory.path().join("fail-now");
     let server = Launch::fjall(&directory.path().join("data"), "os")
         .environment("LD_PRELOAD", &shim)
@@ -170,7 +160,7 @@ fn expect_large(wire: &mut Wire, count: usize) {
     }
 }
 
-pub(crate) fn compile_shim(into: &Path, name: &str) -> Option<PathBuf> {
+pub(crate) fn compile_shim(into: &Path, name: &str) -> PathBuf {
     let shim = into.join(format!("{name}.so"));
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/shims/{name}.c"));
     let done = Command::new("cc")
@@ -179,7 +169,7 @@ pub(crate) fn compile_shim(into: &Path, name: &str) -> Option<PathBuf> {
         .arg(source)
         .arg("-ldl")
         .status()
-        .ok()?;
-    assert!(done.success(), "cc is there and cannot compile the shim");
-    Some(shim)
+        .expect("needs the C compiler `cc`");
+    assert!(done.success(), "cc cannot compile the shim");
+    shim
 }

@@ -31,11 +31,13 @@ fn kill_nine_under_load_loses_nothing_acknowledged_at_everysec() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn kill_nine_under_load_loses_nothing_acknowledged_at_always() {
     kill_again_and_again("always");
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn kill_nine_under_load_loses_nothing_acknowledged_at_os() {
     kill_again_and_again("os");
 }

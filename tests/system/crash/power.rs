@@ -1,5 +1,5 @@
 //! Simulates power loss, which discards unsynced data. An ext4 image is aborted so that it writes nothing more, and
-//! then mounted again. Needs root, loop devices and `mkfs.ext4`. Without them the tests are skipped, or fail in CI.
+//! then mounted again. Needs root, loop devices and `mkfs.ext4`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,6 @@ use dynamo::store::tree::{FjallConfig, FjallTree, Tree as _};
 use rustix::process::Signal;
 
 use super::crash_repeatedly;
-use crate::common::report::skip;
 use crate::common::server::Launch;
 
 /// The number of power losses on one directory.
@@ -23,11 +22,10 @@ const BLACKOUTS: usize = 5;
 const VOLUME_BYTES: u64 = 512 << 20;
 
 #[test]
+#[ignore = "second tier: root"]
 fn loss_of_power_under_load_loses_nothing_acknowledged_at_always() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(volume) = Volume::new(directory.path()) else {
-        return;
-    };
+    let volume = Volume::new(directory.path());
     let launch = Launch::fjall(&volume.path.join("data"), "always");
     crash_repeatedly(&launch, BLACKOUTS, |server| {
         // Pause the server first, so that clients see no errors from the aborted disk.
@@ -38,11 +36,10 @@ fn loss_of_power_under_load_loses_nothing_acknowledged_at_always() {
 
 /// Tests each durable operation on its own, because any later sync could mask a missing one.
 #[test]
+#[ignore = "second tier: root"]
 fn durable_operations_survive_a_power_loss() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(volume) = Volume::new(directory.path()) else {
-        return;
-    };
+    let volume = Volume::new(directory.path());
 
     let log = RealDisk::open_directory(volume.path.join("log")).unwrap();
     let segment = log.create("segment").unwrap();
@@ -80,10 +77,8 @@ struct Volume {
 }
 
 impl Volume {
-    /// Reports a skip and returns `None` if the volume cannot be created.
-    fn new(parent: &Path) -> Option<Self> {
-        let tell = |reason: &String| skip(&format!("no loss of power: {reason}"));
-        Self::make(parent).inspect_err(tell).ok()
+    fn new(parent: &Path) -> Self {
+        Self::make(parent).expect("a loop device needs root")
     }
 
     fn make(parent: &Path) -> Result<Self, String> {

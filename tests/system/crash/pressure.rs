@@ -5,8 +5,7 @@ use std::thread::{sleep, spawn};
 use std::time::Duration;
 
 use super::faults::compile_shim;
-use crate::common::mount::{Mount, NO_MOUNT};
-use crate::common::report::skip;
+use crate::common::mount::Mount;
 use crate::common::server::{Launch, Server};
 use crate::common::wire::Reply;
 use crate::common::writers::{Writers, until, verify};
@@ -35,9 +34,7 @@ fn writers(server: &Server) -> Writers {
 #[test]
 fn stalled_merges_hold_writes_at_the_bound_on_unmerged_runs() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(shim) = compile_shim(directory.path(), "stall_merges") else {
-        return skip("no stalled merges: no C compiler `cc` to build tests/shims/stall_merges.c");
-    };
+    let shim = compile_shim(directory.path(), "stall_merges");
     let flag = directory.path().join("stall");
     fs::write(&flag, b"").unwrap();
     let launch = Launch::fjall(&directory.path().join("data"), "os")
@@ -68,11 +65,13 @@ fn stalled_merges_hold_writes_at_the_bound_on_unmerged_runs() {
 }
 
 #[test]
+#[ignore = "second tier: root"]
 fn writes_resume_after_the_disk_fills_suddenly_at_everysec() {
     fill_and_free("everysec");
 }
 
 #[test]
+#[ignore = "second tier: root"]
 fn writes_resume_after_the_disk_fills_suddenly_at_always() {
     fill_and_free("always");
 }
@@ -80,9 +79,7 @@ fn writes_resume_after_the_disk_fills_suddenly_at_always() {
 fn fill_and_free(durability: &str) {
     let directory = tempfile::tempdir().unwrap();
     // The reserve is 64 MB plus the size of the tree, and the writers' keys must not reach it in fifty rounds.
-    let Some(mount) = Mount::tmpfs(directory.path().join("disk"), 512) else {
-        return skip(NO_MOUNT);
-    };
+    let mount = Mount::tmpfs(directory.path().join("disk"), 512);
     let launch = Launch::fjall(&mount.path.join("data"), durability);
     let server = launch.start();
     let writers = writers(&server);

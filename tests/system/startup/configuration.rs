@@ -6,7 +6,6 @@ use std::process::Command;
 
 use super::{directory, dynamo, reasons};
 use crate::common::needs::require;
-use crate::common::report::skip;
 use crate::common::server::{Launch, binary};
 use crate::common::wire::{Reply, Wire};
 
@@ -55,13 +54,15 @@ fn a_redis_conf_and_its_conversion_start_the_same_node() {
 }
 
 #[test]
+#[ignore = "second tier: outside programs"]
 fn the_stock_file_of_debian_starts_with_one_warning() {
     require!(Part("debian"));
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let file = root.join("target/compat/debian/etc/redis/redis.conf");
-    if !file.exists() {
-        return skip("needs the redis.conf of Debian 12, which compat/setup.py gets with apt");
-    }
+    assert!(
+        file.exists(),
+        "needs the redis.conf of Debian 12, which compat/setup.py gets with apt"
+    );
     let data = directory();
     let server = launch_as(data.path(), &[file.to_str().unwrap()]).start();
     assert_eq!(server.connect().ask("SET a 1").unwrap(), Reply::ok());

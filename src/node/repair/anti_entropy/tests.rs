@@ -206,9 +206,10 @@ fn equal_copies_have_equal_trees() {
 }
 
 /// Measures the cost that Merkle trees add to an overwrite, on a million keys, alternating with and without trees.
-#[test]
-#[ignore = "a measurement: cargo test --lib cost_of_a_write -- --ignored --nocapture"]
+/// Only a release build runs it.
+#[cfg_attr(not(debug_assertions), test)]
 #[allow(
+    dead_code,
     clippy::disallowed_methods,
     clippy::print_stdout,
     reason = "it is timed, for people"
