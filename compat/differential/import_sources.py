@@ -2,12 +2,13 @@
 
 import argparse
 import contextlib
+import random
 import shutil
 import time
 from pathlib import Path
 from typing import Any
 
-from migration import LIBRARY, Bench, assert_same, contents, fill, fill_large, finish, wait_until
+from migration import LIBRARY, Bench, Proxy, assert_same, contents, fill, fill_large, finish, wait_until
 from resp import encode
 from servers import free_port
 
@@ -31,10 +32,12 @@ def aof_of_each_server(bench: Bench) -> None:
             "xreadgroup group g d streams stream >; swapdb 5 1; select 5; flushdb; select 9; append text !"
         )
         source("FUNCTION", "LOAD", LIBRARY.format("second", 2))
-        bench.admin("import", "--flush", Path(server.directory) / "appendonlydir")
+        report, _ = bench.admin("import", "--flush", Path(server.directory) / "appendonlydir")
         # A base file of commands lacks the pending entries that were deleted, so the server loads the files too.
         source("DEBUG", "LOADAOF")
         assert_same(contents(server.port), contents(bench.ports[2]))
+        keys = source.all([command for number in range(16) for command in (("SELECT", number), ("KEYS", "*"))])[1::2]
+        assert (report["keys"], report["libraries"]) == (sum(map(len, keys)), 2), report
 
 
 def a_part_of_an_aof_is_no_success(bench: Bench) -> None:
@@ -68,7 +71,7 @@ def a_part_of_an_aof_is_no_success(bench: Bench) -> None:
     single.write_bytes(base.read_bytes()[:-8].replace(b"\x08aof-base", b"\x0caof-preamble") + bytes(8) + commands)
     expect(single, 0, '"keys":1', b"4")
     single.write_bytes(commands + encode([b"FLUSHALL"]) + encode([b"INCR", b"count"]) * 1_100)
-    expect(single, 0, '"keys":0', b"1100")
+    expect(single, 0, '"keys":1,', b"1100")
 
 
 def a_server_without_sync(bench: Bench) -> None:
@@ -90,6 +93,80 @@ def a_server_without_sync(bench: Bench) -> None:
     assert 'skipped the key "theirs"' in said and 8_000 < int(bench.client("TTL", "mine")) <= 9_000, said
 
 
+def each_refusal_of_sync(bench: Bench) -> None:
+    server, source = bench.redis("redis-server-8")
+    source("SET", "key", 1)
+    proxy = Proxy(server.port)
+    for error, code in (
+        (b"ERR Command disallowed", 0),
+        (b"ERR command sync not support", 0),
+        (b"NOMASTERLINK Can't SYNC while not connected with my master", 1),
+    ):
+        proxy.refusals[encode([b"SYNC"])] = error
+        said = bench.admin("import", "--flush", f"redis://127.0.0.1:{proxy.port}", code=code)[1]
+        assert ("with SCAN and DUMP" in said) == (code == 0), said
+
+
+def a_scan_evicts_nothing(bench: Bench) -> None:
+    """Pipelined DUMPs once filled the source's output buffer, which counts against its memory limit."""
+    server, source = bench.redis("redis-server-8", "--maxmemory-policy", "allkeys-lru")
+    value = random.Random(1).randbytes(250_000)
+    for number in range(400):
+        source("SET", number, value if number % 4 == 0 else "small")
+    used = int(source("INFO", "memory").split(b"used_memory:")[1].split()[0])
+    source("CONFIG", "SET", "maxmemory", used + (4 << 20))
+    report, said = bench.admin("import", "--flush", "--scan", f"redis://127.0.0.1:{server.port}")
+    assert (report["keys"], source.statistic("evicted_keys")) == (400, 0), said
+
+    def evict() -> None:
+        source("CONFIG", "SET", "maxmemory", used // 2)
+        wait_until(lambda: source.statistic("evicted_keys") > 0)
+
+    proxy = Proxy(server.port)
+    proxy.before[encode([b"INFO", b"memory"])] = evict
+    said = bench.admin("import", "--flush", "--scan", f"redis://127.0.0.1:{proxy.port}", code=2)[1]
+    assert "has evicted them" in said and "left the source" in said, said
+
+
+def idempotent_producers_arrive(bench: Bench) -> None:
+    server, source = bench.redis("redis-server-8")
+    fill_large(source)
+    source.run("xadd small 1 f v; xgroup create small g 0; xreadgroup group g c streams small >")
+    source.run("xcfgset small idmp-duration 9000; xcfgset large-stream idmp-duration 9000")
+    retries = [("XADD", key, "IDMP", "p", "i", "*", "f", "v") for key in ("small", "large-stream")]
+    ids = source.all(retries)
+    bench.admin("import", "--flush", f"redis://127.0.0.1:{server.port}")
+    assert bench.client.all(retries) == ids
+    assert all(b"9000" in bench.client("XINFO", "STREAM", key) for key in ("small", "large-stream"))
+    assert_same(contents(server.port), contents(bench.ports[2]))
+
+
+def local_and_strong_keys(bench: Bench) -> None:
+    """The import's transactions combine keys of all policies, which local keys refuse by default."""
+    server, source = bench.redis("redis-server-8", *APPEND_ONLY)
+    fill(source, True)
+    fill_large(source)
+    rewrite(source)
+    url, aof = f"redis://127.0.0.1:{server.port}", Path(server.directory) / "appendonlydir"
+    changes = "incr number; lmove list other left right; set lease 1 ex 9000; rpush large-list z; lpush list y"
+    source.run(changes)
+    for policy in "strong", "lww r 1 w 1 writes local":
+        bench.client.run(f"policy set l {policy}; policy set e {policy}")
+        for words in [aof], [url], ["--scan", url]:
+            bench.admin("import", "--flush", *words)
+            assert_same(contents(server.port), contents(bench.ports[2]))
+        process, log = bench.follow(url, "--flush")
+        source.run(changes)
+        finish(process, log)
+        assert_same(contents(server.port), contents(bench.ports[2]))
+    bench.client.run("acl setuser bound on >pw ~* +@all -quorum")
+    login = ("--user", "bound", "--password", "pw")
+    bench.admin(*login, "import", "--flush", url)
+    assert "needs +quorum" in bench.admin(*login, "import", "--flush", aof, code=1)[1]
+    assert_same(contents(server.port), contents(bench.ports[2]))
+    bench.client.run("policy del l; policy del e")
+
+
 def all_shards_of_a_cluster(bench: Bench) -> None:
     buses = [str(free_port()) for _ in range(2)]
     (server, first), (_, second) = (
@@ -103,10 +180,11 @@ def all_shards_of_a_cluster(bench: Bench) -> None:
         shard("FUNCTION", "LOAD", LIBRARY.format("shared", 1))
     url = f"redis://127.0.0.1:{server.port}"
     process, log = bench.follow(url, "--flush")
-    finish(process, log)
+    finish(process, log, 2)
     assert "its own slots" in log() and bench.client("MGET", "a", "b") == [None, b"b"], log()
+    finish(*bench.follow(url, "--flush", "--one-shard"))
     first.run("acl setuser copier on >pw +sync +psync +replconf +info")
-    said = bench.admin("import", "--flush", url.replace("//", "//copier:pw@"))[1]
+    said = bench.admin("import", "--flush", url.replace("//", "//copier:pw@"), code=2)[1]
     assert "its own slots" in said and bench.client("MGET", "a", "b") == [None, b"b"], said
     for flags, found in ([], [b"a", b"b"]), (["--one-shard"], [None, b"b"]), (["--scan"], [b"a", b"b"]):
         report, said = bench.admin("import", "--flush", *flags, url)
@@ -123,8 +201,17 @@ def main() -> None:
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
-        bench = Bench(options, stack)
-        for case in a_part_of_an_aof_is_no_success, a_server_without_sync, all_shards_of_a_cluster, aof_of_each_server:
+        bench = Bench(options, stack, "fjall")
+        for case in (
+            a_part_of_an_aof_is_no_success,
+            a_server_without_sync,
+            each_refusal_of_sync,
+            a_scan_evicts_nothing,
+            all_shards_of_a_cluster,
+            aof_of_each_server,
+            idempotent_producers_arrive,
+            local_and_strong_keys,
+        ):
             if options.only in case.__name__:
                 began = time.monotonic()
                 case(bench)

@@ -157,13 +157,14 @@ class Proxy:
 
     Each of `faults` strikes once, at the request that contains its word. `cut`: the request arrives in part. `lost`: it
     runs, and its reply is lost. `noquorum`: it runs, and its reply is that error. `late`: it is held back.
+    `refusals` maps a whole request to the error that answers it, and `before` to a function that runs first.
     """
 
     def __init__(self, port):
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port, self.upstream = self.listener.getsockname()[1], port
         self.sockets, self.faults, self.late = [], [], None
-        self.is_refusing = False
+        self.is_refusing, self.refusals, self.before = False, {}, {}
         self.flowing = threading.Event()
         self.flowing.set()
         threading.Thread(target=self.accept, daemon=True).start()
@@ -186,6 +187,11 @@ class Proxy:
         with contextlib.suppress(OSError):
             seen = b""
             while data := client.recv(1 << 20):
+                if data in self.before:
+                    self.before[data]()
+                if data in self.refusals:
+                    client.sendall(b"-%s\r\n" % self.refusals[data])
+                    continue
                 seen = seen[-10:] + data
                 found = next((it for it in self.faults if it[0] in seen and not doom), None)
                 if found:
@@ -273,10 +279,11 @@ def writers(port):
 class Bench:
     """A cluster of three, and the programs around it."""
 
-    def __init__(self, options, stack):
+    def __init__(self, options, stack, engine="memory"):
         self.binary, self.programs, self.stack = os.path.abspath(options.binary), Path(options.programs), stack
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.ports = stack.enter_context(Cluster(self.binary, 3, "memory")).ports
+        self.cluster = stack.enter_context(Cluster(self.binary, 3, engine))
+        self.ports = self.cluster.ports
         self.client = Client(self.ports[1])
         self.client("CONFIG", "SET", "cluster.request_timeout_ms", 20_000)
 

@@ -8,9 +8,9 @@
 //! entry:    | flags | ms and sequence, less the node's | values, or a number of fields and pairs | words before this |
 //! ```
 //!
-//! The first form lacks the counters behind the last IDs. The fourth ends with the state of idempotent producers, which
-//! is dropped. In the fifth, each group ends with the pending entries that XNACK has released. They go to a consumer
-//! with an empty name, from which any other can claim them.
+//! The first form lacks the counters behind the last IDs. The fourth ends with the state of idempotent producers, and
+//! is written only to pass that state on. In the fifth, each group ends with the pending entries that XNACK has
+//! released. They go to a consumer with an empty name, from which any other can claim them.
 //!
 //! Unlike Redis, a stream here can have several entries with one ID. They are written into one node, because the
 //! nodes' IDs must differ.
@@ -30,6 +30,9 @@ const FORM_2: u8 = 19;
 const FORM_3: u8 = 21;
 const FORM_4: u8 = 26;
 const FORM_5: u8 = 27;
+
+/// Redis's `stream-idmp-duration` and `stream-idmp-maxsize`.
+const DEFAULT_WINDOW: [u64; 2] = [100, 100];
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
@@ -61,6 +64,19 @@ pub(crate) struct Stream {
     pub(crate) max_deleted: Id,
     pub(crate) added: u64,
     pub(crate) groups: BTreeMap<Vec<u8>, Group>,
+    /// `None`: the stream has no messages of idempotent producers, and the default window.
+    pub(crate) producers: Option<Box<Producers>>,
+}
+
+/// The recent messages of idempotent producers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Producers {
+    /// IDMP-DURATION and IDMP-MAXSIZE.
+    pub(crate) window: [u64; 2],
+    /// For each producer, the names of its messages with the IDs of their entries.
+    pub(crate) messages: BTreeMap<Vec<u8>, Vec<(Vec<u8>, Id)>>,
+    pub(crate) added: u64,
+    pub(crate) duplicates: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -147,7 +163,9 @@ pub(super) fn read<'a>(
         }
     }
     if form >= FORM_4 {
-        skip_producers(input)?;
+        let producers = read_producers(input)?;
+        let is_used = producers.window != DEFAULT_WINDOW || !producers.messages.is_empty();
+        stream.producers = is_used.then(|| Box::new(producers));
     }
     let is_sound = last_in_order(least, &stream.entries)? <= stream.last.max(Id(1));
     (is_sound && length == (emitted + stream.entries.len()) as u64).then_some(stream)
@@ -161,17 +179,20 @@ fn last_in_order(least: Id, entries: &[(Id, Texts)]) -> Option<Id> {
     is_sound.then(|| entries.last().map_or(least, |(id, _)| *id))
 }
 
-/// Two settings, the IDs that each producer has used, and two counters.
-fn skip_producers<'a>(input: &mut impl Input<'a>) -> Option<()> {
-    let _settings = (read_number(input)?, read_number(input)?);
+fn read_producers<'a>(input: &mut impl Input<'a>) -> Option<Producers> {
+    let mut producers = Producers {
+        window: [read_number(input)?, read_number(input)?],
+        ..Producers::default()
+    };
     for _ in 0..read_plain(input)? {
-        let _producer = string::read(input)?;
+        let producer = string::read(input)?.into_owned();
+        let messages = producers.messages.entry(producer).or_default();
         for _ in 0..read_plain(input)? {
-            let _ids = (string::read(input)?, id(input)?);
+            messages.push((string::read(input)?.into_owned(), id(input)?));
         }
     }
-    let _counters = (read_number(input)?, read_number(input)?);
-    Some(())
+    (producers.added, producers.duplicates) = (read_number(input)?, read_number(input)?);
+    Some(producers)
 }
 
 fn integer<'w>(words: &mut impl Iterator<Item = &'w [u8]>) -> Option<i64> {
@@ -270,11 +291,33 @@ impl Payload {
         self.number(id.ms());
         self.number(id.sequence());
     }
+
+    fn producers(&mut self, producers: &Producers) {
+        for setting in producers.window {
+            self.number(setting);
+        }
+        self.length(producers.messages.len());
+        for (producer, messages) in &producers.messages {
+            self.string(producer);
+            self.length(messages.len());
+            for (name, id) in messages {
+                self.string(name);
+                self.id(*id);
+            }
+        }
+        self.number(producers.added);
+        self.number(producers.duplicates);
+    }
 }
 
 /// The payload of a stream.
 pub(crate) fn dump(stream: &Stream) -> Vec<u8> {
-    let mut payload = Payload::new(FORM_2);
+    let form = if stream.producers.is_some() {
+        FORM_4
+    } else {
+        FORM_2
+    };
+    let mut payload = Payload::new(form);
     let nodes = nodes(&stream.entries);
     payload.length(nodes.len());
     for (first, entries) in nodes {
@@ -301,11 +344,17 @@ pub(crate) fn dump(stream: &Stream) -> Vec<u8> {
         for (name, consumer) in &group.consumers {
             payload.string(name);
             payload.bytes.extend(consumer.seen_ms.to_le_bytes());
+            if form >= FORM_3 {
+                payload.bytes.extend(consumer.active_ms.to_le_bytes());
+            }
             payload.length(consumer.pending.len());
             payload
                 .bytes
                 .extend(consumer.pending.iter().flat_map(|id| id.0.to_be_bytes()));
         }
+    }
+    if let Some(producers) = &stream.producers {
+        payload.producers(producers);
     }
     payload.seal()
 }

@@ -29,6 +29,7 @@ use anyhow::{Context as _, bail, ensure};
 
 use self::aof::Aof;
 use self::cluster::{Cluster, Link};
+use self::deadlines::Postponed;
 use self::load::Loader;
 use self::source::Source;
 use self::translate::Translator;
@@ -62,7 +63,7 @@ pub(in crate::cli) struct ImportArgs {
     /// Read the server with SCAN and DUMP. This is the default if it forbids SYNC.
     #[arg(long, conflicts_with_all = ["follow", "finish"])]
     scan: bool,
-    /// Of a Redis Cluster, copy only the node that the URL names. `--follow` implies this.
+    /// Of a Redis Cluster, copy only the node that the URL names. `--follow` cannot copy more.
     #[arg(long, conflicts_with = "finish")]
     one_shard: bool,
     /// Finish a `--follow` that was killed, without its server: restore the TTLs and remove its bookkeeping keys.
@@ -122,37 +123,14 @@ pub(super) fn import(
     let timer = Progress::start();
     let cluster = Cluster::discover(access, address)?;
     let mut translator = Translator::new(cluster.abilities.clone(), args.follow);
-    match args.source.as_deref() {
-        None => follow::finish_killed(&cluster, &mut translator.report)?,
-        Some(url) if url.contains("://") => {
-            let source = Source::new(url, args, &cluster)?;
-            if args.follow {
-                follow::follow(source, &cluster, &mut translator, args.flush)?;
-            } else {
-                let mut loader = Loader::new(&cluster, &mut translator, args.flush);
-                source.copy(args.scan, &mut loader)?;
-                loader.finish()?;
-            }
-        }
-        Some(_) if args.follow => bail!("--follow needs a running server: redis://HOST:PORT"),
-        Some(_) if args.scan || args.one_shard => {
-            bail!("--scan and --one-shard need a running server: redis://HOST:PORT")
-        }
-        Some(path) => {
-            let aof = Aof::open(Path::new(path));
-            if let Some(aof) = aof.with_context(|| format!("nothing was imported from {path}"))? {
-                if args.flush {
-                    Link::new(&cluster, 0).flush()?;
-                } else {
-                    Link::new(&cluster, 0).ensure_empty("an AOF")?;
-                }
-                translator = Translator::new(cluster.abilities.clone(), true);
-                aof.replay(&cluster, &mut translator)?;
-            } else {
-                import_rdb(Path::new(path), &cluster, &mut translator, args.flush)?;
-            }
-        }
+    let imported = import_source(args, &cluster, &mut translator);
+    if imported.is_err() && translator.postponed != Postponed::default() {
+        note(
+            "the imported keys do not expire yet; run the import again, or keep a complete copy with \
+             `dynamo admin import --finish`",
+        );
     }
+    imported?;
     let report = &translator.report;
     let summary = summary(&[
         ("keys", report.keys),
@@ -167,6 +145,51 @@ pub(super) fn import(
         summary,
         has_skipped: report.skipped > 0,
     })
+}
+
+fn import_source(
+    args: &ImportArgs,
+    cluster: &Cluster<'_>,
+    translator: &mut Translator,
+) -> anyhow::Result<()> {
+    match args.source.as_deref() {
+        None => follow::finish_killed(cluster, &mut translator.report)?,
+        Some(url) if url.contains("://") => {
+            let source = Source::new(url, args, cluster)?;
+            if args.follow {
+                follow::follow(source, cluster, translator, args.flush)?;
+            } else {
+                let mut loader = Loader::new(cluster, translator, args.flush);
+                source.copy(args.scan, &mut loader)?;
+                loader.finish()?;
+            }
+        }
+        Some(_) if args.follow => bail!("--follow needs a running server: redis://HOST:PORT"),
+        Some(_) if args.scan || args.one_shard => {
+            bail!("--scan and --one-shard need a running server: redis://HOST:PORT")
+        }
+        Some(path) => {
+            let aof = Aof::open(Path::new(path));
+            if let Some(aof) = aof.with_context(|| format!("nothing was imported from {path}"))? {
+                cluster.ensure_transactions()?;
+                if args.flush {
+                    Link::new(cluster, 0).flush()?;
+                } else {
+                    Link::new(cluster, 0).ensure_empty("an AOF")?;
+                }
+                *translator = Translator::new(cluster.abilities.clone(), true);
+                aof.replay(cluster, translator)?;
+                // The cluster was empty, and only it knows which keys the commands have left.
+                match Link::new(cluster, 0).count_keys() {
+                    Ok(count) => translator.report.keys = count,
+                    Err(error) => note(&format!("`keys` counts only the snapshot: {error:#}")),
+                }
+            } else {
+                import_rdb(Path::new(path), cluster, translator, args.flush)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn import_rdb(

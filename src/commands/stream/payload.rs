@@ -4,6 +4,7 @@ use crate::commands::payload::origin;
 use crate::datatypes::stream::Id;
 use crate::node::Change;
 use crate::rdb::stream as rdb;
+use crate::record::stream::producers::{Counts, Message, Window};
 use crate::record::stream::{
     Consumer, Entry, EntryKey, Group, Header, Pending, Read, Run, Stream, name,
 };
@@ -25,6 +26,8 @@ pub(in crate::commands) fn dump(stream: Stream<'_>) -> Read<Vec<u8>> {
         max_deleted: totals.max_deleted,
         added: totals.added,
         groups: [].into(),
+        // The format needs the names of producers and messages, and a stream stores only their fingerprints.
+        producers: None,
     };
     for (name, group) in stream.groups()? {
         let saved = dumped.groups.entry(name.to_vec()).or_default();
@@ -91,8 +94,26 @@ pub(in crate::commands) fn restore(change: &mut Change<'_, '_>, stream: &rdb::St
     for (name, group) in &stream.groups {
         restore_group(change, name, group);
     }
+    if let Some(producers) = &stream.producers {
+        restore_producers(change, producers);
+    }
     for (run, state) in runs {
         change.put_encoded(&name::run(run), state.encode());
+    }
+}
+
+fn restore_producers(change: &mut Change<'_, '_>, saved: &rdb::Producers) {
+    let ([seconds, messages], added, duplicates) = (saved.window, saved.added, saved.duplicates);
+    let (window, counts) = (Window { seconds, messages }, Counts { added, duplicates });
+    for (name, value) in [window.element(), counts.element()] {
+        change.put_encoded(&name, value);
+    }
+    for (producer, messages) in &saved.messages {
+        for (message, id) in messages {
+            for name in Message::new(producer, message).elements(*id) {
+                change.put_encoded(&name, b"".as_slice().into());
+            }
+        }
     }
 }
 

@@ -143,9 +143,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 .with("IDMP-MAXSIZE")
                 .maybe(),
         ],
-        divergence: Some(
-            "DUMP payloads and RDB files carry neither these settings nor the messages.",
-        ),
+        divergence: Some("DUMP and an export write neither these settings nor the messages."),
         traits: &[Trait::NeedsRedis8],
         run: idempotent::xcfgset,
         ..WRITE

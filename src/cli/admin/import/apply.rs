@@ -113,18 +113,14 @@ impl Applier<'_> {
     }
 
     pub(super) fn finish(mut self) -> anyhow::Result<()> {
-        finish(&mut self.journal, self.cluster, self.translator.postponed)
+        finish(&mut self.journal, self.translator.postponed)
     }
 }
 
 /// Restores the postponed expiry times, and removes the journal's keys.
-pub(super) fn finish(
-    journal: &mut Journal<'_>,
-    cluster: &Cluster<'_>,
-    postponed: Postponed,
-) -> anyhow::Result<()> {
+pub(super) fn finish(journal: &mut Journal<'_>, postponed: Postponed) -> anyhow::Result<()> {
     journal.close()?;
-    let restored = deadlines::restore(&mut journal.link, cluster.abilities.databases, postponed);
+    let restored = deadlines::restore(&mut journal.link, postponed);
     restored.context("some TTLs are not restored yet; run `dynamo admin import --finish`")?;
     journal.remove()
 }

@@ -8,6 +8,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 
 use super::Report;
 use super::batch::{Batch, describe};
+use super::deadlines::page;
 use super::translate::{Abilities, SCRATCH_KEYS};
 use crate::cli::admin::progress::note;
 use crate::cli::admin::{Access, present};
@@ -28,6 +29,27 @@ const FAILURES_PER_NODE: usize = 10;
 const REQUEST_TIMEOUT_MS: &str = "20000";
 const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// A transaction cannot combine local keys with others, so the import writes all keys at their partitions' seats.
+const GLOBAL_WRITES: [&str; 3] = ["QUORUM", "WRITES", "GLOBAL"];
+
+/// The R and W of RING STATUS, if one of the policies has a lower quorum.
+fn raised_quorums(status: &Value, policies: &[Value]) -> Option<[u8; 2]> {
+    // An explanation follows the number of a capped quorum.
+    let quorum = |of: &Value, name: &str| {
+        of.field(name)?
+            .plain()
+            .split(' ')
+            .next()?
+            .parse::<u8>()
+            .ok()
+    };
+    let (r, w) = (quorum(status, "r")?, quorum(status, "w")?);
+    let is_lower = |policy: &Value| {
+        quorum(policy, "r").is_some_and(|it| it < r) || quorum(policy, "w").is_some_and(|it| it < w)
+    };
+    policies.iter().any(is_lower).then_some([r, w])
+}
+
 /// The cluster's nodes and seats at the start of the import. A stale seat only costs an extra hop.
 pub(super) struct Cluster<'a> {
     access: &'a Access,
@@ -39,6 +61,10 @@ pub(super) struct Cluster<'a> {
     seats: Vec<usize>,
     /// The client name of this import's connections.
     name: String,
+    /// The cluster's R and W, if a policy has lower ones. With those, the import could miss its own writes.
+    quorums: Option<[u8; 2]>,
+    /// A policy has WRITES LOCAL, and the user may not override it.
+    has_local_writes: bool,
     pub(super) id: Option<Value>,
     pub(super) abilities: Abilities,
 }
@@ -59,9 +85,17 @@ impl<'a> Cluster<'a> {
         let settings = client.call(&["CONFIG", "GET", "databases"])?;
         let databases = settings.field("databases");
         let databases = databases.and_then(|count| count.plain().parse().ok());
+        let policies = match client.call(&["POLICY", "LIST"])? {
+            Value::Map(pairs) => pairs.into_iter().map(|(_, policy)| policy).collect(),
+            _ => Vec::new(),
+        };
+        let is_local = |it: &Value| it.field("writes").is_some_and(|it| it.plain() == "local");
+        let has_local_writes =
+            client.call(&GLOBAL_WRITES)?.code().is_some() && policies.iter().any(is_local);
         // With XX, the probe creates no key.
         let probe: [&[u8]; 6] = [b"SET", SCRATCH_KEYS[0], b"", b"XX", b"PX", b"1"];
-        let has_scratch_keys = client.call(&probe)?.code() != Some(ErrorCode::NoPerm);
+        let has_scratch_keys =
+            !has_local_writes && client.call(&probe)?.code() != Some(ErrorCode::NoPerm);
         let status = client.call(&["RING", "STATUS"])?;
         let nodes = present(&status).unwrap_or_default();
         let seat = |row: &Value| {
@@ -78,6 +112,8 @@ impl<'a> Cluster<'a> {
             others: nodes.into_iter().skip(1).cloned().collect(),
             seats,
             name: format!("import-{:016x}", rng::random_u64()),
+            quorums: raised_quorums(&status, &policies),
+            has_local_writes,
             id: status.field("cluster").cloned(),
             abilities: Abilities {
                 commands,
@@ -85,6 +121,15 @@ impl<'a> Cluster<'a> {
                 has_scratch_keys,
             },
         })
+    }
+
+    /// Fails unless one transaction can write any keys.
+    pub(super) fn ensure_transactions(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.has_local_writes,
+            "nothing was imported: a policy has WRITES LOCAL, so the user needs +quorum"
+        );
+        Ok(())
     }
 
     pub(super) fn node_count(&self) -> usize {
@@ -132,8 +177,12 @@ impl<'a> Cluster<'a> {
             Some(node) => access.connect_to(node, &access.address_of(node))?,
             None => access.connect(self.address)?,
         };
-        // If the user may not use QUORUM, the default applies.
+        // If the user may not use QUORUM, the defaults apply.
         client.call(&["QUORUM", "TIMEOUT", REQUEST_TIMEOUT_MS])?;
+        client.call(&GLOBAL_WRITES)?;
+        if let Some([r, w]) = self.quorums {
+            client.call(&["QUORUM", "R", &r.to_string(), "W", &w.to_string()])?;
+        }
         client.set_timeouts(REPLY_TIMEOUT)?;
         Ok(client)
     }
@@ -249,20 +298,28 @@ impl<'a> Link<'a> {
         replies.pop().context("no reply")
     }
 
-    /// Runs a FUNCTION or SCRIPT command, and returns whether it succeeded. A failure goes to `report`.
+    /// Runs a FUNCTION or SCRIPT command, and adds its outcome to `report`.
     pub(super) fn change_code(
         &mut self,
         words: &[&[u8]],
         report: &mut Report,
-    ) -> anyhow::Result<bool> {
+    ) -> anyhow::Result<()> {
         match self.repeat(&Batch::of(0, words))?.pop() {
             // "Library not found" is no failure: an earlier attempt at FUNCTION DELETE has taken effect.
             Some(Value::Error(text)) if text != "ERR Library not found" => {
                 report.skip(&describe(words), &text);
-                Ok(false)
             }
-            _ => Ok(true),
+            // Only FUNCTION LOAD answers with a library's name.
+            Some(Value::Bulk(_))
+                if words
+                    .first()
+                    .is_some_and(|it| it.eq_ignore_ascii_case(b"FUNCTION")) =>
+            {
+                report.libraries += 1;
+            }
+            _ => {}
         }
+        Ok(())
     }
 
     /// Fails if the cluster has keys. `what` names the kind of import that cannot have them.
@@ -272,6 +329,35 @@ impl<'a> Link<'a> {
                 self.ask(database, &[b"DBSIZE"])? == Value::Integer(0),
                 "{what} needs an empty cluster, but database {database} has keys; add --flush to delete them all"
             );
+        }
+        Ok(())
+    }
+
+    /// Counts the keys of all databases. DBSIZE would include those that have just expired.
+    pub(super) fn count_keys(&mut self) -> anyhow::Result<u64> {
+        let mut count = 0;
+        self.scan(|_, _, keys| {
+            count += keys.len() as u64;
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
+    /// Passes all keys to `visit`, a page at a time, with their database.
+    pub(super) fn scan(
+        &mut self,
+        mut visit: impl FnMut(&mut Self, u64, &[Vec<u8>]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        for database in 0..self.cluster.abilities.databases {
+            let mut cursor = b"0".to_vec();
+            loop {
+                let keys;
+                (cursor, keys) = page(self.ask(database, &[b"SCAN", &cursor, b"COUNT", b"1000"])?)?;
+                visit(self, database, &keys)?;
+                if cursor == b"0" {
+                    break;
+                }
+            }
         }
         Ok(())
     }

@@ -49,32 +49,22 @@ pub(super) fn postpone(at: WallMs) -> WallMs {
 }
 
 /// Scans the cluster, and gives every postponed deadline its real value.
-pub(super) fn restore(
-    link: &mut Link<'_>,
-    databases: u64,
-    postponed: Postponed,
-) -> anyhow::Result<()> {
-    let (mut progress, mut scanned) = (Progress::start(), 0);
-    for database in (0..databases).filter(|_| postponed != Postponed::default()) {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let reply = link.ask(database, &[b"SCAN", &cursor, b"COUNT", b"1000"])?;
-            let keys;
-            (cursor, keys) = page(reply)?;
-            if postponed.fields {
-                restore_fields(link, database, &keys)?;
-            }
-            if postponed.keys {
-                restore_keys(link, database, &keys)?;
-            }
-            scanned += keys.len();
-            progress.show(|| format!("restoring TTLs: {scanned} keys"));
-            if cursor == b"0" {
-                break;
-            }
-        }
+pub(super) fn restore(link: &mut Link<'_>, postponed: Postponed) -> anyhow::Result<()> {
+    if postponed == Postponed::default() {
+        return Ok(());
     }
-    Ok(())
+    let (mut progress, mut scanned) = (Progress::start(), 0);
+    link.scan(|link, database, keys| {
+        if postponed.fields {
+            restore_fields(link, database, keys)?;
+        }
+        if postponed.keys {
+            restore_keys(link, database, keys)?;
+        }
+        scanned += keys.len();
+        progress.show(|| format!("restoring TTLs: {scanned} keys"));
+        Ok(())
+    })
 }
 
 /// The cursor and the elements of a reply to SCAN or HSCAN.

@@ -66,6 +66,7 @@ pub(super) fn follow<'a>(
     translator: &'a mut Translator,
     may_flush: bool,
 ) -> anyhow::Result<()> {
+    cluster.ensure_transactions()?;
     source.offset()?;
     let mut journal = Journal::new(Link::new(cluster, 0));
     if !may_flush {
@@ -110,7 +111,7 @@ pub(super) fn finish_killed(cluster: &Cluster<'_>, report: &mut Report) -> anyho
         "nothing to finish: no import is open, or it was killed before its copy was complete",
     )?;
     report.skipped = entry.skipped;
-    finish(&mut journal, cluster, entry.postponed)
+    finish(&mut journal, entry.postponed)
 }
 
 /// The first SIGINT or SIGTERM sets the flag, and the second ends the process.
@@ -227,6 +228,8 @@ impl Follower<'_> {
             ) = (Contents::Disposable, None, None);
             self.applier.translator.postponed = Postponed::default();
             self.applier.translator.report = Report::default();
+            self.source
+                .report_missing_shards(&mut self.applier.translator.report);
             let mut loader = Loader::new(self.applier.cluster, self.applier.translator, false);
             let database = loader.snapshot(snapshot, length)?;
             loader.finish().map(|()| database)

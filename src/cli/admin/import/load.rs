@@ -117,12 +117,10 @@ impl<'a, 't> Loader<'a, 't> {
             Item::Skipped(what) => note(&format!("ignored {what}")),
             Item::Library(code) if !self.libraries.contains(code) => {
                 self.libraries.insert(code.to_vec());
-                let is_loaded =
-                    link.change_code(&[b"FUNCTION", b"LOAD", b"REPLACE", code], report)?;
-                report.libraries += u64::from(is_loaded);
+                link.change_code(&[b"FUNCTION", b"LOAD", b"REPLACE", code], report)?;
             }
             // Before Redis 7.0, the changes can include EVALSHA.
-            Item::Aux(b"lua", code) => drop(link.change_code(&[b"SCRIPT", b"LOAD", code], report)?),
+            Item::Aux(b"lua", code) => link.change_code(&[b"SCRIPT", b"LOAD", code], report)?,
             _ if aof::is_mark(&item) => report.skip(
                 "the writes since this snapshot",
                 "it is the base of an AOF; import the directory with its manifest",

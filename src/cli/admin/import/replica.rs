@@ -28,12 +28,14 @@ const VALKEY_VERSION: &str = "9.1.0";
 pub(super) struct Refused(String);
 
 impl Refused {
-    /// Whether the command is disabled or denied.
+    /// Whether the command is disabled or denied. Each managed service has its own words for that. After any other
+    /// error, such as that of a replica without its primary, a scan could copy incomplete data.
     pub(super) fn is_forbidden(&self) -> bool {
-        matches!(
-            ErrorCode::of(&self.0),
-            ErrorCode::UnknownCommand | ErrorCode::NoPerm
-        )
+        let text = self.0.to_ascii_lowercase();
+        let words = [
+            "unknown", "allow", "support", "disabled", "denied", "forbid", "restrict",
+        ];
+        ErrorCode::of(&self.0) == ErrorCode::NoPerm || words.iter().any(|word| text.contains(word))
     }
 }
 

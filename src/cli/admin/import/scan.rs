@@ -1,4 +1,7 @@
 //! Copies a server that forbids SYNC, with SCAN and DUMP. Each key is read at a different moment.
+//!
+//! Replies that wait in the source's output buffer count against its `maxmemory`, and can make it evict keys. So the
+//! scan asks for only as many payloads at once as fit into the source's free memory.
 
 use std::time::Duration;
 
@@ -7,6 +10,8 @@ use anyhow::{Context as _, bail};
 use super::batch::{Batch, quoted};
 use super::deadlines::page;
 use super::load::Loader;
+use super::source::info_number;
+use crate::cli::admin::progress::note;
 use crate::cli::client::Client;
 use crate::env::Clock;
 use crate::rdb::file::{Item, Piece};
@@ -14,8 +19,14 @@ use crate::rdb::{self, PayloadError};
 use crate::resp::{ErrorCode, Value};
 use crate::types::WallMs;
 
-/// The source holds the payloads of one step in its output buffer.
 const KEYS_PER_STEP: &[u8] = b"200";
+
+/// The range of the payload bytes in flight. The least fits into the buffer that Redis gives every connection.
+const IN_FLIGHT_BYTES_MIN: u64 = 8 << 10;
+const IN_FLIGHT_BYTES_MAX: u64 = 1 << 20;
+
+/// The payloads in flight take one part in this many of the source's free memory, because their size is an estimate.
+const FREE_MEMORY_SHARE: u64 = 8;
 
 /// DUMP of a large key can take long.
 const REPLY_TIMEOUT: Duration = Duration::from_mins(5);
@@ -23,10 +34,11 @@ const REPLY_TIMEOUT: Duration = Duration::from_mins(5);
 /// Copies all databases and libraries.
 pub(super) fn copy(mut client: Client, loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
     client.set_timeouts(REPLY_TIMEOUT)?;
-    let info = client
-        .ask(&["INFO", "keyspace"])
-        .context("the source has refused INFO")?;
-    let info = String::from_utf8_lossy(info.as_bulk().unwrap_or_default());
+    // Since Redis 7.2, this keeps DUMP from changing the order of eviction. Other servers refuse it.
+    client.call(&["CLIENT", "NO-TOUCH", "ON"])?;
+    let evicted_before = evicted_keys(&mut client)?;
+    let keyspace = info(&mut client, "keyspace")?;
+    let keyspace = String::from_utf8_lossy(keyspace.as_bulk().unwrap_or_default());
     let number = |line: &str| {
         line.strip_prefix("db")?
             .split_once(':')?
@@ -34,11 +46,12 @@ pub(super) fn copy(mut client: Client, loader: &mut Loader<'_, '_>) -> anyhow::R
             .parse::<u64>()
             .ok()
     };
-    let others = info.lines().filter_map(number).filter(|it| *it != 0);
+    let others = keyspace.lines().filter_map(number).filter(|it| *it != 0);
     let mut scan = Scan {
         client,
         database: 0,
         has_absolute_ttls: None,
+        vanished: 0,
     };
     // Many managed servers have one database, and no SELECT.
     scan.keys(loader)?;
@@ -59,7 +72,58 @@ pub(super) fn copy(mut client: Client, loader: &mut Loader<'_, '_>) -> anyhow::R
             .report()
             .skip("any function libraries", &other.plain()),
     }
+    if let count @ 1.. = scan.vanished {
+        note(&format!(
+            "{count} keys left the source between SCAN and DUMP"
+        ));
+    }
+    if let (Some(before), Some(after)) = (evicted_before, evicted_keys(&mut scan.client)?)
+        && after > before
+    {
+        loader.report().skip(
+            &format!("up to {} keys", after - before),
+            "the source has evicted them during the scan; raise its maxmemory",
+        );
+    }
     Ok(())
+}
+
+fn info(client: &mut Client, section: &str) -> anyhow::Result<Value> {
+    client
+        .ask(&["INFO", section])
+        .context("the source has refused INFO")
+}
+
+/// `None`: the source does not tell.
+fn evicted_keys(client: &mut Client) -> anyhow::Result<Option<u64>> {
+    Ok(info_number(
+        &client.call(&["INFO", "stats"])?,
+        "evicted_keys",
+    ))
+}
+
+/// The bytes that may be in flight, given the source's reply to INFO MEMORY.
+fn in_flight_bytes(memory: &Value) -> u64 {
+    match ["maxmemory", "used_memory"].map(|field| info_number(memory, field)) {
+        [Some(limit @ 1..), Some(used)] => (limit.saturating_sub(used) / FREE_MEMORY_SHARE)
+            .clamp(IN_FLIGHT_BYTES_MIN, IN_FLIGHT_BYTES_MAX),
+        _ => IN_FLIGHT_BYTES_MAX,
+    }
+}
+
+/// The payloads of one database so far. SCAN lists keys in the order of their hashes, so they predict the next ones.
+#[derive(Default)]
+struct Sample {
+    keys: u64,
+    bytes: u64,
+}
+
+impl Sample {
+    /// How many keys to request at once. A small sample can miss the large keys, so the number grows with it.
+    fn keys_within(&self, bytes: u64) -> usize {
+        let fitting = bytes.saturating_mul(self.keys) / self.bytes.max(1);
+        fitting.min(self.keys / 8).max(1) as usize
+    }
 }
 
 struct Scan {
@@ -67,11 +131,13 @@ struct Scan {
     database: u64,
     /// Whether PEXPIRETIME works, once that is known. Redis has it since 7.0.
     has_absolute_ttls: Option<bool>,
+    /// Keys that expired, or were deleted or evicted, after SCAN had listed them.
+    vanished: u64,
 }
 
 impl Scan {
     fn keys(&mut self, loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
-        let mut cursor = b"0".to_vec();
+        let (mut cursor, mut sample) = (b"0".to_vec(), Sample::default());
         loop {
             let step: [&[u8]; 4] = [b"SCAN", &cursor, b"COUNT", KEYS_PER_STEP];
             let reply = self
@@ -80,14 +146,25 @@ impl Scan {
                 .context("the source has refused SCAN")?;
             let keys;
             (cursor, keys) = page(reply)?;
-            self.fetch(&keys, loader)?;
+            let room = in_flight_bytes(&self.client.call(&["INFO", "memory"])?);
+            let mut left = keys.as_slice();
+            while !left.is_empty() {
+                let next;
+                (next, left) = left.split_at(sample.keys_within(room).min(left.len()));
+                self.fetch(next, &mut sample, loader)?;
+            }
             if cursor == b"0" {
                 return Ok(());
             }
         }
     }
 
-    fn fetch(&mut self, keys: &[Vec<u8>], loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
+    fn fetch(
+        &mut self,
+        keys: &[Vec<u8>],
+        sample: &mut Sample,
+        loader: &mut Loader<'_, '_>,
+    ) -> anyhow::Result<()> {
         if let (None, Some(key)) = (self.has_absolute_ttls, keys.first()) {
             let reply = self.client.call(&[b"PEXPIRETIME".as_slice(), key])?;
             self.has_absolute_ttls = Some(matches!(reply, Value::Integer(_)));
@@ -98,14 +175,20 @@ impl Scan {
         };
         let mut batch = Batch::default();
         for key in keys {
-            batch.push(&[b"DUMP", key]);
+            // Redis evicts at the start of a command, so none follows the last payload.
             batch.push(&[ttl_command.as_bytes(), key]);
+            batch.push(&[b"DUMP", key]);
         }
         self.client.send(batch.bytes())?;
+        let failed = |key: &[u8]| format!("cannot read the key {} from the source", quoted(key));
+        // The source must not hold any reply while the loader waits for the cluster.
+        let mut replies = Vec::new();
         for key in keys {
-            let failed = || format!("cannot read the key {} from the source", quoted(key));
-            let payload = self.client.receive().with_context(failed)?;
-            match (payload, self.client.receive().with_context(failed)?) {
+            let ttl = self.client.receive().with_context(|| failed(key))?;
+            replies.push((self.client.receive().with_context(|| failed(key))?, ttl));
+        }
+        for (key, reply) in keys.iter().zip(replies) {
+            match reply {
                 (Value::Error(text), _)
                     if ErrorCode::of(&text) == ErrorCode::NoPerm && text.contains("to access") =>
                 {
@@ -113,14 +196,17 @@ impl Scan {
                         .report()
                         .skip(&format!("the key {}", quoted(key)), &text);
                 }
-                (Value::Error(text), _) | (_, Value::Error(text)) => bail!("{}: {text}", failed()),
-                // The key has expired or was deleted since SCAN.
-                (Value::Null, _) | (_, Value::Integer(-2)) => {}
+                (Value::Error(text), _) | (_, Value::Error(text)) => {
+                    bail!("{}: {text}", failed(key))
+                }
+                (Value::Null, _) | (_, Value::Integer(-2)) => self.vanished += 1,
                 (Value::Bulk(payload), Value::Integer(ms)) => {
+                    sample.keys += 1;
+                    sample.bytes += payload.len() as u64;
                     let deadline = u64::try_from(ms).ok().map(|ms| WallMs(base_ms + ms));
                     self.load(key, &payload, deadline, loader)?;
                 }
-                _ => bail!("{}: unexpected reply", failed()),
+                _ => bail!("{}: unexpected reply", failed(key)),
             }
         }
         Ok(())

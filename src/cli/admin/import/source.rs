@@ -7,7 +7,7 @@ use super::journal::Position;
 use super::load::Loader;
 use super::replica::{Refused, Replica, Start};
 use super::shards::{Shards, ensure_settled};
-use super::{ImportArgs, scan};
+use super::{ImportArgs, Report, scan};
 use crate::cli::admin::Access;
 use crate::cli::admin::progress::note;
 use crate::cli::admin::url::Url;
@@ -25,6 +25,8 @@ pub(super) struct Source {
     client: Option<Client>,
     /// `None`: only the server at `address` is copied.
     shards: Option<Shards>,
+    /// Why other shards are left out, although the operator has not asked for that.
+    why_one_shard: Option<&'static str>,
     /// Another dynamo cluster. Each of its nodes exports all keys, but its INFO counts only its own.
     is_dynamo: bool,
 }
@@ -51,6 +53,7 @@ impl Source {
             access,
             client: None,
             shards: None,
+            why_one_shard: None,
             is_dynamo: false,
         };
         let mut client = source.connect()?;
@@ -76,21 +79,27 @@ impl Source {
                 .info("cluster", "cluster_enabled")
                 .is_ok_and(|it| it == 1);
         if is_sharded && !source.is_dynamo && !args.one_shard {
-            if args.follow {
-                note(
-                    "the source is a node of a Redis Cluster: only the keys of its own slots are copied and followed; \
-                     to copy all shards, stop the writers and import without --follow",
-                );
-            } else if matches!(client.call(&["CLUSTER", "SLOTS"])?, Value::Error(_)) {
-                note(
-                    "the source is a node of a Redis Cluster: only the keys of its own slots are copied, because it \
-                     refuses CLUSTER SLOTS; to copy all shards, give the user +cluster|slots +cluster|nodes",
+            if matches!(client.call(&["CLUSTER", "SLOTS"])?, Value::Error(_)) {
+                source.why_one_shard = Some(
+                    "the source refuses CLUSTER SLOTS, so only the keys of its own slots are copied; give the user \
+                     +cluster|slots +cluster|nodes, or add --one-shard",
                 );
             } else {
-                source.shards = Some(Shards::of(&mut client, &source.address)?);
+                let shards = Shards::of(&mut client, &source.address)?;
+                source.why_one_shard = (args.follow && shards.primaries().len() > 1).then_some(
+                    "--follow copies only one node, with the keys of its own slots; stop the writers and import \
+                     without --follow, or add --one-shard",
+                );
+                source.shards = Some(shards);
             }
         }
         Ok(source)
+    }
+
+    pub(super) fn report_missing_shards(&self, report: &mut Report) {
+        if let Some(why) = self.why_one_shard {
+            report.skip("the other shards of the Redis Cluster", why);
+        }
     }
 
     fn connect(&self) -> anyhow::Result<Client> {
@@ -105,6 +114,7 @@ impl Source {
     /// Copies the server, or each shard of its cluster.
     pub(super) fn copy(&self, must_scan: bool, loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
         let Some(shards) = &self.shards else {
+            self.report_missing_shards(loader.report());
             return self.copy_server(&self.address, must_scan, loader);
         };
         let primaries = shards.primaries();
@@ -190,14 +200,13 @@ impl Source {
             _ => ask(self.connect()?)?,
         };
         self.client = Some(client);
-        let text = match &reply {
-            Value::Bulk(text) => String::from_utf8_lossy(text),
-            _ => "".into(),
-        };
-        let mut values = text
-            .lines()
-            .filter_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-        let value = values.next().and_then(|value| value.parse().ok());
-        value.with_context(|| format!("INFO has no {field}"))
+        info_number(&reply, field).with_context(|| format!("INFO has no {field}"))
     }
+}
+
+/// A numeric field of a reply to INFO.
+pub(super) fn info_number(reply: &Value, field: &str) -> Option<u64> {
+    String::from_utf8_lossy(reply.as_bulk()?)
+        .lines()
+        .find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok())
 }

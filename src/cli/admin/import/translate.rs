@@ -15,7 +15,7 @@ use super::batch::{Batch, quoted};
 use super::deadlines::{self, Postponed};
 use crate::env::Clock;
 use crate::rdb::file::Piece;
-use crate::rdb::stream::{self, Stream};
+use crate::rdb::stream::{self, Producers, Stream};
 use crate::rdb::{Restored, Texts, Value, dump_unpacked};
 use crate::resp::number::format_double;
 use crate::types::{WallMs, slot_of};
@@ -173,6 +173,11 @@ impl Translator {
                     }
                     if is_last {
                         complete_stream(key, stream, batch);
+                        if let Some(producers) = &stream.producers
+                            && self.abilities.commands.contains(b"xidmprecord".as_slice())
+                        {
+                            record_producers(key, producers, batch);
+                        }
                     }
                 });
             }
@@ -214,6 +219,18 @@ fn replace(key: &[u8], value: &Value, deadline: Option<&[u8]>, batch: &mut Batch
 fn push_all(head: &[&[u8]], rest: &Texts, batch: &mut Batch) {
     let words: Vec<&[u8]> = head.iter().copied().chain(rest.iter()).collect();
     batch.push(&words);
+}
+
+/// XIDMPRECORD refuses a message whose entry has been deleted, so the import reports that as skipped.
+fn record_producers(key: &[u8], producers: &Producers, batch: &mut Batch) {
+    let [seconds, size] = producers.window.map(|it| it.to_string().into_bytes());
+    let window: [&[u8]; 4] = [b"IDMP-DURATION", &seconds, b"IDMP-MAXSIZE", &size];
+    batch.push(&[&[b"XCFGSET", key], &window[..]].concat());
+    for (producer, messages) in &producers.messages {
+        for (name, id) in messages {
+            batch.push(&[b"XIDMPRECORD", key, producer, name, &id.text()]);
+        }
+    }
 }
 
 /// Sets the counters and creates the groups. As in Redis's AOF, this drops the pending entries that have been deleted.
