@@ -12,7 +12,7 @@ use rustls::ClientConnection;
 use socket2::Socket;
 
 pub(super) use self::tls::{Connector, TlsArgs};
-use crate::resp::{ParseError, Value, request_of};
+use crate::resp::{ReplyDecoder, Value, request_of};
 use crate::tls::Failure;
 use crate::types::{MAX_BULK_BYTES, Printable};
 
@@ -60,16 +60,6 @@ impl Value {
     }
 }
 
-/// Parses the first reply, and returns it with its length. `None`: it is incomplete.
-pub(super) fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Value, usize)>> {
-    let (mut value, length) = match Value::parse(bytes) {
-        Err(ParseError::Incomplete) => return Ok(None),
-        parsed => parsed?,
-    };
-    escape_errors(&mut value);
-    Ok(Some((value, length)))
-}
-
 /// Errors quote what clients have sent, and end up on a terminal.
 fn escape_errors(value: &mut Value) {
     match value {
@@ -108,6 +98,7 @@ pub(super) struct Client {
     stream: Socket,
     tls: Option<Box<ClientConnection>>,
     arrived: Vec<u8>,
+    decoder: ReplyDecoder,
 }
 
 impl Client {
@@ -130,6 +121,7 @@ impl Client {
             stream,
             tls: None,
             arrived: Vec::new(),
+            decoder: ReplyDecoder::default(),
         };
         client.set_timeouts(time_limit)?;
         if let Some(tls) = tls {
@@ -190,12 +182,13 @@ impl Client {
     /// Waits for one answer.
     pub(super) fn receive(&mut self) -> anyhow::Result<Value> {
         let mut chunk = [0; 16 * 1024];
+        let mut received = self.arrived.len();
         loop {
-            if let Some((answer, taken)) = parse(&self.arrived)? {
-                self.arrived.drain(..taken);
+            if let Some(mut answer) = self.decoder.drain(&mut self.arrived)? {
+                escape_errors(&mut answer);
                 return Ok(answer);
             }
-            if self.arrived.len() > ANSWER_BYTES_MAX {
+            if received > ANSWER_BYTES_MAX {
                 bail!("the reply is longer than {ANSWER_BYTES_MAX} bytes");
             }
             let count = match self.read_socket(&mut chunk) {
@@ -212,6 +205,7 @@ impl Client {
             if count == 0 {
                 bail!("the node closed the connection without an answer");
             }
+            received += count;
             let new = chunk.get(..count).unwrap_or_default();
             self.arrived.extend_from_slice(new);
         }
@@ -249,15 +243,16 @@ mod tests {
     #[test]
     fn only_complete_replies_are_parsed() {
         let wire = b"%2\r\n$1\r\na\r\n*2\r\n:1\r\n_\r\n+b\r\n=6\r\ntxt:hi\r\n:7\r\n";
-        let (answer, taken) = parse(wire).expect("RESP").expect("whole");
+        let (answer, taken) = Value::parse(wire).expect("RESP");
         assert_eq!(taken, wire.len() - 4);
         assert_eq!(answer.plain(), "a=1, (nil) b=hi");
         assert_eq!(answer.field("b"), Some(&Value::Bulk(b"hi".to_vec())));
         for cut in 0..taken {
-            assert_eq!(parse(&wire[..cut]).expect("RESP"), None, "{cut}");
+            let decoded = ReplyDecoder::default().drain(&mut wire[..cut].to_vec());
+            assert_eq!(decoded, Ok(None), "{cut}");
         }
-        assert!(parse(b"HTTP/1.1 400 Bad Request\r\n").is_err());
-        assert!(parse("*1\r\n".repeat(99).as_bytes()).is_err());
+        assert!(Value::parse(b"HTTP/1.1 400 Bad Request\r\n").is_err());
+        assert!(Value::parse("*1\r\n".repeat(99).as_bytes()).is_err());
     }
 
     /// The system's message, "Resource temporarily unavailable (os error 11)", would not help the user.

@@ -250,10 +250,9 @@ pub(super) fn sections(info: &[u8]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::parse;
 
     fn answer(wire: &str) -> Value {
-        parse(wire.as_bytes()).expect("RESP").expect("whole").0
+        Value::parse(wire.as_bytes()).expect("RESP").0
     }
 
     #[test]

@@ -207,8 +207,9 @@ pub(super) fn render(bytes: &[u8]) -> (String, &[u8]) {
             Value::Other(_) | Value::Map(_) => panic!("no RESP2 reply: {value:?}"),
         }
     }
-    let (value, length) = Value::parse_to_depth(bytes, usize::MAX).expect("a reply");
-    (text(&value), &bytes[length..])
+    let mut rest = bytes;
+    let value = crate::resp::ReplyDecoder::with_depth(usize::MAX).take(&mut rest);
+    (text(&value.expect("a reply")), rest)
 }
 
 /// Checks a merge of concurrent writes. Two nodes share the writes in `before`, then run `one` and `other`

@@ -5,6 +5,7 @@
 
 mod argv;
 mod decimal;
+mod decoder;
 mod extent;
 mod inline;
 mod limits;
@@ -16,6 +17,7 @@ mod value;
 pub use argv::{Argv, OwnedArgv, looks_like_http};
 pub(crate) use argv::{ArgvBuilder, append_request, request, request_of};
 pub use decimal::{Decimal, format_human, parse_long_double};
+pub(crate) use decoder::{ParseError, ReplyDecoder};
 pub use extent::{line_number, reply_length, split_line};
 pub(crate) use inline::split_words;
 pub use limits::{
@@ -25,7 +27,7 @@ pub use limits::{
 pub use reply::Reply;
 pub(crate) use reply::UNMEASURED_BYTES;
 pub use request::{Progress, Request, RequestReader};
-pub(crate) use value::{ErrorCode, ParseError, Value};
+pub(crate) use value::{ErrorCode, Value};
 
 /// The version of the protocol that a connection has chosen with `HELLO`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

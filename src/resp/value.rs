@@ -1,9 +1,6 @@
-//! Parses replies in RESP2 and RESP3, and classifies errors.
+//! A reply in RESP2 or RESP3 as a value, and the classes of errors.
 
-use super::{Reply, split_line};
-
-/// The deepest nesting that the parser accepts.
-const DEPTH_MAX: usize = 32;
+use super::{ParseError, Reply, ReplyDecoder};
 
 /// A parsed reply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,32 +18,20 @@ pub(crate) enum Value {
     Map(Vec<(Self, Self)>),
 }
 
-/// Why bytes do not begin with a reply.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ParseError {
-    #[error("the reply is incomplete")]
-    Incomplete,
-    #[error("the server does not speak RESP")]
-    Malformed,
-    #[error("the reply is nested deeper than {DEPTH_MAX} levels")]
-    TooDeep,
-}
-
 impl Value {
     /// Parses the first reply. Returns it with its length.
     pub(crate) fn parse(bytes: &[u8]) -> Result<(Self, usize), ParseError> {
-        Self::parse_to_depth(bytes, DEPTH_MAX)
-    }
-
-    /// Like [`Self::parse`], with another limit on nesting.
-    pub(crate) fn parse_to_depth(bytes: &[u8], depth: usize) -> Result<(Self, usize), ParseError> {
         let mut rest = bytes;
-        Ok((take(&mut rest, depth)?, bytes.len() - rest.len()))
+        Ok((
+            ReplyDecoder::default().take(&mut rest)?,
+            bytes.len() - rest.len(),
+        ))
     }
 
     /// Parses replies up to the first that is incomplete or malformed.
     pub(crate) fn parse_all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
-        std::iter::from_fn(move || take(&mut bytes, DEPTH_MAX).ok())
+        let mut decoder = ReplyDecoder::default();
+        std::iter::from_fn(move || decoder.take(&mut bytes).ok())
     }
 
     /// Makes a map of alternating names and values.
@@ -90,47 +75,6 @@ impl Value {
             }
         }
     }
-}
-
-/// Takes one reply off the front of `bytes`.
-fn take(bytes: &mut &[u8], depth: usize) -> Result<Value, ParseError> {
-    use ParseError::{Incomplete, Malformed, TooDeep};
-    let (line, rest) = split_line(bytes).ok_or(Incomplete)?;
-    let (kind, line) = line.split_first().ok_or(Malformed)?;
-    let line = String::from_utf8_lossy(line);
-    let length = line.parse::<u32>().map(|it| it as usize).or(Err(Malformed));
-    *bytes = rest;
-    Ok(match kind {
-        b'+' => Value::Simple(line.into()),
-        b'-' => Value::Error(line.into()),
-        b':' => Value::Integer(line.parse().or(Err(Malformed))?),
-        b',' | b'(' | b'#' => Value::Other(line.into()),
-        b'_' => Value::Null,
-        b'$' | b'*' if line == "-1" => Value::Null,
-        b'$' | b'=' | b'!' => {
-            let (text, rest) = rest.split_at_checked(length?).ok_or(Incomplete)?;
-            *bytes = rest.get(2..).ok_or(Incomplete)?;
-            match kind {
-                b'!' => Value::Error(String::from_utf8_lossy(text).into()),
-                // A verbatim string begins with its format, such as `txt:`.
-                b'=' => Value::Bulk(text.get(4..).ok_or(Malformed)?.to_vec()),
-                _ => Value::Bulk(text.to_vec()),
-            }
-        }
-        b'*' | b'~' | b'>' | b'%' => {
-            let depth = depth.checked_sub(1).ok_or(TooDeep)?;
-            let mut items = |count| {
-                (0..count)
-                    .map(|_| take(bytes, depth))
-                    .collect::<Result<_, _>>()
-            };
-            match kind {
-                b'%' => Value::paired(items(length?.saturating_mul(2))?),
-                _ => Value::Array(items(length?)?),
-            }
-        }
-        _ => return Err(Malformed),
-    })
 }
 
 /// The kinds of error that the product reacts to. On the wire, the code is the error's first word.

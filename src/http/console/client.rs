@@ -12,7 +12,7 @@ use super::guard::Credentials;
 use crate::commands::ring::name;
 use crate::commands::ring::report::{Field, Replies};
 use crate::node::Node;
-use crate::resp::{Value, reply_length, request};
+use crate::resp::{ReplyDecoder, Value, request};
 use crate::server::listener::in_process::Connector;
 
 /// The longest reply that the console reads.
@@ -72,20 +72,23 @@ impl Client {
             .await
             .map_err(|_| lost())?;
         let (mut input, mut replies) = (Vec::new(), Vec::new());
+        let (mut decoder, mut received) = (ReplyDecoder::default(), 0);
         while replies.len() < requests.len() {
-            if let Some(length) = reply_length(&input) {
-                replies.push(Value::parse(&input).map_err(|_| unexpected("a command"))?.0);
-                input.drain(..length);
+            let next = decoder.drain(&mut input);
+            if let Some(reply) = next.map_err(|_| unexpected("a command"))? {
+                replies.push(reply);
+                received = input.len();
                 continue;
             }
-            if input.len() > REPLY_BYTES_MAX {
+            if received > REPLY_BYTES_MAX {
                 let error = "The reply is larger than the console's limit of 16 MiB.";
                 return Err(Failure::new(StatusCode::BAD_GATEWAY, error));
             }
             input.reserve(READ_BYTES);
-            if !matches!(stream.read_buf(&mut input).await, Ok(1..)) {
+            let Ok(count @ 1..) = stream.read_buf(&mut input).await else {
                 return Err(lost());
-            }
+            };
+            received += count;
         }
         self.stream = Some(stream);
         Ok(replies)

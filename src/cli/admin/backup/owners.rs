@@ -265,7 +265,6 @@ mod tests {
     use super::*;
     use crate::cli::admin::backup::{BackupArgs, backup};
     use crate::cli::admin::verify;
-    use crate::cli::client::parse;
     use crate::env::task::thread;
     use crate::store::log::append_saved;
     use crate::types::Database;
@@ -313,7 +312,7 @@ mod tests {
         let (mut arrived, mut chunk) = (Vec::new(), [0; 1024]);
         while let Ok(count @ 1..) = stream.read(&mut chunk) {
             arrived.extend_from_slice(&chunk[..count]);
-            while let Some((command, taken)) = parse(&arrived).expect("a command") {
+            while let Ok((command, taken)) = Value::parse(&arrived) {
                 arrived.drain(..taken);
                 let answer = answer(&command.plain());
                 stream.write_all(&answer).expect("a client that waits");

@@ -3,7 +3,6 @@
 use anyhow::bail;
 
 use super::Report;
-use crate::cli::client::parse;
 use crate::resp::{ErrorCode, Value, append_request};
 use crate::types::Printable;
 
@@ -91,7 +90,7 @@ impl Batch {
     /// The words of a command.
     pub(super) fn command(&self, index: usize) -> Vec<Vec<u8>> {
         let bytes = self.starts.get(index).and_then(|at| self.bytes.get(*at..));
-        let Ok(Some((Value::Array(words), _))) = parse(bytes.unwrap_or_default()) else {
+        let Ok((Value::Array(words), _)) = Value::parse(bytes.unwrap_or_default()) else {
             return Vec::new();
         };
         let words = words.into_iter().filter_map(|word| match word {
