@@ -2,6 +2,8 @@
 //!
 //! These keep programs that use the library compiling. Code in this crate uses the current paths.
 
+pub(crate) mod decimal;
+
 /// Now [`crate::protocol`].
 pub mod coordinator {
     pub use crate::protocol::anti_entropy as antientropy;

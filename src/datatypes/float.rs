@@ -6,10 +6,9 @@
 //! then round once, with ties to even.
 
 mod long_double;
-mod natural;
 
 pub(crate) use long_double::LongDouble;
-use natural::Natural;
+use num_bigint::BigUint;
 
 /// The longest number that Redis parses, in bytes.
 const LONGEST_TEXT: usize = 5119;
@@ -105,7 +104,7 @@ fn parse(text: &[u8]) -> Result<Number, FloatError> {
 
 /// The digits without the point, the number of fractional digits, and the exponent.
 struct Scanned {
-    digits: Natural,
+    digits: BigUint,
     fraction_digits: i64,
     exponent: i64,
 }
@@ -113,7 +112,7 @@ struct Scanned {
 /// Parses `digits[.digits][e[sign]digits]`. Returns `None` unless the entire text matches.
 fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
     let mut scanned = Scanned {
-        digits: Natural::default(),
+        digits: BigUint::default(),
         fraction_digits: 0,
         exponent: 0,
     };
@@ -121,7 +120,8 @@ fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
     let (mut any, mut point) = (false, false);
     while let [byte, following @ ..] = rest {
         if let Some(digit) = char::from(*byte).to_digit(radix) {
-            scanned.digits.multiply_add(radix, digit);
+            scanned.digits *= radix;
+            scanned.digits += digit;
             scanned.fraction_digits += i64::from(point);
             any = true;
         } else if *byte == b'.' && !point {
@@ -158,46 +158,41 @@ fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
 }
 
 /// digits × 2^exponent. `None` if it overflows, or underflows to zero.
-fn from_binary(digits: &Natural, exponent: i64) -> Option<(u64, i64)> {
-    if digits.is_zero() {
+fn from_binary(digits: &BigUint, exponent: i64) -> Option<(u64, i64)> {
+    if *digits == BigUint::ZERO {
         return Some((0, 0));
     }
     round(digits, exponent, false).filter(|(mantissa, _)| *mantissa != 0)
 }
 
 /// digits × 10^exponent; `None` as for [`from_binary`].
-fn from_decimal(digits: &Natural, exponent: i64) -> Option<(u64, i64)> {
-    if digits.is_zero() {
+fn from_decimal(digits: &BigUint, exponent: i64) -> Option<(u64, i64)> {
+    if *digits == BigUint::ZERO {
         return Some((0, 0));
     }
     // The text's length bounds the number of digits, so any number with such an exponent overflows or underflows.
     if !(-EXTREME_DIGITS - LONGEST_TEXT as i64..EXTREME_DIGITS).contains(&exponent) {
         return None;
     }
+    let power = exponent.unsigned_abs();
+    let scale = BigUint::from(10_u8).pow(power as u32);
     if exponent >= 0 {
-        return round(
-            &digits.times_power_of_ten(exponent.unsigned_abs()),
-            0,
-            false,
-        );
+        return round(&(digits * scale), 0, false);
     }
     // Shift left so that the quotient has more bits than a mantissa. Each division by ten removes fewer than four.
-    let power = exponent.unsigned_abs();
     let shift = power * 4 + MANTISSA + 2;
-    let (quotient, inexact) = digits.shifted_left(shift).over_power_of_ten(power);
+    let shifted = digits << shift;
+    let quotient = &shifted / &scale;
+    let inexact = &quotient * scale != shifted;
     round(&quotient, -(shift as i64), inexact).filter(|(mantissa, _)| *mantissa != 0)
 }
 
 /// number × 2^exponent (and a little more, if `inexact`), rounded to a mantissa, ties to even.
 /// `None` if it is infinite.
-fn round(number: &Natural, exponent: i64, inexact: bool) -> Option<(u64, i64)> {
+fn round(number: &BigUint, exponent: i64, inexact: bool) -> Option<(u64, i64)> {
     let surplus = number.bits() as i64 - MANTISSA as i64;
     let drop = surplus.max(MIN_EXPONENT - exponent).max(0) as u64;
-    let (kept, half, below) = number.split_bits(drop);
-    let mut mantissa = kept;
-    if half && (below || inexact || mantissa & 1 == 1) {
-        mantissa += 1;
-    }
+    let mut mantissa = u128::try_from(shift_rounding(number, drop, inexact)).ok()?;
     let mut exponent = exponent + drop as i64;
     if mantissa > u128::from(u64::MAX) {
         mantissa >>= 1;
@@ -207,19 +202,27 @@ fn round(number: &Natural, exponent: i64, inexact: bool) -> Option<(u64, i64)> {
     (bits + exponent <= MAX_EXPONENT).then_some((mantissa as u64, exponent))
 }
 
+/// number / 2^bits (and a little more, if `inexact`), rounded to an integer, ties to even.
+fn shift_rounding(number: &BigUint, bits: u64, inexact: bool) -> BigUint {
+    let is_up = bits.checked_sub(1).is_some_and(|half| {
+        let is_tie = !inexact && number.trailing_zeros() == Some(half);
+        number.bit(half) && (!is_tie || number.bit(bits))
+    });
+    (number >> bits) + u32::from(is_up)
+}
+
 /// The sum, rounded once.
 fn add(one: &Extended, other: &Extended) -> Number {
     let lowest = one.exponent.min(other.exponent);
-    let whole = |term: &Extended| {
-        Natural::from(term.mantissa).shifted_left((term.exponent - lowest).unsigned_abs())
-    };
+    let whole =
+        |term: &Extended| BigUint::from(term.mantissa) << (term.exponent - lowest).unsigned_abs();
     let (one_whole, other_whole) = (whole(one), whole(other));
     let (negative, total) = if one.negative == other.negative {
-        (one.negative, one_whole.plus(&other_whole))
+        (one.negative, one_whole + other_whole)
     } else if one_whole >= other_whole {
-        (one.negative, one_whole.minus(&other_whole))
+        (one.negative, one_whole - other_whole)
     } else {
-        (other.negative, other_whole.minus(&one_whole))
+        (other.negative, other_whole - one_whole)
     };
     match round(&total, lowest, false) {
         Some((mantissa, exponent)) => Number::Finite(Extended {
@@ -233,16 +236,13 @@ fn add(one: &Extended, other: &Extended) -> Number {
 
 /// Prints 17 decimals, without trailing zeros.
 fn format(number: &Extended) -> Vec<u8> {
-    let scaled = Natural::from(number.mantissa).times_power_of_ten(DECIMALS as u64);
-    let mut digits = if number.exponent >= 0 {
-        scaled
-            .shifted_left(number.exponent.unsigned_abs())
-            .to_decimal()
+    let scaled = BigUint::from(number.mantissa) * 10_u64.pow(DECIMALS as u32);
+    let whole = if number.exponent >= 0 {
+        scaled << number.exponent.unsigned_abs()
     } else {
-        let (whole, half, below) = scaled.split_bits(number.exponent.unsigned_abs());
-        let up = half && (below || whole & 1 == 1);
-        (whole + u128::from(up)).to_string().into_bytes()
+        shift_rounding(&scaled, number.exponent.unsigned_abs(), false)
     };
+    let mut digits = whole.to_str_radix(10).into_bytes();
     if digits.len() <= DECIMALS {
         let zeroes = vec![b'0'; DECIMALS + 1 - digits.len()];
         digits.splice(0..0, zeroes);

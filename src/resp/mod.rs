@@ -4,7 +4,6 @@
 //! checked against a limit, and memory grows only with the bytes received, never with a length that a client claims.
 
 mod argv;
-mod decimal;
 mod decoder;
 mod extent;
 mod inline;
@@ -14,9 +13,9 @@ mod reply;
 mod request;
 mod value;
 
+pub use crate::released_paths::decimal::{Decimal, format_human, parse_long_double};
 pub use argv::{Argv, OwnedArgv, looks_like_http};
 pub(crate) use argv::{ArgvBuilder, append_request, request, request_of};
-pub use decimal::{Decimal, format_human, parse_long_double};
 pub(crate) use decoder::{ParseError, ReplyDecoder};
 pub use extent::{line_number, reply_length, split_line};
 pub(crate) use inline::split_words;

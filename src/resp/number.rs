@@ -46,7 +46,7 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
 }
 
 /// The kinds of number that C's `strtod` knows, without NaN.
-pub(super) enum Real {
+pub(crate) enum Real {
     Infinite { negative: bool },
     Decimal { digits_are_zero: bool },
     Hexadecimal { value: f64 },
@@ -54,7 +54,7 @@ pub(super) enum Real {
 
 impl Real {
     /// Validates the syntax. Only a hexadecimal number is also evaluated.
-    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let (negative, magnitude) = match text {
             [b'-', rest @ ..] => (true, rest),
             [b'+', rest @ ..] | rest => (false, rest),
@@ -89,14 +89,14 @@ impl Real {
 }
 
 /// Splits a number at its exponent letter, ignoring case.
-pub(super) fn split_exponent(text: &[u8], letter: u8) -> (&[u8], Option<&[u8]>) {
+pub(crate) fn split_exponent(text: &[u8], letter: u8) -> (&[u8], Option<&[u8]>) {
     let mut parts = text.splitn(2, |byte| byte.eq_ignore_ascii_case(&letter));
     (parts.next().unwrap_or_default(), parts.next())
 }
 
 /// Parses a signed exponent. A huge one saturates at a bound that is still out of range, so later arithmetic cannot
 /// overflow.
-pub(super) fn parse_exponent(text: &[u8]) -> Option<i64> {
+pub(crate) fn parse_exponent(text: &[u8]) -> Option<i64> {
     const BOUND: i64 = 1_000_000_000;
     let (sign, digits) = match text {
         [b'-', rest @ ..] => (-1, rest),

@@ -4,6 +4,7 @@
 use std::net::Ipv6Addr;
 
 use anyhow::{Context as _, bail, ensure};
+use percent_encoding::percent_decode_str;
 
 use crate::config::with_default_port;
 
@@ -87,13 +88,12 @@ impl Url {
 
 /// Replaces each `%XX` with its byte. `None`: the text is empty.
 fn decode(text: &str) -> anyhow::Result<Option<String>> {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2).context(USAGE)?;
-        bytes.push(u8::from_str_radix(digits, 16).context(USAGE)?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
+    let bytes: Vec<u8> = percent_decode_str(text).collect();
+    // The decoder keeps an invalid escape. Each valid one saves two bytes.
+    ensure!(
+        bytes.len() + 2 * text.matches('%').count() == text.len(),
+        USAGE
+    );
     let text = String::from_utf8(bytes).ok().context(USAGE)?;
     Ok(Some(text).filter(|text| !text.is_empty()))
 }

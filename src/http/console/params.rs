@@ -1,9 +1,14 @@
 //! Query strings and forms. Values stay bytes, because a key need not be UTF-8.
 
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
 use super::failure::Failure;
-use super::text::hex_byte;
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b':');
 
 #[derive(Debug, Default)]
 pub(super) struct Params(Vec<(Vec<u8>, Vec<u8>)>);
@@ -40,32 +45,15 @@ impl Params {
     }
 }
 
-fn decode(mut encoded: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(encoded.len());
-    while let Some((first, rest)) = encoded.split_first() {
-        let byte;
-        (byte, encoded) = match (first, hex_byte(rest)) {
-            (b'%', Some(escaped)) => escaped,
-            (b'+', _) => (b' ', rest),
-            _ => (*first, rest),
-        };
-        bytes.push(byte);
-    }
-    bytes
+fn decode(encoded: &[u8]) -> Vec<u8> {
+    let words = encoded.split(|byte| *byte == b'+');
+    let words: Vec<Vec<u8>> = words.map(|word| percent_decode(word).collect()).collect();
+    words.join(&b' ')
 }
 
 /// Bytes as the value of a parameter.
 pub(super) fn encode(bytes: &[u8]) -> String {
-    let mut encoded = String::with_capacity(bytes.len());
-    for byte in bytes {
-        if byte.is_ascii_alphanumeric() || b"-._:".contains(byte) {
-            encoded.push(char::from(*byte));
-        } else {
-            // Writing to a string does not fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
+    percent_encode(bytes, ESCAPED).to_string()
 }
 
 /// The URL of a page about a key or a prefix in a database. `start` ends with the parameter's `=`.

@@ -111,7 +111,7 @@ pub(super) fn from_form(mut typed: &[u8], has_escapes: bool) -> Result<Vec<u8>, 
 }
 
 /// The byte that two hexadecimal digits stand for, and what follows them.
-pub(super) fn hex_byte(text: &[u8]) -> Option<(u8, &[u8])> {
+fn hex_byte(text: &[u8]) -> Option<(u8, &[u8])> {
     let ([high, low], rest) = text.split_first_chunk::<2>()?;
     let digit = |digit: &u8| char::from(*digit).to_digit(16);
     Some(((digit(high)? * 16 + digit(low)?) as u8, rest))

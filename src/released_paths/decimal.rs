@@ -1,11 +1,11 @@
-//! The arithmetic of `INCRBYFLOAT`, in exact decimals.
+//! Exact decimal sums, which `resp` exports. The server does not use them: INCRBYFLOAT is in `datatypes::float`.
 //!
 //! Redis computes in C's `long double`, whose width depends on the platform, and prints 17 decimal places without
 //! trailing zeros. Here a number is an integer multiple of 10^-17, so sums are exact: 10.50 + 0.1 is 10.6, and 10^15 +
 //! 0.3 is 1000000000000000.3, where Redis on x86 returns 1000000000000000.29998779296875. The two agree whenever Redis
 //! shows no rounding error. An operand with more than 17 decimal places is rounded half to even.
 
-use super::number::{Real, parse_exponent, split_exponent};
+use crate::resp::number::{Real, parse_exponent, split_exponent};
 
 /// The number of decimal places.
 const SCALE: usize = 17;

@@ -1,4 +1,4 @@
-//! Tests of `INCRBYFLOAT` arithmetic, with sums taken from a running Redis.
+//! Tests of decimal arithmetic, with sums taken from a running Redis.
 
 use proptest::prelude::*;
 
