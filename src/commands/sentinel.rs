@@ -1,9 +1,7 @@
 //! SENTINEL: the queries with which client libraries find their master. Every node is a sentinel.
 
 use super::spec::Run;
-use super::{
-    Acl, Arg, ArgKind, CommandError, CommandSpec, Context, Flag, Flow, Group, Outcome, Trait,
-};
+use super::{Acl, Arg, CommandError, CommandSpec, Context, Flag, Flow, Group, Outcome, Trait};
 use crate::node::Node;
 use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::sentinel::Sentinels;
@@ -12,18 +10,16 @@ use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
 
 const fn query(name: &'static str, arity: i16, summary: &'static str, run: Run) -> CommandSpec {
-    const NAME: &[Arg] = &[Arg::new("master-name", ArgKind::String)];
+    const NAME: &[Arg] = &[Arg::string("master-name")];
     CommandSpec {
         name,
-        group: Group::Server,
-        since: "2.8.4",
         arity,
         flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
         acl: &[Acl::Connection],
         args: if arity == 3 { NAME } else { &[] },
         summary,
         run,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "2.8.4")
     }
 }
 
@@ -31,8 +27,6 @@ const REPLICAS: &str = "Describes the members other than the master.";
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "sentinel",
-    group: Group::Server,
-    since: "2.8.4",
     arity: -2,
     summary: "Commands for Sentinel clients.",
     complexity: "By subcommand",
@@ -57,7 +51,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
         query("myid", 2, "Returns the node's ID.", myid),
         query("help", 2, "Lists the subcommands.", help),
     ],
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::new(Group::Server, "2.8.4")
 }];
 
 fn sentinels<'v>(context: &Context<'_>, view: &'v RoutingTable) -> Sentinels<'v> {

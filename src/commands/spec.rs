@@ -100,6 +100,57 @@ impl CommandSpec {
         run: super::container,
     };
 
+    /// The defaults for a command of a group, with the group's ACL category. It runs on the client's node.
+    pub(crate) const fn new(group: Group, since: &'static str) -> Self {
+        let acl: &'static [Acl] = match group {
+            Group::String => &[Acl::String],
+            Group::Bitmap => &[Acl::Bitmap],
+            Group::Hash => &[Acl::Hash],
+            Group::List => &[Acl::List],
+            Group::Set => &[Acl::Set],
+            Group::SortedSet => &[Acl::SortedSet],
+            Group::Geo => &[Acl::Geo],
+            Group::HyperLogLog => &[Acl::HyperLogLog],
+            Group::Stream => &[Acl::Stream],
+            Group::Connection => &[Acl::Connection],
+            Group::Scripting => &[Acl::Scripting],
+            Group::Dynamo => &[Acl::Dynamo],
+            Group::Generic => &[Acl::Keyspace],
+            Group::Transactions => &[Acl::Transaction],
+            Group::Server | Group::PubSub => &[],
+        };
+        Self {
+            group,
+            since,
+            acl,
+            ..Self::DEFAULT
+        }
+    }
+
+    /// Like [`Self::new`], for a command that reads with R.
+    pub(crate) const fn read(group: Group, since: &'static str) -> Self {
+        Self {
+            semantics: Semantics::QuorumRead,
+            ..Self::new(group, since)
+        }
+    }
+
+    /// Like [`Self::new`], for a command that writes with W.
+    pub(crate) const fn write(group: Group, since: &'static str) -> Self {
+        Self {
+            semantics: Semantics::QuorumWrite,
+            ..Self::new(group, since)
+        }
+    }
+
+    /// Like [`Self::new`], for a command that reads, changes and writes at the key's seat.
+    pub(crate) const fn update(group: Group, since: &'static str) -> Self {
+        Self {
+            semantics: Semantics::ReadModifyWrite,
+            ..Self::new(group, since)
+        }
+    }
+
     /// Does it carry this flag?
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)

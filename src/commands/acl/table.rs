@@ -1,14 +1,12 @@
 //! The table of ACL and its subcommands.
 
 use super::{file, manage, report};
-use crate::commands::{Arg, ArgKind, CommandSpec, Flag, Group, Plan, Semantics, Trait, redact};
+use crate::commands::{Arg, CommandSpec, Flag, Group, Plan, Semantics, Trait, redact};
 
 const PLAIN: CommandSpec = CommandSpec {
-    group: Group::Server,
-    since: "6.0.0",
     arity: 2,
     flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::new(Group::Server, "6.0.0")
 };
 
 const ADMIN: CommandSpec = CommandSpec {
@@ -16,7 +14,7 @@ const ADMIN: CommandSpec = CommandSpec {
     ..PLAIN
 };
 
-const USERNAME: Arg = Arg::new("username", ArgKind::String);
+const USERNAME: Arg = Arg::string("username");
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "acl",
@@ -58,7 +56,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Creates a user or changes its rules, on all nodes.",
             divergence: Some("See the [ACL reference](acl.md#acl-differences-from-redis)."),
             complexity: "O(N), N rules",
-            args: &[USERNAME, Arg::new("rule", ArgKind::String).maybe().many()],
+            args: &[USERNAME, Arg::string("rule").maybe().many()],
             semantics: Semantics::NodeWide,
             plan: Plan::ClusterSetting,
             secrets: Some(|_, index| index > 1),
@@ -79,7 +77,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             name: "cat",
             arity: -2,
             summary: "Lists categories of commands, or the commands of one.",
-            args: &[Arg::new("category", ArgKind::String).maybe()],
+            args: &[Arg::string("category").maybe()],
             run: manage::cat,
             ..PLAIN
         },
@@ -87,7 +85,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             name: "genpass",
             arity: -2,
             summary: "Returns a random password.",
-            args: &[Arg::new("bits", ArgKind::Integer).maybe()],
+            args: &[Arg::integer("bits").maybe()],
             run: manage::genpass,
             ..PLAIN
         },
@@ -98,8 +96,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Tells whether a user may run a command, without running it.",
             args: &[
                 USERNAME,
-                Arg::new("command", ArgKind::String),
-                Arg::new("arg", ArgKind::String).maybe().many(),
+                Arg::string("command"),
+                Arg::string("arg").maybe().many(),
             ],
             secrets: Some(redact::in_dry_run),
             run: manage::dryrun,
@@ -112,10 +110,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             complexity: "O(N), N entries",
             args: &[Arg::one_of(
                 "operation",
-                &[
-                    Arg::new("count", ArgKind::Integer),
-                    Arg::word("reset", "RESET"),
-                ],
+                &[Arg::integer("count"), Arg::word("reset", "RESET")],
             )
             .maybe()],
             run: report::log,

@@ -2,50 +2,39 @@
 
 use super::{bit, field};
 use crate::commands::args::has_word;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
+use crate::commands::{Arg, CommandSpec, Flag, Group, KeySpec, Trait};
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "setbit",
-        group: Group::Bitmap,
-        since: "2.2.0",
         arity: 4,
         flags: &[Flag::Write, Flag::Denyoom],
         keys: KeySpec::one(1, &["RW", "access", "update"]),
-        acl: &[Acl::Bitmap],
         summary: "Sets or clears one bit of a string.",
         args: &[
             Arg::key("key"),
-            Arg::new("offset", ArgKind::Integer),
-            Arg::new("value", ArgKind::Integer),
+            Arg::integer("offset"),
+            Arg::integer("value"),
         ],
-        semantics: Semantics::ReadModifyWrite,
         run: bit::setbit,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Bitmap, "2.2.0")
     },
     CommandSpec {
         name: "getbit",
-        group: Group::Bitmap,
-        since: "2.2.0",
         arity: 3,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Bitmap],
         summary: "Reads one bit of a string.",
-        args: &[Arg::key("key"), Arg::new("offset", ArgKind::Integer)],
-        semantics: Semantics::QuorumRead,
+        args: &[Arg::key("key"), Arg::integer("offset")],
         traits: &[Trait::LooksUp],
         run: bit::getbit,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Bitmap, "2.2.0")
     },
     CommandSpec {
         name: "bitcount",
-        group: Group::Bitmap,
-        since: "2.6.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Bitmap],
         summary: "Counts the bits that are set.",
         complexity: "O(N)",
         args: &[
@@ -53,8 +42,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::block(
                 "index",
                 &[
-                    Arg::new("start", ArgKind::Integer),
-                    Arg::new("end", ArgKind::Integer),
+                    Arg::integer("start"),
+                    Arg::integer("end"),
                     Arg::one_of(
                         "index_unit",
                         &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
@@ -65,32 +54,28 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             )
             .maybe(),
         ],
-        semantics: Semantics::QuorumRead,
         traits: &[Trait::LooksUp],
         run: bit::bitcount,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Bitmap, "2.6.0")
     },
     CommandSpec {
         name: "bitpos",
-        group: Group::Bitmap,
-        since: "2.8.7",
         arity: -3,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Bitmap],
         summary: "Finds the first bit that is set or clear.",
         complexity: "O(N)",
         args: &[
             Arg::key("key"),
-            Arg::new("bit", ArgKind::Integer),
+            Arg::integer("bit"),
             Arg::block(
                 "index",
                 &[
-                    Arg::new("start", ArgKind::Integer),
+                    Arg::integer("start"),
                     Arg::block(
                         "end_index",
                         &[
-                            Arg::new("end", ArgKind::Integer),
+                            Arg::integer("end"),
                             Arg::one_of(
                                 "index_unit",
                                 &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
@@ -104,15 +89,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             )
             .maybe(),
         ],
-        semantics: Semantics::QuorumRead,
         traits: &[Trait::LooksUp],
         run: bit::bitpos,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Bitmap, "2.8.7")
     },
     CommandSpec {
         name: "bitop",
-        group: Group::Bitmap,
-        since: "2.6.0",
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom],
         /* key 2: OW update; key 3: RO access */
@@ -123,7 +105,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             usage: &["OW", "update"],
         },
         others: &["RO", "access"],
-        acl: &[Acl::Bitmap],
         summary: "Combines strings bit by bit.",
         complexity: "O(N)",
         args: &[
@@ -143,19 +124,15 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("destkey"),
             Arg::key("key").many(),
         ],
-        semantics: Semantics::ReadModifyWrite,
         traits: &[Trait::LooksUp],
         run: bit::bitop,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Bitmap, "2.6.0")
     },
     CommandSpec {
         name: "bitfield",
-        group: Group::Bitmap,
-        since: "3.2.0",
         arity: -2,
         flags: &[Flag::Write, Flag::Denyoom],
         keys: KeySpec::one(1, &["RW", "access", "update", "variable_flags"]),
-        acl: &[Acl::Bitmap],
         summary: "Reads and changes integers of any width in a string.",
         complexity: "O(1) for each subcommand",
         args: &[
@@ -165,10 +142,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 &[
                     Arg::block(
                         "encoding_offset",
-                        &[
-                            Arg::new("encoding", ArgKind::String),
-                            Arg::new("offset", ArgKind::Integer),
-                        ],
+                        &[Arg::string("encoding"), Arg::integer("offset")],
                     )
                     .with("GET"),
                     Arg::block(
@@ -190,18 +164,18 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                                     Arg::block(
                                         "encoding_offset_value",
                                         &[
-                                            Arg::new("encoding", ArgKind::String),
-                                            Arg::new("offset", ArgKind::Integer),
-                                            Arg::new("value", ArgKind::Integer),
+                                            Arg::string("encoding"),
+                                            Arg::integer("offset"),
+                                            Arg::integer("value"),
                                         ],
                                     )
                                     .with("SET"),
                                     Arg::block(
                                         "encoding_offset_increment",
                                         &[
-                                            Arg::new("encoding", ArgKind::String),
-                                            Arg::new("offset", ArgKind::Integer),
-                                            Arg::new("increment", ArgKind::Integer),
+                                            Arg::string("encoding"),
+                                            Arg::integer("offset"),
+                                            Arg::integer("increment"),
                                         ],
                                     )
                                     .with("INCRBY"),
@@ -214,39 +188,31 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe()
             .many(),
         ],
-        semantics: Semantics::ReadModifyWrite,
         narrower_usage: |argv| {
             let writes = has_word(argv, 2, "set") || has_word(argv, 2, "incrby");
             (!writes).then_some(&["RO", "access"])
         },
         run: field::bitfield,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Bitmap, "3.2.0")
     },
     CommandSpec {
         name: "bitfield_ro",
-        group: Group::Bitmap,
-        since: "6.0.0",
         arity: -2,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Bitmap],
         summary: "Reads integers of any width in a string.",
         complexity: "O(1) for each subcommand",
         args: &[
             Arg::key("key"),
             Arg::block(
                 "encoding_offset",
-                &[
-                    Arg::new("encoding", ArgKind::String),
-                    Arg::new("offset", ArgKind::Integer),
-                ],
+                &[Arg::string("encoding"), Arg::integer("offset")],
             )
             .with("GET")
             .maybe()
             .many(),
         ],
-        semantics: Semantics::QuorumRead,
         run: field::bitfield_ro,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Bitmap, "6.0.0")
     },
 ];

@@ -8,12 +8,8 @@ use crate::commands::{
 };
 
 const READ: CommandSpec = CommandSpec {
-    group: Group::Dynamo,
-    since: "0.1.0",
     flags: &[Flag::Readonly],
-    acl: &[Acl::Dynamo],
-    semantics: Semantics::QuorumRead,
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::read(Group::Dynamo, "0.1.0")
 };
 
 const WRITE: CommandSpec = CommandSpec {
@@ -49,12 +45,10 @@ const READS: Arg = Arg::one_of(
 .maybe();
 
 const NUMBERS: &[Arg] = &[
-    Arg::new("r", ArgKind::Integer).with("R").maybe(),
-    Arg::new("w", ArgKind::Integer).with("W").maybe(),
-    Arg::new("dw", ArgKind::Integer).with("DW").maybe(),
-    Arg::new("milliseconds", ArgKind::Integer)
-        .with("TIMEOUT")
-        .maybe(),
+    Arg::integer("r").with("R").maybe(),
+    Arg::integer("w").with("W").maybe(),
+    Arg::integer("dw").with("DW").maybe(),
+    Arg::integer("milliseconds").with("TIMEOUT").maybe(),
     READS,
     WRITES,
 ];
@@ -101,13 +95,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(V), V versions",
         args: &[
             Arg::key("key"),
-            Arg::new("context", ArgKind::String),
-            Arg::new("value", ArgKind::String),
+            Arg::string("context"),
+            Arg::string("value"),
             Arg::one_of(
                 "expiration",
                 &[
-                    Arg::new("seconds", ArgKind::Integer).with("EX"),
-                    Arg::new("milliseconds", ArgKind::Integer).with("PX"),
+                    Arg::integer("seconds").with("EX"),
+                    Arg::integer("milliseconds").with("PX"),
                     Arg::new("unix-time-seconds", ArgKind::UnixTime).with("EXAT"),
                     Arg::new("unix-time-milliseconds", ArgKind::UnixTime).with("PXAT"),
                     Arg::word("keepttl", "KEEPTTL"),
@@ -131,8 +125,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(V), V versions",
         args: &[
             Arg::key("key"),
-            Arg::new("context", ArgKind::String),
-            Arg::new("type", ArgKind::String).with("TYPE").maybe(),
+            Arg::string("context"),
+            Arg::string("type").with("TYPE").maybe(),
             Arg::word("return", "RETURN").maybe(),
         ],
         cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, false)),
@@ -148,9 +142,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Iterates over the keys that have siblings, in the whole cluster.",
         complexity: "O(1) for a call, O(N) for the walk, N keys",
         args: &[
-            Arg::new("cursor", ArgKind::Integer),
-            Arg::new("prefix", ArgKind::String).with("PREFIX").maybe(),
-            Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
+            Arg::integer("cursor"),
+            Arg::string("prefix").with("PREFIX").maybe(),
+            Arg::integer("count").with("COUNT").maybe(),
         ],
         tips: &["nondeterministic_output"],
         semantics: Semantics::Coverage,
@@ -205,20 +199,20 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Admin, Flag::Write],
                 summary: "Sets the policy of a prefix on all nodes.",
                 args: &[
-                    Arg::new("prefix", ArgKind::String),
+                    Arg::string("prefix"),
                     Arg::one_of(
                         "conflict",
                         &[
                             Arg::word("lww", "LWW"),
                             Arg::word("siblings", "SIBLINGS"),
-                            Arg::new("function", ArgKind::String).with("MERGE"),
+                            Arg::string("function").with("MERGE"),
                             Arg::word("strong", "STRONG"),
                         ],
                     ),
-                    Arg::new("r", ArgKind::Integer).with("R").maybe(),
-                    Arg::new("w", ArgKind::Integer).with("W").maybe(),
-                    Arg::new("dw", ArgKind::Integer).with("DW").maybe(),
-                    Arg::new("seconds", ArgKind::Integer).with("TTL").maybe(),
+                    Arg::integer("r").with("R").maybe(),
+                    Arg::integer("w").with("W").maybe(),
+                    Arg::integer("dw").with("DW").maybe(),
+                    Arg::integer("seconds").with("TTL").maybe(),
                     READS,
                     WRITES,
                 ],
@@ -231,7 +225,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 name: "get",
                 arity: 3,
                 summary: "Returns the policy of exactly this prefix.",
-                args: &[Arg::new("prefix", ArgKind::String)],
+                args: &[Arg::string("prefix")],
                 run: policy::get,
                 ..LOCAL
             },
@@ -240,7 +234,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 arity: 3,
                 flags: &[Flag::Admin, Flag::Write],
                 summary: "Removes the policy of a prefix.",
-                args: &[Arg::new("prefix", ArgKind::String)],
+                args: &[Arg::string("prefix")],
                 semantics: Semantics::NodeWide,
                 plan: Plan::ClusterSetting,
                 run: policy::del,
@@ -281,7 +275,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::Reach(excerpts::reach_of_dump),
         summary: "Internal: serializes a key, or the requested elements of a large collection.",
         complexity: "O(N), N elements asked for",
-        args: &[Arg::key("key"), Arg::new("lacked", ArgKind::String)],
+        args: &[Arg::key("key"), Arg::string("lacked")],
         run: excerpts::dumppart,
         ..READ
     },
@@ -295,8 +289,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N log M), N elements changed of M",
         args: &[
             Arg::key("key"),
-            Arg::new("unix-time-milliseconds", ArgKind::Integer),
-            Arg::new("changes", ArgKind::String),
+            Arg::integer("unix-time-milliseconds"),
+            Arg::string("changes"),
         ],
         semantics: Semantics::ReadModifyWrite,
         run: excerpts::restorepart,

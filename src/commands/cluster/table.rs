@@ -2,26 +2,24 @@
 
 use super::{asking, help, slots, topology, unsupported};
 use crate::commands::spec::Run;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Trait};
+use crate::commands::{Arg, CommandSpec, Flag, Group, KeySpec, Trait};
 
 const VARIES: &[&str] = &["nondeterministic_output"];
 const ADMIN: &[Flag] = &[Flag::Admin, Flag::Stale];
-const SLOT: Arg = Arg::new("slot", ArgKind::Integer);
-const NODE: &[Arg] = &[Arg::new("node-id", ArgKind::String)];
+const SLOT: Arg = Arg::integer("slot");
+const NODE: &[Arg] = &[Arg::string("node-id")];
 const ONE_ROLE: Option<&str> = Some("Every node is shown as a primary without replicas.");
 const OWN_COPY: Option<&str> = Some("It reads the node's copy of the slot's whole partition.");
 
 const fn query(name: &'static str, arity: i16, summary: &'static str, run: Run) -> CommandSpec {
     CommandSpec {
         name,
-        group: Group::Server,
-        since: "3.0.0",
         arity,
         flags: &[Flag::Stale],
         tips: VARIES,
         summary,
         run,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "3.0.0")
     }
 }
 
@@ -98,7 +96,7 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         tips: &[],
-        args: &[Arg::new("key", ArgKind::String)],
+        args: &[Arg::string("key")],
         ..query("keyslot", 3, "Returns the slot of a key.", slots::keyslot)
     },
     CommandSpec {
@@ -116,7 +114,7 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         keys: KeySpec::All,
-        args: &[SLOT, Arg::new("count", ArgKind::Integer)],
+        args: &[SLOT, Arg::integer("count")],
         complexity: "O(N), N keys in the partition",
         divergence: OWN_COPY,
         ..query("getkeysinslot", 4, "Lists keys of a slot.", slots::get_keys)
@@ -169,25 +167,20 @@ const SUBCOMMANDS: &[CommandSpec] = &[
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster",
-        group: Group::Server,
-        since: "3.0.0",
         arity: -2,
         summary: "Commands for Redis Cluster clients. They work only on client.cluster_port.",
         complexity: "By subcommand",
         traits: &[Trait::UsesSession],
         subcommands: SUBCOMMANDS,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "3.0.0")
     },
     CommandSpec {
         name: "asking",
-        group: Group::Connection,
-        since: "3.0.0",
         flags: &[Flag::Fast],
-        acl: &[Acl::Connection],
         summary: "Follows an ASK redirection.",
         divergence: Some("It has no effect, because no node sends ASK."),
         traits: &[Trait::UsesSession],
         run: asking,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "3.0.0")
     },
 ];

@@ -1,7 +1,7 @@
 //! Command table for connections.
 
 use super::{basic, hello, identity, kill, list, tracking};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, Trait, redact};
+use crate::commands::{Arg, CommandSpec, Flag, Group, Trait, redact};
 
 const CLIENT_TYPES: &[Arg] = &[
     Arg::word("normal", "NORMAL"),
@@ -15,32 +15,30 @@ const CLIENT_TYPES: &[Arg] = &[
 const FILTERS: Arg = Arg::one_of(
     "filters",
     &[
-        Arg::new("client-id", ArgKind::Integer).many().with("ID"),
-        Arg::new("client-id", ArgKind::Integer)
-            .many()
-            .with("NOT-ID"),
+        Arg::integer("client-id").many().with("ID"),
+        Arg::integer("client-id").many().with("NOT-ID"),
         Arg::one_of("type", CLIENT_TYPES).with("TYPE"),
         Arg::one_of("type", CLIENT_TYPES).with("NOT-TYPE"),
-        Arg::new("db", ArgKind::Integer).with("DB"),
-        Arg::new("db", ArgKind::Integer).with("NOT-DB"),
-        Arg::new("user", ArgKind::String).with("USER"),
-        Arg::new("user", ArgKind::String).with("NOT-USER"),
-        Arg::new("addr", ArgKind::String).with("ADDR"),
-        Arg::new("addr", ArgKind::String).with("NOT-ADDR"),
-        Arg::new("laddr", ArgKind::String).with("LADDR"),
-        Arg::new("laddr", ArgKind::String).with("NOT-LADDR"),
-        Arg::new("ip", ArgKind::String).with("IP"),
-        Arg::new("ip", ArgKind::String).with("NOT-IP"),
-        Arg::new("name", ArgKind::String).with("NAME"),
-        Arg::new("name", ArgKind::String).with("NOT-NAME"),
-        Arg::new("flags", ArgKind::String).with("FLAGS"),
-        Arg::new("flags", ArgKind::String).with("NOT-FLAGS"),
-        Arg::new("lib-name", ArgKind::String).with("LIB-NAME"),
-        Arg::new("lib-name", ArgKind::String).with("NOT-LIB-NAME"),
-        Arg::new("lib-ver", ArgKind::String).with("LIB-VER"),
-        Arg::new("lib-ver", ArgKind::String).with("NOT-LIB-VER"),
-        Arg::new("seconds", ArgKind::Integer).with("MAXAGE"),
-        Arg::new("seconds", ArgKind::Integer).with("IDLE"),
+        Arg::integer("db").with("DB"),
+        Arg::integer("db").with("NOT-DB"),
+        Arg::string("user").with("USER"),
+        Arg::string("user").with("NOT-USER"),
+        Arg::string("addr").with("ADDR"),
+        Arg::string("addr").with("NOT-ADDR"),
+        Arg::string("laddr").with("LADDR"),
+        Arg::string("laddr").with("NOT-LADDR"),
+        Arg::string("ip").with("IP"),
+        Arg::string("ip").with("NOT-IP"),
+        Arg::string("name").with("NAME"),
+        Arg::string("name").with("NOT-NAME"),
+        Arg::string("flags").with("FLAGS"),
+        Arg::string("flags").with("NOT-FLAGS"),
+        Arg::string("lib-name").with("LIB-NAME"),
+        Arg::string("lib-name").with("NOT-LIB-NAME"),
+        Arg::string("lib-ver").with("LIB-VER"),
+        Arg::string("lib-ver").with("NOT-LIB-VER"),
+        Arg::integer("seconds").with("MAXAGE"),
+        Arg::integer("seconds").with("IDLE"),
         Arg::one_of("skipme", &[Arg::word("yes", "YES"), Arg::word("no", "NO")]).with("SKIPME"),
     ],
 )
@@ -51,8 +49,6 @@ const NO_CAPA: &str = "Valkey's filters CAPA and NOT-CAPA are absent.";
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hello",
-        group: Group::Connection,
-        since: "6.0.0",
         arity: -1,
         flags: &[
             Flag::Noscript,
@@ -62,35 +58,28 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Flag::NoAuth,
             Flag::AllowBusy,
         ],
-        acl: &[Acl::Connection],
         summary: "Switches the protocol version; may authenticate and name the connection.",
         args: &[Arg::block(
             "arguments",
             &[
-                Arg::new("protover", ArgKind::Integer),
+                Arg::integer("protover"),
                 Arg::block(
                     "username_password",
-                    &[
-                        Arg::new("username", ArgKind::String),
-                        Arg::new("password", ArgKind::String),
-                    ],
+                    &[Arg::string("username"), Arg::string("password")],
                 )
                 .with("AUTH")
                 .maybe(),
-                Arg::new("clientname", ArgKind::String)
-                    .with("SETNAME")
-                    .maybe(),
+                Arg::string("clientname").with("SETNAME").maybe(),
             ],
         )
         .maybe()],
         traits: &[Trait::UsesSession, Trait::ChangesReplies],
         secrets: Some(redact::follows_auth),
         run: hello::hello,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "6.0.0")
     },
     CommandSpec {
         name: "auth",
-        group: Group::Connection,
         arity: -2,
         flags: &[
             Flag::Noscript,
@@ -100,57 +89,49 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Flag::NoAuth,
             Flag::AllowBusy,
         ],
-        acl: &[Acl::Connection],
         summary: "Authenticates the connection.",
         complexity: "O(N), N the user's passwords",
         args: &[
-            Arg::new("username", ArgKind::String).maybe().since("6.0.0"),
-            Arg::new("password", ArgKind::String),
+            Arg::string("username").maybe().since("6.0.0"),
+            Arg::string("password"),
         ],
         traits: &[Trait::UsesSession, Trait::ChangesReplies],
         secrets: Some(|_, index| index > 0),
         run: hello::auth,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "1.0.0")
     },
     CommandSpec {
         name: "ping",
-        group: Group::Connection,
         arity: -1,
         flags: &[Flag::Fast],
-        acl: &[Acl::Connection],
         summary: "Returns PONG, or the given message.",
-        args: &[Arg::new("message", ArgKind::String).maybe()],
+        args: &[Arg::string("message").maybe()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         traits: &[Trait::WhileSubscribed],
         run: basic::ping,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "1.0.0")
     },
     CommandSpec {
         name: "echo",
-        group: Group::Connection,
         arity: 2,
         flags: &[Flag::Loading, Flag::Stale, Flag::Fast],
-        acl: &[Acl::Connection],
         summary: "Returns the given message.",
-        args: &[Arg::new("message", ArgKind::String)],
+        args: &[Arg::string("message")],
         run: basic::echo,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "1.0.0")
     },
     CommandSpec {
         name: "select",
-        group: Group::Connection,
         arity: 2,
         flags: &[Flag::Loading, Flag::Stale, Flag::Fast],
-        acl: &[Acl::Connection],
         summary: "Chooses the connection's database.",
-        args: &[Arg::new("index", ArgKind::Integer)],
+        args: &[Arg::integer("index")],
         traits: &[Trait::SelectsDatabase],
         run: basic::select,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "1.0.0")
     },
     CommandSpec {
         name: "quit",
-        group: Group::Connection,
         arity: -1,
         flags: &[
             Flag::Noscript,
@@ -160,16 +141,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Flag::NoAuth,
             Flag::AllowBusy,
         ],
-        acl: &[Acl::Connection],
         summary: "Closes the connection after an OK.",
         traits: &[Trait::WhileSubscribed, Trait::NotQueued],
         run: basic::quit,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "1.0.0")
     },
     CommandSpec {
         name: "reset",
-        group: Group::Connection,
-        since: "6.2.0",
         arity: 1,
         flags: &[
             Flag::Noscript,
@@ -179,7 +157,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Flag::NoAuth,
             Flag::AllowBusy,
         ],
-        acl: &[Acl::Connection],
         summary: "Resets the connection to its initial state.",
         traits: &[
             Trait::ChangesReplies,
@@ -188,12 +165,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Trait::EndsMonitor,
         ],
         run: basic::reset,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Connection, "6.2.0")
     },
     CommandSpec {
         name: "client",
-        group: Group::Connection,
-        since: "2.4.0",
         arity: -2,
         summary: "Commands about client connections.",
         complexity: "By subcommand",
@@ -201,75 +176,57 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         subcommands: &[
             CommandSpec {
                 name: "id",
-                group: Group::Connection,
-                since: "5.0.0",
                 arity: 2,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Returns the connection's ID.",
                 run: identity::client_id,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "5.0.0")
             },
             CommandSpec {
                 name: "getname",
-                group: Group::Connection,
-                since: "2.6.9",
                 arity: 2,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Returns the connection's name.",
                 run: identity::client_getname,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "2.6.9")
             },
             CommandSpec {
                 name: "setname",
-                group: Group::Connection,
-                since: "2.6.9",
                 arity: 3,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Names the connection.",
-                args: &[Arg::new("connection-name", ArgKind::String)],
+                args: &[Arg::string("connection-name")],
                 run: identity::client_setname,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "2.6.9")
             },
             CommandSpec {
                 name: "setinfo",
-                group: Group::Connection,
-                since: "7.2.0",
                 arity: 4,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Sets the name or version of the client's library.",
                 args: &[Arg::one_of(
                     "attr",
                     &[
-                        Arg::new("libname", ArgKind::String).with("LIB-NAME"),
-                        Arg::new("libver", ArgKind::String).with("LIB-VER"),
+                        Arg::string("libname").with("LIB-NAME"),
+                        Arg::string("libver").with("LIB-VER"),
                     ],
                 )],
                 run: identity::client_setinfo,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "7.2.0")
             },
             CommandSpec {
                 name: "info",
-                group: Group::Connection,
-                since: "6.2.0",
                 arity: 2,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Describes this connection.",
                 tips: &["nondeterministic_output"],
                 run: list::client_info,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "6.2.0")
             },
             CommandSpec {
                 name: "list",
-                group: Group::Connection,
-                since: "2.4.0",
                 arity: -2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Describes the open connections.",
                 complexity: "O(N), N open connections",
                 args: &[FILTERS.maybe()],
@@ -277,32 +234,23 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 tips: &["nondeterministic_output"],
                 traits: &[Trait::Report, Trait::CrossesTenants],
                 run: list::client_list,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "2.4.0")
             },
             CommandSpec {
                 name: "kill",
-                group: Group::Connection,
-                since: "2.4.0",
                 arity: -3,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Closes connections.",
                 complexity: "O(N), N open connections",
-                args: &[Arg::one_of(
-                    "filter",
-                    &[Arg::new("ip:port", ArgKind::String), FILTERS],
-                )],
+                args: &[Arg::one_of("filter", &[Arg::string("ip:port"), FILTERS])],
                 divergence: Some(NO_CAPA),
                 run: kill::client_kill,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "2.4.0")
             },
             CommandSpec {
                 name: "reply",
-                group: Group::Connection,
-                since: "3.2.0",
                 arity: 3,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Switches replies to this connection on or off.",
                 args: &[Arg::one_of(
                     "on_off_skip",
@@ -313,18 +261,15 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     ],
                 )],
                 run: identity::client_reply,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "3.2.0")
             },
             CommandSpec {
                 name: "pause",
-                group: Group::Connection,
-                since: "2.9.50",
                 arity: -3,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Pauses the commands of all clients for a time.",
                 args: &[
-                    Arg::new("timeout", ArgKind::Integer),
+                    Arg::integer("timeout"),
                     Arg::one_of(
                         "mode",
                         &[Arg::word("write", "WRITE"), Arg::word("all", "ALL")],
@@ -333,31 +278,25 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     .since("6.2.0"),
                 ],
                 run: kill::client_pause,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "2.9.50")
             },
             CommandSpec {
                 name: "unpause",
-                group: Group::Connection,
-                since: "6.2.0",
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Ends a pause at once.",
                 complexity: "O(N), N paused connections",
                 run: kill::client_unpause,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "6.2.0")
             },
             CommandSpec {
                 name: "unblock",
-                group: Group::Connection,
-                since: "5.0.0",
                 arity: -3,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Wakes a connection that waits in a blocking command.",
                 complexity: "O(log N), N open connections",
                 args: &[
-                    Arg::new("client-id", ArgKind::Integer),
+                    Arg::integer("client-id"),
                     Arg::one_of(
                         "timeout_error",
                         &[Arg::word("timeout", "TIMEOUT"), Arg::word("error", "ERROR")],
@@ -365,15 +304,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     .maybe(),
                 ],
                 run: kill::client_unblock,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "5.0.0")
             },
             CommandSpec {
                 name: "no-evict",
-                group: Group::Connection,
-                since: "7.0.0",
                 arity: 3,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Exempts the connection from eviction of clients.",
                 divergence: Some("It has no effect."),
                 args: &[Arg::one_of(
@@ -381,15 +317,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     &[Arg::word("on", "ON"), Arg::word("off", "OFF")],
                 )],
                 run: identity::client_no_evict,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "7.0.0")
             },
             CommandSpec {
                 name: "no-touch",
-                group: Group::Connection,
-                since: "7.2.0",
                 arity: 3,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Sets whether this connection's reads count as use of a key.",
                 args: &[Arg::one_of(
                     "enabled",
@@ -399,15 +332,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "Writes still count as use, and so does a read on any other node.",
                 ),
                 run: identity::client_no_touch,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "7.2.0")
             },
             CommandSpec {
                 name: "tracking",
-                group: Group::Connection,
-                since: "6.0.0",
                 arity: -3,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Turns the invalidations of client-side caching on or off.",
                 divergence: Some(
                     "On a cluster, an invalidation can follow the reply to another connection's write, and can be \
@@ -416,28 +346,20 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 ),
                 args: &[
                     Arg::one_of("status", &[Arg::word("on", "ON"), Arg::word("off", "OFF")]),
-                    Arg::new("client-id", ArgKind::Integer)
-                        .with("REDIRECT")
-                        .maybe(),
-                    Arg::new("prefix", ArgKind::String)
-                        .with("PREFIX")
-                        .maybe()
-                        .many(),
+                    Arg::integer("client-id").with("REDIRECT").maybe(),
+                    Arg::string("prefix").with("PREFIX").maybe().many(),
                     Arg::word("bcast", "BCAST").maybe(),
                     Arg::word("optin", "OPTIN").maybe(),
                     Arg::word("optout", "OPTOUT").maybe(),
                     Arg::word("noloop", "NOLOOP").maybe(),
                 ],
                 run: tracking::client_tracking,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "6.0.0")
             },
             CommandSpec {
                 name: "caching",
-                group: Group::Connection,
-                since: "6.0.0",
                 arity: 3,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Sets whether the keys of the next command are tracked.",
                 args: &[Arg::one_of(
                     "mode",
@@ -445,42 +367,34 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 )],
                 traits: &[Trait::SetsCaching],
                 run: tracking::client_caching,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "6.0.0")
             },
             CommandSpec {
                 name: "getredir",
-                group: Group::Connection,
-                since: "6.0.0",
                 arity: 2,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Returns the ID of the connection that receives this one's invalidations.",
                 run: tracking::client_getredir,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "6.0.0")
             },
             CommandSpec {
                 name: "trackinginfo",
-                group: Group::Connection,
-                since: "6.2.0",
                 arity: 2,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Returns the connection's client-side caching state.",
                 run: tracking::client_trackinginfo,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "6.2.0")
             },
             CommandSpec {
                 name: "help",
-                group: Group::Connection,
-                since: "5.0.0",
                 arity: 2,
                 flags: &[Flag::Loading, Flag::Stale],
-                acl: &[Acl::Connection],
                 summary: "Lists the subcommands.",
                 run: identity::client_help,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Connection, "5.0.0")
             },
         ],
-        ..CommandSpec::DEFAULT
+        acl: &[],
+        ..CommandSpec::new(Group::Connection, "2.4.0")
     },
 ];

@@ -4,9 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::commands::args::{Args, integer};
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandError, CommandSpec, Flag, KeySpec, Plan, Semantics,
-};
+use crate::commands::{Acl, Arg, Cells, CommandError, CommandSpec, Flag, Group, KeySpec, Plan};
 use crate::resp::Argv;
 
 /// The timeout of a call that gives 0 or less.
@@ -14,7 +12,6 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "migrate",
-    since: "2.6.0",
     arity: -6,
     flags: &[
         Flag::Write,
@@ -28,38 +25,29 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     summary: "Moves keys to another server.",
     complexity: "That of DUMP and DEL on this server, and of RESTORE on the other.",
     args: &[
-        Arg::new("host", ArgKind::String),
-        Arg::new("port", ArgKind::Integer),
+        Arg::string("host"),
+        Arg::integer("port"),
         Arg::one_of(
             "key-selector",
             &[Arg::key("key"), Arg::word("empty-string", "\"\"")],
         ),
-        Arg::new("destination-db", ArgKind::Integer),
-        Arg::new("timeout", ArgKind::Integer),
+        Arg::integer("destination-db"),
+        Arg::integer("timeout"),
         Arg::word("copy", "COPY").maybe().since("3.0.0"),
         Arg::word("replace", "REPLACE").maybe().since("3.0.0"),
         Arg::one_of(
             "authentication",
             &[
-                Arg::new("password", ArgKind::String)
-                    .with("AUTH")
-                    .since("4.0.7"),
-                Arg::block(
-                    "auth2",
-                    &[
-                        Arg::new("username", ArgKind::String),
-                        Arg::new("password", ArgKind::String),
-                    ],
-                )
-                .with("AUTH2")
-                .since("6.0.0"),
+                Arg::string("password").with("AUTH").since("4.0.7"),
+                Arg::block("auth2", &[Arg::string("username"), Arg::string("password")])
+                    .with("AUTH2")
+                    .since("6.0.0"),
             ],
         )
         .maybe(),
         Arg::key("key").with("KEYS").many().maybe().since("3.0.6"),
     ],
     tips: &["nondeterministic_output"],
-    semantics: Semantics::ReadModifyWrite,
     divergence: Some(
         "Other clients keep running. A key that one of them changes meanwhile is not deleted, and the reply is a \
          TRYAGAIN error. Not allowed in MULTI or scripts. The connection to the target has no TLS.",
@@ -71,7 +59,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             "ERR Command not allowed inside a transaction",
         ))
     },
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::update(Group::Generic, "2.6.0")
 }];
 
 /// A call of MIGRATE.

@@ -1,19 +1,14 @@
 //! Command table for geospatial indexes.
 
 use super::{places, search};
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
-};
+use crate::commands::{Arg, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Trait};
 use crate::record::Kind;
 
-const VERTEX: &[Arg] = &[
-    Arg::new("longitude", ArgKind::Double),
-    Arg::new("latitude", ArgKind::Double),
-];
+const VERTEX: &[Arg] = &[Arg::double("longitude"), Arg::double("latitude")];
 const POLYGON: Arg = Arg::block(
     "polygon",
     &[
-        Arg::new("num-vertices", ArgKind::Integer),
+        Arg::integer("num-vertices"),
         Arg::block("vertex", VERTEX).many(),
     ],
 )
@@ -22,12 +17,9 @@ const POLYGON: Arg = Arg::block(
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "geoadd",
-        group: Group::Geo,
-        since: "3.2.0",
         arity: -5,
         flags: &[Flag::Write, Flag::Denyoom],
         keys: KeySpec::one(1, &["RW", "update"]),
-        acl: &[Acl::Geo],
         summary: "Adds locations to a geospatial index, or moves them.",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
         args: &[
@@ -39,51 +31,43 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::block(
                 "data",
                 &[
-                    Arg::new("longitude", ArgKind::Double),
-                    Arg::new("latitude", ArgKind::Double),
-                    Arg::new("member", ArgKind::String),
+                    Arg::double("longitude"),
+                    Arg::double("latitude"),
+                    Arg::string("member"),
                 ],
             )
             .many(),
         ],
 
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::Reach(places::reach_of_added),
         dependence: Dependence::of_zadd,
         run: places::geoadd,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Geo, "3.2.0")
     },
     CommandSpec {
         name: "geopos",
-        group: Group::Geo,
-        since: "3.2.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Geo],
         summary: "Returns the longitude and latitude of locations.",
         complexity: "O(N) where N is the number of members requested.",
-        args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
+        args: &[Arg::key("key"), Arg::string("member").many()],
 
-        semantics: Semantics::QuorumRead,
         cells: Cells::at(Kind::SortedSet, 2, -1, 1),
         run: places::geopos,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Geo, "3.2.0")
     },
     CommandSpec {
         name: "geodist",
-        group: Group::Geo,
-        since: "3.2.0",
         arity: -4,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Geo],
         summary: "Returns the distance between two locations.",
         complexity: "O(log(N))",
         args: &[
             Arg::key("key"),
-            Arg::new("member1", ArgKind::String),
-            Arg::new("member2", ArgKind::String),
+            Arg::string("member1"),
+            Arg::string("member2"),
             Arg::one_of(
                 "unit",
                 &[
@@ -96,36 +80,28 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
 
-        semantics: Semantics::QuorumRead,
         cells: Cells::at(Kind::SortedSet, 2, 3, 1),
         run: places::geodist,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Geo, "3.2.0")
     },
     CommandSpec {
         name: "geohash",
-        group: Group::Geo,
-        since: "3.2.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Geo],
         summary: "Returns the geohash strings of locations.",
         complexity: "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
-        args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
+        args: &[Arg::key("key"), Arg::string("member").many()],
 
-        semantics: Semantics::QuorumRead,
         cells: Cells::at(Kind::SortedSet, 2, -1, 1),
         run: places::geohash,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Geo, "3.2.0")
     },
     CommandSpec {
         name: "geosearch",
-        group: Group::Geo,
-        since: "6.2.0",
         arity: -7,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Geo],
         summary: "Returns the locations within a circle, a box or a polygon.",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         args: &[
@@ -133,13 +109,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::one_of(
                 "from",
                 &[
-                    Arg::new("member", ArgKind::String).with("FROMMEMBER"),
+                    Arg::string("member").with("FROMMEMBER"),
                     Arg::block(
                         "longitude_latitude",
-                        &[
-                            Arg::new("longitude", ArgKind::Double),
-                            Arg::new("latitude", ArgKind::Double),
-                        ],
+                        &[Arg::double("longitude"), Arg::double("latitude")],
                     )
                     .with("FROMLONLAT"),
                 ],
@@ -152,7 +125,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::block(
                         "circle",
                         &[
-                            Arg::new("radius", ArgKind::Double).with("BYRADIUS"),
+                            Arg::double("radius").with("BYRADIUS"),
                             Arg::one_of(
                                 "unit",
                                 &[
@@ -167,8 +140,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::block(
                         "box",
                         &[
-                            Arg::new("width", ArgKind::Double).with("BYBOX"),
-                            Arg::new("height", ArgKind::Double),
+                            Arg::double("width").with("BYBOX"),
+                            Arg::double("height"),
                             Arg::one_of(
                                 "unit",
                                 &[
@@ -190,7 +163,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::block(
                 "count",
                 &[
-                    Arg::new("count", ArgKind::Integer).with("COUNT"),
+                    Arg::integer("count").with("COUNT"),
                     Arg::word("any", "ANY").maybe(),
                 ],
             )
@@ -200,15 +173,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("withhash", "WITHHASH").maybe(),
         ],
 
-        semantics: Semantics::QuorumRead,
         cells: Cells::Reach(|asking| search::reach(asking, false)),
         run: search::geosearch,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Geo, "6.2.0")
     },
     CommandSpec {
         name: "geosearchstore",
-        group: Group::Geo,
-        since: "6.2.0",
         arity: -8,
         flags: &[Flag::Write, Flag::Denyoom],
         /* key 1: OW update; key 2: RO access */
@@ -219,7 +189,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             usage: &["OW", "update"],
         },
         others: &["RO", "access"],
-        acl: &[Acl::Geo],
         summary: "Stores the locations within a circle, a box or a polygon in another key.",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         args: &[
@@ -228,13 +197,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::one_of(
                 "from",
                 &[
-                    Arg::new("member", ArgKind::String).with("FROMMEMBER"),
+                    Arg::string("member").with("FROMMEMBER"),
                     Arg::block(
                         "longitude_latitude",
-                        &[
-                            Arg::new("longitude", ArgKind::Double),
-                            Arg::new("latitude", ArgKind::Double),
-                        ],
+                        &[Arg::double("longitude"), Arg::double("latitude")],
                     )
                     .with("FROMLONLAT"),
                 ],
@@ -247,7 +213,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::block(
                         "circle",
                         &[
-                            Arg::new("radius", ArgKind::Double).with("BYRADIUS"),
+                            Arg::double("radius").with("BYRADIUS"),
                             Arg::one_of(
                                 "unit",
                                 &[
@@ -262,8 +228,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::block(
                         "box",
                         &[
-                            Arg::new("width", ArgKind::Double).with("BYBOX"),
-                            Arg::new("height", ArgKind::Double),
+                            Arg::double("width").with("BYBOX"),
+                            Arg::double("height"),
                             Arg::one_of(
                                 "unit",
                                 &[
@@ -285,7 +251,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::block(
                 "count",
                 &[
-                    Arg::new("count", ArgKind::Integer).with("COUNT"),
+                    Arg::integer("count").with("COUNT"),
                     Arg::word("any", "ANY").maybe(),
                 ],
             )
@@ -293,10 +259,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("storedist", "STOREDIST").maybe(),
         ],
 
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::Reach(|asking| search::reach(asking, true)),
         traits: &[Trait::StoresFirst],
         run: search::geosearchstore,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Geo, "6.2.0")
     },
 ];

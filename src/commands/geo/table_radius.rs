@@ -1,9 +1,7 @@
 //! Command table for GEORADIUS and its variants.
 
 use super::radius;
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
-};
+use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
 
 const UNIT: Arg = Arg::one_of(
     "unit",
@@ -18,7 +16,7 @@ const UNIT: Arg = Arg::one_of(
 const COUNT: Arg = Arg::block(
     "count",
     &[
-        Arg::new("count", ArgKind::Integer).with("COUNT"),
+        Arg::integer("count").with("COUNT"),
         Arg::word("any", "ANY").maybe().since("6.2.0"),
     ],
 )
@@ -41,9 +39,9 @@ const TO: Arg = Arg::one_of(
 
 const AROUND_A_POINT: &[Arg] = &[
     Arg::key("key"),
-    Arg::new("longitude", ArgKind::Double),
-    Arg::new("latitude", ArgKind::Double),
-    Arg::new("radius", ArgKind::Double),
+    Arg::double("longitude"),
+    Arg::double("latitude"),
+    Arg::double("radius"),
     UNIT,
     Arg::word("withcoord", "WITHCOORD").maybe(),
     Arg::word("withdist", "WITHDIST").maybe(),
@@ -55,8 +53,8 @@ const AROUND_A_POINT: &[Arg] = &[
 
 const AROUND_A_MEMBER: &[Arg] = &[
     Arg::key("key"),
-    Arg::new("member", ArgKind::String),
-    Arg::new("radius", ArgKind::Double),
+    Arg::string("member"),
+    Arg::double("radius"),
     UNIT,
     Arg::word("withcoord", "WITHCOORD").maybe(),
     Arg::word("withdist", "WITHDIST").maybe(),
@@ -75,13 +73,10 @@ const fn shown(args: &'static [Arg]) -> &'static [Arg] {
 }
 
 const SHOWN: CommandSpec = CommandSpec {
-    group: Group::Geo,
     flags: &[Flag::Readonly],
     keys: KeySpec::one(1, &["RO", "access"]),
-    acl: &[Acl::Geo],
     complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
-    semantics: Semantics::QuorumRead,
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::read(Group::Geo, "1.0.0")
 };
 
 /// The variants that accept STORE. As in Redis, they are flagged as writes even without it.

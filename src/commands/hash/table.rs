@@ -2,284 +2,198 @@
 
 use super::{fields, numbers, show};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
-};
+use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Trait};
 use crate::record::Kind;
 use crate::record::collection::Reach;
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hset",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "update"]),
         cells: Cells::at(Kind::Hash, 2, -1, 2),
-        acl: &[Acl::Hash],
         summary: "Sets fields of a hash.",
         complexity: "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called with multiple field/value pairs.",
         args: &[
             Arg::key("key"),
-            Arg::block(
-                "data",
-                &[
-                    Arg::new("field", ArgKind::String),
-                    Arg::new("value", ArgKind::String),
-                ],
-            )
-            .many(),
+            Arg::block("data", &[Arg::string("field"), Arg::string("value")]).many(),
         ],
-        semantics: Semantics::QuorumWrite,
         dependence: |_| Dependence::Blind,
         traits: &[Trait::Overwrites],
         run: fields::hset,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::write(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hsetnx",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "insert"]),
         cells: Cells::at(Kind::Hash, 2, 2, 1),
-        acl: &[Acl::Hash],
         summary: "Sets a field of a hash that does not have it yet.",
-        complexity: "O(1)",
-        args: &[
-            Arg::key("key"),
-            Arg::new("field", ArgKind::String),
-            Arg::new("value", ArgKind::String),
-        ],
-        semantics: Semantics::ReadModifyWrite,
+        args: &[Arg::key("key"), Arg::string("field"), Arg::string("value")],
         dependence: |_| Dependence::Conditional,
         run: fields::hsetnx,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hmset",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "update"]),
         cells: Cells::at(Kind::Hash, 2, -1, 2),
-        acl: &[Acl::Hash],
         summary: "Sets fields of a hash and returns OK.",
         complexity: "O(N) where N is the number of fields being set.",
         args: &[
             Arg::key("key"),
-            Arg::block(
-                "data",
-                &[
-                    Arg::new("field", ArgKind::String),
-                    Arg::new("value", ArgKind::String),
-                ],
-            )
-            .many(),
+            Arg::block("data", &[Arg::string("field"), Arg::string("value")]).many(),
         ],
-        semantics: Semantics::QuorumWrite,
         dependence: |_| Dependence::Blind,
         traits: &[Trait::Overwrites],
         run: fields::hmset,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::write(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hget",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 3,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO", "access"]),
         cells: Cells::at(Kind::Hash, 2, 2, 1),
-        acl: &[Acl::Hash],
         summary: "Reads a field of a hash.",
-        complexity: "O(1)",
-        args: &[Arg::key("key"), Arg::new("field", ArgKind::String)],
-        semantics: Semantics::QuorumRead,
+        args: &[Arg::key("key"), Arg::string("field")],
         run: fields::hget,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hmget",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO", "access"]),
         cells: Cells::at(Kind::Hash, 2, -1, 1),
-        acl: &[Acl::Hash],
         summary: "Reads fields of a hash.",
         complexity: "O(N) where N is the number of fields being requested.",
-        args: &[Arg::key("key"), Arg::new("field", ArgKind::String).many()],
-        semantics: Semantics::QuorumRead,
+        args: &[Arg::key("key"), Arg::string("field").many()],
         run: fields::hmget,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hexists",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 3,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO"]),
         cells: Cells::at(Kind::Hash, 2, 2, 1),
-        acl: &[Acl::Hash],
         summary: "Checks whether a hash has a field.",
-        complexity: "O(1)",
-        args: &[Arg::key("key"), Arg::new("field", ArgKind::String)],
-        semantics: Semantics::QuorumRead,
+        args: &[Arg::key("key"), Arg::string("field")],
         run: fields::hexists,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hstrlen",
-        group: Group::Hash,
-        since: "3.2.0",
         arity: 3,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO"]),
         cells: Cells::at(Kind::Hash, 2, 2, 1),
-        acl: &[Acl::Hash],
         summary: "Returns the length of a field's value.",
-        complexity: "O(1)",
-        args: &[Arg::key("key"), Arg::new("field", ArgKind::String)],
-        semantics: Semantics::QuorumRead,
+        args: &[Arg::key("key"), Arg::string("field")],
         run: fields::hstrlen,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "3.2.0")
     },
     CommandSpec {
         name: "hkeys",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Hash],
         summary: "Reads the names of all fields of a hash.",
         complexity: "O(N) where N is the size of the hash.",
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
-        semantics: Semantics::QuorumRead,
         run: show::hkeys,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hvals",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Hash],
         summary: "Reads the values of all fields of a hash.",
         complexity: "O(N) where N is the size of the hash.",
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
-        semantics: Semantics::QuorumRead,
         run: show::hvals,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hgetall",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Hash],
         summary: "Reads all fields of a hash with their values.",
         complexity: "O(N) where N is the size of the hash.",
         args: &[Arg::key("key")],
-        semantics: Semantics::QuorumRead,
         tips: &["nondeterministic_output_order"],
         run: show::hgetall,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hdel",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: -3,
         flags: &[Flag::Write, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "delete"]),
         cells: Cells::at(Kind::Hash, 2, -1, 1),
-        acl: &[Acl::Hash],
         summary: "Removes fields of a hash.",
         complexity: "O(N) where N is the number of fields to be removed.",
-        args: &[Arg::key("key"), Arg::new("field", ArgKind::String).many()],
-        semantics: Semantics::ReadModifyWrite,
+        args: &[Arg::key("key"), Arg::string("field").many()],
         traits: &[Trait::RemovesByName],
         run: fields::hdel,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hlen",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 2,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO"]),
         cells: Cells::Reach(|_| Ok(Reach::Len)),
-        acl: &[Acl::Hash],
         summary: "Counts the fields of a hash.",
-        complexity: "O(1)",
         args: &[Arg::key("key")],
-        semantics: Semantics::QuorumRead,
         run: fields::hlen,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hincrby",
-        group: Group::Hash,
-        since: "2.0.0",
         arity: 4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "access", "update"]),
         cells: Cells::at(Kind::Hash, 2, 2, 1),
-        acl: &[Acl::Hash],
         summary: "Adds to the integer in a field of a hash.",
-        complexity: "O(1)",
         args: &[
             Arg::key("key"),
-            Arg::new("field", ArgKind::String),
-            Arg::new("increment", ArgKind::Integer),
+            Arg::string("field"),
+            Arg::integer("increment"),
         ],
-        semantics: Semantics::ReadModifyWrite,
         dependence: |_| Dependence::Blind,
         run: numbers::hincrby,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Hash, "2.0.0")
     },
     CommandSpec {
         name: "hincrbyfloat",
-        group: Group::Hash,
-        since: "2.6.0",
         arity: 4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "access", "update"]),
         cells: Cells::at(Kind::Hash, 2, 2, 1),
-        acl: &[Acl::Hash],
         summary: "Adds to the number in a field of a hash.",
-        complexity: "O(1)",
         args: &[
             Arg::key("key"),
-            Arg::new("field", ArgKind::String),
-            Arg::new("increment", ArgKind::Double),
+            Arg::string("field"),
+            Arg::double("increment"),
         ],
-        semantics: Semantics::ReadModifyWrite,
         run: numbers::hincrbyfloat,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Hash, "2.6.0")
     },
     CommandSpec {
         name: "hrandfield",
-        group: Group::Hash,
-        since: "6.2.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Hash],
         summary: "Returns random fields of a hash.",
         complexity: "O(N) where N is the number of fields returned",
         args: &[
@@ -287,40 +201,35 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::block(
                 "options",
                 &[
-                    Arg::new("count", ArgKind::Integer),
+                    Arg::integer("count"),
                     Arg::word("withvalues", "WITHVALUES").maybe(),
                 ],
             )
             .maybe(),
         ],
         tips: &["nondeterministic_output"],
-        semantics: Semantics::QuorumRead,
         divergence: Some("A negative count returns at most 1,048,576 elements."),
         cells: Cells::Reach(reach_of_draws),
         run: show::hrandfield,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "6.2.0")
     },
     CommandSpec {
         name: "hscan",
-        group: Group::Hash,
-        since: "2.8.0",
         arity: -3,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
         cells: Cells::Reach(reach_of_step),
-        acl: &[Acl::Hash],
         summary: "Iterates over the fields of a hash.",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
         args: &[
             Arg::key("key"),
-            Arg::new("cursor", ArgKind::Integer),
+            Arg::integer("cursor"),
             Arg::new("pattern", ArgKind::Pattern).with("MATCH").maybe(),
-            Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
+            Arg::integer("count").with("COUNT").maybe(),
             Arg::word("novalues", "NOVALUES").maybe(),
         ],
         tips: &["nondeterministic_output"],
-        semantics: Semantics::QuorumRead,
         run: show::hscan,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Hash, "2.8.0")
     },
 ];

@@ -3,17 +3,17 @@
 use super::expiry;
 use super::expiry_args::{Unit, first_cold, first_cold_ex};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+    Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
 };
 use crate::record::Kind;
 
 const KEY: Arg = Arg::key("key");
-const FIELD: Arg = Arg::new("field", ArgKind::String);
-const COUNT: Arg = Arg::new("numfields", ArgKind::Integer);
+const FIELD: Arg = Arg::string("field");
+const COUNT: Arg = Arg::integer("numfields");
 const FIELDS: Arg = Arg::block("fields", &[COUNT, FIELD.many()]).with("FIELDS");
-const PAIR: Arg = Arg::block("data", &[FIELD, Arg::new("value", ArgKind::String)]);
-const SECONDS: Arg = Arg::new("seconds", ArgKind::Integer);
-const MILLISECONDS: Arg = Arg::new("milliseconds", ArgKind::Integer);
+const PAIR: Arg = Arg::block("data", &[FIELD, Arg::string("value")]);
+const SECONDS: Arg = Arg::integer("seconds");
+const MILLISECONDS: Arg = Arg::integer("milliseconds");
 const UNIX_SECONDS: Arg = Arg::new("unix-time-seconds", ArgKind::UnixTime);
 const UNIX_MILLISECONDS: Arg = Arg::new("unix-time-milliseconds", ArgKind::UnixTime);
 
@@ -29,16 +29,12 @@ const CONDITION: Arg = Arg::one_of(
 .maybe();
 
 const WRITE: CommandSpec = CommandSpec {
-    group: Group::Hash,
-    since: "7.4.0",
     arity: -6,
     flags: &[Flag::Write, Flag::Fast],
     keys: KeySpec::one(1, &["RW", "update"]),
     cells: Cells::Own(first_cold),
-    acl: &[Acl::Hash],
     complexity: "O(N) where N is the number of specified fields",
-    semantics: Semantics::ReadModifyWrite,
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::update(Group::Hash, "7.4.0")
 };
 
 const READ: CommandSpec = CommandSpec {

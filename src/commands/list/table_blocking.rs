@@ -2,7 +2,7 @@
 
 use super::blocking;
 use super::ends;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec};
 
 const SEEN: &str =
     "In a cluster, an element is briefly visible before the blocked client receives it.";
@@ -11,8 +11,6 @@ const SIDES: &[Arg] = &[Arg::word("left", "LEFT"), Arg::word("right", "RIGHT")];
 
 /// Fields shared by BLPOP and BRPOP.
 const POP: CommandSpec = CommandSpec {
-    group: Group::List,
-    since: "2.0.0",
     arity: -3,
     flags: &[Flag::Write, Flag::Blocking],
     keys: KeySpec::Range {
@@ -22,17 +20,14 @@ const POP: CommandSpec = CommandSpec {
         usage: &["RW", "access", "delete"],
     },
     cells: Cells::Reach(ends::reach_of_one),
-    acl: &[Acl::List],
     complexity: "O(N) where N is the number of provided keys.",
-    args: &[Arg::key("key").many(), Arg::new("timeout", ArgKind::Double)],
-    semantics: Semantics::ReadModifyWrite,
+    args: &[Arg::key("key").many(), Arg::double("timeout")],
     divergence: Some(SEEN),
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::update(Group::List, "2.0.0")
 };
 
 /// Fields shared by BLMOVE and BRPOPLPUSH.
 const MOVE: CommandSpec = CommandSpec {
-    group: Group::List,
     flags: &[Flag::Write, Flag::Denyoom, Flag::Blocking],
     keys: KeySpec::Range {
         first: 1,
@@ -42,10 +37,8 @@ const MOVE: CommandSpec = CommandSpec {
     },
     others: &["RW", "insert"],
     cells: Cells::Reach(ends::reach_of_one),
-    acl: &[Acl::List],
-    semantics: Semantics::ReadModifyWrite,
     divergence: Some(SEEN),
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::update(Group::List, "1.0.0")
 };
 
 pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
@@ -75,11 +68,11 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
         summary: "Pops elements from the first non-empty list, or blocks until there is one.",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
         args: &[
-            Arg::new("timeout", ArgKind::Double),
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::double("timeout"),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
             Arg::one_of("where", SIDES),
-            Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
+            Arg::integer("count").with("COUNT").maybe(),
         ],
         check_options: |argv| ends::Several::parse(argv, 2).map(drop),
         run: blocking::blmpop,
@@ -95,7 +88,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
             Arg::key("destination"),
             Arg::one_of("wherefrom", SIDES),
             Arg::one_of("whereto", SIDES),
-            Arg::new("timeout", ArgKind::Double),
+            Arg::double("timeout"),
         ],
         check_options: |argv| blocking::sides(argv).map(drop),
         run: blocking::blmove,
@@ -109,7 +102,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
         args: &[
             Arg::key("source"),
             Arg::key("destination"),
-            Arg::new("timeout", ArgKind::Double),
+            Arg::double("timeout"),
         ],
         run: blocking::brpoplpush,
         ..MOVE

@@ -2,16 +2,12 @@
 
 use super::{activity, backup, cut, doctor, explain, others, plan, repair, status};
 use crate::commands::{
-    Acl, Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
-    help,
+    Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait, help,
 };
 
 const RING: CommandSpec = CommandSpec {
-    group: Group::Dynamo,
-    since: "0.1.0",
     flags: &[Flag::Admin, Flag::Loading, Flag::Stale],
-    acl: &[Acl::Dynamo],
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::new(Group::Dynamo, "0.1.0")
 };
 
 const CHANGES: &[Flag] = &[Flag::Admin, Flag::Noscript];
@@ -106,7 +102,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 3,
             flags: &[Flag::Admin, Flag::Noscript],
             summary: "Counts the commands on each key for a time, and returns the busiest keys.",
-            args: &[Arg::new("seconds", ArgKind::Integer)],
+            args: &[Arg::integer("seconds")],
             traits: &[Trait::Report, Trait::CrossesTenants],
             run: activity::hot_keys,
             ..RING
@@ -130,10 +126,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             ],
             summary: "Runs a command that only reports on every other member, and returns each reply.",
             complexity: "That of the command, on each node",
-            args: &[
-                Arg::new("command", ArgKind::String),
-                Arg::new("arg", ArgKind::String).many().maybe(),
-            ],
+            args: &[Arg::string("command"), Arg::string("arg").many().maybe()],
             semantics: Semantics::NodeWide,
             plan: Plan::Broadcast(Broadcast::Others),
             run: others::others,
@@ -149,28 +142,19 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                 Arg::one_of(
                     "change",
                     &[
-                        Arg::new("node", ArgKind::String).with("JOIN"),
-                        Arg::new("node", ArgKind::String).with("LEAVE"),
+                        Arg::string("node").with("JOIN"),
+                        Arg::string("node").with("LEAVE"),
                         Arg::block(
                             "replace",
-                            &[
-                                Arg::new("gone", ArgKind::String).with("REPLACE"),
-                                Arg::new("node", ArgKind::String),
-                            ],
+                            &[Arg::string("gone").with("REPLACE"), Arg::string("node")],
                         ),
                         Arg::block(
                             "weight",
-                            &[
-                                Arg::new("node", ArgKind::String).with("WEIGHT"),
-                                Arg::new("weight", ArgKind::Double),
-                            ],
+                            &[Arg::string("node").with("WEIGHT"), Arg::double("weight")],
                         ),
                         Arg::block(
                             "zone",
-                            &[
-                                Arg::new("node", ArgKind::String).with("ZONE"),
-                                Arg::new("zone", ArgKind::String),
-                            ],
+                            &[Arg::string("node").with("ZONE"), Arg::string("zone")],
                         ),
                     ],
                 ),
@@ -193,7 +177,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             flags: CHANGES,
             summary: "Commits the plan with this hash.",
             complexity: "O(P * N), P partitions, N nodes",
-            args: &[Arg::new("hash", ArgKind::String)],
+            args: &[Arg::string("hash")],
             run: plan::commit,
             ..RING
         },
@@ -219,7 +203,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: -2,
             flags: CHANGES,
             summary: "Moves all seats off a node, by default this one.",
-            args: &[Arg::new("node", ArgKind::String).maybe()],
+            args: &[Arg::string("node").maybe()],
             run: plan::drain,
             ..RING
         },
@@ -228,7 +212,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: -2,
             flags: CHANGES,
             summary: "Lets a drained node, by default this one, hold seats again.",
-            args: &[Arg::new("node", ArgKind::String).maybe()],
+            args: &[Arg::string("node").maybe()],
             run: plan::undrain,
             ..RING
         },
@@ -238,10 +222,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             flags: CHANGES,
             summary: "Removes a dead node permanently, giving up data that only it had.",
             complexity: "O(P * N), P partitions, N nodes",
-            args: &[
-                Arg::new("node", ArgKind::String),
-                Arg::word("anyway", "ANYWAY").maybe(),
-            ],
+            args: &[Arg::string("node"), Arg::word("anyway", "ANYWAY").maybe()],
             run: plan::lost,
             ..RING
         },
@@ -272,8 +253,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             args: &[Arg::one_of(
                 "what",
                 &[
-                    Arg::new("partition", ArgKind::Integer),
-                    Arg::new("key", ArgKind::String).with("KEY"),
+                    Arg::integer("partition"),
+                    Arg::string("key").with("KEY"),
                     Arg::word("all", "ALL"),
                 ],
             )],
@@ -298,7 +279,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             args: &[Arg::one_of(
                 "what",
                 &[
-                    Arg::new("partition", ArgKind::Integer),
+                    Arg::integer("partition"),
                     Arg::word("hints", "HINTS"),
                     Arg::word("next", "NEXT"),
                     Arg::word("snapshot", "SNAPSHOT"),
@@ -317,7 +298,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Internal: merges a backup record into a key, for `dynamo admin restore`.",
             args: &[
                 Arg::key("key"),
-                Arg::new("record", ArgKind::String).many(),
+                Arg::string("record").many(),
                 Arg::one_of(
                     "mode",
                     &[
@@ -340,12 +321,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Cuts this node's links to the given nodes, for testing.",
             complexity: "O(N), N nodes",
             args: &[
-                Arg::new("node", ArgKind::String).many().maybe(),
-                Arg::block(
-                    "one-way",
-                    &[Arg::new("node", ArgKind::String).with("TO").many()],
-                )
-                .maybe(),
+                Arg::string("node").many().maybe(),
+                Arg::block("one-way", &[Arg::string("node").with("TO").many()]).maybe(),
             ],
             divergence: Some("Rejected unless the node was started with --allow-faults."),
             run: cut::cut,

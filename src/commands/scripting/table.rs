@@ -4,16 +4,16 @@ use super::cache::{exists, flush, help, kill, load, show};
 use super::{eval, eval_ro, evalsha, evalsha_ro, fcall, fcall_ro, functions};
 use crate::commands::spec::Run;
 use crate::commands::{
-    Acl, Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
+    Arg, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
 };
 
 /// The arguments of a call. The first is the script or its hash.
 const fn called(first: &'static str) -> [Arg; 4] {
     [
-        Arg::new(first, ArgKind::String),
-        Arg::new("numkeys", ArgKind::Integer),
+        Arg::string(first),
+        Arg::integer("numkeys"),
         Arg::key("key").maybe().many(),
-        Arg::new("arg", ArgKind::String).maybe().many(),
+        Arg::string("arg").maybe().many(),
     ]
 }
 
@@ -35,8 +35,6 @@ const fn runs(
 ) -> CommandSpec {
     CommandSpec {
         name,
-        group: Group::Scripting,
-        since,
         arity: -3,
         flags: &[
             Flag::Write,
@@ -50,16 +48,14 @@ const fn runs(
             count: 2,
             usage: &["RW", "access", "update"],
         },
-        acl: &[Acl::Scripting],
         summary,
         complexity: "Depends on the script",
         args,
         traits,
         cells: Cells::None,
-        semantics: Semantics::ReadModifyWrite,
         divergence: Some(DIVERGENCE),
         run,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Scripting, since)
     }
 }
 
@@ -91,14 +87,11 @@ const EVERYWHERE: &[&str] = &["request_policy:all_nodes", "response_policy:all_s
 const fn about(name: &'static str, arity: i16, summary: &'static str, run: Run) -> CommandSpec {
     CommandSpec {
         name,
-        group: Group::Scripting,
-        since: "2.6.0",
         arity,
         flags: &[Flag::Noscript],
-        acl: &[Acl::Scripting],
         summary,
         run,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Scripting, "2.6.0")
     }
 }
 
@@ -136,7 +129,7 @@ const FUNCTION: &[CommandSpec] = &[
         flags: ADDS,
         args: &[
             Arg::word("replace", "REPLACE").maybe(),
-            Arg::new("function-code", ArgKind::String),
+            Arg::string("function-code"),
         ],
         divergence: Some("See [Functions](scripts.md#functions)."),
         ..changes_functions(
@@ -147,7 +140,7 @@ const FUNCTION: &[CommandSpec] = &[
         )
     },
     CommandSpec {
-        args: &[Arg::new("library-name", ArgKind::String)],
+        args: &[Arg::string("library-name")],
         ..changes_functions("delete", 3, "Deletes a library.", functions::delete)
     },
     CommandSpec {
@@ -161,7 +154,7 @@ const FUNCTION: &[CommandSpec] = &[
     CommandSpec {
         flags: ADDS,
         args: &[
-            Arg::new("serialized-value", ArgKind::String),
+            Arg::string("serialized-value"),
             Arg::one_of(
                 "policy",
                 &[
@@ -177,7 +170,7 @@ const FUNCTION: &[CommandSpec] = &[
     of_functions("dump", 2, "Serializes all libraries.", functions::dump),
     CommandSpec {
         args: &[
-            Arg::new("library-name-pattern", ArgKind::String)
+            Arg::string("library-name-pattern")
                 .with("LIBRARYNAME")
                 .maybe(),
             Arg::word("withcode", "WITHCODE").maybe(),
@@ -243,25 +236,22 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     )),
     CommandSpec {
         name: "function",
-        group: Group::Scripting,
-        since: "7.0.0",
         arity: -2,
         summary: "Commands about function libraries.",
         complexity: "By subcommand",
         subcommands: FUNCTION,
-        ..CommandSpec::DEFAULT
+        acl: &[],
+        ..CommandSpec::new(Group::Scripting, "7.0.0")
     },
     CommandSpec {
         name: "script",
-        group: Group::Scripting,
-        since: "2.6.0",
         arity: -2,
         summary: "Commands about scripts.",
         complexity: "By subcommand",
         subcommands: &[
             CommandSpec {
                 complexity: "O(N), N scripts asked for",
-                args: &[Arg::new("sha1", ArgKind::String).many()],
+                args: &[Arg::string("sha1").many()],
                 tips: &[
                     "request_policy:all_shards",
                     "response_policy:agg_logical_and",
@@ -271,7 +261,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             CommandSpec {
                 since: "8.0.0",
                 flags: &[Flag::Noscript, Flag::Stale],
-                args: &[Arg::new("sha1", ArgKind::String)],
+                args: &[Arg::string("sha1")],
                 ..about("show", 3, "Returns the text of a cached script.", show)
             },
             CommandSpec {
@@ -304,13 +294,14 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             CommandSpec {
                 complexity: "O(N), N bytes of the script",
                 flags: &[Flag::Noscript, Flag::Stale],
-                args: &[Arg::new("script", ArgKind::String)],
+                args: &[Arg::string("script")],
                 tips: EVERYWHERE,
                 semantics: Semantics::NodeWide,
                 plan: Plan::Broadcast(Broadcast::LoadScript),
                 ..about("load", 3, "Caches a script on every node.", load)
             },
         ],
-        ..CommandSpec::DEFAULT
+        acl: &[],
+        ..CommandSpec::new(Group::Scripting, "2.6.0")
     },
 ];

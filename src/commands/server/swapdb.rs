@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::args::integer;
 use crate::commands::{
-    Acl, Arg, ArgKind, CommandError, CommandSpec, Context, Flag, Flow, Group, KeySpec, Outcome,
-    Plan, Semantics,
+    Acl, Arg, CommandError, CommandSpec, Context, Flag, Flow, Group, KeySpec, Outcome, Plan,
+    Semantics,
 };
 use crate::node::keyspace::collection::views::Whole;
 use crate::node::{Deadline, Locked, Node, Refusal};
@@ -31,18 +31,13 @@ const STEP_KEYS: usize = 1_000;
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "swapdb",
-    group: Group::Server,
-    since: "4.0.0",
     arity: 3,
     flags: &[Flag::Write, Flag::Fast],
     keys: KeySpec::All,
     acl: &[Acl::Keyspace, Acl::Dangerous],
     summary: "Swaps two databases.",
     complexity: "O(N), N keys and elements in both databases",
-    args: &[
-        Arg::new("index1", ArgKind::Integer),
-        Arg::new("index2", ArgKind::Integer),
-    ],
+    args: &[Arg::integer("index1"), Arg::integer("index2")],
     semantics: Semantics::NodeWide,
     divergence: Some(
         "Only on a single node. It reads both databases into memory and writes every key again while other clients wait, \
@@ -50,7 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     ),
     plan: Plan::SwapDb,
     run: swapdb,
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::new(Group::Server, "4.0.0")
 }];
 
 enum Value {

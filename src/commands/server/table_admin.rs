@@ -2,13 +2,12 @@
 
 use super::{latency, memory, node, slow, snapshot};
 use crate::commands::{
-    Acl, Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
+    Acl, Arg, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
 };
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "save",
-        group: Group::Server,
         arity: 1,
         flags: &[
             Flag::Admin,
@@ -20,11 +19,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N), N keys in all databases",
         divergence: Some("It writes no RDB file, and has no effect on the memory engine."),
         run: node::save,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "bgsave",
-        group: Group::Server,
         arity: -1,
         flags: &[Flag::Admin, Flag::Noscript, Flag::NoAsyncLoading],
         summary: "Writes everything to disk in the background.",
@@ -33,21 +31,19 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "It writes no RDB file, and has no effect on the memory engine. Valkey's CANCEL is absent.",
         ),
         run: node::bgsave,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "bgrewriteaof",
-        group: Group::Server,
         arity: 1,
         flags: &[Flag::Admin, Flag::Noscript, Flag::NoAsyncLoading],
         summary: "Same as BGSAVE. The commit log is truncated as its data is flushed to the LSM tree.",
         divergence: Some("It has no effect on the memory engine."),
         run: node::bgrewriteaof,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "sync",
-        group: Group::Server,
         arity: 1,
         flags: &[
             Flag::Admin,
@@ -61,12 +57,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "No changes follow, so it refuses replicas. The user must be allowed to read all keys.",
         ),
         run: snapshot::sync,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "replconf",
-        group: Group::Server,
-        since: "3.0.0",
         arity: -1,
         flags: &[
             Flag::Admin,
@@ -80,22 +74,20 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "Only `capa eof`, `rdb-only` and `rdb-filter-only functions` have an effect.",
         ),
         run: snapshot::replconf,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "3.0.0")
     },
     CommandSpec {
         name: "lastsave",
-        group: Group::Server,
         arity: 1,
         flags: &[Flag::Loading, Flag::Stale, Flag::Fast],
         acl: &[Acl::Admin, Acl::Dangerous],
         summary: "Returns the time of the last flush to disk.",
         tips: &["nondeterministic_output"],
         run: node::lastsave,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "flushdb",
-        group: Group::Server,
         arity: -1,
         flags: &[Flag::Write],
         keys: KeySpec::All,
@@ -117,11 +109,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ),
         plan: Plan::Broadcast(Broadcast::FlushDb),
         run: node::flushdb,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "flushall",
-        group: Group::Server,
         arity: -1,
         flags: &[Flag::Write],
         keys: KeySpec::All,
@@ -143,20 +134,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ),
         plan: Plan::Broadcast(Broadcast::FlushAll),
         run: node::flushall,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "memory",
-        group: Group::Server,
-        since: "4.0.0",
         arity: -2,
         summary: "Commands about the use of memory.",
         complexity: "By subcommand",
         subcommands: &[
             CommandSpec {
                 name: "doctor",
-                group: Group::Server,
-                since: "4.0.0",
                 arity: 2,
                 summary: "Reports problems with memory.",
                 tips: &[
@@ -165,22 +152,18 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "response_policy:special",
                 ],
                 run: memory::memory_doctor,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "4.0.0")
             },
             CommandSpec {
                 name: "help",
-                group: Group::Server,
-                since: "4.0.0",
                 arity: 2,
                 flags: &[Flag::Loading, Flag::Stale],
                 summary: "Lists the subcommands.",
                 run: memory::memory_help,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "4.0.0")
             },
             CommandSpec {
                 name: "malloc-stats",
-                group: Group::Server,
-                since: "4.0.0",
                 arity: 2,
                 summary: "Reports the allocator's statistics.",
                 complexity: "By allocator",
@@ -190,24 +173,20 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "response_policy:special",
                 ],
                 run: memory::memory_malloc_stats,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "4.0.0")
             },
             CommandSpec {
                 name: "purge",
-                group: Group::Server,
-                since: "4.0.0",
                 arity: 2,
                 summary: "Asks the allocator to give memory back.",
                 divergence: Some("It has no effect."),
                 complexity: "By allocator",
                 tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
                 run: memory::memory_purge,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "4.0.0")
             },
             CommandSpec {
                 name: "stats",
-                group: Group::Server,
-                since: "4.0.0",
                 arity: 2,
                 // It counts keys in every partition, inside EXEC too.
                 keys: KeySpec::All,
@@ -218,12 +197,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "response_policy:special",
                 ],
                 run: memory::memory_stats,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "4.0.0")
             },
             CommandSpec {
                 name: "usage",
-                group: Group::Server,
-                since: "4.0.0",
                 arity: -3,
                 flags: &[Flag::Readonly],
                 keys: KeySpec::one(2, &["RO"]),
@@ -231,43 +208,36 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 complexity: "O(N), N samples",
                 args: &[
                     Arg::key("key"),
-                    Arg::new("count", ArgKind::Integer).with("SAMPLES").maybe(),
+                    Arg::integer("count").with("SAMPLES").maybe(),
                 ],
-                semantics: Semantics::QuorumRead,
                 cells: Cells::Reach(memory::reach_of_usage),
                 traits: &[Trait::ShowsGroups],
                 run: memory::memory_usage,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::read(Group::Server, "4.0.0")
             },
         ],
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "4.0.0")
     },
     CommandSpec {
         name: "slowlog",
-        group: Group::Server,
-        since: "2.2.12",
         arity: -2,
         summary: "Commands about the log of slow commands.",
         complexity: "By subcommand",
         subcommands: &[
             CommandSpec {
                 name: "get",
-                group: Group::Server,
-                since: "2.2.12",
                 arity: -2,
                 flags: &[Flag::Admin, Flag::Loading, Flag::Stale],
                 summary: "Reads entries of the slow log.",
                 complexity: "O(N), N entries returned",
-                args: &[Arg::new("count", ArgKind::Integer).maybe()],
+                args: &[Arg::integer("count").maybe()],
                 tips: &["request_policy:all_nodes", "nondeterministic_output"],
                 traits: &[Trait::Report, Trait::CrossesTenants],
                 run: slow::slowlog_get,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.2.12")
             },
             CommandSpec {
                 name: "len",
-                group: Group::Server,
-                since: "2.2.12",
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Loading, Flag::Stale],
                 summary: "Counts the entries of the slow log.",
@@ -277,45 +247,37 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "nondeterministic_output",
                 ],
                 run: slow::slowlog_len,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.2.12")
             },
             CommandSpec {
                 name: "reset",
-                group: Group::Server,
-                since: "2.2.12",
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Loading, Flag::Stale],
                 summary: "Empties the slow log.",
                 complexity: "O(N), N entries",
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 run: slow::slowlog_reset,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.2.12")
             },
             CommandSpec {
                 name: "help",
-                group: Group::Server,
-                since: "6.2.0",
                 arity: 2,
                 flags: &[Flag::Loading, Flag::Stale],
                 summary: "Lists the subcommands.",
                 run: slow::slowlog_help,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "6.2.0")
             },
         ],
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "2.2.12")
     },
     CommandSpec {
         name: "latency",
-        group: Group::Server,
-        since: "2.8.13",
         arity: -2,
         summary: "Commands about latency.",
         complexity: "By subcommand",
         subcommands: &[
             CommandSpec {
                 name: "doctor",
-                group: Group::Server,
-                since: "2.8.13",
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Reports on latency in sentences.",
@@ -325,71 +287,61 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "response_policy:special",
                 ],
                 run: latency::latency_doctor,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.8.13")
             },
             CommandSpec {
                 name: "graph",
-                group: Group::Server,
-                since: "2.8.13",
                 arity: 3,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Draws the latency of an event.",
-                args: &[Arg::new("event", ArgKind::String)],
+                args: &[Arg::string("event")],
                 tips: &[
                     "nondeterministic_output",
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
                 run: latency::latency_graph,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.8.13")
             },
             CommandSpec {
                 name: "help",
-                group: Group::Server,
-                since: "2.8.13",
                 arity: 2,
                 flags: &[Flag::Loading, Flag::Stale],
                 summary: "Lists the subcommands.",
                 run: latency::latency_help,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.8.13")
             },
             CommandSpec {
                 name: "histogram",
-                group: Group::Server,
-                since: "7.0.0",
                 arity: -2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Shows how the latencies of commands are distributed.",
                 complexity: "O(N), N commands shown",
-                args: &[Arg::new("command", ArgKind::String).maybe().many()],
+                args: &[Arg::string("command").maybe().many()],
                 tips: &[
                     "nondeterministic_output",
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
                 run: latency::latency_histogram,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "7.0.0")
             },
             CommandSpec {
                 name: "history",
-                group: Group::Server,
-                since: "2.8.13",
                 arity: 3,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Lists the latest latencies of an event.",
-                args: &[Arg::new("event", ArgKind::String)],
+                args: &[Arg::string("event")],
                 tips: &[
                     "nondeterministic_output",
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
                 run: latency::latency_history,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.8.13")
             },
             CommandSpec {
                 name: "latest",
-                group: Group::Server,
-                since: "2.8.13",
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Lists the latest latency of each event.",
@@ -399,36 +351,32 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "response_policy:special",
                 ],
                 run: latency::latency_latest,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.8.13")
             },
             CommandSpec {
                 name: "reset",
-                group: Group::Server,
-                since: "2.8.13",
                 arity: -2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Clears the recorded latencies.",
-                args: &[Arg::new("event", ArgKind::String).maybe().many()],
+                args: &[Arg::string("event").maybe().many()],
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 run: latency::latency_reset,
-                ..CommandSpec::DEFAULT
+                ..CommandSpec::new(Group::Server, "2.8.13")
             },
         ],
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "2.8.13")
     },
     CommandSpec {
         name: "monitor",
-        group: Group::Server,
         arity: 1,
         flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
         summary: "Streams every command that the server receives.",
         traits: &[Trait::ChangesReplies],
         run: node::monitor,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "shutdown",
-        group: Group::Server,
         arity: -1,
         flags: &[
             Flag::Admin,
@@ -452,30 +400,25 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         divergence: Some("NOW and FORCE have no effect. Valkey's SAFE and FAILOVER are absent."),
         run: node::shutdown,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
     CommandSpec {
         name: "lolwut",
-        group: Group::Server,
-        since: "5.0.0",
         arity: -1,
         flags: &[Flag::Readonly, Flag::Fast],
         summary: "Returns a drawing and the version.",
-        args: &[Arg::new("version", ArgKind::Integer)
-            .with("VERSION")
-            .maybe()],
+        args: &[Arg::integer("version").with("VERSION").maybe()],
         run: node::lolwut,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "5.0.0")
     },
     CommandSpec {
         name: "debug",
-        group: Group::Server,
         arity: -2,
         flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
         summary: "Commands for debugging the server.",
         divergence: Some("Only DEBUG SLEEP exists, and it blocks only its own client."),
         complexity: "By subcommand",
         run: node::debug,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Server, "1.0.0")
     },
 ];

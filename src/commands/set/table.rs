@@ -2,115 +2,85 @@
 
 use super::{members, random};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
-};
+use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Trait};
 use crate::record::Kind;
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sadd",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -3,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "insert"]),
         cells: Cells::at(Kind::Set, 2, -1, 1),
-        acl: &[Acl::Set],
         summary: "Adds members to a set.",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
-        args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
-        semantics: Semantics::QuorumWrite,
+        args: &[Arg::key("key"), Arg::string("member").many()],
         dependence: |_| Dependence::Blind,
         traits: &[Trait::Overwrites],
         run: members::sadd,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::write(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "srem",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -3,
         flags: &[Flag::Write, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "delete"]),
         cells: Cells::at(Kind::Set, 2, -1, 1),
-        acl: &[Acl::Set],
         summary: "Removes members of a set.",
         complexity: "O(N) where N is the number of members to be removed.",
-        args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
-        semantics: Semantics::ReadModifyWrite,
+        args: &[Arg::key("key"), Arg::string("member").many()],
         traits: &[Trait::RemovesByName],
         run: members::srem,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sismember",
-        group: Group::Set,
-        since: "1.0.0",
         arity: 3,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO"]),
         cells: Cells::at(Kind::Set, 2, 2, 1),
-        acl: &[Acl::Set],
         summary: "Checks whether a set has a member.",
-        complexity: "O(1)",
-        args: &[Arg::key("key"), Arg::new("member", ArgKind::String)],
-        semantics: Semantics::QuorumRead,
+        args: &[Arg::key("key"), Arg::string("member")],
         run: members::sismember,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "smismember",
-        group: Group::Set,
-        since: "6.2.0",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO", "access"]),
         cells: Cells::at(Kind::Set, 2, -1, 1),
-        acl: &[Acl::Set],
         summary: "Checks several values for membership in a set.",
         complexity: "O(N) where N is the number of elements being checked for membership",
-        args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
-        semantics: Semantics::QuorumRead,
+        args: &[Arg::key("key"), Arg::string("member").many()],
         run: members::smismember,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "6.2.0")
     },
     CommandSpec {
         name: "scard",
-        group: Group::Set,
-        since: "1.0.0",
         arity: 2,
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO"]),
         cells: Cells::None,
-        acl: &[Acl::Set],
         summary: "Counts the members of a set.",
-        complexity: "O(1)",
         args: &[Arg::key("key")],
-        semantics: Semantics::QuorumRead,
         run: members::scard,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "smembers",
-        group: Group::Set,
-        since: "1.0.0",
         arity: 2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Set],
         summary: "Reads all members of a set.",
         complexity: "O(N) where N is the set cardinality.",
         args: &[Arg::key("key")],
-        semantics: Semantics::QuorumRead,
         tips: &["nondeterministic_output_order"],
         run: members::smembers,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "smove",
-        group: Group::Set,
-        since: "1.0.0",
         arity: 4,
         flags: &[Flag::Write, Flag::Fast],
         keys: KeySpec::Range {
@@ -120,81 +90,66 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             usage: &["RW", "access", "delete"],
         },
         others: &["RW", "insert"],
-        acl: &[Acl::Set],
         summary: "Moves a member from one set to another.",
-        complexity: "O(1)",
         args: &[
             Arg::key("source"),
             Arg::key("destination"),
-            Arg::new("member", ArgKind::String),
+            Arg::string("member"),
         ],
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::at(Kind::Set, 3, 3, 1),
         run: members::smove,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "spop",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -2,
         flags: &[Flag::Write, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "access", "delete"]),
-        acl: &[Acl::Set],
         summary: "Removes and returns random members of a set.",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the value of the passed count.",
         args: &[
             Arg::key("key"),
-            Arg::new("count", ArgKind::Integer).maybe().since("3.2.0"),
+            Arg::integer("count").maybe().since("3.2.0"),
         ],
         tips: &["nondeterministic_output"],
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::Reach(reach_of_draws),
         run: random::spop,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "srandmember",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
-        acl: &[Acl::Set],
         summary: "Returns random members of a set.",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the absolute value of the passed count.",
         args: &[
             Arg::key("key"),
-            Arg::new("count", ArgKind::Integer).maybe().since("2.6.0"),
+            Arg::integer("count").maybe().since("2.6.0"),
         ],
         tips: &["nondeterministic_output"],
-        semantics: Semantics::QuorumRead,
         divergence: Some("A negative count returns at most 1,048,576 elements."),
         cells: Cells::Reach(reach_of_draws),
         run: random::srandmember,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sscan",
-        group: Group::Set,
-        since: "2.8.0",
         arity: -3,
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
         cells: Cells::Reach(reach_of_step),
-        acl: &[Acl::Set],
         summary: "Iterates over the members of a set.",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
         args: &[
             Arg::key("key"),
-            Arg::new("cursor", ArgKind::Integer),
+            Arg::integer("cursor"),
             Arg::new("pattern", ArgKind::Pattern).with("MATCH").maybe(),
-            Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
+            Arg::integer("count").with("COUNT").maybe(),
         ],
         tips: &["nondeterministic_output"],
-        semantics: Semantics::QuorumRead,
         divergence: Some("A small set of texts is not returned in insertion order."),
         run: members::sscan,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "2.8.0")
     },
 ];

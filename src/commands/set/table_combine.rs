@@ -1,15 +1,11 @@
 //! Command table for operations on several sets.
 
 use super::combine;
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
-};
+use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Trait};
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sinter",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::Range {
@@ -18,20 +14,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::Set],
         summary: "Reads the members that all sets have.",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.",
         args: &[Arg::key("key").many()],
         tips: &["nondeterministic_output_order"],
-        semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
         run: combine::sinter,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sinterstore",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -3,
         flags: &[Flag::Write, Flag::Denyoom],
         keys: KeySpec::Range {
@@ -41,20 +33,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             usage: &["RW", "update"],
         },
         others: &["RO", "access"],
-        acl: &[Acl::Set],
         summary: "Stores the members that all sets have.",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.",
         args: &[Arg::key("destination"), Arg::key("key").many()],
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::common(true),
         traits: &[Trait::LooksUp, Trait::StoresFirst],
         run: combine::sinterstore,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sunion",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::Range {
@@ -63,19 +51,15 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::Set],
         summary: "Reads the members that any of the sets has.",
         complexity: "O(N) where N is the total number of elements in all given sets.",
         args: &[Arg::key("key").many()],
         tips: &["nondeterministic_output_order"],
-        semantics: Semantics::QuorumRead,
         run: combine::sunion,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sunionstore",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -3,
         flags: &[Flag::Write, Flag::Denyoom],
         keys: KeySpec::Range {
@@ -85,19 +69,15 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             usage: &["OW", "update"],
         },
         others: &["RO", "access"],
-        acl: &[Acl::Set],
         summary: "Stores the members that any of the sets has.",
         complexity: "O(N) where N is the total number of elements in all given sets.",
         args: &[Arg::key("destination"), Arg::key("key").many()],
-        semantics: Semantics::ReadModifyWrite,
         traits: &[Trait::LooksUp, Trait::StoresFirst],
         run: combine::sunionstore,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sdiff",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -2,
         flags: &[Flag::Readonly],
         keys: KeySpec::Range {
@@ -106,20 +86,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::Set],
         summary: "Reads the members of a set that others do not have.",
         complexity: "O(N) where N is the total number of elements in all given sets.",
         args: &[Arg::key("key").many()],
         tips: &["nondeterministic_output_order"],
-        semantics: Semantics::QuorumRead,
         cells: Cells::except(false),
         run: combine::sdiff,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sdiffstore",
-        group: Group::Set,
-        since: "1.0.0",
         arity: -3,
         flags: &[Flag::Write, Flag::Denyoom],
         keys: KeySpec::Range {
@@ -129,20 +105,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             usage: &["OW", "update"],
         },
         others: &["RO", "access"],
-        acl: &[Acl::Set],
         summary: "Stores the members of a set that others do not have.",
         complexity: "O(N) where N is the total number of elements in all given sets.",
         args: &[Arg::key("destination"), Arg::key("key").many()],
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::except(true),
         traits: &[Trait::LooksUp, Trait::StoresFirst],
         run: combine::sdiffstore,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Set, "1.0.0")
     },
     CommandSpec {
         name: "sintercard",
-        group: Group::Set,
-        since: "7.0.0",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -150,18 +122,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::Set],
         summary: "Counts the members that all sets have.",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.",
         args: &[
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
-            Arg::new("limit", ArgKind::Integer).with("LIMIT").maybe(),
+            Arg::integer("limit").with("LIMIT").maybe(),
         ],
-        semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
         traits: &[Trait::Limited],
         run: combine::sintercard,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::Set, "7.0.0")
     },
 ];

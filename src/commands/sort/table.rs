@@ -7,18 +7,14 @@ use crate::commands::{
 
 const ORDER: &[Arg] = &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")];
 
-const LIMIT: &[Arg] = &[
-    Arg::new("offset", ArgKind::Integer),
-    Arg::new("count", ArgKind::Integer),
-];
+const LIMIT: &[Arg] = &[Arg::integer("offset"), Arg::integer("count")];
 
 /// Fields shared by both commands.
 const SORT: CommandSpec = CommandSpec {
-    group: Group::Generic,
     arity: -2,
     acl: &[Acl::Set, Acl::SortedSet, Acl::List, Acl::Dangerous],
     complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of returned elements.",
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::new(Group::Generic, "1.0.0")
 };
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[

@@ -40,6 +40,18 @@ impl Arg {
         Self::new(name, ArgKind::Key)
     }
 
+    pub(crate) const fn string(name: &'static str) -> Self {
+        Self::new(name, ArgKind::String)
+    }
+
+    pub(crate) const fn integer(name: &'static str) -> Self {
+        Self::new(name, ArgKind::Integer)
+    }
+
+    pub(crate) const fn double(name: &'static str) -> Self {
+        Self::new(name, ArgKind::Double)
+    }
+
     /// A literal word.
     pub const fn word(name: &'static str, token: &'static str) -> Self {
         Self::new(name, ArgKind::PureToken).with(token)

@@ -1,19 +1,15 @@
 //! Command table for stream entries.
 
 use super::{add, delete, idempotent, range, reach_of_state, read};
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
-};
+use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
 
 pub(super) const KEY: Arg = Arg::key("key");
-pub(super) const ID: Arg = Arg::new("id", ArgKind::String);
-pub(super) const COUNT: Arg = Arg::new("count", ArgKind::Integer).with("COUNT").maybe();
-pub(super) const BLOCK: Arg = Arg::new("milliseconds", ArgKind::Integer)
-    .with("BLOCK")
-    .maybe();
+pub(super) const ID: Arg = Arg::string("id");
+pub(super) const COUNT: Arg = Arg::integer("count").with("COUNT").maybe();
+pub(super) const BLOCK: Arg = Arg::integer("milliseconds").with("BLOCK").maybe();
 pub(super) const STREAMS: Arg = Arg::block("streams", &[KEY.many(), ID.many()]).with("STREAMS");
-pub(super) const START: Arg = Arg::new("start", ArgKind::String);
-pub(super) const END: Arg = Arg::new("end", ArgKind::String);
+pub(super) const START: Arg = Arg::string("start");
+pub(super) const END: Arg = Arg::string("end");
 
 const STRATEGIES: &[Arg] = &[
     Arg::word("maxlen", "MAXLEN"),
@@ -25,20 +21,14 @@ const TRIM: Arg = Arg::block(
     &[
         Arg::one_of("strategy", STRATEGIES),
         Arg::one_of("operator", OPERATORS).maybe(),
-        Arg::new("threshold", ArgKind::String),
-        Arg::new("count", ArgKind::Integer)
-            .with("LIMIT")
-            .maybe()
-            .since("6.2.0"),
+        Arg::string("threshold"),
+        Arg::integer("count").with("LIMIT").maybe().since("6.2.0"),
     ],
 );
-const DATA: &[Arg] = &[
-    Arg::new("field", ArgKind::String),
-    Arg::new("value", ArgKind::String),
-];
+const DATA: &[Arg] = &[Arg::string("field"), Arg::string("value")];
 
-const PRODUCER: Arg = Arg::new("producer-id", ArgKind::String);
-const MESSAGE: Arg = Arg::new("idempotent-id", ArgKind::String);
+const PRODUCER: Arg = Arg::string("producer-id");
+const MESSAGE: Arg = Arg::string("idempotent-id");
 const IDEMPOTENT: &[Arg] = &[
     PRODUCER.with("IDMPAUTO"),
     Arg::block("idmp", &[PRODUCER, MESSAGE]).with("IDMP"),
@@ -53,8 +43,7 @@ pub(super) const REFERENCES: Arg = Arg::one_of(
     ],
 )
 .maybe();
-pub(super) const IDS: Arg =
-    Arg::block("ids", &[Arg::new("numids", ArgKind::Integer), ID.many()]).with("IDS");
+pub(super) const IDS: Arg = Arg::block("ids", &[Arg::integer("numids"), ID.many()]).with("IDS");
 
 const BLOCKS: &str =
     "`~` counts blocks from the first entry, so after XDEL or an exact trim they end elsewhere.";
@@ -63,14 +52,10 @@ pub(super) const VARIES: &[&str] = &["nondeterministic_output"];
 
 /// What the commands that only read share.
 pub(super) const READ: CommandSpec = CommandSpec {
-    group: Group::Stream,
-    since: "5.0.0",
     flags: &[Flag::Readonly],
     keys: KeySpec::one(1, &["RO", "access"]),
     cells: Cells::Reach(reach_of_state),
-    acl: &[Acl::Stream],
-    semantics: Semantics::QuorumRead,
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::read(Group::Stream, "5.0.0")
 };
 
 /// What the commands that write share.
@@ -136,12 +121,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the number of remembered messages.",
         args: &[
             KEY,
-            Arg::new("seconds", ArgKind::Integer)
-                .with("IDMP-DURATION")
-                .maybe(),
-            Arg::new("count", ArgKind::Integer)
-                .with("IDMP-MAXSIZE")
-                .maybe(),
+            Arg::integer("seconds").with("IDMP-DURATION").maybe(),
+            Arg::integer("count").with("IDMP-MAXSIZE").maybe(),
         ],
         divergence: Some("DUMP and an export write neither these settings nor the messages."),
         traits: &[Trait::NeedsRedis8],
@@ -218,12 +199,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the last ID and the counters of a stream.",
         args: &[
             KEY,
-            Arg::new("last-id", ArgKind::String),
-            Arg::new("entries-added", ArgKind::Integer)
+            Arg::string("last-id"),
+            Arg::integer("entries-added")
                 .with("ENTRIESADDED")
                 .maybe()
                 .since("7.0.0"),
-            Arg::new("max-deleted-id", ArgKind::String)
+            Arg::string("max-deleted-id")
                 .with("MAXDELETEDID")
                 .maybe()
                 .since("7.0.0"),

@@ -6,12 +6,12 @@ use super::table::{
 use super::{claim, delete, group, info, pending, read, release};
 use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, KeySpec, Semantics, Trait};
 
-const GROUP: Arg = Arg::new("group", ArgKind::String);
-const CONSUMER: Arg = Arg::new("consumer", ArgKind::String);
-const MIN_IDLE: Arg = Arg::new("min-idle-time", ArgKind::Integer);
+const GROUP: Arg = Arg::string("group");
+const CONSUMER: Arg = Arg::string("consumer");
+const MIN_IDLE: Arg = Arg::integer("min-idle-time");
 const JUSTID: Arg = Arg::word("justid", "JUSTID").maybe();
 const POSITION: Arg = Arg::one_of("id-selector", &[ID, Arg::word("new-id", "$")]);
-const ENTRIES_READ: Arg = Arg::new("entries-read", ArgKind::Integer)
+const ENTRIES_READ: Arg = Arg::integer("entries-read")
     .with("ENTRIESREAD")
     .maybe()
     .since("7.0.0");
@@ -19,7 +19,7 @@ const FILTERS: &[Arg] = &[
     MIN_IDLE.with("IDLE").maybe().since("6.2.0"),
     START,
     END,
-    Arg::new("count", ArgKind::Integer),
+    Arg::integer("count"),
     CONSUMER.maybe(),
 ];
 
@@ -207,9 +207,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
                 ],
             ),
             IDS,
-            Arg::new("count", ArgKind::Integer)
-                .with("RETRYCOUNT")
-                .maybe(),
+            Arg::integer("count").with("RETRYCOUNT").maybe(),
             Arg::word("force", "FORCE").maybe(),
         ],
         traits: &[Trait::WritesGroups, Trait::NeedsRedis8],
@@ -242,16 +240,14 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
             CONSUMER,
             MIN_IDLE,
             ID.many(),
-            Arg::new("ms", ArgKind::Integer).with("IDLE").maybe(),
+            Arg::integer("ms").with("IDLE").maybe(),
             Arg::new("unix-time-milliseconds", ArgKind::UnixTime)
                 .with("TIME")
                 .maybe(),
-            Arg::new("count", ArgKind::Integer)
-                .with("RETRYCOUNT")
-                .maybe(),
+            Arg::integer("count").with("RETRYCOUNT").maybe(),
             Arg::word("force", "FORCE").maybe(),
             JUSTID,
-            Arg::new("lastid", ArgKind::String).with("LASTID").maybe(),
+            Arg::string("lastid").with("LASTID").maybe(),
         ],
         tips: VARIES,
         traits: &[Trait::WritesGroups],

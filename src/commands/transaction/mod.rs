@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use super::context::{Context, Flow, Outcome};
 use super::error::CommandError;
 use super::registry::Command;
-use super::spec::{Acl, Arg, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait};
+use super::spec::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Trait};
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{KEPT_BYTES_MAX, Queue, Session, Watched};
 use crate::types::Database;
@@ -22,8 +22,6 @@ pub use exec::{answer_at_once, queued};
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "multi",
-        group: Group::Transactions,
-        since: "1.2.0",
         arity: 1,
         flags: &[
             Flag::Noscript,
@@ -32,16 +30,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             Flag::Fast,
             Flag::AllowBusy,
         ],
-        acl: &[Acl::Transaction],
         summary: "Begins a transaction: the commands that follow are queued.",
         traits: &[Trait::NotQueued],
         run: multi,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Transactions, "1.2.0")
     },
     CommandSpec {
         name: "exec",
-        group: Group::Transactions,
-        since: "1.2.0",
         arity: 1,
         flags: &[
             Flag::Noscript,
@@ -49,19 +44,15 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             Flag::Stale,
             Flag::SkipSlowlog,
         ],
-        acl: &[Acl::Transaction],
         summary: "Runs the queued commands as a transaction.",
         complexity: "Depends on commands in the transaction",
-        semantics: Semantics::ReadModifyWrite,
         plan: Plan::Exec,
         traits: &[Trait::NotQueued],
         run: exec_without_multi,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::Transactions, "1.2.0")
     },
     CommandSpec {
         name: "discard",
-        group: Group::Transactions,
-        since: "2.0.0",
         arity: 1,
         flags: &[
             Flag::Noscript,
@@ -70,17 +61,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             Flag::Fast,
             Flag::AllowBusy,
         ],
-        acl: &[Acl::Transaction],
         summary: "Discards the queued commands.",
         complexity: "O(N), when N is the number of queued commands",
         traits: &[Trait::NotQueued],
         run: discard,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Transactions, "2.0.0")
     },
     CommandSpec {
         name: "watch",
-        group: Group::Transactions,
-        since: "2.2.0",
         arity: -2,
         flags: &[
             Flag::Noscript,
@@ -95,7 +83,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO"],
         },
-        acl: &[Acl::Transaction],
         summary: "Makes the next EXEC fail if one of the keys changes.",
         complexity: "O(1) for every key.",
         args: &[Arg::key("key").many()],
@@ -103,12 +90,10 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         plan: Plan::Watch,
         traits: &[Trait::NotQueued],
         run: watch,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Transactions, "2.2.0")
     },
     CommandSpec {
         name: "unwatch",
-        group: Group::Transactions,
-        since: "2.2.0",
         arity: 1,
         flags: &[
             Flag::Noscript,
@@ -117,10 +102,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             Flag::Fast,
             Flag::AllowBusy,
         ],
-        acl: &[Acl::Transaction],
         summary: "Stops watching all keys.",
         run: unwatch,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::new(Group::Transactions, "2.2.0")
     },
 ];
 

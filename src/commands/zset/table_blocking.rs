@@ -1,12 +1,10 @@
 //! Command table for blocking sorted set commands.
 
 use super::pop;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec};
 
 /// Fields shared by these commands.
 const POP: CommandSpec = CommandSpec {
-    group: Group::SortedSet,
-    since: "5.0.0",
     arity: -3,
     flags: &[Flag::Write, Flag::Blocking, Flag::Fast],
     keys: KeySpec::Range {
@@ -15,14 +13,12 @@ const POP: CommandSpec = CommandSpec {
         step: 1,
         usage: &["RW", "access", "delete"],
     },
-    acl: &[Acl::SortedSet],
     complexity: "O(log(N)) with N being the number of elements in the sorted set.",
-    args: &[Arg::key("key").many(), Arg::new("timeout", ArgKind::Double)],
-    semantics: Semantics::ReadModifyWrite,
+    args: &[Arg::key("key").many(), Arg::double("timeout")],
     divergence: Some(
         "In a cluster, a member is briefly visible before the blocked client receives it.",
     ),
-    ..CommandSpec::DEFAULT
+    ..CommandSpec::update(Group::SortedSet, "5.0.0")
 };
 
 pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
@@ -53,11 +49,11 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
         summary: "Pops members from the first non-empty sorted set, or blocks until there is one.",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.",
         args: &[
-            Arg::new("timeout", ArgKind::Double),
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::double("timeout"),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
             Arg::one_of("where", &[Arg::word("min", "MIN"), Arg::word("max", "MAX")]),
-            Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
+            Arg::integer("count").with("COUNT").maybe(),
         ],
         cells: Cells::Reach(pop::reach_of_count),
         check_options: pop::check_bzmpop,

@@ -1,15 +1,11 @@
 //! Command table for unions, intersections and differences of sorted sets.
 
 use super::combine;
-use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
-};
+use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Trait};
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "zunion",
-        group: Group::SortedSet,
-        since: "6.2.0",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -17,16 +13,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::SortedSet],
         summary: "Returns the union of sorted sets.",
         complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
         args: &[
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
-            Arg::new("weight", ArgKind::Integer)
-                .with("WEIGHTS")
-                .maybe()
-                .many(),
+            Arg::integer("weight").with("WEIGHTS").maybe().many(),
             Arg::one_of(
                 "aggregate",
                 &[
@@ -41,14 +33,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("withscores", "WITHSCORES").maybe(),
         ],
 
-        semantics: Semantics::QuorumRead,
         run: combine::zunion,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::SortedSet, "6.2.0")
     },
     CommandSpec {
         name: "zunionstore",
-        group: Group::SortedSet,
-        since: "2.0.0",
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -56,17 +45,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 2,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::SortedSet],
         summary: "Stores the union of sorted sets in a key.",
         complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
         args: &[
             Arg::key("destination"),
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
-            Arg::new("weight", ArgKind::Integer)
-                .with("WEIGHTS")
-                .maybe()
-                .many(),
+            Arg::integer("weight").with("WEIGHTS").maybe().many(),
             Arg::one_of(
                 "aggregate",
                 &[
@@ -80,15 +65,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
 
-        semantics: Semantics::ReadModifyWrite,
         traits: &[Trait::StoresFirst],
         run: combine::zunionstore,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::SortedSet, "2.0.0")
     },
     CommandSpec {
         name: "zinter",
-        group: Group::SortedSet,
-        since: "6.2.0",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -96,16 +78,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::SortedSet],
         summary: "Returns the intersection of sorted sets.",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
         args: &[
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
-            Arg::new("weight", ArgKind::Integer)
-                .with("WEIGHTS")
-                .maybe()
-                .many(),
+            Arg::integer("weight").with("WEIGHTS").maybe().many(),
             Arg::one_of(
                 "aggregate",
                 &[
@@ -120,15 +98,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("withscores", "WITHSCORES").maybe(),
         ],
 
-        semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
         run: combine::zinter,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::SortedSet, "6.2.0")
     },
     CommandSpec {
         name: "zinterstore",
-        group: Group::SortedSet,
-        since: "2.0.0",
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -136,17 +111,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 2,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::SortedSet],
         summary: "Stores the intersection of sorted sets in a key.",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
         args: &[
             Arg::key("destination"),
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
-            Arg::new("weight", ArgKind::Integer)
-                .with("WEIGHTS")
-                .maybe()
-                .many(),
+            Arg::integer("weight").with("WEIGHTS").maybe().many(),
             Arg::one_of(
                 "aggregate",
                 &[
@@ -160,16 +131,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
 
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::common(true),
         traits: &[Trait::StoresFirst],
         run: combine::zinterstore,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::SortedSet, "2.0.0")
     },
     CommandSpec {
         name: "zintercard",
-        group: Group::SortedSet,
-        since: "7.0.0",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -177,25 +145,21 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::SortedSet],
         summary: "Counts the members of the intersection of sorted sets.",
         complexity: "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
         args: &[
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
-            Arg::new("limit", ArgKind::Integer).with("LIMIT").maybe(),
+            Arg::integer("limit").with("LIMIT").maybe(),
         ],
 
-        semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
         traits: &[Trait::Limited],
         run: combine::zintercard,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::SortedSet, "7.0.0")
     },
     CommandSpec {
         name: "zdiff",
-        group: Group::SortedSet,
-        since: "6.2.0",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -203,24 +167,20 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 1,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::SortedSet],
         summary: "Returns the difference of sorted sets.",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
         args: &[
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
             Arg::word("withscores", "WITHSCORES").maybe(),
         ],
 
-        semantics: Semantics::QuorumRead,
         cells: Cells::except(false),
         run: combine::zdiff,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::read(Group::SortedSet, "6.2.0")
     },
     CommandSpec {
         name: "zdiffstore",
-        group: Group::SortedSet,
-        since: "6.2.0",
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Movablekeys],
         keys: KeySpec::Counted {
@@ -228,19 +188,17 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             count: 2,
             usage: &["RO", "access"],
         },
-        acl: &[Acl::SortedSet],
         summary: "Stores the difference of sorted sets in a key.",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
         args: &[
             Arg::key("destination"),
-            Arg::new("numkeys", ArgKind::Integer),
+            Arg::integer("numkeys"),
             Arg::key("key").many(),
         ],
 
-        semantics: Semantics::ReadModifyWrite,
         cells: Cells::except(true),
         traits: &[Trait::StoresFirst],
         run: combine::zdiffstore,
-        ..CommandSpec::DEFAULT
+        ..CommandSpec::update(Group::SortedSet, "6.2.0")
     },
 ];
