@@ -194,6 +194,16 @@ def all_shards_of_a_cluster(bench: Bench) -> None:
     assert bench.client("DBSIZE") == b"2"
 
 
+def habits_from_redis(bench: Bench) -> None:
+    assert bench.client("CONFIG", "SET", "save", "900 1 60 100") == b"OK"
+    assert bench.client.call("CONFIG", "SET", "save", "900").startswith(b"-ERR")
+    node = bench.cluster.nodes[0]
+    node.kill()
+    (node.directory / "data/appendonlydir").mkdir()
+    node.start()
+    assert "appendonlydir is not loaded" in node.log.read_text()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", required=True, help="our binary")
@@ -211,6 +221,7 @@ def main() -> None:
             aof_of_each_server,
             idempotent_producers_arrive,
             local_and_strong_keys,
+            habits_from_redis,
         ):
             if options.only in case.__name__:
                 began = time.monotonic()

@@ -1,5 +1,6 @@
 //! Rearranges the command line for clap, which cannot express these rules:
 //!
+//! - A first word `redis-server` is dropped, so a container's command for Redis works with our image.
 //! - `--bind` takes several addresses, some of which start with `-`.
 //! - Every directive of a redis.conf is a flag, and may share one word with its values.
 //! - `dynamo admin -h HOST` names a host, and `-h` alone asks for help.
@@ -46,6 +47,7 @@ pub(super) fn arrange(cli: &Command, words: impl IntoIterator<Item = OsString>) 
     let mut rest: Words = words.into_iter().collect();
     let mut arranged = Arranged::default();
     arranged.words.extend(rest.pop_front());
+    rest.pop_front_if(|word| matches!(text(word), "redis-server" | "valkey-server"));
     let mut command = cli;
     while let Some(word) = rest.pop_front() {
         if option(&[command], "--set").is_some() && arranged.directive(command, &word, &mut rest) {
@@ -257,6 +259,7 @@ mod tests {
                 "save hz,5 save,",
                 "check,a.conf",
             ),
+            ("redis-server,a.conf,--hz,5", "hz,5", "a.conf"),
             ("--user,a,-@all,-p,1", "user,a,-@all", "-p,1"),
             ("--save 60 1,--port 1", "save,60,1", "--port,1"),
             (

@@ -174,10 +174,12 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     })
 }
 
-/// Points out an RDB file that the node ignores. Redis would load it, so a user may expect the same here.
+/// Points out an RDB file or AOF that the node ignores. Redis would load it, so a user may expect the same here.
 fn hint_at_dump(data_dir: &str) {
-    let path = std::path::Path::new(data_dir).join("dump.rdb");
-    if path.is_file() {
+    // An AOF has later writes than a snapshot beside it.
+    let names = ["appendonlydir", "appendonly.aof", "dump.rdb"];
+    let paths = names.map(|name| std::path::Path::new(data_dir).join(name));
+    if let Some(path) = paths.iter().find(|path| path.exists()) {
         let path = path.display();
         tracing::warn!(
             "{path} is not loaded at start; run `dynamo admin import {path}` once, then remove it"

@@ -123,7 +123,8 @@ the cluster is created, and [POLICY SET](commands.md#policy-set) changes them af
 
 A few Redis settings would promise behaviour that dynamo does not have, so CONFIG SET accepts only the value that is
 already true: `save` (empty), `appendonly` (yes with the disk engine, no without) and
-`min-replicas-to-write` (0; use `cluster.w`).
+`min-replicas-to-write` (0; use `cluster.w`). With the disk engine, `save` also takes a schedule and ignores it, because
+every write is logged.
 
 CONFIG SET accepts the following so that setup scripts written for Redis keep working. CONFIG GET returns the last value
 set, until the node stops. They change nothing.

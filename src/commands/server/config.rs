@@ -85,6 +85,12 @@ fn too_many_clients(room: u32) -> CommandError {
     refused("maxclients", &reason)
 }
 
+/// Whether a value of `save` consists of pairs of seconds and changes.
+fn is_schedule(value: &str) -> bool {
+    let words = || value.split_whitespace();
+    words().count().is_multiple_of(2) && words().all(|word| word.parse::<u64>().is_ok())
+}
+
 /// Applies all settings, or none if one is invalid.
 pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if !argv.len().is_multiple_of(2) {
@@ -102,7 +108,10 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         let value = &*text;
         let mut fixed = fixed.clone();
         if let Some((_, is)) = fixed.find(|(known, _)| known.eq_ignore_ascii_case(&name)) {
-            if is.eq_ignore_ascii_case(value) {
+            // As for a redis.conf, the commit log meets any schedule of snapshots.
+            let is_met =
+                name.eq_ignore_ascii_case("save") && context.node.is_logged() && is_schedule(value);
+            if is_met || is.eq_ignore_ascii_case(value) {
                 continue;
             }
             return Err(failed("can't set immutable config"));
