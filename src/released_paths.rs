@@ -19,7 +19,11 @@ pub mod coordinator {
 
 /// Earlier names in [`crate::replication`], which re-exports them.
 pub(crate) mod replication {
-    pub use crate::replication::{DataPlane as Plane, PendingReplies as Pass, Router as Hook};
+    pub use crate::replication::{
+        DataPlane as Plane, DeferredAnswer as Late, DeliveryStatus as Fate,
+        ForwardedRequest as Ask, PendingReplies as Pass, RetryState as Anew, Router as Hook,
+        SavedSession as Asked,
+    };
 }
 
 /// Earlier names in [`crate::node::replication::routing_table`], which re-exports them.

@@ -9,7 +9,7 @@ use super::codec::Malformed;
 use super::codec::operations::{given_up, name_actors, stamps, take_ack};
 use super::early_replies::EarlyReplies;
 use super::link::in_flight::Standing;
-use super::link::{Fate, Link, ReplicaAnswer};
+use super::link::{DeliveryStatus, Link, ReplicaAnswer};
 use super::quorum::acks::Held;
 use super::quorum::restamp::Again;
 use super::route::reroute::Refusals;
@@ -41,7 +41,7 @@ pub struct DataPlane {
     #[cfg(test)]
     pub(super) has_injected_bugs: bool,
     /// When the current pipeline batch began.
-    pub(super) pass_us: u64,
+    pub(super) batch_us: u64,
     /// New requests are queued, so the worker must flush another group.
     pub(super) is_asking: bool,
     /// Acknowledgements that wait for the seat state machine (see `quorum::acks`), in order of arrival.
@@ -77,7 +77,7 @@ impl DataPlane {
             refused: Vec::new(),
             #[cfg(test)]
             has_injected_bugs: false,
-            pass_us: 0,
+            batch_us: 0,
             is_asking: false,
             held: Vec::new(),
             again: Again::default(),
@@ -125,7 +125,7 @@ impl DataPlane {
             stage
                 .fanout
                 .get_or_insert_with(|| Box::new(Fanout::new(Arc::clone(&self.view))));
-            self.pass_us = self.node.mono_us();
+            self.batch_us = self.node.mono_us();
             self.refresh_actors();
         }
     }
@@ -199,9 +199,9 @@ impl DataPlane {
     }
 
     /// The outcome of the operations `first..=last`. The range must not be empty.
-    pub fn fate(&self, to: NodeIndex, (first, last): (u64, u64)) -> Fate {
+    pub fn fate(&self, to: NodeIndex, (first, last): (u64, u64)) -> DeliveryStatus {
         self.link_of(to)
-            .map_or(Fate::Lost, |link| link.fate(first, last))
+            .map_or(DeliveryStatus::Lost, |link| link.fate(first, last))
     }
 
     /// Whether none of these operations was refused, shadowed or abandoned.
@@ -233,7 +233,7 @@ impl DataPlane {
     /// Whether the peer was recently slow to answer a read, or gave an answer that did not count.
     pub(super) fn lags(&self, to: NodeIndex) -> bool {
         let link = self.link_of(to);
-        link.is_some_and(|link| link.lags || link.rebuilding_until_us > self.pass_us)
+        link.is_some_and(|link| link.lags || link.rebuilding_until_us > self.batch_us)
     }
 
     pub(super) fn is_full(&self, to: NodeIndex) -> bool {

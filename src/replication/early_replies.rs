@@ -9,7 +9,7 @@ use super::codec::{Outcome, put_answer};
 use super::link::in_flight::Answered;
 use super::link::request_age::CLOCK;
 use super::pipeline::Waits;
-use super::{Ask, DataPlane, PendingReplies};
+use super::{DataPlane, ForwardedRequest, PendingReplies};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::peer::FrameKind;
 use crate::protocol::receipts::RequestId;
@@ -46,12 +46,12 @@ impl DataPlane {
     pub(crate) fn put_logged(
         &self,
         peer: NodeId,
-        (pass, asks): (&PendingReplies, &[Ask]),
+        (pending, asks): (&PendingReplies, &[ForwardedRequest]),
         out: &mut Vec<u8>,
     ) {
         let peer = self.view.index_of(peer);
         let mut body = Vec::new();
-        for item in &pass.items {
+        for item in &pending.items {
             if let Waits::Written { copies, wanted } = &item.waits
                 && (wanted.w, wanted.dw) == (2, 0)
                 && copies

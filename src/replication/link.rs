@@ -19,7 +19,7 @@ use super::codec::framing::{encode_apply, operation, put_frame};
 use super::codec::operations::Acknowledged;
 use super::codec::watermarks::SentFloors;
 use super::quorum::p99::Latency;
-use super::read_repair::Late;
+use super::read_repair::DeferredAnswer;
 use super::read_repair::collections::Ahead;
 use crate::node::clients::script_cache::Name;
 use crate::node::replication::zone_lag::LinkGauge;
@@ -117,7 +117,7 @@ pub(crate) struct ReplicaAnswer {
 
 /// The outcome of operations that no client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum DeliveryStatus {
     /// They may still be acknowledged.
     OnTheirWay,
     /// The peer has committed them all.
@@ -143,7 +143,7 @@ pub struct Link {
     writes: Writes,
     pub(super) reads: Requests<ReplicaAnswer>,
     /// Read answers that wait for a key to load from this node's disk.
-    pub(super) late: Vec<Late>,
+    pub(super) late: Vec<DeferredAnswer>,
     /// The peer's read latency.
     pub(super) latency: Latency,
     pub(super) timer: timer::Timer,
@@ -357,15 +357,15 @@ impl Link {
     }
 
     /// The outcome of the operations `first..=last`. Refused and abandoned operations stay lost after a reconnect.
-    pub(super) fn fate(&self, first: u64, last: u64) -> Fate {
+    pub(super) fn fate(&self, first: u64, last: u64) -> DeliveryStatus {
         if !self.all_count(first, last) {
-            Fate::Lost
+            DeliveryStatus::Lost
         } else if last <= self.writes.committed {
-            Fate::Committed
+            DeliveryStatus::Committed
         } else if self.up {
-            Fate::OnTheirWay
+            DeliveryStatus::OnTheirWay
         } else {
-            Fate::Lost
+            DeliveryStatus::Lost
         }
     }
 

@@ -14,9 +14,8 @@
 //! the data that it shows. A malformed frame closes its link.
 //!
 //! Some names recur in all files. The *entry node* is the node to which the client is connected. An *operation* is one
-//! log entry sent to a replica, and a *group* is all the writes that a worker commits together. A *pass* holds the
-//! pending replies of one pipeline batch. A *unit* is an EXEC, or the writes that a replica must merge together. A flag
-//! named `last` means that the request's time is up.
+//! log entry sent to a replica, and a *group* is all the writes that a worker commits together. A *unit* is an EXEC,
+//! or the writes that a replica must merge together. A flag named `last` means that the request's time is up.
 //!
 //! - `route`: where a command runs.
 //! - `pipeline`, `quorum`: what its reply waits for.
@@ -45,15 +44,15 @@ mod wakeups;
 mod zone_lag;
 
 pub use codec::Malformed;
-pub use codec::forwarded::{Ask, NOT_SEAT_REPLY, TOO_LATE, put_answers, put_farewell};
+pub use codec::forwarded::{ForwardedRequest, NOT_SEAT_REPLY, TOO_LATE, put_answers, put_farewell};
 pub use data_plane::DataPlane;
-pub use link::{Fate, Link};
+pub use link::{DeliveryStatus, Link};
 pub(crate) use pipeline::lost::{Finding, LostWrite};
 pub(crate) use pipeline::overtime::GRACE_FROM_MS;
-pub use pipeline::{Anew, Asked, PendingReplies, Span};
+pub use pipeline::{PendingReplies, RetryState, SavedSession, Span};
 pub use quorum::hedge::travel_ms;
 pub use quorum::read_before_write::Consulted;
-pub use read_repair::Late;
+pub use read_repair::DeferredAnswer;
 pub use replica::{Served, put_synced};
 pub use route::Router;
 pub use rpc::client::{Question, Whom};

@@ -45,7 +45,7 @@ pub(crate) type Unit = (Option<Queue>, Vec<Watched>);
 
 /// The session's state at the time of a request. Later requests in the pipeline may have changed the session.
 #[derive(Debug, Default)]
-pub struct Asked {
+pub struct SavedSession {
     /// Chosen by SELECT.
     pub database: Database,
     /// The quorum options, from QUORUM ONCE or from the connection.
@@ -58,7 +58,7 @@ pub struct Asked {
 
 /// The state needed to retry a request.
 #[derive(Debug)]
-pub struct Anew {
+pub struct RetryState {
     /// The request has run here, and its reads have since been compared with other owners.
     pub compared: bool,
     /// The request was forwarded to another node, which gave no usable reply.
@@ -68,7 +68,7 @@ pub struct Anew {
     /// The client wants no reply (CLIENT REPLY OFF or SKIP).
     pub silent: bool,
     /// The session's state at the first attempt.
-    pub asked: Asked,
+    pub asked: SavedSession,
 }
 
 /// The outcome of a pending reply.
@@ -92,7 +92,7 @@ pub(crate) enum Settled {
 #[derive(Debug)]
 pub(crate) struct Item {
     pub(super) span: Span,
-    pub(super) asked: Asked,
+    pub(super) asked: SavedSession,
     pub(super) waits: Waits,
 }
 
@@ -123,10 +123,10 @@ impl PendingReplies {
     }
 
     pub(crate) fn push(&mut self, waits: Waits, span: Span) {
-        self.push_of(waits, span, Asked::default());
+        self.push_of(waits, span, SavedSession::default());
     }
 
-    pub(super) fn push_of(&mut self, waits: Waits, span: Span, asked: Asked) {
+    pub(super) fn push_of(&mut self, waits: Waits, span: Span, asked: SavedSession) {
         if self.items.len() == FEW {
             self.items.reserve(MANY - FEW);
         }
@@ -134,10 +134,10 @@ impl PendingReplies {
     }
 
     /// Sets the session state of the last item. An EXEC keeps its commands.
-    pub(super) fn ask_last(&mut self, asked: Asked) {
+    pub(super) fn ask_last(&mut self, asked: SavedSession) {
         if let Some(item) = self.items.last_mut() {
             let unit = item.asked.unit.take().or(asked.unit);
-            item.asked = Asked { unit, ..asked };
+            item.asked = SavedSession { unit, ..asked };
         }
     }
 
@@ -152,10 +152,10 @@ impl PendingReplies {
     pub fn again(&mut self, consulted: Consulted, span: Span) {
         self.order.postpone(&[]);
         let silent = false;
-        self.push(Waits::Anew { consulted, silent }, span);
+        self.push(Waits::Retry { consulted, silent }, span);
     }
 
-    /// Refuses all further writes of this pass and of its successors.
+    /// Refuses all further writes of this batch and of its successors.
     pub(crate) fn refuse_writes(&mut self) {
         self.order.refuses_all = true;
     }
@@ -167,7 +167,7 @@ impl PendingReplies {
         }
     }
 
-    /// Creates the pass for the remaining commands of the same batch. It inherits this settled pass's write refusals.
+    /// Creates the list for the remaining commands of the same batch. It inherits the write refusals.
     #[must_use]
     pub fn successor(&mut self) -> Self {
         Self {
@@ -197,7 +197,7 @@ impl PendingReplies {
         });
         self.items.extend(replies.iter().map(|&span| Item {
             span,
-            asked: Asked::default(),
+            asked: SavedSession::default(),
             waits: Waits::Unlogged,
         }));
         self.items.sort_by_key(|item| item.span);
@@ -231,7 +231,7 @@ impl PendingReplies {
         indexes.zip(self.settled.drain(..))
     }
 
-    /// Sets the reply of an item that was due for a retry, after the caller has run its request outside the pass.
+    /// Sets the reply of an item that was due for a retry, after the caller has run its request outside the batch.
     pub(crate) fn resolve(&mut self, item: usize, reply: Vec<u8>) {
         if let Some(item) = self.items.get_mut(item) {
             item.waits = Waits::Replied(reply);
@@ -276,7 +276,7 @@ impl PendingReplies {
         count > 0 && count == writes
     }
 
-    /// Records that this node has fsynced all that it had written when the pass began to wait.
+    /// Records that this node has fsynced all that it had written when the batch began to wait.
     pub fn own_synced(&mut self) {
         for item in &mut self.items {
             match &mut item.waits {
@@ -308,12 +308,12 @@ impl PendingReplies {
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
                 Waits::Lock(ticket) => ticket.ends(last).then_some(Settled::Stands),
                 Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),
-                Waits::Anew { .. } if last => Some(Settled::Error(TOO_LATE.to_owned())),
+                Waits::Retry { .. } if last => Some(Settled::Error(TOO_LATE.to_owned())),
                 Waits::TooFewNodes { error, .. } if last => {
                     plane.fail_fast();
                     Some(Settled::Error(std::mem::take(error)))
                 }
-                Waits::Anew { .. } | Waits::TooFewNodes { .. } => Some(Settled::Retry),
+                Waits::Retry { .. } | Waits::TooFewNodes { .. } => Some(Settled::Retry),
                 Waits::Unlogged => Some(Settled::Error(LOG_FAILED.to_owned())),
                 Waits::Sent {
                     to,
@@ -358,7 +358,7 @@ impl PendingReplies {
         self.is_publish_done(plane, last)
     }
 
-    /// The replacement replies that are errors or null. An error that the pass itself produced is given as `-`.
+    /// The replacement replies that are errors or null. An error that the wait itself produced is given as `-`.
     pub(crate) fn failures_and_nulls(&self) -> impl Iterator<Item = (Span, &[u8])> {
         let items = self.items.iter().zip(&self.settled);
         items.filter_map(|(item, settled)| match settled {
@@ -375,12 +375,12 @@ impl PendingReplies {
         self.settled.contains(&Settled::Retry)
     }
 
-    /// Rewrites `output` with the final replies and empties the pass. `again` retries a request and appends its reply.
+    /// Rewrites `output` with the final replies and empties the list. `again` retries a request and appends its reply.
     pub fn assemble(
         &mut self,
         output: &mut Vec<u8>,
         error: impl Fn(&str, &mut Vec<u8>),
-        mut again: impl FnMut(Span, Anew, &mut Vec<u8>),
+        mut again: impl FnMut(Span, RetryState, &mut Vec<u8>),
     ) {
         let items = std::mem::take(&mut self.items);
         let settled = std::mem::take(&mut self.settled);
@@ -404,13 +404,13 @@ impl PendingReplies {
                     Waits::Sent { silent, .. } | Waits::TooFewNodes { silent, .. } => {
                         (silent, Consulted::default())
                     }
-                    Waits::Anew { consulted, silent } => (silent, consulted),
+                    Waits::Retry { consulted, silent } => (silent, consulted),
                     Waits::Replied(_) => (false, Consulted::default()),
                     // Every command that runs here replies, unless the client wants none.
                     _ => (start == to, Consulted::default()),
                 };
                 let asked = item.asked;
-                let how = |compared| Anew {
+                let how = |compared| RetryState {
                     compared,
                     refused,
                     consulted,

@@ -21,7 +21,7 @@ use collections::Ahead;
 
 /// A replica's answer, deferred until its key is loaded from disk.
 #[derive(Debug)]
-pub struct Late {
+pub struct DeferredAnswer {
     number: u64,
     told: ReplicaAnswer,
     database: Database,
@@ -32,7 +32,7 @@ pub struct Late {
     floor: Floor,
 }
 
-impl Late {
+impl DeferredAnswer {
     fn of(
         (number, told): (u64, ReplicaAnswer),
         (entry, actors): (&[u8], &[ActorIndex]),
@@ -58,13 +58,18 @@ impl Late {
 
 impl DataPlane {
     /// Takes the peer's answers that were deferred since the last call.
-    pub fn take_late(&mut self, from: NodeIndex) -> Vec<Late> {
+    pub fn take_late(&mut self, from: NodeIndex) -> Vec<DeferredAnswer> {
         std::mem::take(&mut self.link(from).late)
     }
 
     /// Processes a deferred answer after a load. Returns false if the key is still not fully in memory and must be
     /// loaded again.
-    pub fn answer_late(&mut self, from: NodeIndex, late: &Late, stage: &mut WriteBatch) -> bool {
+    pub fn answer_late(
+        &mut self,
+        from: NodeIndex,
+        late: &DeferredAnswer,
+        stage: &mut WriteBatch,
+    ) -> bool {
         if !self.link(from).reads.is_waiting(late.number) {
             // The read was abandoned.
             return true;
@@ -137,7 +142,7 @@ impl DataPlane {
                     let actors: &[ActorIndex] = link.map_or(&[], |link| link.actors.as_slice());
                     let compared = self.differs(from, (entry, actors), floor, stage)?;
                     let Some(compared) = compared else {
-                        let late = Late::of((number, told), (entry, actors), floor)?;
+                        let late = DeferredAnswer::of((number, told), (entry, actors), floor)?;
                         self.link(from).late.push(late);
                         continue;
                     };

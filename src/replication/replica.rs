@@ -19,7 +19,7 @@ use self::merge::{Cold, Occupied, Operation};
 use self::reads::Unread;
 use super::codec::Malformed;
 use super::codec::epochs::{self, Epochs};
-use super::codec::forwarded::{Ask, commands};
+use super::codec::forwarded::{ForwardedRequest, commands};
 use super::codec::operations::{Acknowledged, key_entry, name_actors, put_ack, put_flagged_ack};
 use super::data_plane::DataPlane;
 use crate::node::replication::outbox::PASSED_ON;
@@ -89,7 +89,7 @@ impl Served {
         plane: &mut DataPlane,
         frame: &Parsed<'_>,
         stage: &mut WriteBatch,
-        asks: &mut Vec<Ask>,
+        asks: &mut Vec<ForwardedRequest>,
     ) -> Result<(), Malformed> {
         let node = Arc::clone(&plane.node);
         if !node.observe(frame.header.hlc) {

@@ -27,12 +27,12 @@ use smallvec::SmallVec;
 use self::atomicity::needs_transaction;
 use self::locks::LockGate;
 use self::scripts::user_for_scripts;
-use super::codec::forwarded::Ask;
+use super::codec::forwarded::ForwardedRequest;
 use super::codec::transaction::{item, quorum_of, unit_words};
 use super::codec::{LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, as_user, by_client, marks};
 use super::data_plane::DataPlane;
 use super::pipeline::fence::{Fence, Role};
-use super::pipeline::{Asked, PendingReplies, Span, Waits};
+use super::pipeline::{PendingReplies, SavedSession, Span, Waits};
 use super::quorum::read_before_write::Consulted;
 use crate::commands::blocking::may_block;
 use crate::commands::elsewhere::{Before, Elsewhere, Routed};
@@ -52,7 +52,7 @@ use locate::{Places, is_local_getversions};
 /// The router for one pipeline batch of one connection.
 pub struct Router<'a> {
     plane: &'a mut DataPlane,
-    pass: &'a mut PendingReplies,
+    pending: &'a mut PendingReplies,
     /// Another node forwarded the command.
     forwarded: bool,
     /// The command has been forwarded twice, so it must not be forwarded again.
@@ -63,7 +63,7 @@ pub struct Router<'a> {
     local_only: bool,
     /// This node refused the command because it is not the seat.
     refuses: bool,
-    /// The number of items in the pass that have no span yet.
+    /// The number of pending items that have no span yet.
     unplaced: usize,
     /// The partitions of the current command's keys.
     partitions: SmallVec<[PartitionId; 4]>,
@@ -107,10 +107,10 @@ pub struct Router<'a> {
 
 impl<'a> Router<'a> {
     /// Creates the router for a client connection.
-    pub fn new(plane: &'a mut DataPlane, pass: &'a mut PendingReplies) -> Self {
+    pub fn new(plane: &'a mut DataPlane, pending: &'a mut PendingReplies) -> Self {
         Self {
             plane,
-            pass,
+            pending,
             forwarded: false,
             passed_on: false,
             anyway: false,
@@ -141,8 +141,12 @@ impl<'a> Router<'a> {
     }
 
     /// Creates the router for a forwarded command.
-    pub fn forwarded(plane: &'a mut DataPlane, pass: &'a mut PendingReplies, ask: &Ask) -> Self {
-        let left_ms = ask.left_ms(plane.pass_us, plane.view.request_timeout_ms);
+    pub fn forwarded(
+        plane: &'a mut DataPlane,
+        pending: &'a mut PendingReplies,
+        ask: &ForwardedRequest,
+    ) -> Self {
+        let left_ms = ask.left_ms(plane.batch_us, plane.view.request_timeout_ms);
         Self {
             forwarded: true,
             passed_on: ask.passed_on,
@@ -153,7 +157,7 @@ impl<'a> Router<'a> {
             id: ask.id,
             repeat: ask.repeat.as_deref().copied(),
             deadline_us: Some(ask.deadline_us(plane.view.request_timeout_ms)),
-            ..Self::new(plane, pass)
+            ..Self::new(plane, pending)
         }
     }
 
@@ -165,7 +169,7 @@ impl<'a> Router<'a> {
     fn refuse(&mut self, places: &Places, write: bool) -> Routed {
         self.refuses = true;
         if write {
-            self.pass.order.refuse(&places.partitions);
+            self.pending.order.refuse(&places.partitions);
         }
         Routed::Refused(CommandError::text(NOT_SEAT))
     }
@@ -174,7 +178,7 @@ impl<'a> Router<'a> {
     pub fn place(&mut self, span: Span) {
         let unplaced = std::mem::take(&mut self.unplaced);
         if unplaced > 0 {
-            self.pass.place_last(unplaced, span);
+            self.pending.place_last(unplaced, span);
         }
     }
 
@@ -183,18 +187,18 @@ impl<'a> Router<'a> {
         let (database, once) = self.asks;
         // The node that has the client enforces its timeout.
         if self.forwarded || once.is_none_or(|quorum| quorum.timeout_ms.is_none()) {
-            self.pass.allow_overtime();
+            self.pending.allow_overtime();
         }
-        let asked = Asked {
+        let asked = SavedSession {
             database,
             once,
             unit: None,
             repeat: None,
         };
-        self.pass.push_of(waits, Span::default(), asked);
+        self.pending.push_of(waits, Span::default(), asked);
     }
 
-    /// Queues a command on the link to `to`, and adds the wait for its reply to the pass.
+    /// Queues a command on the link to `to`, and adds the wait for its reply.
     fn send_words<'k>(
         &mut self,
         session: &Session,
@@ -209,13 +213,13 @@ impl<'a> Router<'a> {
             if session.writes() == Some(Writes::Local) {
                 item.protocol |= LOCAL_SESSION;
             }
-            self.pass.order.follow_in_zone(&places.partitions);
+            self.pending.order.follow_in_zone(&places.partitions);
         }
         let number = self.send_in_time(to, item, write, words);
         self.plane.node.stats.peers.forwarded.fetch_add(1, Relaxed);
         let written = if write { number } else { 0 };
         for partition in &places.partitions {
-            self.pass.order.follow(*partition, to, written);
+            self.pending.order.follow(*partition, to, written);
         }
         // The search for a lost write asks the owners in all zones.
         let mut tracer = if write && !is_local {
@@ -250,7 +254,7 @@ impl<'a> Router<'a> {
             What::Command(command, argv) => Role::of(command, argv),
             What::Unit => Role::of_exec(session, send.write),
         };
-        if self.pass.is_empty() {
+        if self.pending.is_empty() {
             self.fence = Fence::default();
         } else if self.is_strict.is_none() {
             self.is_strict = Some(self.plane.node.config.load().client.has_strict_pipelines);
@@ -269,7 +273,7 @@ impl<'a> Router<'a> {
         let Some(to) = places.to else {
             return Routed::Here;
         };
-        let order = &self.pass.order;
+        let order = &self.pending.order;
         // A local write waits too, but starts its quorum reads first. See `may_run`.
         let is_behind = send.write && to != NodeIndex::ME && order.has_postponed(&self.partitions);
         let follows = |at: &PartitionId| order.followed(*at).is_some();
@@ -419,7 +423,7 @@ impl Elsewhere for Router<'_> {
             Semantics::Local if command.spec.keys != KeySpec::None => {
                 return self.route_watch(session, command, argv);
             }
-            Semantics::Local if !self.pass.is_empty() && command.is(Trait::ChangesReplies) => {
+            Semantics::Local if !self.pending.is_empty() && command.is(Trait::ChangesReplies) => {
                 return Routed::Again;
             }
             Semantics::Local => return Routed::Here,
@@ -493,7 +497,7 @@ impl Elsewhere for Router<'_> {
                     Semantics::Coverage | Semantics::NodeWide
                 );
             of_session |= command.own_copy || command.is(Trait::UsesSession);
-            if !self.pass.is_empty() && command.is(Trait::ChangesReplies) {
+            if !self.pending.is_empty() && command.is(Trait::ChangesReplies) {
                 return Routed::Again;
             }
             let is_transaction =
@@ -579,7 +583,7 @@ impl Elsewhere for Router<'_> {
 
     fn keep(&mut self, queue: Queue, watched: Vec<Watched>) {
         if self.unplaced > 0 {
-            self.pass.keep_last(queue, watched);
+            self.pending.keep_last(queue, watched);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Wakes the connections that wait for peers. Each waits for a *pass*: the pending replies of one pipeline batch.
+//! Wakes the connections that wait for peers. Each waits for the pending replies of one pipeline batch.
 //!
 //! A frame wakes only the waiters that it concerns, and the timer only those that are due. Waking all would poll each
 //! of 50 clients 50 times per reply, and each of 10,000 clients of a slow node 100 times a second.
@@ -16,7 +16,7 @@ use crate::node::replication::routing_table::NodeIndex;
 /// Recipients, each with the request's number on its link.
 type Sent = SmallVec<[(NodeIndex, u64); 3]>;
 
-/// The next event that a pass needs.
+/// The next event that a batch needs.
 #[derive(Debug)]
 enum Awaited {
     /// Any frame or tick. The local copy may catch up without a signal.
@@ -40,9 +40,12 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Waits for the first unsettled reply of a pass.
-    fn of(plane: &DataPlane, pass: &PendingReplies, deadline: Instant, waker: Waker) -> Self {
-        let open = pass.items.get(pass.settled.len()).map(|item| &item.waits);
+    /// Waits for the first unsettled reply of a batch.
+    fn of(plane: &DataPlane, pending: &PendingReplies, deadline: Instant, waker: Waker) -> Self {
+        let open = pending
+            .items
+            .get(pending.settled.len())
+            .map(|item| &item.waits);
         if matches!(open, Some(Waits::Lock(ticket)) if ticket.subscribe(&waker)) {
             waker.wake_by_ref();
         }
@@ -62,7 +65,7 @@ impl Waiting {
                 let short = copies.iter().find(is_short);
                 short.map_or(Awaited::Anything, |one| plane.copy_of(one))
             }
-            None => match pass.told.last() {
+            None => match pending.told.last() {
                 Some((to, number)) => Awaited::Answer(*to, *number),
                 None => Awaited::Anything,
             },
@@ -83,21 +86,21 @@ impl Waiting {
 }
 
 impl DataPlane {
-    /// Waits until a pass is settled, or its deadline is over. Poll again after each wake.
+    /// Waits until a batch is settled, or its deadline is over. Poll again after each wake.
     pub fn poll(
         &mut self,
-        pass: &mut PendingReplies,
+        pending: &mut PendingReplies,
         (now, deadline): (Instant, Instant),
         context: &mut Context<'_>,
     ) -> Poll<()> {
         self.let_count();
         let late = now >= deadline
             && now >= deadline + self.timeout_extension()
-            && pass.is_out_of_time(self, now, deadline);
-        if pass.advance(self, late) {
+            && pending.is_out_of_time(self, now, deadline);
+        if pending.advance(self, late) {
             return Poll::Ready(());
         }
-        let waiting = Waiting::of(self, pass, deadline, context.waker().clone());
+        let waiting = Waiting::of(self, pending, deadline, context.waker().clone());
         self.waiting.push(waiting);
         Poll::Pending
     }
@@ -131,7 +134,7 @@ impl DataPlane {
     /// After a frame, wakes the waiters that it may satisfy and those that may have to hedge.
     pub fn wake_concerned(&mut self) {
         self.let_count();
-        let now_us = self.pass_us;
+        let now_us = self.batch_us;
         let may_hedge = |from_us: u64| now_us >= from_us;
         self.wake_those(|plane, one| {
             one.hedges_from_us.is_some_and(may_hedge) || plane.has_arrived(&one.awaited)

@@ -74,9 +74,9 @@ impl Connection {
             }
             loop {
                 let mut step = migrate::run_movable(worker, session, pipeline);
-                let waits_since = (!pipeline.pass.is_empty()).then(|| worker.node.clock.now());
+                let waits_since = (!pipeline.pending.is_empty()).then(|| worker.node.clock.now());
                 pipeline.commit(session).await;
-                let may_fail = !pipeline.pass.is_empty();
+                let may_fail = !pipeline.pending.is_empty();
                 if may_fail {
                     pipeline.settle(session, socket).await;
                 }

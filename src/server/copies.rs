@@ -139,7 +139,7 @@ pub(super) async fn track_arrivals(worker: Rc<Worker>) {
 
 /// The reports of this node, and of the others that answer in time.
 async fn gather(worker: &Worker, deadline: Instant) -> Vec<Report> {
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     {
         let mut plane = worker.refreshed();
         for to in plane
@@ -148,12 +148,16 @@ async fn gather(worker: &Worker, deadline: Instant) -> Vec<Report> {
             .into_iter()
             .filter(|to| *to != NodeIndex::ME)
         {
-            plane.inquire(to, [rpc::REACHED, rpc::DELIVERIES].into_iter(), &mut pass);
+            plane.inquire(
+                to,
+                [rpc::REACHED, rpc::DELIVERIES].into_iter(),
+                &mut pending,
+            );
         }
     }
     worker.want_fan_out();
-    worker.settle(&mut pass, deadline).await;
-    let answers = pass.take_answers().into_iter().flatten();
+    worker.settle(&mut pending, deadline).await;
+    let answers = pending.take_answers().into_iter().flatten();
     let reports = answers.filter_map(|reply| codec::decode::<Report>(rpc::bulk(&reply)?).ok());
     reports.chain([report(&worker.node)]).collect()
 }

@@ -183,11 +183,11 @@ impl Reclaimer<'_> {
                 share.1 += (*bytes as f64 * kept) as u64;
             }
         }
-        let (own, mut pass) = (shares.remove(&NodeIndex::ME), PendingReplies::default());
+        let (own, mut pending) = (shares.remove(&NodeIndex::ME), PendingReplies::default());
         for (seat, share) in shares {
             let (mut plane, body) = (worker.plane.borrow_mut(), codec::encode(&share));
             if plane.is_up(seat) && view.supports(Capability::DiskEviction) {
-                plane.inquire(seat, [rpc::SHRINK, &body].into_iter(), &mut pass);
+                plane.inquire(seat, [rpc::SHRINK, &body].into_iter(), &mut pending);
             }
         }
         worker.want_fan_out();
@@ -195,7 +195,7 @@ impl Reclaimer<'_> {
             self.shrink(own).await;
         }
         worker
-            .settle(&mut pass, node.clock.now() + SHRINK_TIMEOUT)
+            .settle(&mut pending, node.clock.now() + SHRINK_TIMEOUT)
             .await;
     }
 

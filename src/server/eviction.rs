@@ -44,7 +44,8 @@ pub(super) async fn evict(worker: Rc<Worker>) {
 async fn round(worker: &Worker) -> Option<bool> {
     let node = &worker.node;
     let nominees = with_evictor(worker, |mut it| it.nominate())??;
-    let (mut pass, mut asked, mut verdicts) = (PendingReplies::default(), Vec::new(), Vec::new());
+    let (mut pending, mut asked, mut verdicts) =
+        (PendingReplies::default(), Vec::new(), Vec::new());
     for (seat, keys) in nominees {
         if seat == NodeIndex::ME {
             let own = with_evictor(worker, |mut it| it.serve(node.id, &keys));
@@ -54,7 +55,7 @@ async fn round(worker: &Worker) -> Option<bool> {
             worker
                 .plane
                 .borrow_mut()
-                .inquire(seat, [rpc::EVICT, &body].into_iter(), &mut pass);
+                .inquire(seat, [rpc::EVICT, &body].into_iter(), &mut pending);
             asked.push(keys);
         } else {
             verdicts.extend(keys.into_iter().map(|key| (key, Verdict::Declined)));
@@ -63,9 +64,9 @@ async fn round(worker: &Worker) -> Option<bool> {
     worker.want_fan_out();
     let time_limit = Duration::from_millis(SEAT_TIMEOUT_MS + node.view.load().round_trip_ms());
     worker
-        .settle(&mut pass, node.clock.now() + time_limit)
+        .settle(&mut pending, node.clock.now() + time_limit)
         .await;
-    for (keys, reply) in asked.into_iter().zip(pass.take_answers()) {
+    for (keys, reply) in asked.into_iter().zip(pending.take_answers()) {
         let mut bytes = reply
             .as_deref()
             .and_then(rpc::bulk)

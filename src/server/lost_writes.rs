@@ -173,7 +173,7 @@ impl Search<'_> {
         writes: &[&LostWrite],
         spreads: bool,
     ) -> Reports {
-        let (worker, mut pass) = (self.worker, PendingReplies::default());
+        let (worker, mut pending) = (self.worker, PendingReplies::default());
         let inquiry = Inquiry {
             seat: self.seat_id,
             age_us: worker.node.mono_us().saturating_sub(self.sent_us),
@@ -187,7 +187,7 @@ impl Search<'_> {
                 plane.inquire(
                     owner,
                     [rpc::RECEIPTS, body.as_slice()].into_iter(),
-                    &mut pass,
+                    &mut pending,
                 );
                 asked.push(owner);
             }
@@ -202,8 +202,8 @@ impl Search<'_> {
                 reports.insert(NodeIndex::ME, own);
             }
         }
-        worker.settle(&mut pass, self.deadline).await;
-        for (owner, answer) in asked.into_iter().zip(pass.take_answers()) {
+        worker.settle(&mut pending, self.deadline).await;
+        for (owner, answer) in asked.into_iter().zip(pending.take_answers()) {
             let decoded = answer.and_then(|answer| decode_reports(rpc::bulk(&answer)?));
             reports.extend(decoded.map(|decoded| (owner, decoded)));
         }

@@ -41,7 +41,7 @@ pub(super) struct Pipeline {
     pub(super) next_bytes: usize,
     pub(super) output: Vec<u8>,
     /// Replies that wait for other nodes.
-    pub(super) pass: PendingReplies,
+    pub(super) pending: PendingReplies,
     pub(super) held: Held,
     /// Commands run on this node without routing, as its share of a broadcast.
     pub(super) is_local: bool,
@@ -55,7 +55,7 @@ pub(super) struct Pipeline {
     /// When the unanswered requests were read.
     read_at: Option<Instant>,
     timings: Timings,
-    /// Retried requests that turned out to concern several nodes. They are the first items of `pass`.
+    /// Retried requests that turned out to concern several nodes. They are the first items of `pending`.
     deferred: Vec<Deferred>,
     /// What has been read from other replicas for the request that is to run again.
     consulted: Consulted,
@@ -86,7 +86,7 @@ impl Held {
     }
 }
 
-/// What to do after a pass over the input.
+/// What to do after a run over the input.
 pub(super) enum Step {
     /// Everything that arrived is executed.
     Read,
@@ -110,7 +110,7 @@ impl Pipeline {
             executed: 0,
             next_bytes: 0,
             output: Vec::new(),
-            pass: PendingReplies::default(),
+            pending: PendingReplies::default(),
             held: Held::default(),
             is_local: false,
             searches: Searches::default(),
@@ -134,8 +134,8 @@ impl Pipeline {
 
     /// Like [`Self::peek`], if the request has at most this many bytes.
     pub(super) fn peek_within(&self, bytes: usize) -> Option<(OwnedArgv, usize)> {
-        let pending = self.input.get(self.executed..)?;
-        first_request(pending.get(..bytes).unwrap_or(pending))
+        let rest = self.input.get(self.executed..)?;
+        first_request(rest.get(..bytes).unwrap_or(rest))
     }
 
     /// Runs the complete requests of the input, until one must wait or the replies must be sent.
@@ -193,15 +193,15 @@ impl Pipeline {
             return step;
         }
         self.has_used_strong |= has_intents;
-        let mut pass = std::mem::take(&mut self.pass);
-        let mut hook = Router::new(plane, &mut pass).allow_postponing();
-        hook.set_consulted(consulted);
-        dispatch.elsewhere = Some(&mut hook);
+        let mut pending = std::mem::take(&mut self.pending);
+        let mut router = Router::new(plane, &mut pending).allow_postponing();
+        router.set_consulted(consulted);
+        dispatch.elsewhere = Some(&mut router);
         let step = self.run_all(session, worker, dispatch);
         if matches!(step, Step::Wait(Ended::Again)) {
-            self.consulted = hook.take_consulted();
+            self.consulted = router.take_consulted();
         }
-        self.pass = pass;
+        self.pending = pending;
         step
     }
 
@@ -217,25 +217,25 @@ impl Pipeline {
         let lookahead = &mut *worker.lookahead.borrow_mut();
         lookahead.forget();
         loop {
-            let pending = self.input.get(self.executed..).unwrap_or_default();
+            let rest = self.input.get(self.executed..).unwrap_or_default();
             let Due {
                 argv,
                 consumed,
                 place,
-            } = if let Some(due) = lookahead.next(pending) {
+            } = if let Some(due) = lookahead.next(rest) {
                 due
             } else {
                 let consumed = match self.read_request(session, &limits) {
                     Ok(consumed) => consumed,
                     Err(step) => return step,
                 };
-                let pending = self.input.get(self.executed..).unwrap_or_default();
-                let argv = self.request.argv(pending);
-                let behind = pending.get(consumed..).filter(|behind| !behind.is_empty());
+                let rest = self.input.get(self.executed..).unwrap_or_default();
+                let argv = self.request.argv(rest);
+                let behind = rest.get(consumed..).filter(|behind| !behind.is_empty());
                 let place = behind.and_then(|behind| {
-                    let (hook, database) = (dispatch.elsewhere.as_deref(), session.database);
+                    let (router, database) = (dispatch.elsewhere.as_deref(), session.database);
                     lookahead.read(behind, &limits);
-                    lookahead.look(&worker.node.keyspace, (argv, behind), database, hook)
+                    lookahead.look(&worker.node.keyspace, (argv, behind), database, router)
                 });
                 Due {
                     argv,
@@ -263,10 +263,10 @@ impl Pipeline {
                 asked_from: self.executed,
                 asked_to: self.executed + consumed,
             };
-            if let Some(hook) = &mut dispatch.elsewhere {
-                let waiting = hook.has_unplaced().then_some(span);
+            if let Some(router) = &mut dispatch.elsewhere {
+                let waiting = router.has_unplaced().then_some(span);
                 self.timings.ran((worker, session), argv, waiting);
-                hook.place(span);
+                router.place(span);
             }
             self.end_once(session, once, &ended);
             if dispatch.stage.writes != writes && dispatch.stage.logged {
@@ -303,14 +303,14 @@ impl Pipeline {
     /// Parses the next request. Returns its length if it is complete, and otherwise what to do instead.
     #[inline]
     fn read_request(&mut self, session: &Session, limits: &Limits) -> Result<usize, Step> {
-        let pending = self.input.get(self.executed..).unwrap_or_default();
-        match self.reader.next(pending, limits, &mut self.request) {
+        let rest = self.input.get(self.executed..).unwrap_or_default();
+        match self.reader.next(rest, limits, &mut self.request) {
             Ok(Progress::Complete { consumed }) => Ok(consumed),
-            Ok(Progress::Incomplete { .. }) if pending.len() > buffer_limit(session) => {
+            Ok(Progress::Incomplete { .. }) if rest.len() > buffer_limit(session) => {
                 Err(Step::Close)
             }
             Ok(Progress::Incomplete { missing }) => {
-                self.next_bytes = pending.len() + missing;
+                self.next_bytes = rest.len() + missing;
                 Err(Step::Read)
             }
             Err(error) => {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::lost_writes;
 use crate::env::clock::sleep;
-use crate::replication::{Anew, Asked, PendingReplies, Span};
+use crate::replication::{PendingReplies, RetryState, SavedSession, Span};
 use crate::resp::{Protocol, Reply};
 use crate::types::Database;
 use crate::worker::Worker;
@@ -29,11 +29,11 @@ pub(super) trait Retryable {
     /// The protocol in which errors are written.
     fn protocol(&self) -> Protocol;
 
-    /// Every reply of `pass` has its outcome. Called before any request is retried.
-    fn settled(&mut self, pass: &mut PendingReplies);
+    /// Every reply of `pending` has its outcome. Called before any request is retried.
+    fn settled(&mut self, pending: &mut PendingReplies);
 
     /// Whether a lost write may run again. Only the node that has the client decides so.
-    fn may_repeat(&self, _: Span, _: &Asked, _has_crashed: bool) -> bool {
+    fn may_repeat(&self, _: Span, _: &SavedSession, _has_crashed: bool) -> bool {
         false
     }
 
@@ -42,7 +42,7 @@ pub(super) trait Retryable {
     fn retry(
         &mut self,
         span: Span,
-        how: Anew,
+        how: RetryState,
         deadline: Instant,
         out: &mut Vec<u8>,
     ) -> Option<ColdKey>;
@@ -57,30 +57,32 @@ pub(super) trait Retryable {
 pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadline: Instant) {
     let mut extended = None;
     while !pipeline.pending().is_empty() {
-        let mut pass = std::mem::take(pipeline.pending());
-        worker.settle(&mut pass, extended.unwrap_or(deadline)).await;
-        extended = extended.or(pass.retry_until());
-        if pass.has_lost_writes() {
-            let time = pass.recovery_time(&worker.plane.borrow());
+        let mut pending = std::mem::take(pipeline.pending());
+        worker
+            .settle(&mut pending, extended.unwrap_or(deadline))
+            .await;
+        extended = extended.or(pending.retry_until());
+        if pending.has_lost_writes() {
+            let time = pending.recovery_time(&worker.plane.borrow());
             extended = extended.or(time.map(|time| deadline + time));
-            let (lost, by) = (pass.lost_writes(), extended.unwrap_or(deadline));
+            let (lost, by) = (pending.lost_writes(), extended.unwrap_or(deadline));
             let findings = Box::pin(lost_writes::find(worker, &lost, by)).await;
-            pass.recover(
+            pending.recover(
                 &worker.plane.borrow(),
                 findings,
                 |span, asked, has_crashed| pipeline.may_repeat(span, asked, has_crashed),
             );
         }
         let deadline = extended.unwrap_or(deadline);
-        pipeline.settled(&mut pass);
-        if pass.retries() {
+        pipeline.settled(&mut pending);
+        if pending.retries() {
             // Routes change only once a failure is detected, so an immediate retry would fail again.
             sleep(RETRY).await;
         }
         let mut output = std::mem::take(pipeline.output());
         let protocol = pipeline.protocol();
         let mut first_cold = None;
-        pass.assemble(
+        pending.assemble(
             &mut output,
             |text, out| Reply::new(out, protocol).error(text),
             |span, how, out| {

@@ -50,22 +50,22 @@ impl Round {
     /// Runs a step on all nodes at once. Fails unless each of them succeeds.
     async fn ask(&self, step: Step, timeout: Duration) -> Result<Vec<Answer>, String> {
         let (worker, node) = (&self.worker, &self.worker.node);
-        let (deadline, mut pass) = (node.clock.now() + timeout, PendingReplies::default());
+        let (deadline, mut pending) = (node.clock.now() + timeout, PendingReplies::default());
         let body = codec::encode(&(self.id, step.clone()));
         for to in self.nodes.iter().filter(|to| **to != NodeIndex::ME) {
             worker
                 .refreshed()
-                .inquire(*to, [rpc::SNAPSHOT, &body].into_iter(), &mut pass);
+                .inquire(*to, [rpc::SNAPSHOT, &body].into_iter(), &mut pending);
             worker.want_fan_out();
         }
         let mut local = None;
         if self.nodes.contains(&NodeIndex::ME) {
             local = Some(node.snapshot_step(self.id, step).await);
         }
-        if !pass.is_empty() {
-            worker.settle(&mut pass, deadline).await;
+        if !pending.is_empty() {
+            worker.settle(&mut pending, deadline).await;
         }
-        let mut remote = pass.take_answers().into_iter();
+        let mut remote = pending.take_answers().into_iter();
         let answers = self.nodes.iter().map(|to| {
             let answer = if *to == NodeIndex::ME {
                 local.take()

@@ -139,7 +139,7 @@ impl<'a> Subrequests<'a> {
                 step = pipeline.run(session);
             }
             pipeline.commit(session).await;
-            if !pipeline.pass.is_empty() {
+            if !pipeline.pending.is_empty() {
                 pipeline.settle(session, socket).await;
             }
             match step {
@@ -189,22 +189,22 @@ impl<'a> Subrequests<'a> {
     /// Sends each request to its node, which may be this one, all at once. `None`: no reply came in time.
     pub(super) async fn ask(&mut self, questions: &[Question]) -> Vec<Option<Value>> {
         let mut scope = self.with([With::Protocol(Protocol::Resp2)]);
-        let (deadline, mut pass) = (scope.deadline(), PendingReplies::default());
+        let (deadline, mut pending) = (scope.deadline(), PendingReplies::default());
         {
             let mut plane = scope.worker.refreshed();
             for question in questions.iter().filter(|one| one.to != NodeIndex::ME) {
-                plane.ask(scope.session, question, &mut pass);
+                plane.ask(scope.session, question, &mut pending);
             }
         }
-        if !pass.is_empty() {
+        if !pending.is_empty() {
             scope.worker.want_fan_out();
         }
         let mut local = Vec::new();
         for question in questions.iter().filter(|one| one.to == NodeIndex::ME) {
             local.push(scope.ask_locally(question).await);
         }
-        scope.worker.settle(&mut pass, deadline).await;
-        let (mut local, mut remote) = (local.into_iter(), pass.take_answers().into_iter());
+        scope.worker.settle(&mut pending, deadline).await;
+        let (mut local, mut remote) = (local.into_iter(), pending.take_answers().into_iter());
         let reply = |question: &Question| match question.to {
             NodeIndex::ME => Value::parse_all(&local.next()?).next(),
             _ => Value::parse_all(&remote.next()??).next(),

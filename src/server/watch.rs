@@ -25,7 +25,7 @@ pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
     if node.may_be_cold() {
         node.load(database, key).await;
     }
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     {
         let (stage, plane) = (
             &mut *worker.stage.borrow_mut(),
@@ -34,10 +34,10 @@ pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
         plane.refresh(stage);
         let mut keys = Locked::new(&node.keyspace, database, node.clock.wall(), stage);
         keys.lock_one(key);
-        Router::new(plane, &mut pass).read_for_watch(&mut keys, key);
+        Router::new(plane, &mut pending).read_for_watch(&mut keys, key);
     }
-    if !pass.is_empty() {
+    if !pending.is_empty() {
         worker.want_fan_out();
-        worker.settle(&mut pass, deadline).await;
+        worker.settle(&mut pending, deadline).await;
     }
 }

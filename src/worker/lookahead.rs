@@ -73,7 +73,7 @@ impl RequestLookahead {
         keyspace: &Keyspace,
         (present, mut behind): (Argv<'_>, &[u8]),
         database: Database,
-        hook: Option<&Router<'_>>,
+        router: Option<&Router<'_>>,
     ) -> Option<Place> {
         let read = self.requests.iter().take(self.left.end);
         let read = read.map(|(request, length)| {
@@ -83,7 +83,7 @@ impl RequestLookahead {
         });
         let all = std::iter::once(present).chain(read);
         self.places = foresee(keyspace, all.map(|argv| (database, argv)), |command, at| {
-            hook.is_none_or(|hook| hook.runs_here(command, at))
+            router.is_none_or(|router| router.runs_here(command, at))
         });
         self.places.take()
     }

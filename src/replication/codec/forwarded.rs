@@ -15,7 +15,7 @@ use crate::version::wire::Reader;
 
 /// A decoded forwarded command.
 #[derive(Debug)]
-pub struct Ask {
+pub struct ForwardedRequest {
     /// The number that its answer carries.
     pub number: u64,
     /// The command runs here even if this node is not the seat.
@@ -50,7 +50,7 @@ pub struct Ask {
     pub words: OwnedArgv,
 }
 
-impl Ask {
+impl ForwardedRequest {
     /// The time after which this command must not begin if it writes, in microseconds since this node began.
     pub(crate) fn deadline_us(&self, default_timeout_ms: u64) -> u64 {
         let timeout_ms = self.quorum.timeout_ms.unwrap_or(default_timeout_ms);
@@ -105,7 +105,7 @@ const ITEM_BYTES_MIN: u64 = 8;
 pub(in crate::replication) fn commands(
     frame: &Parsed<'_>,
     now_us: u64,
-    asks: &mut Vec<Ask>,
+    asks: &mut Vec<ForwardedRequest>,
 ) -> Result<(), Malformed> {
     let since_us = clock_of(frame)?.map_or(now_us, |due_us| due_us.min(now_us));
     let origin = frame
@@ -128,7 +128,7 @@ pub(in crate::replication) fn commands(
         };
         let has_local_keys = item.protocol & codec::LOCAL_KEYS != 0;
         let origin = origin.filter(|_| !has_local_keys);
-        asks.push(Ask {
+        asks.push(ForwardedRequest {
             id: id.or(origin.map(|origin| RequestId { origin, number })),
             has_local_keys,
             repeat: repeat.map(Box::new),

@@ -132,9 +132,9 @@ fn f8_an_acknowledgement_past_a_refused_operation_does_not_count_it() {
     link.push(&[b"op"]);
     link.told(&ack(9, 9));
     assert!(!link.has(7, false), "it never counts");
-    assert_eq!(link.fate(7, 7), Fate::Lost);
-    assert_eq!(link.fate(6, 9), Fate::Lost, "one of them");
-    assert_eq!(link.fate(8, 9), Fate::Committed);
+    assert_eq!(link.fate(7, 7), DeliveryStatus::Lost);
+    assert_eq!(link.fate(6, 9), DeliveryStatus::Lost, "one of them");
+    assert_eq!(link.fate(8, 9), DeliveryStatus::Committed);
     // Negative control: the operation counts if it is not listed as refused.
     let mut careless = up();
     careless.push(&[b"op".as_slice(); 8]);
@@ -207,13 +207,13 @@ fn operations_abandoned_before_connecting_are_lost() {
     link.push(&[b"a"]);
     link.give_up();
     link.connected(&HEADER, &[], |_| Epochs::new());
-    assert_eq!(link.fate(1, 1), Fate::Lost);
+    assert_eq!(link.fate(1, 1), DeliveryStatus::Lost);
     link.push(&[b"b"]);
-    assert_eq!(link.fate(2, 2), Fate::OnTheirWay);
-    assert_eq!(link.fate(1, 2), Fate::Lost);
+    assert_eq!(link.fate(2, 2), DeliveryStatus::OnTheirWay);
+    assert_eq!(link.fate(1, 2), DeliveryStatus::Lost);
     link.told(&ack(2, 2));
-    assert_eq!(link.fate(2, 2), Fate::Committed);
-    assert_eq!(link.fate(1, 1), Fate::Lost);
+    assert_eq!(link.fate(2, 2), DeliveryStatus::Committed);
+    assert_eq!(link.fate(1, 1), DeliveryStatus::Lost);
 }
 
 /// Regression: a layout change waited forever for abandoned writes whose ranges had been forgotten.
@@ -435,9 +435,9 @@ proptest! {
             for (number, (fate, _)) in &model {
                 prop_assert_eq!(link.has(*number, false), *fate == OperationState::Counts, "{}", number);
                 let expected = match fate {
-                    OperationState::Counts => Fate::Committed,
-                    OperationState::Unknown if link.up => Fate::OnTheirWay,
-                    _ => Fate::Lost,
+                    OperationState::Counts => DeliveryStatus::Committed,
+                    OperationState::Unknown if link.up => DeliveryStatus::OnTheirWay,
+                    _ => DeliveryStatus::Lost,
                 };
                 prop_assert_eq!(link.fate(*number, *number), expected, "{}", number);
             }

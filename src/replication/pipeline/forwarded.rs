@@ -101,7 +101,7 @@ impl PendingReplies {
     }
 }
 
-/// Replaces a reply with an error if the buffered replies of the pass would exceed the output limit.
+/// Replaces a reply with an error if the buffered replies of the batch would exceed the output limit.
 pub(super) fn bounded(settled: Settled, bytes: &mut usize) -> Settled {
     let Settled::Reply(reply) = &settled else {
         return settled;

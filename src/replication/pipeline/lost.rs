@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Asked, PendingReplies, Settled, Span, Waits};
+use super::{PendingReplies, SavedSession, Settled, Span, Waits};
 use crate::membership::Capability;
 use crate::node::WriteBatch;
 use crate::node::replication::routing_table::NodeIndex;
@@ -58,7 +58,7 @@ impl DataPlane {
                 number,
             },
             sent: self.node.keyspace.clock.last(),
-            sent_us: self.pass_us,
+            sent_us: self.batch_us,
         })
     }
 
@@ -117,7 +117,7 @@ impl PendingReplies {
         !self.lost.is_empty()
     }
 
-    /// The lost writes of a settled pass, in order.
+    /// The lost writes of a settled batch, in order.
     pub(crate) fn lost_writes(&self) -> Vec<LostWrite> {
         let items = self.lost.iter().filter_map(|index| self.items.get(*index));
         let lost = items.filter_map(|item| match &item.waits {
@@ -142,7 +142,7 @@ impl PendingReplies {
         &mut self,
         plane: &DataPlane,
         mut findings: Vec<Finding>,
-        may_repeat: impl Fn(Span, &Asked, bool) -> bool,
+        may_repeat: impl Fn(Span, &SavedSession, bool) -> bool,
     ) {
         let stats = &plane.node.stats;
         // The partitions in which a later write of the pipeline has run, or may have reached an owner.

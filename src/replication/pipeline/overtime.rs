@@ -29,7 +29,7 @@ pub(super) struct Overtime {
 }
 
 impl PendingReplies {
-    /// Lets the pass wait beyond its timeout. This must not override a timeout that the client has set.
+    /// Lets the replies wait beyond their timeout. This must not override a timeout that the client has set.
     #[inline]
     pub(crate) fn allow_overtime(&mut self) {
         self.overtime.is_allowed = true;
@@ -107,7 +107,7 @@ impl Waits {
                 .iter()
                 .any(|(to, number)| live(*to).is_some_and(|link| !link.has_ended(*number))),
             Self::Before(_)
-            | Self::Anew { .. }
+            | Self::Retry { .. }
             | Self::TooFewNodes { .. }
             | Self::Lock(_)
             | Self::Replied(_)

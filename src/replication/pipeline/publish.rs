@@ -26,7 +26,7 @@ impl PendingReplies {
         }
     }
 
-    /// If the last request, at `asked_from`, published to other nodes, moves it to its own pass. The other replies then
+    /// If the last request, at `asked_from`, published to other nodes, moves it to its own batch. The other replies then
     /// need not wait for delivery.
     pub fn part_told(&mut self, asked_from: usize) -> Option<Self> {
         if self.told.is_empty() {

@@ -30,9 +30,9 @@ pub(crate) enum Waits {
     /// Confirmation that the seat of a strong key has not been replaced.
     Votes(Votes),
     /// The quorum read before a write. This item has no reply.
-    Before(read_before_write::Asked),
+    Before(read_before_write::ReadBeforeWrite),
     /// Nothing: the request is retried once the reads before it have finished.
-    Anew {
+    Retry {
         consulted: Consulted,
         /// The client wants no reply (CLIENT REPLY OFF or SKIP).
         silent: bool,
@@ -71,7 +71,7 @@ impl Waits {
             Self::Written { copies, .. } => copies.iter().for_each(|one| plane.again.give_up(one)),
             Self::Votes(votes) => plane.forget_reads(&mut votes.open),
             Self::Majority(_)
-            | Self::Anew { .. }
+            | Self::Retry { .. }
             | Self::TooFewNodes { .. }
             | Self::Lock(_)
             | Self::Replied(_)

@@ -74,8 +74,8 @@ impl DataPlane {
     ) -> Option<u64> {
         let each = asked.map(|(to, number)| {
             let left = self.link_of(to).and_then(|link| link.reads.left(number));
-            let (at_us, questions) = left.unwrap_or((self.pass_us, 0));
-            if self.pass_us < at_us + HEDGE_MIN_US {
+            let (at_us, questions) = left.unwrap_or((self.batch_us, 0));
+            if self.batch_us < at_us + HEDGE_MIN_US {
                 at_us + HEDGE_MIN_US
             } else {
                 at_us + self.hedge_delay_us(to) + questions * PER_REQUEST_US

@@ -179,7 +179,7 @@ impl Read {
         }
         if let Some(seat) = key.seat.filter(|_| view.has_transactions()) {
             let hedge_delay_us = SEAT_HEDGE_DELAY_US + plane.round_trip_us(seat);
-            self.hedges_from_us = self.hedges_from_us.max(plane.pass_us + hedge_delay_us);
+            self.hedges_from_us = self.hedges_from_us.max(plane.batch_us + hedge_delay_us);
         }
         // A fallback that holds something for an unreachable owner has a copy too.
         for fallback in route.targets.iter().filter(|it| it.stands_for.is_some()) {

@@ -85,7 +85,7 @@ pub(in crate::replication) fn wanted_epoch(
 
 /// The quorum read of one key before a write.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ReadBeforeWrite {
     pub(in crate::replication) place: Place,
     pub(in crate::replication) database: Database,
     pub(in crate::replication) key: Box<[u8]>,
@@ -104,7 +104,7 @@ pub(crate) struct Asked {
     pub(in crate::replication) ahead: Vec<Ahead>,
 }
 
-impl Asked {
+impl ReadBeforeWrite {
     /// Asks one owner.
     pub(in crate::replication) fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         let number = plane.link(to).consult(&ReadItem {

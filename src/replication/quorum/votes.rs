@@ -167,7 +167,7 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
     };
     let (locks, now) = (
         &plane.node.transactions.locks,
-        MonoMs(plane.pass_us / 1_000),
+        MonoMs(plane.batch_us / 1_000),
     );
     (!locks.blocks_strong(keys, (place.partition, lock), now)).then_some(epoch)
 }

@@ -73,7 +73,7 @@ fn is_locked(plane: &DataPlane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool 
     };
     locks.may_block(keys)
         && holds_locks(plane, partition)
-        && locks.blocks(keys, (partition, &scope()), MonoMs(plane.pass_us / 1_000))
+        && locks.blocks(keys, (partition, &scope()), MonoMs(plane.batch_us / 1_000))
 }
 
 /// What a node that does not own a key knows of it.

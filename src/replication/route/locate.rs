@@ -67,7 +67,7 @@ impl Router<'_> {
     fn reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.plane.view.route(partition);
         // Use the same node as earlier commands of the pipeline, so that the connection sees its own writes.
-        if let Some(to) = self.pass.order.followed(partition) {
+        if let Some(to) = self.pending.order.followed(partition) {
             return Some(to);
         }
         if route.mine {
@@ -76,7 +76,8 @@ impl Router<'_> {
         let live = |to: &&NodeIndex| self.plane.is_up(**to);
         let rank = |to: &&NodeIndex| {
             let link = self.plane.link_of(**to);
-            let lacks_quorum = link.is_some_and(|it| it.lacks_quorum_until_us > self.plane.pass_us);
+            let lacks_quorum =
+                link.is_some_and(|it| it.lacks_quorum_until_us > self.plane.batch_us);
             (
                 lacks_quorum,
                 self.plane.view.node(**to).map(NodeInfo::read_rank),
@@ -103,7 +104,7 @@ impl Router<'_> {
         (partition, key): (PartitionId, &[u8]),
         to: NodeIndex,
     ) -> bool {
-        let order = &self.pass.order;
+        let order = &self.pending.order;
         let went = order.followed(partition);
         let token = || self.plane.node.keyspace.place(key).token;
         let changes_route = || order.is_in_zone(partition) != (self.writes == Writes::Local);
@@ -156,7 +157,7 @@ impl Router<'_> {
             !is_seated(&plane.view, *at)
                 && plane.view.unseated
                 && plane.seat(*at) == Some(NodeIndex::ME)
-                || plane.node.pulses.has_stood_still(plane.pass_us)
+                || plane.node.pulses.has_stood_still(plane.batch_us)
         };
         // A transaction tells this node what a script calls, so that MONITOR can show it.
         let is_monitored = plane.node.is_monitored() && !self.forwarded && is_script(command);

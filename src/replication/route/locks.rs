@@ -62,7 +62,7 @@ impl LockGate {
             .into_iter()
             .map(|(at, locks)| (at, scope(locks)))
             .collect();
-        let now = MonoMs(plane.pass_us / 1_000);
+        let now = MonoMs(plane.batch_us / 1_000);
         if !wanted
             .iter()
             .any(|(at, scope)| node.transactions.locks.blocks(keys, (*at, scope), now))

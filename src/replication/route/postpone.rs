@@ -42,7 +42,7 @@ impl DataPlane {
     pub(crate) fn retries_read(&mut self, last: bool) -> bool {
         let nodes = self.view.nodes.iter();
         let down = nodes.filter(|it| it.linked && !it.reachable).count();
-        let is_over = last || self.pass_us < self.reads_fail_fast_until_us;
+        let is_over = last || self.batch_us < self.reads_fail_fast_until_us;
         if is_over && down == 1 {
             self.reads_fail_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
         }
@@ -84,7 +84,7 @@ impl Router<'_> {
         let routed = self.retry_or_reject(session, places, error);
         if places.several && matches!(routed, Routed::Sent) {
             // A transaction may use undeclared keys, so no later write may run before it.
-            self.pass.order.postpone(&[]);
+            self.pending.order.postpone(&[]);
         }
         routed
     }
@@ -99,7 +99,7 @@ impl Router<'_> {
     ) -> Routed {
         // The seat's error must reach the entry node before its timeout.
         let has_time = !self.forwarded || self.left_ms > self.plane.view.request_timeout_ms / 4;
-        let fails_fast = self.plane.pass_us < self.plane.fails_fast_until_us;
+        let fails_fast = self.plane.batch_us < self.plane.fails_fast_until_us;
         if !self.may_postpone || !has_time || fails_fast {
             self.plane.node.stats.peers.failed(&error.to_string());
             // No event marks the end of an overload, so its rejections must not prolong this state.
@@ -116,7 +116,7 @@ impl Router<'_> {
         if self.forwarded {
             return self.refuse(places, true);
         }
-        self.pass.order.postpone(&places.partitions);
+        self.pending.order.postpone(&places.partitions);
         self.push(Waits::TooFewNodes {
             error,
             silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),

@@ -129,7 +129,7 @@ impl Router<'_> {
         }
         for words in published.drain(..) {
             self.plane
-                .publish_to_peers(words.argv(), self.writes, &mut self.pass.told);
+                .publish_to_peers(words.argv(), self.writes, &mut self.pending.told);
         }
     }
 
@@ -229,7 +229,7 @@ impl Router<'_> {
                 is_local || !unheard,
             );
             if waits.asked_keys() > before || waits.may_wait_for_owners() {
-                self.pass.order.reads(place.token);
+                self.pending.order.reads(place.token);
             }
         }
         if !waits.is_needless() {

@@ -34,7 +34,7 @@ impl DataPlane {
     pub(in crate::replication) fn coordinator(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.view.route(partition);
         let refusals = self.refusals.0.get(&partition);
-        let times = refusals.filter(|(_, until)| *until > self.pass_us);
+        let times = refusals.filter(|(_, until)| *until > self.batch_us);
         let Some((times, _)) = times.filter(|_| route.seat != Some(NodeIndex::ME)) else {
             return route.seat;
         };

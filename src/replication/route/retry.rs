@@ -7,7 +7,7 @@ use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::Repeat;
 use crate::replication::codec::{BRIEF, CommandItem};
-use crate::replication::pipeline::{Asked, Waits};
+use crate::replication::pipeline::{SavedSession, Waits};
 use crate::replication::quorum::read_before_write::Consulted;
 
 impl Router<'_> {
@@ -43,9 +43,9 @@ impl Router<'_> {
         self.declines_repeat
     }
 
-    /// How many replies of the pass wait.
+    /// How many replies wait.
     pub(crate) fn waiting(&self) -> usize {
-        self.pass.len()
+        self.pending.len()
     }
 
     /// Does the reply of the command that has just run wait for other nodes?
@@ -97,7 +97,7 @@ impl Router<'_> {
         let plane = &*self.plane;
         let has_refused = plane
             .link_of(to)
-            .is_some_and(|link| link.refused_until_us > plane.pass_us);
+            .is_some_and(|link| link.refused_until_us > plane.batch_us);
         timeout_ms >= TIMEOUT_MIN_MS
             && !self.was_refused
             && !has_refused
@@ -112,16 +112,16 @@ impl Router<'_> {
     }
 
     /// Saves the session state of a retried command, in case it needs another retry.
-    pub fn keep_asked(&mut self, asked: Asked) {
+    pub fn keep_asked(&mut self, asked: SavedSession) {
         if self.unplaced > 0 {
-            self.pass.ask_last(asked);
+            self.pending.ask_last(asked);
         }
     }
 
     /// Schedules a retry of the current command. `silent` suppresses its reply.
     pub fn try_again(&mut self, silent: bool) {
         let consulted = self.take_consulted();
-        self.pass.order.postpone(&self.partitions);
-        self.push(Waits::Anew { consulted, silent });
+        self.pending.order.postpone(&self.partitions);
+        self.push(Waits::Retry { consulted, silent });
     }
 }

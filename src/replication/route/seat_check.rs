@@ -11,7 +11,7 @@ use crate::node::{Locked, Place};
 use crate::protocol::receipts::Repeat;
 use crate::protocol::seat::Standing;
 use crate::replication::pipeline::Waits;
-use crate::replication::quorum::read_before_write::{Asked, Heard, wanted_epoch};
+use crate::replication::quorum::read_before_write::{Heard, ReadBeforeWrite, wanted_epoch};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, NodeId};
 
@@ -137,9 +137,9 @@ impl Router<'_> {
         let consulted = std::mem::take(&mut self.consulted);
         // A command that waits for another starts its quorum reads now, so a pipeline needs one round trip and not one
         // per command.
-        let mut waits = self.pass.order.has_postponed(&self.partitions);
+        let mut waits = self.pending.order.has_postponed(&self.partitions);
         // After a stall that the seat state machine has not handled yet, the routing table may be stale.
-        let doubts = self.plane.node.pulses.has_stood_still(self.plane.pass_us);
+        let doubts = self.plane.node.pulses.has_stood_still(self.plane.batch_us);
         if !waits && !doubts && !self.plane.view.unseated {
             return Before::Run;
         }
@@ -219,7 +219,7 @@ impl Router<'_> {
         // A corrupt or absent record compares as missing, so the owners send their copies.
         let digest = keys.digest_at(place, key, &self.plane.actors).unwrap_or(0);
         let own = u8::from(view.route(place.partition).mine);
-        let mut asked = Asked {
+        let mut asked = ReadBeforeWrite {
             place,
             database: keys.database,
             key: key.into(),

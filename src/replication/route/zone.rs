@@ -1,6 +1,6 @@
 //! Routes the requests on local keys, which run at a seat in the client's zone (`docs/internals/local-writes.md`).
 //!
-//! Invariant: no wait that such a request adds to its pass names a node of another zone. So it never runs as a
+//! Invariant: no wait that such a request adds names a node of another zone. So it never runs as a
 //! transaction, and ignores the locks of transactions.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::commands::{
 use crate::node::Locked;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::pipeline::Waits;
-use crate::replication::quorum::read_before_write::Asked;
+use crate::replication::quorum::read_before_write::ReadBeforeWrite;
 use crate::replication::transaction::SEAT_MOVING;
 use crate::resp::Argv;
 use crate::session::Session;
@@ -190,7 +190,8 @@ impl Router<'_> {
     /// Whether this node's copy has all that the zone has written to the partition.
     fn is_current(&self, partition: PartitionId) -> bool {
         let plane = &*self.plane;
-        plane.view.is_seated_in_zone(partition) && !plane.node.pulses.has_stood_still(plane.pass_us)
+        plane.view.is_seated_in_zone(partition)
+            && !plane.node.pulses.has_stood_still(plane.batch_us)
             || is_planted(Wrong::ZoneSeatReadsNobody)
     }
 
@@ -212,7 +213,7 @@ impl Router<'_> {
         };
         let epoch = zone.seats.promised(partition);
         let mut consulted = std::mem::take(&mut self.consulted);
-        let mut waits = is_write && self.pass.order.has_postponed(&self.partitions);
+        let mut waits = is_write && self.pending.order.has_postponed(&self.partitions);
         let is_read = consulted.covers(partition, epoch) || self.compared && !is_write;
         if !is_read && !self.is_current(partition) && !is_planted(Wrong::LocalReadsUseAnyOwner) {
             let selected = keys.database;
@@ -238,7 +239,7 @@ impl Router<'_> {
         let owners = view.route_for(Writes::Local, place.partition).keepers();
         let mut has_asked = false;
         for owner in owners.filter(|it| *it != NodeIndex::ME && view.is_reachable(*it)) {
-            let mut asked = Asked {
+            let mut asked = ReadBeforeWrite {
                 place,
                 database: keys.database,
                 key: key.into(),

@@ -167,9 +167,9 @@ fn any_frame_wakes_a_read_that_may_hedge() {
     let peer = &mut world.peers[0];
     peer.execute(&["GET", "k"], Some(&mut pass), &mut Vec::new());
     let woken = wait(peer, &mut pass);
-    let began_us = peer.plane.pass_us;
+    let began_us = peer.plane.batch_us;
     for (us, times) in [(HEDGE_MIN_US - 1, 0), (HEDGE_MIN_US, 1)] {
-        peer.plane.pass_us = began_us + us;
+        peer.plane.batch_us = began_us + us;
         peer.plane.wake_concerned();
         assert_eq!(woken.times(), times, "after {us} us");
     }

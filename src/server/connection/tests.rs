@@ -366,7 +366,10 @@ fn a_retry_stays_authenticated_after_reset() {
             asked_to: connection.pipeline.executed,
             ..Span::default()
         };
-        connection.pipeline.pass.again(Consulted::default(), span);
+        connection
+            .pipeline
+            .pending
+            .again(Consulted::default(), span);
         connection.session.authenticated = false;
         connection
             .pipeline

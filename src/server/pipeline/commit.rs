@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{Pipeline, Step, first_request};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::commands::{Plan, is_script, resolve};
-use crate::replication::{Anew, Asked, PendingReplies, Router, Span, travel_ms};
+use crate::replication::{PendingReplies, RetryState, Router, SavedSession, Span, travel_ms};
 use crate::resp::{OwnedArgv, Protocol, Reply};
 use crate::server::multi_node;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
@@ -20,7 +20,7 @@ const QUICK_BYTES: usize = 16 * 1024;
 /// A retried request that has become a multi-node command, and the session state that it came with.
 pub(super) struct Deferred {
     request: OwnedArgv,
-    asked: Asked,
+    asked: SavedSession,
     /// CLIENT REPLY suppresses the reply.
     silent: bool,
 }
@@ -31,20 +31,20 @@ impl Pipeline {
         let is_durable =
             !std::mem::take(&mut self.has_used_strong) || Box::pin(self.worker.persist_all()).await;
         if self.uncommitted.is_empty() {
-            if !self.pass.is_empty() || self.worker.has_operations() {
+            if !self.pending.is_empty() || self.worker.has_operations() {
                 self.worker.want_fan_out();
             }
             return;
         }
         let (worker, writes) = (&self.worker, self.uncommitted.len());
         let is_committed = worker
-            .commit_or_replicate(self.group, &self.pass, writes)
+            .commit_or_replicate(self.group, &self.pending, writes)
             .await;
         session.unanswered.nanos += worker.commit_us.get() * 1_000;
         let is_synced = self.sync_alone(session).await;
         if !is_committed || !is_synced || !is_durable {
             let plane = &mut self.worker.plane.borrow_mut();
-            self.pass.unlogged(plane, &self.uncommitted);
+            self.pending.unlogged(plane, &self.uncommitted);
         }
         self.uncommitted.clear();
     }
@@ -130,14 +130,14 @@ impl Pipeline {
     pub(crate) fn timeout(&self, session: &Session) -> Duration {
         let default = self.worker.plane.borrow().view.request_timeout_ms;
         let own = session.quorum.timeout_ms.unwrap_or(default);
-        // The requests of a pass wait together, so the longest timeout applies.
+        // The requests of a batch wait together, so the longest timeout applies.
         let timeout = match self.once_timeout_ms {
-            Some(once) if self.pass.len() <= 1 => once,
+            Some(once) if self.pending.len() <= 1 => once,
             Some(once) => once.max(own),
             None => own,
         };
         let bytes = self.input.len() + self.output.len();
-        Duration::from_millis(timeout + travel_ms(bytes) + work_ms(self.pass.len()))
+        Duration::from_millis(timeout + travel_ms(bytes) + work_ms(self.pending.len()))
     }
 
     /// Ends QUORUM ONCE after one command has run, or after the EXEC of a MULTI.
@@ -157,7 +157,7 @@ impl Pipeline {
         &mut self,
         session: &mut Session,
         span: Span,
-        how: Anew,
+        how: RetryState,
         deadline: Instant,
         out: &mut Vec<u8>,
     ) -> Option<ColdKey> {
@@ -173,23 +173,23 @@ impl Pipeline {
         let mut plane = worker.plane.borrow_mut();
         plane.refresh(stage);
         stage.fan_out(true);
-        let mut pass = std::mem::take(&mut self.pass);
+        let mut pending = std::mem::take(&mut self.pending);
         let repeat = how.asked.repeat.clone();
         let unknown = repeat.is_some().then(|| plane.unknown_outcome());
-        let mut hook = Router::new(&mut plane, &mut pass).allow_postponing();
-        hook.set_repeat(repeat.as_deref().copied());
-        hook.set_consulted(how.consulted);
-        hook.set_compared(how.compared);
-        hook.set_refused(how.refused);
+        let mut router = Router::new(&mut plane, &mut pending).allow_postponing();
+        router.set_repeat(repeat.as_deref().copied());
+        router.set_consulted(how.consulted);
+        router.set_compared(how.compared);
+        router.set_refused(how.refused);
         // A deferred request runs once all before it have ended.
-        let may_defer = hook.waiting() == self.deferred.len();
+        let may_defer = router.waiting() == self.deferred.len();
         let instant: Instant = worker.node.clock.now();
-        hook.set_left(deadline.saturating_duration_since(instant));
+        router.set_left(deadline.saturating_duration_since(instant));
         let mut dispatch = Dispatch {
             node: &worker.node,
             stage,
             stats: &worker.stats,
-            elsewhere: Some(&mut hook),
+            elsewhere: Some(&mut router),
             now: worker.node.clock.wall(),
             instant,
         };
@@ -208,7 +208,7 @@ impl Pipeline {
         stage.notices.publish();
         // If a lost write is repeated and cannot run, the outcome of its first run is still unknown.
         if let Some(error) = unknown
-            && (hook.declines_repeat() || ended == Ended::Split || out.get(start) == Some(&b'-'))
+            && (router.declines_repeat() || ended == Ended::Split || out.get(start) == Some(&b'-'))
         {
             out.truncate(start);
             worker.node.stats.unmet(&error);
@@ -221,13 +221,13 @@ impl Pipeline {
         match ended {
             Ended::Load(database, key) => {
                 cold = Some((database, key));
-                hook.try_again(how.silent);
+                router.try_again(how.silent);
             }
             Ended::Split if may_defer => {
-                hook.try_again(how.silent);
+                router.try_again(how.silent);
                 self.deferred.push(Deferred {
                     request,
-                    asked: Asked {
+                    asked: SavedSession {
                         database,
                         once: left.once,
                         unit: left.unit.take(),
@@ -237,11 +237,11 @@ impl Pipeline {
                 });
             }
             Ended::Hold | Ended::Again | Ended::Split | Ended::Wait(_) => {
-                hook.try_again(how.silent);
+                router.try_again(how.silent);
             }
             Ended::Replied | Ended::Sent | Ended::Close => {}
         }
-        hook.keep_asked(Asked {
+        router.keep_asked(SavedSession {
             database,
             repeat,
             ..left
@@ -251,12 +251,12 @@ impl Pipeline {
             to: out.len(),
             ..span
         };
-        hook.place(span);
+        router.place(span);
         if has_written {
             self.uncommitted.push(span);
             self.group = worker.group();
         }
-        self.pass = pass;
+        self.pending = pending;
         cold
     }
 }
@@ -264,7 +264,7 @@ impl Pipeline {
 /// A pipeline retries through `Subrequests`, because a retried request may turn into a multi-node command.
 impl Retryable for Subrequests<'_> {
     fn pending(&mut self) -> &mut PendingReplies {
-        &mut self.parent.pass
+        &mut self.parent.pending
     }
 
     fn output(&mut self) -> &mut Vec<u8> {
@@ -275,18 +275,24 @@ impl Retryable for Subrequests<'_> {
         self.session.protocol
     }
 
-    fn settled(&mut self, pass: &mut PendingReplies) {
-        self.parent.timings.settled(pass);
-        if let Some(database) = pass.not_chosen(self.parent.executed) {
+    fn settled(&mut self, pending: &mut PendingReplies) {
+        self.parent.timings.settled(pending);
+        if let Some(database) = pending.not_chosen(self.parent.executed) {
             self.session.database = database;
         }
     }
 
-    fn may_repeat(&self, span: Span, asked: &Asked, has_crashed: bool) -> bool {
+    fn may_repeat(&self, span: Span, asked: &SavedSession, has_crashed: bool) -> bool {
         self.parent.may_repeat(span, asked, has_crashed)
     }
 
-    fn retry(&mut self, span: Span, how: Anew, by: Instant, out: &mut Vec<u8>) -> Option<ColdKey> {
+    fn retry(
+        &mut self,
+        span: Span,
+        how: RetryState,
+        by: Instant,
+        out: &mut Vec<u8>,
+    ) -> Option<ColdKey> {
         self.parent.retry(self.session, span, how, by, out)
     }
 
@@ -298,7 +304,7 @@ impl Retryable for Subrequests<'_> {
     }
 }
 
-/// Runs the deferred requests, and gives the pass their replies.
+/// Runs the deferred requests, and records their replies.
 async fn run_deferred(sub: &mut Subrequests<'_>) {
     let all = std::mem::take(&mut sub.parent.deferred);
     for (item, deferred) in all.into_iter().enumerate() {
@@ -309,23 +315,23 @@ async fn run_deferred(sub: &mut Subrequests<'_>) {
         let reply = multi_node::run(sub, deferred.request.argv()).await;
         swap_state(sub.session, later);
         let reply = if deferred.silent { Vec::new() } else { reply };
-        sub.parent.pass.resolve(item, reply);
+        sub.parent.pending.resolve(item, reply);
     }
 }
 
 /// Runs a request again in the state that it came with. Returns the state that it leaves.
 fn rerun_in_saved_state(
     session: &mut Session,
-    (asked, silent): (Asked, bool),
+    (asked, silent): (SavedSession, bool),
     run: impl FnOnce(&mut Session) -> Ended,
-) -> (Ended, Asked) {
+) -> (Ended, SavedSession) {
     let mode = if silent {
         ReplyMode::Off
     } else {
         ReplyMode::On
     };
     let mode = std::mem::replace(&mut session.reply_mode, mode);
-    // Later requests of the pass may have ended with RESET, chosen another database, or opened a MULTI.
+    // Later requests of the batch may have ended with RESET, chosen another database, or opened a MULTI.
     let authenticated = std::mem::replace(&mut session.authenticated, true);
     let is_reported = std::mem::replace(&mut session.is_reported, true);
     let later = swap_state(session, asked);
@@ -336,11 +342,11 @@ fn rerun_in_saved_state(
 }
 
 /// Gives the session the state that a request came with. Returns the state that it had.
-fn swap_state(session: &mut Session, asked: Asked) -> Asked {
+fn swap_state(session: &mut Session, asked: SavedSession) -> SavedSession {
     let (queue, watched) = asked.unit.map(|unit| *unit).unwrap_or_default();
     let queue = std::mem::replace(&mut session.queue, queue);
     let watched = std::mem::replace(&mut session.watched, watched);
-    Asked {
+    SavedSession {
         database: std::mem::replace(&mut session.database, asked.database),
         once: std::mem::replace(&mut session.quorum_once, asked.once),
         unit: (queue.is_some() || !watched.is_empty()).then(|| Box::new((queue, watched))),

@@ -20,13 +20,13 @@ impl Pipeline {
         let worker = std::rc::Rc::clone(&self.worker);
         let mut batch = LoadBatch::new(&worker.node.keyspace);
         let (mut request, limits) = (Request::default(), self.limits(session));
-        let pending = self.input.get(self.executed..).unwrap_or_default();
+        let rest = self.input.get(self.executed..).unwrap_or_default();
         let mut length = 0;
         if let Ok(Progress::Complete { consumed }) =
-            RequestReader::new().next(pending, &limits, &mut request)
+            RequestReader::new().next(rest, &limits, &mut request)
         {
             length = consumed;
-            self.add_keys(session, &mut batch, request.argv(pending));
+            self.add_keys(session, &mut batch, request.argv(rest));
         }
         // If the request is an EXEC, it needs the keys of the queued commands.
         for queued in session.queue.iter().flat_map(|queue| &queue.commands) {

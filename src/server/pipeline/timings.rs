@@ -45,8 +45,8 @@ impl Timings {
     }
 
     /// Updates the timings of the commands whose final reply is an error or a null.
-    pub(super) fn settled(&mut self, pass: &PendingReplies) {
-        for (span, reply) in pass.failures_and_nulls() {
+    pub(super) fn settled(&mut self, pending: &PendingReplies) {
+        for (span, reply) in pending.failures_and_nulls() {
             let found = self
                 .waiting
                 .binary_search_by_key(&span.asked_from, |(at, _)| *at);

@@ -3,12 +3,12 @@
 use super::{Pipeline, first_request};
 use crate::commands::repeat::Repeatable;
 use crate::config::RepeatWrites;
-use crate::replication::{Asked, Span};
+use crate::replication::{SavedSession, Span};
 use crate::resp::reply_length;
 
 impl Pipeline {
     /// Whether `cluster.repeat_writes` lets this request run again, if no owner has a trace of it.
-    pub(super) fn may_repeat(&self, span: Span, asked: &Asked, has_crashed: bool) -> bool {
+    pub(super) fn may_repeat(&self, span: Span, asked: &SavedSession, has_crashed: bool) -> bool {
         let class = if let Some((queue, watched)) = asked.unit.as_deref() {
             let mut commands = queue.iter().flat_map(|queue| &queue.commands);
             let worst = commands.try_fold(Repeatable::Removal, |worst, command| {
