@@ -17,7 +17,7 @@
 //! log entry sent to a replica, and a *group* is all the writes that a worker commits together. A *unit* is an EXEC,
 //! or the writes that a replica must merge together. A flag named `last` means that the request's time is up.
 //!
-//! - `route`: where a command runs.
+//! - `route`: which path a command takes.
 //! - `pipeline`, `quorum`: what its reply waits for.
 //! - `read_repair`: replicas that differ.
 //! - `data_plane`, `link`, `wakeups`: the coordinator's side of peer links.
@@ -55,6 +55,7 @@ pub use quorum::read_before_write::Consulted;
 pub use read_repair::DeferredAnswer;
 pub use replica::{Served, put_synced};
 pub use route::Router;
+pub(crate) use route::path::Split;
 pub use rpc::client::{Question, Whom};
 
 #[doc(hidden)]

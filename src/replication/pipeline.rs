@@ -1,9 +1,9 @@
-//! `PendingReplies`: the pending replies of one pipeline of requests, and what each still waits for. Most commands do not wait
-//! for one another (`order`, `fence`). Their replies leave together, in order, once the last of them has its quorum.
+//! The pending replies of one pipeline, and what each still waits for. Most commands do not wait for one another
+//! (`order`, `fence`). Their replies leave together, in order, once the last of them has its quorum.
 //!
-//! The router (`Router`) adds an `Item` for each reply that must wait. `DataPlane::poll` calls `PendingReplies::advance` until every
-//! item is *settled*, which means that its outcome is known. Then `PendingReplies::assemble` rewrites the connection's output,
-//! and retries the requests that need it.
+//! The router adds an `Item` for each reply that must wait. `DataPlane::poll` calls `advance` until every item is
+//! *settled*, which means that its outcome is known. Then `assemble` rewrites the connection's output, and retries the
+//! requests that need it.
 
 pub(super) mod fence;
 mod forwarded;
@@ -13,6 +13,7 @@ pub(super) mod overtime;
 mod publish;
 mod waits;
 
+pub(crate) use self::forwarded::Sent;
 use self::order::Order;
 use self::overtime::Overtime;
 pub(crate) use self::waits::Waits;
@@ -20,6 +21,7 @@ use super::codec::forwarded::TOO_LATE;
 use super::data_plane::DataPlane;
 use super::link::in_flight::ReplyBytes;
 use super::quorum::read_before_write::Consulted;
+use super::quorum::write::written;
 use crate::node::LOG_FAILED;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::Repeat;
@@ -299,9 +301,7 @@ impl PendingReplies {
                 last && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
             let mut is_lost = false;
             let settled = match &mut item.waits {
-                Waits::Written { copies, wanted } => {
-                    super::quorum::check::written(plane, copies, *wanted, last)
-                }
+                Waits::Written { copies, wanted } => written(plane, copies, *wanted, last),
                 Waits::Read(read) => read.advance(plane, last, is_late),
                 Waits::Majority(write) => write.advance(plane, last),
                 Waits::Votes(votes) => votes.advance(plane, last),
@@ -315,45 +315,25 @@ impl PendingReplies {
                 }
                 Waits::Retry { .. } | Waits::TooFewNodes { .. } => Some(Settled::Retry),
                 Waits::Unlogged => Some(Settled::Error(LOG_FAILED.to_owned())),
-                Waits::Sent {
-                    to,
-                    number,
-                    write,
-                    partitions,
-                    tracer,
-                    is_last_try,
-                    ..
-                } => {
-                    let last = last && !plane.is_growing(*to);
-                    let what = (*write, partitions.as_slice());
-                    let asked = (*to, *number, item.asked.unit.is_some());
-                    let mut settled =
-                        forwarded::sent(plane, &self.order, asked, what, (last, &mut is_lost));
-                    if !*write && settled.as_ref().is_some_and(forwarded::lacks_read_quorum) {
-                        let (read, last) = ((*to, *number), last || *is_last_try);
-                        if forwarded::reroutes_read(plane, &self.order, read, partitions, last) {
-                            settled = Some(Settled::Retry);
-                        }
-                    }
-                    is_lost &= tracer.is_some();
-                    let settled = settled.map(|settled| self.order.kept(what, settled));
-                    settled.map(|settled| forwarded::bounded(settled, &mut self.bytes))
+                Waits::Sent(sent) => {
+                    let is_exec = item.asked.unit.is_some();
+                    sent.advance(plane, &self.order, is_exec, last, &mut is_lost)
+                        .map(|it| self.order.kept(sent.write, &sent.partitions, it))
+                        .map(|it| forwarded::bounded(it, &mut self.bytes))
                 }
             };
-            match settled {
-                Some(mut settled) => {
-                    if item.asked.repeat.is_some() {
-                        settled = lost::of_repeat(plane, settled);
-                    }
-                    if is_lost {
-                        self.lost.push(self.settled.len());
-                    } else if let Settled::Error(text) = &settled {
-                        plane.node.stats.unmet(text);
-                    }
-                    self.settled.push(settled);
-                }
-                None => return false,
+            let Some(mut settled) = settled else {
+                return false;
+            };
+            if item.asked.repeat.is_some() {
+                settled = lost::of_repeat(plane, settled);
             }
+            if is_lost {
+                self.lost.push(self.settled.len());
+            } else if let Settled::Error(text) = &settled {
+                plane.node.stats.unmet(text);
+            }
+            self.settled.push(settled);
         }
         self.is_publish_done(plane, last)
     }
@@ -384,6 +364,8 @@ impl PendingReplies {
     ) {
         let items = std::mem::take(&mut self.items);
         let settled = std::mem::take(&mut self.settled);
+        // Invariant 8: no reply leaves while it waits for its quorum.
+        debug_assert_eq!(items.len(), settled.len());
         self.bytes = 0;
         self.lost.clear();
         self.order = Order::default();
@@ -394,14 +376,12 @@ impl PendingReplies {
             output.reserve(old.len() + 8 * items.len());
             let mut from = 0;
             for (item, settled) in items.into_iter().zip(settled) {
-                let Span {
-                    from: start, to, ..
-                } = item.span;
+                let (start, to) = (item.span.from, item.span.to);
                 output.extend_from_slice(old.get(from..start).unwrap_or_default());
                 from = to;
-                let refused = matches!(item.waits, Waits::Sent { .. });
+                let refused = matches!(item.waits, Waits::Sent(_));
                 let (silent, consulted) = match item.waits {
-                    Waits::Sent { silent, .. } | Waits::TooFewNodes { silent, .. } => {
+                    Waits::Sent(Sent { silent, .. }) | Waits::TooFewNodes { silent, .. } => {
                         (silent, Consulted::default())
                     }
                     Waits::Retry { consulted, silent } => (silent, consulted),

@@ -33,23 +33,6 @@ pub struct DeferredAnswer {
 }
 
 impl DeferredAnswer {
-    fn of(
-        (number, told): (u64, ReplicaAnswer),
-        (entry, actors): (&[u8], &[ActorIndex]),
-        floor: &Floor,
-    ) -> Result<Self, Malformed> {
-        let (named, ..) = record_entry(entry).ok_or(Malformed)?;
-        Ok(Self {
-            number,
-            told,
-            database: named.database,
-            key: named.key.into(),
-            entry: entry.into(),
-            actors: actors.into(),
-            floor: floor.clone(),
-        })
-    }
-
     /// The key to load.
     pub fn key(&self) -> (Database, &[u8]) {
         (self.database, &self.key)
@@ -74,7 +57,7 @@ impl DataPlane {
             // The read was abandoned.
             return true;
         }
-        let compared = self.differs(from, (&late.entry, &late.actors), &late.floor, stage);
+        let compared = self.differs(from, &late.entry, &late.actors, &late.floor, stage);
         // The entry was validated on arrival.
         let Some(compared) = compared.unwrap_or(Some(Compared::Behind)) else {
             return false;
@@ -94,21 +77,11 @@ impl DataPlane {
         frame: &Parsed<'_>,
         stage: &mut WriteBatch,
     ) -> Result<(), Malformed> {
-        let promises = match frame.extensions.get(PROMISES) {
-            Some(field) => take_promises(field)?,
-            None => Vec::new(),
-        };
+        let field = |tag| frame.extensions.get(tag);
+        let promises = field(PROMISES).map_or(Ok(Vec::new()), take_promises)?;
         let mut promises = promises.into_iter();
-        let unheard = match frame.extensions.get(UNHEARD) {
-            Some(field) => take_hidden(field)?,
-            None => Vec::new(),
-        };
-        let locked = frame
-            .extensions
-            .get(LOCKED)
-            .map(take_hidden)
-            .transpose()?
-            .unwrap_or_default();
+        let unheard = field(UNHEARD).map_or(Ok(Vec::new()), take_hidden)?;
+        let locked = field(LOCKED).map_or(Ok(Vec::new()), take_hidden)?;
         let mut floors = match frame.extensions.get(FLOORS) {
             Some(field) => take_floors(field, &self.link(from).actors)?,
             None => Vec::new(),
@@ -140,9 +113,18 @@ impl DataPlane {
                     let entry = codec::take_bytes(&mut reader)?;
                     let (floor, link) = (floor_of(number), self.link_of(from));
                     let actors: &[ActorIndex] = link.map_or(&[], |link| link.actors.as_slice());
-                    let compared = self.differs(from, (entry, actors), floor, stage)?;
+                    let compared = self.differs(from, entry, actors, floor, stage)?;
                     let Some(compared) = compared else {
-                        let late = DeferredAnswer::of((number, told), (entry, actors), floor)?;
+                        let (named, ..) = record_entry(entry).ok_or(Malformed)?;
+                        let late = DeferredAnswer {
+                            number,
+                            told,
+                            database: named.database,
+                            key: named.key.into(),
+                            entry: entry.into(),
+                            actors: actors.into(),
+                            floor: floor.clone(),
+                        };
                         self.link(from).late.push(late);
                         continue;
                     };
@@ -187,7 +169,8 @@ impl DataPlane {
     fn differs(
         &self,
         from: NodeIndex,
-        (entry, actors): (&[u8], &[ActorIndex]),
+        entry: &[u8],
+        actors: &[ActorIndex],
         floor: &Floor,
         stage: &mut WriteBatch,
     ) -> Result<Option<Compared>, Malformed> {

@@ -50,7 +50,7 @@ impl Waiting {
             waker.wake_by_ref();
         }
         let awaited = match open {
-            Some(Waits::Sent { to, number, .. }) => Awaited::Answer(*to, *number),
+            Some(Waits::Sent(sent)) => Awaited::Answer(sent.to, sent.number),
             Some(Waits::Read(read)) if read.open().next().is_some() => {
                 Awaited::Word(read.open().collect())
             }

@@ -194,7 +194,7 @@ pub(crate) async fn serve(
     }
     let wire = Rc::new(Wire::new(stream));
     let forwarded = Forwarded::new(Rc::clone(repair), Rc::clone(&wire), peer);
-    let mut requests = Requests::new(worker, &wire, &forwarded, (peer, life, from));
+    let mut requests = Requests::new(worker, &wire, &forwarded, peer, life, from);
     let broken = tokio::select! {
         biased;
         error = requests.serve() => error,

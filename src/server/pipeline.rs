@@ -20,7 +20,7 @@ use super::socket::{OUTPUT_KEPT_BYTES, Socket, buffer_limit};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::node::WriteBatch;
 use crate::node::storage::{CacheHold, Searches};
-use crate::replication::{Consulted, DataPlane, PendingReplies, Router, Span};
+use crate::replication::{Consulted, DataPlane, PendingReplies, Router, Span, Split};
 use crate::resp::{Limits, OwnedArgv, Progress, Reply, Request, RequestReader, looks_like_http};
 use crate::session::{Session, Turn};
 use crate::types::WallMs;
@@ -59,6 +59,8 @@ pub(super) struct Pipeline {
     deferred: Vec<Deferred>,
     /// What has been read from other replicas for the request that is to run again.
     consulted: Consulted,
+    /// How the router wants the next request to be split.
+    split: Split,
     /// The timeout that QUORUM ONCE gave the last commands, and whether it asked for an fsync.
     once_timeout_ms: Option<u64>,
     once_wants_disk: bool,
@@ -121,6 +123,7 @@ impl Pipeline {
             timings: Timings::default(),
             deferred: Vec::new(),
             consulted: Consulted::default(),
+            split: Split::default(),
             once_timeout_ms: None,
             once_wants_disk: false,
             has_used_strong: false,
@@ -165,7 +168,7 @@ impl Pipeline {
         step
     }
 
-    /// Sets up dispatch, with a router (`Router`) unless all commands run on this node, and runs the requests.
+    /// Sets up dispatch, with a router unless all commands run on this node, and runs the requests.
     fn run_routed(
         &mut self,
         session: &mut Session,
@@ -198,8 +201,10 @@ impl Pipeline {
         router.set_consulted(consulted);
         dispatch.elsewhere = Some(&mut router);
         let step = self.run_all(session, worker, dispatch);
-        if matches!(step, Step::Wait(Ended::Again)) {
-            self.consulted = router.take_consulted();
+        match step {
+            Step::Wait(Ended::Again) => self.consulted = router.take_consulted(),
+            Step::Wait(Ended::Split) => self.split = router.split(),
+            _ => {}
         }
         self.pending = pending;
         step

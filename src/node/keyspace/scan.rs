@@ -81,6 +81,16 @@ fn behind(token: Token) -> Option<Token> {
     (token.0 & !(step - 1)).checked_add(step).map(Token)
 }
 
+/// What to read of one partition.
+struct RangeQuery<'a> {
+    select: Select<'a>,
+    id: PartitionId,
+    from: Token,
+    /// A read of the LSM tree stops at a cursor boundary after `wanted` keys, or after `left` entries.
+    wanted: usize,
+    left: usize,
+}
+
 /// The selected keys in one range of tokens.
 struct Stretch {
     keys: Vec<(Token, Vec<u8>, Kind)>,
@@ -130,8 +140,14 @@ impl Locked<'_> {
                     keys,
                 };
             }
-            let wanted = count.saturating_sub(keys.len()).max(1);
-            let stretch = self.stretch(select, id, from, (wanted, left), durable);
+            let query = RangeQuery {
+                select,
+                id,
+                from,
+                wanted: count.saturating_sub(keys.len()).max(1),
+                left,
+            };
+            let stretch = self.stretch(&query, durable);
             left = left.saturating_sub(stretch.looked);
             let mut last = None;
             for (token, key, kind) in stretch.keys {
@@ -161,14 +177,8 @@ impl Locked<'_> {
 
     /// One memtable page from a token on, joined with the cold keys in its range. The tree is opened after the memtable
     /// is read, so a key that moves between them is not missed.
-    fn stretch(
-        &mut self,
-        select: Select<'_>,
-        id: PartitionId,
-        from: Token,
-        (wanted, left): (usize, usize),
-        durable: Option<&DiskEngine>,
-    ) -> Stretch {
+    fn stretch(&mut self, query: &RangeQuery<'_>, durable: Option<&DiskEngine>) -> Stretch {
+        let (select, id, from) = (query.select, query.id, query.from);
         let (database, now, keyspace) = (self.database, self.now, self.keyspace());
         let (mut known, mut end, complete, mut looked) = self.with_partition(id, |partition| {
             let Some(space) = partition.space(database) else {
@@ -192,14 +202,7 @@ impl Locked<'_> {
         let mut keys = Vec::new();
         if let Some(durable) = durable.filter(|_| !complete) {
             let hot: BTreeSet<&[u8]> = known.iter().map(|(_, key, _)| key.as_slice()).collect();
-            let cold = cold::cold_keys(
-                self,
-                durable,
-                (select, id),
-                (from, end),
-                (wanted, left),
-                &hot,
-            );
+            let cold = cold::cold_keys(self, durable, query, end, &hot);
             if let Some(stopped) = cold.end {
                 end = Some(stopped);
                 known.retain(|(token, _, _)| *token < stopped);

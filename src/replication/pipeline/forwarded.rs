@@ -1,5 +1,8 @@
 //! The outcome of a forwarded command.
 
+use smallvec::SmallVec;
+
+use super::lost::Tracer;
 use super::{Order, PendingReplies, Settled, Waits};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
@@ -8,80 +11,93 @@ use crate::resp::{ErrorCode, MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
 
-/// Returns a forwarded command's outcome, or `None` while it may still be answered. `is_unit` marks an EXEC, which goes
-/// to the seat even if it only reads. `is_lost` is set for a write of unknown outcome.
-pub(super) fn sent(
-    plane: &mut DataPlane,
-    order: &Order,
-    (to, number, is_unit): (NodeIndex, u64, bool),
-    (write, partitions): (bool, &[PartitionId]),
-    (last, is_lost): (bool, &mut bool),
-) -> Option<Settled> {
-    match plane.take_answer(to, number, last) {
-        Standing::Waiting => None,
-        Standing::Answered(Answered::Reply(reply)) => Some(Settled::Reply(reply)),
-        Standing::Answered(Answered::NotSeat) if last => Some(Settled::Error(
-            "TRYAGAIN the partition is changing its seat; nothing was written".to_owned(),
-        )),
-        Standing::Answered(Answered::NotSeat) => {
-            if let Some(first) = partitions.first().filter(|_| write || is_unit)
-                && !order.is_in_zone(*first)
-            {
-                plane.refused_by_seat(*first);
+const SEAT_CHANGING: &str = "TRYAGAIN the partition is changing its seat; nothing was written";
+const UNREACHABLE: &str =
+    "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written";
+const BUSY: &str = "TRYAGAIN the node that keeps this key is overloaded; nothing was written";
+
+/// A request that another node runs.
+#[derive(Debug)]
+pub(crate) struct Sent {
+    pub(crate) to: NodeIndex,
+    pub(crate) number: u64,
+    pub(crate) write: bool,
+    /// A read that lacks its quorum on that node is not forwarded again.
+    pub(crate) is_last_try: bool,
+    /// Set for a write that gets a receipt.
+    pub(crate) tracer: Option<Tracer>,
+    /// The partitions of its keys. Empty if the request addresses that node, seat or not.
+    pub(crate) partitions: SmallVec<[PartitionId; 4]>,
+    /// The client wants no reply (CLIENT REPLY OFF or SKIP).
+    pub(crate) silent: bool,
+}
+
+impl Sent {
+    /// Returns the outcome, or `None` while an answer may still come. An EXEC goes to the seat even if it only reads.
+    /// `is_lost` is set for a write of unknown outcome that may have a receipt.
+    pub(super) fn advance(
+        &self,
+        plane: &mut DataPlane,
+        order: &Order,
+        is_exec: bool,
+        last: bool,
+        is_lost: &mut bool,
+    ) -> Option<Settled> {
+        let (write, partitions) = (self.write, &self.partitions);
+        let last = last && !plane.is_growing(self.to);
+        Some(match plane.take_answer(self.to, self.number, last) {
+            Standing::Waiting => return None,
+            Standing::Answered(Answered::Reply(reply)) => {
+                let is_short = || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);
+                if !write && is_short() && self.reroutes_read(plane, order, last) {
+                    return Some(Settled::Retry);
+                }
+                Settled::Reply(reply)
             }
-            Some(Settled::Retry)
-        }
-        Standing::Unsent if partitions.is_empty() && !last => Some(Settled::Unsent),
-        Standing::Unsent | Standing::Answered(Answered::Busy) if !last => Some(Settled::Retry),
-        Standing::Unsent => Some(Settled::Error(
-            "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written"
-                .to_owned(),
-        )),
-        Standing::Answered(Answered::Busy) => Some(Settled::Error(
-            "TRYAGAIN the node that keeps this key is overloaded; nothing was written".to_owned(),
-        )),
-        Standing::Lost if write && !last && is_planted(Wrong::ForwardIsRepeated) => {
-            Some(Settled::Retry)
-        }
-        Standing::Lost if write => {
-            *is_lost = true;
-            Some(Settled::Error(plane.unknown_outcome()))
-        }
-        // Do not retry a read if a later write may have run, because the read would see that write.
-        Standing::Lost if !last && !order.is_overtaken(number, partitions) => Some(Settled::Retry),
-        Standing::Lost => Some(Settled::Error(format!(
-            "NOQUORUM R={} not met (answered 0)",
-            plane.view.r
-        ))),
+            Standing::Answered(Answered::NotSeat) if last => Settled::Error(SEAT_CHANGING.into()),
+            Standing::Answered(Answered::NotSeat) => {
+                if let Some(first) = partitions.first().filter(|_| write || is_exec)
+                    && !order.is_in_zone(*first)
+                {
+                    plane.refused_by_seat(*first);
+                }
+                Settled::Retry
+            }
+            Standing::Unsent if partitions.is_empty() && !last => Settled::Unsent,
+            Standing::Unsent | Standing::Answered(Answered::Busy) if !last => Settled::Retry,
+            Standing::Unsent => Settled::Error(UNREACHABLE.into()),
+            Standing::Answered(Answered::Busy) => Settled::Error(BUSY.into()),
+            Standing::Lost if write && !last && is_planted(Wrong::ForwardIsRepeated) => {
+                Settled::Retry
+            }
+            Standing::Lost if write => {
+                *is_lost = self.tracer.is_some();
+                Settled::Error(plane.unknown_outcome())
+            }
+            // Do not retry a read if a later write may have run, because the read would see that write.
+            Standing::Lost if !last && !order.is_overtaken(self.number, partitions) => {
+                Settled::Retry
+            }
+            Standing::Lost => {
+                Settled::Error(format!("NOQUORUM R={} not met (answered 0)", plane.view.r))
+            }
+        })
     }
-}
 
-/// Whether the peer has replied that it found fewer than R copies.
-#[inline]
-pub(super) fn lacks_read_quorum(settled: &Settled) -> bool {
-    matches!(settled, Settled::Reply(reply) if ErrorCode::of_reply(reply) == Some(ErrorCode::NoReadQuorum))
-}
-
-/// Decides whether such a read is routed again, and makes reads prefer other owners. A peer that has just returned can
-/// be reachable from here before it reaches them.
-#[cold]
-pub(super) fn reroutes_read(
-    plane: &mut DataPlane,
-    order: &Order,
-    (to, number): (NodeIndex, u64),
-    partitions: &[PartitionId],
-    last: bool,
-) -> bool {
-    /// Several rounds of probes, in which the peer can find the other owners.
-    const AVOID_US: u64 = 1_000_000;
-    let is_rerouted = !partitions.is_empty()
-        && !order.is_overtaken(number, partitions)
-        && plane.retries_read(last);
-    if is_rerouted {
-        let now_us = plane.node.mono_us();
-        plane.link(to).lacks_quorum_until_us = now_us + AVOID_US;
+    /// Decides whether a read for which the peer found fewer than R copies is routed again, and makes reads prefer
+    /// other owners. A peer that has just returned can be reachable from here before it reaches them.
+    #[cold]
+    fn reroutes_read(&self, plane: &mut DataPlane, order: &Order, last: bool) -> bool {
+        /// Several rounds of probes, in which the peer can find the other owners.
+        const AVOID_US: u64 = 1_000_000;
+        let is_rerouted = !self.partitions.is_empty()
+            && !order.is_overtaken(self.number, &self.partitions)
+            && plane.retries_read(last || self.is_last_try);
+        if is_rerouted {
+            plane.link(self.to).lacks_quorum_until_us = plane.node.mono_us() + AVOID_US;
+        }
+        is_rerouted
     }
-    is_rerouted
 }
 
 impl PendingReplies {
@@ -89,7 +105,7 @@ impl PendingReplies {
     /// apparently did not run. A SELECT inside it must then have no effect.
     pub fn not_chosen(&self, asked_to: usize) -> Option<Database> {
         let (item, settled) = self.items.last().zip(self.settled.last())?;
-        let was_sent = matches!(item.waits, Waits::Sent { .. } | Waits::TooFewNodes { .. })
+        let was_sent = matches!(item.waits, Waits::Sent(_) | Waits::TooFewNodes { .. })
             && item.asked.unit.is_some();
         let is_last = item.span.asked_to == asked_to;
         let is_refused = match settled {

@@ -1,7 +1,7 @@
 //! Recovers the replies of *lost writes*: forwarded writes that the seat never answered.
 //!
 //! The seat sends a *receipt*, which holds the reply, to the other owners with each forwarded write. If the answer is
-//! lost, the entry node (`server/retry.rs`) takes `PendingReplies::lost_writes`, asks the owners about them, and gives the
+//! lost, the entry node (`server/retry.rs`) takes `lost_writes`, asks the owners about them, and gives the
 //! findings to `PendingReplies::recover`. See `protocol::receipts`.
 
 use std::collections::BTreeSet;
@@ -121,15 +121,10 @@ impl PendingReplies {
     pub(crate) fn lost_writes(&self) -> Vec<LostWrite> {
         let items = self.lost.iter().filter_map(|index| self.items.get(*index));
         let lost = items.filter_map(|item| match &item.waits {
-            Waits::Sent {
-                to,
-                partitions,
-                tracer,
-                ..
-            } => Some(LostWrite {
-                seat: *to,
-                tracer: (*tracer)?,
-                partitions: partitions.to_vec(),
+            Waits::Sent(sent) => Some(LostWrite {
+                seat: sent.to,
+                tracer: sent.tracer?,
+                partitions: sent.partitions.to_vec(),
             }),
             _ => None,
         });
@@ -144,21 +139,21 @@ impl PendingReplies {
         mut findings: Vec<Finding>,
         may_repeat: impl Fn(Span, &SavedSession, bool) -> bool,
     ) {
+        debug_assert_eq!(findings.len(), self.lost.len());
         let stats = &plane.node.stats;
         // The partitions in which a later write of the pipeline has run, or may have reached an owner.
         let mut overtaken: BTreeSet<PartitionId> = BTreeSet::new();
         let all = self.items.iter_mut().zip(&mut self.settled).enumerate();
         for (index, (item, settled)) in all.rev() {
-            let Waits::Sent {
-                partitions, write, ..
-            } = &item.waits
-            else {
+            let Waits::Sent(sent) = &item.waits else {
                 continue;
             };
             let finding = self
                 .lost
                 .pop_if(|lost| *lost == index)
                 .and_then(|_| findings.pop());
+            // Invariant 9: only a finding lets a lost write run again.
+            debug_assert!(finding.is_none() || sent.write && matches!(settled, Settled::Error(_)));
             let is_untraced = matches!(finding, Some(Finding::Untraced { .. }));
             match finding {
                 Some(Finding::Reply(reply)) => {
@@ -169,7 +164,7 @@ impl PendingReplies {
                     has_crashed,
                     repeat,
                 }) if item.asked.repeat.is_none()
-                    && !partitions.iter().any(|at| overtaken.contains(at))
+                    && !sent.partitions.iter().any(|at| overtaken.contains(at))
                     && may_repeat(item.span, &item.asked, has_crashed) =>
                 {
                     stats.peers.repeated.fetch_add(1, Relaxed);
@@ -179,9 +174,9 @@ impl PendingReplies {
                 None => {}
             }
             if matches!(settled, Settled::Reply(_))
-                || *write && !is_untraced && *settled != Settled::Retry
+                || sent.write && !is_untraced && *settled != Settled::Retry
             {
-                overtaken.extend(partitions);
+                overtaken.extend(&sent.partitions);
             }
         }
     }

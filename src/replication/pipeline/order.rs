@@ -144,7 +144,8 @@ impl Order {
     /// is retried after that write. Other reads keep their replies, because a retry could see later writes.
     pub(super) fn kept(
         &mut self,
-        (write, partitions): (bool, &[PartitionId]),
+        write: bool,
+        partitions: &[PartitionId],
         settled: Settled,
     ) -> Settled {
         match settled {
@@ -198,11 +199,11 @@ mod tests {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
         let (one, other) = ([PartitionId(7)], [PartitionId(3)]);
-        assert_eq!(order.kept((false, &one), reply()), reply(), "before it");
-        assert_eq!(order.kept((true, &one), Settled::Retry), Settled::Retry);
-        assert_eq!(order.kept((false, &one), reply()), Settled::Retry);
-        assert_eq!(order.kept((true, &one), reply()), reply(), "it has written");
-        assert_eq!(order.kept((false, &other), reply()), reply());
+        assert_eq!(order.kept(false, &one, reply()), reply(), "before it");
+        assert_eq!(order.kept(true, &one, Settled::Retry), Settled::Retry);
+        assert_eq!(order.kept(false, &one, reply()), Settled::Retry);
+        assert_eq!(order.kept(true, &one, reply()), reply(), "it has written");
+        assert_eq!(order.kept(false, &other, reply()), reply());
         let next = order.successor();
         let refused = [7, 3].map(|partition| next.has_refused(&[PartitionId(partition)]));
         assert_eq!(refused, [true, false]);

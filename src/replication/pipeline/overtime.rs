@@ -87,7 +87,7 @@ impl Waits {
                 .filter(|_| plane.is_up(to) && is_meant(to))
         };
         match self {
-            Self::Sent { to, number, .. } => {
+            Self::Sent(super::Sent { to, number, .. }) => {
                 live(*to).is_some_and(|link| link.commands.is_waiting(*number))
             }
             Self::Read(read) => read

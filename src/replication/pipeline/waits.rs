@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::lost::Tracer;
+use super::Sent;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::majority::Majority;
 use crate::replication::quorum::read::Read;
-use crate::replication::quorum::read_before_write::{self, Consulted};
+use crate::replication::quorum::read_before_write::{Consulted, ReadBeforeWrite};
 use crate::replication::quorum::votes::Votes;
 use crate::replication::quorum::write::{Copies, Wanted};
-use crate::types::PartitionId;
 
 /// What a reply waits for.
 #[derive(Debug)]
@@ -30,7 +29,7 @@ pub(crate) enum Waits {
     /// Confirmation that the seat of a strong key has not been replaced.
     Votes(Votes),
     /// The quorum read before a write. This item has no reply.
-    Before(read_before_write::ReadBeforeWrite),
+    Before(ReadBeforeWrite),
     /// Nothing: the request is retried once the reads before it have finished.
     Retry {
         consulted: Consulted,
@@ -46,28 +45,29 @@ pub(crate) enum Waits {
     /// Nothing: the commit log has failed, so an error replaces the reply.
     Unlogged,
     /// The reply itself, from the node that runs the command.
-    Sent {
-        to: NodeIndex,
-        number: u64,
-        write: bool,
-        /// A read that lacks its quorum on that node is not forwarded again.
-        is_last_try: bool,
-        /// Set for a write that gets a receipt.
-        tracer: Option<Tracer>,
-        /// The partitions of its keys. Empty if the request addresses that node, seat or not.
-        partitions: SmallVec<[PartitionId; 4]>,
-        /// The client wants no reply (CLIENT REPLY OFF or SKIP).
-        silent: bool,
-    },
+    Sent(Sent),
 }
 
 impl Waits {
+    /// The answer to a request that addresses one node, seat or not.
+    pub(crate) fn answer(to: NodeIndex, number: u64) -> Self {
+        Self::Sent(Sent {
+            to,
+            number,
+            write: false,
+            is_last_try: true,
+            tracer: None,
+            partitions: SmallVec::new(),
+            silent: false,
+        })
+    }
+
     /// Abandons the requests that this reply waits for.
     pub(super) fn forget(&mut self, plane: &mut DataPlane) {
         match self {
             Self::Read(read) => read.forget(plane),
             Self::Before(asked) => plane.forget_reads(&mut asked.sent),
-            Self::Sent { to, number, .. } => plane.link(*to).commands.forget(*number),
+            Self::Sent(Sent { to, number, .. }) => plane.link(*to).commands.forget(*number),
             Self::Written { copies, .. } => copies.iter().for_each(|one| plane.again.give_up(one)),
             Self::Votes(votes) => plane.forget_reads(&mut votes.open),
             Self::Majority(_)

@@ -1,6 +1,5 @@
 //! Quorum counting for reads and writes.
 //!
-//! - `check`: whether W is met.
 //! - `read`: the read quorum.
 //! - `write`, `acks`: count acknowledgements.
 //! - `hedge`, `p99`: hedged reads.
@@ -9,7 +8,6 @@
 //! - `restamp`: waits for a restamped write.
 
 pub(crate) mod acks;
-pub(crate) mod check;
 pub(crate) mod hedge;
 pub(crate) mod majority;
 pub(crate) mod p99;

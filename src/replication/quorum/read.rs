@@ -20,6 +20,14 @@ use crate::types::{Database, Writes};
 /// rule out a stale result, so a seat that is slower counts as failed.
 const SEAT_HEDGE_DELAY_US: u64 = 100_000;
 
+/// What a read of one key needs.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadQuorum {
+    pub(crate) r: u8,
+    /// `READS AVAILABLE`.
+    pub(crate) is_available: bool,
+}
+
 /// One key of a read.
 #[derive(Debug)]
 struct Key {
@@ -46,6 +54,8 @@ struct Key {
 
 impl Key {
     fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
+        // Invariant 8: no node counts twice.
+        debug_assert!(to != NodeIndex::ME && !self.asked.contains(&to));
         let number = plane.link(to).compare(&ReadItem {
             place: self.place,
             database: self.database,
@@ -58,10 +68,8 @@ impl Key {
 
     /// The best reachable owner that has not been asked.
     fn next_owner(&self, plane: &DataPlane) -> Option<NodeIndex> {
-        let (view, route) = (
-            &plane.view,
-            plane.view.route_for(self.writes, self.place.partition),
-        );
+        let view = &plane.view;
+        let route = view.route_for(self.writes, self.place.partition);
         // Only the seat knows the locks and the latest write, so it comes before the others.
         let seat = route.seat.filter(|_| view.has_transactions());
         let rank = |to: &NodeIndex| {
@@ -153,9 +161,10 @@ impl Read {
     /// Asks enough replicas about a key to reach R. `counts_own` says whether this node's copy is one of the R.
     pub(in crate::replication) fn add(
         &mut self,
-        (plane, view): (&mut DataPlane, &RoutingTable),
+        plane: &mut DataPlane,
+        view: &RoutingTable,
         item: &ReadItem<'_>,
-        (r, is_available): (u8, bool),
+        ReadQuorum { r, is_available }: ReadQuorum,
         counts_own: bool,
     ) {
         let mut key = Key {
@@ -294,6 +303,7 @@ impl Read {
             }
             return None;
         }
+        debug_assert!(self.keys.iter().all(|key| key.needed == 0));
         self.ahead.retain_mut(|copy| !copy.has_caught_up(plane));
         if !self.ahead.is_empty() {
             let is_available = self.keys.iter().all(|key| key.is_available);

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::node::Place;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
+use crate::node::{Locked, Place};
 use crate::protocol::seat::{Epoch, SeatMap};
 use crate::replication::codec::ReadItem;
 use crate::replication::data_plane::DataPlane;
@@ -105,8 +105,27 @@ pub(crate) struct ReadBeforeWrite {
 }
 
 impl ReadBeforeWrite {
+    /// A read that has asked no owner yet, and wants any one answer.
+    pub(crate) fn new(plane: &DataPlane, keys: &Locked<'_>, place: Place, key: &[u8]) -> Self {
+        Self {
+            place,
+            database: keys.database,
+            key: key.into(),
+            // A corrupt or absent record compares as missing, so the owners send their copies.
+            digest: keys.digest_at(place, key, &plane.actors).unwrap_or(0),
+            sent: SmallVec::new(),
+            unlinked: SmallVec::new(),
+            wanted: 1,
+            heard: None,
+            epoch: None,
+            ahead: Vec::new(),
+        }
+    }
+
     /// Asks one owner.
     pub(in crate::replication) fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
+        // Invariant 10: no owner counts twice.
+        debug_assert!(to != NodeIndex::ME && self.sent.iter().all(|(other, _)| *other != to));
         let number = plane.link(to).consult(&ReadItem {
             place: self.place,
             database: self.database,

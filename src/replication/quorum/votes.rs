@@ -87,16 +87,13 @@ impl Votes {
             && let Some(digest) = keys.digest_at(place, key, &plane.actors)
         {
             let database = Database(keys.database.0 | VOTE);
-            votes.ask(
-                plane,
-                seat,
-                &ReadItem {
-                    place,
-                    database,
-                    key,
-                    digest,
-                },
-            );
+            let item = ReadItem {
+                place,
+                database,
+                key,
+                digest,
+            };
+            votes.ask(plane, seat, &item);
         }
         votes
     }
@@ -126,6 +123,7 @@ impl Votes {
             return;
         };
         if promised <= *self.epoch.get_or_insert(promised) {
+            debug_assert!(from != NodeIndex::ME && !self.granted.contains(&from));
             self.granted.push(from);
         } else if let Some(known) = plane.view.node(from) {
             // A replaced seat that only reads would otherwise never find out.
@@ -165,10 +163,8 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
         database: keys.database,
         token: place.token,
     };
-    let (locks, now) = (
-        &plane.node.transactions.locks,
-        MonoMs(plane.batch_us / 1_000),
-    );
+    let locks = &plane.node.transactions.locks;
+    let now = MonoMs(plane.batch_us / 1_000);
     (!locks.blocks_strong(keys, (place.partition, lock), now)).then_some(epoch)
 }
 

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::{NodeIndex, Route, Share};
 use crate::replication::data_plane::DataPlane;
+use crate::replication::pipeline::Settled;
 use crate::types::planted::{Wrong, is_planted};
 
 /// What a write waits for.
@@ -22,7 +23,11 @@ pub(crate) struct Wanted {
 }
 
 /// How many copies there are, and how many of them are fsynced.
-pub(crate) type CopyCounts = (u8, u8);
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CopyCounts {
+    pub(crate) acked: u8,
+    pub(crate) fsynced: u8,
+}
 
 /// The copies of a command's operations in one partition. Each operation needs its own W.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +46,11 @@ impl Copies {
     /// Tracks `count` operations sent along `route`. `last` returns the last operation number for a node.
     pub(crate) fn of(route: &Route, count: u32, mut last: impl FnMut(NodeIndex) -> u64) -> Self {
         let sent = route.targets.iter();
+        // Invariant 8: each copy is on a node of its own.
+        let copies_on = |to| sent.clone().filter(|it| it.to == to).count();
+        debug_assert!(
+            copies_on(NodeIndex::ME) == 0 && sent.clone().all(|it| copies_on(it.to) == 1)
+        );
         Self {
             own: true,
             count,
@@ -127,16 +137,42 @@ impl Copies {
                 .filter(|(to, number)| plane.has(*to, *number, synced))
                 .count() as u8
         };
-        let weight = if is_planted(Wrong::OneNodeCountsTwice) {
-            2
-        } else {
-            1
+        let weight = 1 + u8::from(is_planted(Wrong::OneNodeCountsTwice));
+        let acked = u8::from(own) * weight + have(false);
+        let fsynced = match wanted.dw {
+            0 => 0,
+            _ => u8::from(own && wanted.synced) + have(true),
         };
-        let acknowledged = u8::from(own) * weight + have(false);
-        if wanted.dw == 0 {
-            return (acknowledged < wanted.w).then_some((acknowledged, 0));
-        }
-        let durable = u8::from(own && wanted.synced) + have(true);
-        (acknowledged < wanted.w || durable < wanted.dw).then_some((acknowledged, durable))
+        (acked < wanted.w || fsynced < wanted.dw).then_some(CopyCounts { acked, fsynced })
     }
+}
+
+/// Settles a write once W distinct nodes have each operation and DW have fsynced it, or when the time is up (`last`).
+pub(crate) fn written(
+    plane: &mut DataPlane,
+    copies: &[Copies],
+    wanted: Wanted,
+    last: bool,
+) -> Option<Settled> {
+    let had = copies
+        .iter()
+        .filter_map(|copies| copies.short(plane, wanted));
+    let Some(CopyCounts { acked, fsynced }) = had.min() else {
+        return Some(Settled::Stands);
+    };
+    if !last {
+        return None;
+    }
+    for one in copies {
+        plane.again.give_up(one);
+    }
+    let Wanted { w, dw, .. } = wanted;
+    let unmet = if acked < w {
+        format!("W={w} not met (acked {acked})")
+    } else {
+        format!("DW={dw} not met (fsynced {fsynced})")
+    };
+    Some(Settled::Error(format!(
+        "NOQUORUM {unmet}; the write may still become visible"
+    )))
 }

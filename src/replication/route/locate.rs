@@ -2,20 +2,30 @@
 
 use smallvec::SmallVec;
 
-use super::Router;
-use super::atomicity::{is_per_key, placement_of};
+use super::atomicity::is_per_key;
+use super::{Chooser, Path};
 use crate::commands::blocking::is_blocking_pop;
-use crate::commands::elsewhere::Routed;
-use crate::commands::{
-    Command, CommandError, Group, Placement, Trait, check_stream_capability, is_script,
-};
+use crate::commands::{Command, Placement, is_script, placement};
 use crate::membership::Capability;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
 use crate::replication::DataPlane;
 use crate::replication::transaction::is_seated;
 use crate::resp::Argv;
-use crate::session::Session;
 use crate::types::{PartitionId, Writes};
+
+/// Which copies a request that runs in place relies on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Consistency {
+    /// R or W of all owners.
+    #[default]
+    Quorum,
+    /// R or W of the owners in this zone.
+    Zone,
+    /// A majority, for a read of one strong key.
+    Majority,
+    /// This node's alone.
+    OwnCopy,
+}
 
 /// Where a request must run, given its keys.
 #[derive(Debug, Default)]
@@ -24,12 +34,16 @@ pub(super) struct Places {
     pub(super) to: Option<NodeIndex>,
     /// The connection must split the request or run it as a transaction, for example because its keys are on several
     /// nodes.
-    pub(super) several: bool,
+    pub(super) must_split: bool,
     pub(super) partitions: SmallVec<[PartitionId; 4]>,
     /// An earlier command of the pipeline is still pending, and could see this one's effects.
     pub(super) overtakes: bool,
     /// No node is reachable for some key, so the request waits here.
     pub(super) is_unreachable: bool,
+    pub(super) write: bool,
+    pub(super) consistency: Consistency,
+    /// The command is a script that may touch any key of its partition.
+    pub(super) covers_partition: bool,
 }
 
 impl DataPlane {
@@ -53,16 +67,28 @@ impl DataPlane {
 }
 
 impl Places {
-    fn add(&mut self, partition: PartitionId, to: NodeIndex) {
-        self.several |= self.to.is_some_and(|first| first != to);
-        self.to.get_or_insert(to);
-        if !self.partitions.contains(&partition) {
-            self.partitions.push(partition);
+    #[inline]
+    pub(super) fn is_remote(&self) -> bool {
+        self.to.is_some_and(|to| to != NodeIndex::ME)
+    }
+
+    #[inline]
+    pub(super) fn is_in_zone(&self) -> bool {
+        self.consistency == Consistency::Zone
+    }
+
+    /// Which route names the seat and the replicas.
+    #[inline]
+    pub(super) fn writes(&self) -> Writes {
+        if self.is_in_zone() {
+            Writes::Local
+        } else {
+            Writes::Global
         }
     }
 }
 
-impl Router<'_> {
+impl Chooser<'_> {
     /// The node that serves a read of this partition.
     fn reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.plane.view.route(partition);
@@ -88,64 +114,40 @@ impl Router<'_> {
     }
 
     /// The node that runs a write. A forwarded write goes only to the seat.
-    pub(super) fn writer(&self, partition: PartitionId) -> Option<NodeIndex> {
-        if self.forwarded || self.writes == Writes::Local {
-            self.plane.view.route_for(self.writes, partition).seat
+    fn writer(&self, writes: Writes, partition: PartitionId) -> Option<NodeIndex> {
+        if self.hop.is_from_peer() || writes == Writes::Local {
+            self.plane.view.route_for(writes, partition).seat
         } else {
             self.plane.coordinator(partition)
         }
     }
 
-    /// Whether a command on this key must wait before it runs at `to`. Any command waits for earlier ones that went to
-    /// another node. A write also waits for reads of its key, and a read waits for retries.
-    fn overtakes(
-        &self,
-        write: bool,
-        (partition, key): (PartitionId, &[u8]),
-        to: NodeIndex,
-    ) -> bool {
-        let order = &self.pending.order;
-        let went = order.followed(partition);
-        let token = || self.plane.node.keyspace.place(key).token;
-        let changes_route = || order.is_in_zone(partition) != (self.writes == Writes::Local);
-        went.is_some_and(|went| went != to || changes_route())
-            || if write {
-                order.may_be_reading(token)
-            } else {
-                order.postpones()
-            }
-    }
-
     /// The node that serves a read after WATCH, normally the seat. WATCH saw the seat's copy, so a read from another
     /// owner could make EXEC succeed on stale data.
     fn watched_reader(&self, partition: PartitionId) -> Option<NodeIndex> {
-        let is_slow = |to: NodeIndex| self.compared && self.plane.lags(to);
+        let is_slow = |to: NodeIndex| self.attempt.compared && self.plane.lags(to);
         let answers =
             |to: &NodeIndex| *to == NodeIndex::ME || self.plane.is_up(*to) && !is_slow(*to);
-        let seat = self.writer(partition).filter(answers);
+        let seat = self.writer(Writes::Global, partition).filter(answers);
         seat.or_else(|| self.reader(partition))
     }
 
-    /// Where a command runs. One that must be a transaction has `several` set.
-    pub(super) fn place_command(
-        &mut self,
-        session: &Session,
-        command: &Command,
-        argv: Argv<'_>,
-    ) -> Result<Places, CommandError> {
-        let plane = &*self.plane;
-        // An older seat would answer that it does not know the command.
-        if command.write && command.spec.group == Group::Stream {
-            check_stream_capability(&plane.node)?;
-        }
+    /// Locates a command on ordinary keys. Sets `must_split` if it must be a transaction.
+    #[inline]
+    pub(super) fn place_command(&self, places: &mut Places, command: &Command, argv: Argv<'_>) {
+        let (plane, session) = (self.plane, self.session);
+        let is_watching = !session.watched.is_empty();
         if !plane.view.has_transactions() {
-            return Ok(self.place_all(!session.watched.is_empty(), command, command.keys(argv)));
+            return self.place_all(places, is_watching, command.keys(argv));
         }
-        let placement = placement_of(&plane.node, (command, argv), self.was_refused);
+        let placement = if is_script(command) {
+            placement(&plane.node, command, argv)
+        } else {
+            Placement::Declared
+        };
         // A replica may hold a state that the seat never had. So a read that the seat has not confirmed runs there.
-        let at_seat =
-            self.compared || !session.watched.is_empty() || placement != Placement::Declared;
-        let mut places = self.place_all(at_seat, command, command.keys(argv));
+        let at_seat = self.attempt.compared || is_watching || placement != Placement::Declared;
+        self.place_all(places, at_seat, command.keys(argv));
         let is_spread = places.partitions.len() > 1 && !is_per_key(command);
         // A local read of several partitions needs no transaction: the seats confirm every key, or the read runs again.
         // A node to which it was forwarded could not restart it.
@@ -160,111 +162,93 @@ impl Router<'_> {
                 || plane.node.pulses.has_stood_still(plane.batch_us)
         };
         // A transaction tells this node what a script calls, so that MONITOR can show it.
-        let is_monitored = plane.node.is_monitored() && !self.forwarded && is_script(command);
+        let is_monitored = || is_script(command) && plane.node.is_monitored();
         // Client tracking must know the keys that a script reads. So the script is forwarded only if it declares them
         // all.
         let is_tracked = session.is_tracking && placement != Placement::Declared;
         // This node must know the elements of a pop before another node removes them.
-        let is_safe_pop = is_blocking_pop(command) && !self.forwarded && plane.has_safe_pops();
+        let is_safe_pop = || is_blocking_pop(command) && plane.has_safe_pops();
+        let must_stay =
+            || is_tracked || !self.hop.is_from_peer() && (is_monitored() || is_safe_pop());
         if is_spread && !is_local_read
-            || (is_monitored || is_tracked || is_safe_pop)
-                && places.to.is_some_and(|to| to != NodeIndex::ME)
+            || places.is_remote() && must_stay()
             || placement == Placement::Buffered
             || placement == Placement::Partition && places.partitions.iter().any(is_unseated)
         {
             // A transaction waits for all commands before it.
-            (places.several, places.overtakes) = (true, false);
+            (places.must_split, places.overtakes) = (true, false);
             places.to.get_or_insert(NodeIndex::ME);
         }
-        self.gate.covers_partition = placement == Placement::Partition;
-        Ok(places)
+        places.covers_partition = placement == Placement::Partition;
     }
 
     /// Finds the node for each key. With `at_seat`, a read goes to the seat if the seat is responsive.
     pub(super) fn place_all<'k>(
         &self,
+        places: &mut Places,
         at_seat: bool,
-        command: &Command,
-        keys: impl Iterator<Item = &'k [u8]>,
-    ) -> Places {
-        let mut places = Places::default();
-        for key in keys {
-            let partition = self.plane.node.keyspace.partition_of(key);
-            let to = if command.write {
-                self.writer(partition)
-            } else if at_seat {
-                self.watched_reader(partition)
-            } else {
-                self.reader(partition)
-            };
-            self.place_key(&mut places, command.write, (partition, key), to);
-        }
-        places
-    }
-
-    /// Will a command run here, if its key is in this partition?
-    pub fn runs_here(&self, command: &Command, partition: PartitionId) -> bool {
-        self.plane.runs_here(command, partition)
-    }
-
-    /// Routes WATCH, which fingerprints each key at its seat. Unless this node is seated, that takes a multi-node
-    /// command.
-    pub(super) fn route_watch(
-        &self,
-        session: &Session,
-        command: &Command,
-        argv: Argv<'_>,
-    ) -> Routed {
-        let here = |key| {
-            let partition = self.plane.node.keyspace.partition_of(key);
-            self.plane.view.route(partition).seat == Some(NodeIndex::ME)
-                && (!self.plane.view.unseated || is_seated(&self.plane.view, partition))
-                && !self
-                    .plane
-                    .view
-                    .is_local(&self.plane.node.keyspace, key, session.writes())
-        };
-        if self.forwarded || command.keys(argv).all(here) {
-            Routed::Here
-        } else {
-            Routed::Split
-        }
-    }
-
-    /// Adds the seats of these keys of an EXEC to `all`. Its reads run at the seats too.
-    pub(super) fn place_unit<'k>(
-        &self,
-        all: &mut Places,
-        write: bool,
         keys: impl Iterator<Item = &'k [u8]>,
     ) {
-        for key in keys {
-            let partition = self.plane.node.keyspace.partition_of(key);
-            self.place_key(all, write, (partition, key), self.writer(partition));
-        }
+        let write = places.write;
+        self.place(places, write, keys, |partition| match (write, at_seat) {
+            (true, _) => self.writer(Writes::Global, partition),
+            (false, true) => self.watched_reader(partition),
+            (false, false) => self.reader(partition),
+        });
     }
 
-    /// Adds a key that goes to the node `to`. Without a reachable node, it waits here.
-    #[inline]
-    fn place_key(
+    /// Adds keys whose reads run at the seats too: those of an EXEC, and local keys.
+    pub(super) fn place_at_seats<'k>(
         &self,
         places: &mut Places,
         write: bool,
-        (partition, key): (PartitionId, &[u8]),
-        to: Option<NodeIndex>,
+        keys: impl Iterator<Item = &'k [u8]>,
     ) {
-        places.is_unreachable |= to.is_none();
-        let to = to.unwrap_or(NodeIndex::ME);
-        places.overtakes |= self.overtakes(write, (partition, key), to);
-        places.add(partition, to);
+        let writes = places.writes();
+        self.place(places, write, keys, |at| self.writer(writes, at));
     }
-}
 
-/// Whether the command is `GETVERSIONS key LOCAL`.
-pub(super) fn is_local_getversions(command: &Command, argv: Argv<'_>) -> bool {
-    command.is(Trait::ReadsVersions)
-        && argv
-            .from(2)
-            .iter()
-            .any(|word| word.eq_ignore_ascii_case(b"local"))
+    /// Adds each key with the node for its partition. Without a reachable node, it waits here.
+    #[inline]
+    fn place<'k>(
+        &self,
+        places: &mut Places,
+        write: bool,
+        keys: impl Iterator<Item = &'k [u8]>,
+        node_for: impl Fn(PartitionId) -> Option<NodeIndex>,
+    ) {
+        let (keyspace, order) = (&self.plane.node.keyspace, &self.pending.order);
+        for key in keys {
+            let partition = keyspace.partition_of(key);
+            let to = node_for(partition);
+            places.is_unreachable |= to.is_none();
+            let to = to.unwrap_or(NodeIndex::ME);
+            // Any command waits for earlier ones that took another route. A write also waits for reads of its key, and
+            // a read waits for retries.
+            let differs = |went| went != to || order.is_in_zone(partition) != places.is_in_zone();
+            places.overtakes |= order.followed(partition).is_some_and(differs)
+                || write && order.may_be_reading(|| keyspace.place(key).token)
+                || !write && order.postpones();
+            places.must_split |= *places.to.get_or_insert(to) != to;
+            if !places.partitions.contains(&partition) {
+                places.partitions.push(partition);
+            }
+        }
+    }
+
+    /// WATCH fingerprints each key at its seat. Unless this node is seated, that takes subrequests.
+    pub(super) fn watch(&self, command: &Command, argv: Argv<'_>) -> Path {
+        let (view, keyspace) = (&self.plane.view, &self.plane.node.keyspace);
+        let here = |key| {
+            let partition = keyspace.partition_of(key);
+            view.route(partition).seat == Some(NodeIndex::ME)
+                && (!view.unseated || is_seated(view, partition))
+                && !view.is_local(keyspace, key, self.session.writes())
+        };
+        if self.hop.is_from_peer() || command.keys(argv).all(here) {
+            Path::ThisNode
+        } else {
+            self.split()
+        }
+    }
 }

@@ -6,40 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::{Before, Router, Waits};
 use crate::node::Locked;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{Ticket, age, lock_id, new_owner};
 use crate::protocol::transaction::LockId;
 use crate::protocol::transaction::locks::Scope;
-use crate::replication::data_plane::DataPlane;
 use crate::types::{Database, MonoMs, PartitionId};
 
-/// The state of a command that may have to wait for transaction locks.
-#[derive(Debug, Default)]
-pub(super) struct LockGate {
-    /// The ticket of the command that runs next, if it has waited.
-    pub(super) ticket: Option<Arc<Ticket>>,
-    /// The command is a script that may touch any key of its partition.
-    pub(super) covers_partition: bool,
-}
-
-impl LockGate {
-    /// Has the command that runs next waited until its time was up?
-    #[inline]
-    pub(super) fn take_timeout(&mut self) -> bool {
-        self.ticket
-            .take_if(|ticket| ticket.has_timed_out())
-            .is_some()
-    }
-
-    /// Returns the ticket with which the command must wait, or `None` if none of its keys is locked.
+impl Router<'_> {
+    /// Makes the command wait with a ticket, if one of its keys is locked.
     #[cold]
-    pub(super) fn check(
+    pub(super) fn wait_for_locks(
         &mut self,
-        plane: &DataPlane,
         keys: &Locked<'_>,
         named: &[(Database, &[u8])],
-    ) -> Option<Arc<Ticket>> {
+    ) -> Before {
+        let plane = &*self.plane;
         let (node, keyspace) = (&plane.node, &plane.node.keyspace);
         let mut locks: BTreeMap<PartitionId, BTreeSet<LockId>> = BTreeMap::new();
         for (database, name) in named {
@@ -52,7 +35,7 @@ impl LockGate {
             }
         }
         let scope = |locks| {
-            if self.covers_partition {
+            if self.command.places.covers_partition {
                 Scope::Partition
             } else {
                 Scope::Keys(locks)
@@ -67,13 +50,13 @@ impl LockGate {
             .iter()
             .any(|(at, scope)| node.transactions.locks.blocks(keys, (*at, scope), now))
         {
-            return None;
+            return Before::Run;
         }
-        let since = self
-            .ticket
-            .as_ref()
-            .map_or_else(|| age(node), |ticket| ticket.owner().since);
-        self.ticket = Some(Arc::new(Ticket::new(node, new_owner(node, since), wanted)));
-        self.ticket.clone()
+        let earlier = self.attempt.ticket.as_ref();
+        let since = earlier.map_or_else(|| age(node), |ticket| ticket.owner().since);
+        let ticket = Arc::new(Ticket::new(node, new_owner(node, since), wanted));
+        self.attempt.ticket = Some(Arc::clone(&ticket));
+        self.push(Waits::Lock(ticket));
+        Before::Again
     }
 }

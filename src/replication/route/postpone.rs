@@ -3,9 +3,8 @@
 //! Such a state often ends within the timeout. Once a request has waited in vain, later ones fail at once, so that the
 //! clients of an isolated node do not pile up.
 
-use super::locate::Places;
+use super::Router;
 use super::quorum::OVERLOAD;
-use super::{Router, Send};
 use crate::commands::CommandError;
 use crate::commands::elsewhere::Routed;
 use crate::node::replication::routing_table::NodeIndex;
@@ -54,7 +53,7 @@ impl Router<'_> {
     /// Lets the router postpone a request instead of rejecting it. The caller must retry the postponed requests.
     #[must_use]
     pub(crate) fn allow_postponing(mut self) -> Self {
-        self.may_postpone = true;
+        self.batch.may_postpone = true;
         self
     }
 
@@ -62,27 +61,19 @@ impl Router<'_> {
     #[inline]
     pub(super) fn is_last_try(&self, to: NodeIndex) -> bool {
         let round_trip_ms = || self.plane.view.condition(to).timing.round_trip_ms;
-        !self.may_postpone
-            || self.left_ms != u64::MAX && self.left_ms < LAST_TRY_MS + 2 * round_trip_ms()
+        !self.batch.may_postpone
+            || self.hop.left_ms != u64::MAX && self.hop.left_ms < LAST_TRY_MS + 2 * round_trip_ms()
     }
 
     /// Postpones or rejects a request with a key for which no node is reachable.
     #[cold]
-    pub(super) fn wait_for_owner(
-        &mut self,
-        session: &Session,
-        places: &Places,
-        send: &Send<'_>,
-    ) -> Routed {
-        if !self.passes_fence(session, send) {
-            return Routed::Again;
-        }
-        let error = match self.writes {
+    pub(super) fn wait_for_owner(&mut self, session: &Session) -> Routed {
+        let error = match self.command.places.writes() {
             Writes::Global => NO_SEAT,
             Writes::Local => NO_ZONE_SEAT,
         };
-        let routed = self.retry_or_reject(session, places, error);
-        if places.several && matches!(routed, Routed::Sent) {
+        let routed = self.retry_or_reject(session, error);
+        if self.command.places.must_split && matches!(routed, Routed::Sent) {
             // A transaction may use undeclared keys, so no later write may run before it.
             self.pending.order.postpone(&[]);
         }
@@ -91,16 +82,12 @@ impl Router<'_> {
 
     /// Postpones a request that cannot run now, hands it back to its entry node, or rejects it.
     #[cold]
-    pub(super) fn retry_or_reject(
-        &mut self,
-        session: &Session,
-        places: &Places,
-        error: CommandError,
-    ) -> Routed {
+    pub(super) fn retry_or_reject(&mut self, session: &Session, error: CommandError) -> Routed {
         // The seat's error must reach the entry node before its timeout.
-        let has_time = !self.forwarded || self.left_ms > self.plane.view.request_timeout_ms / 4;
+        let has_time =
+            !self.hop.is_from_peer() || self.hop.left_ms > self.plane.view.request_timeout_ms / 4;
         let fails_fast = self.plane.batch_us < self.plane.fails_fast_until_us;
-        if !self.may_postpone || !has_time || fails_fast {
+        if !self.batch.may_postpone || !has_time || fails_fast {
             self.plane.node.stats.peers.failed(&error.to_string());
             // No event marks the end of an overload, so its rejections must not prolong this state.
             if !fails_fast || error != OVERLOAD {
@@ -108,15 +95,15 @@ impl Router<'_> {
             }
             return Routed::Refused(error);
         }
-        self.postpone(session, places, error.to_string())
+        self.postpone(session, error.to_string())
     }
 
     /// Retries a request until its timeout, and then fails it with `error`. A forwarded one goes back to its entry node.
-    pub(super) fn postpone(&mut self, session: &Session, places: &Places, error: String) -> Routed {
-        if self.forwarded {
-            return self.refuse(places, true);
+    pub(super) fn postpone(&mut self, session: &Session, error: String) -> Routed {
+        if self.hop.is_from_peer() {
+            return self.hand_back(true);
         }
-        self.pending.order.postpone(&places.partitions);
+        self.pending.order.postpone(&self.command.places.partitions);
         self.push(Waits::TooFewNodes {
             error,
             silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),

@@ -2,7 +2,10 @@
 //!
 //! The check precedes the write, so the client learns that nothing was written.
 
-use super::{Router, What};
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::quorum::OVERLOAD;
+use super::{Request, Routed, Router};
 use crate::commands::{CommandError, is_to_write, queued};
 use crate::node::replication::routing_table::{NodeIndex, Route};
 use crate::replication::codec::transaction::quorum_of;
@@ -10,32 +13,32 @@ use crate::session::Session;
 use crate::types::PartitionId;
 
 impl Router<'_> {
-    /// Returns the error that rejects the current write, if any.
+    /// Lets a write run here, unless too few of its replicas can take it.
     #[inline]
-    pub(super) fn precheck_error(
-        &self,
-        session: &Session,
-        what: &What<'_>,
-    ) -> Option<CommandError> {
-        let view = &self.plane.view;
-        let mut routes = self
-            .partitions
-            .iter()
-            .map(|at| view.route_for(self.writes, *at));
-        if routes.clone().any(|route| self.is_full(route)) {
-            return Some(super::quorum::OVERLOAD);
+    pub(super) fn precheck(&mut self, session: &Session, request: &Request<'_>) -> Routed {
+        let (view, places) = (&self.plane.view, &self.command.places);
+        let partitions = places.partitions.iter();
+        let mut routes = partitions.map(|at| view.route_for(places.writes(), *at));
+        // Invariant 10: `may_run` then checks that this node has seen the acknowledged writes.
+        debug_assert!(routes.clone().all(|it| it.seat == Some(NodeIndex::ME)));
+        let error = if routes.clone().any(|route| self.is_full(route)) {
+            Some(OVERLOAD)
+        } else if routes.all(|route| route.short_of(view.widest).is_none()) {
+            None
+        } else {
+            self.too_few(session, request)
+        };
+        if self.hop.is_from_peer() && self.is_losing_seat(error.is_some()) {
+            return self.hand_back(true);
         }
-        if routes.all(|route| route.short_of(view.widest).is_none()) {
-            return None;
-        }
-        self.too_few(session, what)
+        error.map_or(Routed::Here, |error| self.retry_or_reject(session, error))
     }
 
     /// Whether this node cannot run a forwarded write, but another node soon will. The client's node then reroutes the
     /// write instead of passing this node's error on. `is_unable`: the write cannot reach its quorum from here.
     #[inline]
-    pub(super) fn is_losing_seat(&self, is_unable: bool) -> bool {
-        let view = &self.plane.view;
+    fn is_losing_seat(&self, is_unable: bool) -> bool {
+        let (view, places) = (&self.plane.view, &self.command.places);
         // A peer has just forwarded this write. So if all peers seem unreachable, this node has only just reconnected.
         let is_cut_off =
             is_unable && !view.alone && !view.nodes.iter().skip(1).any(|known| known.reachable);
@@ -44,32 +47,32 @@ impl Router<'_> {
                 && view.is_reachable(owner)
                 && !view.condition(owner).is_read_only
         };
-        let has_successor =
-            |at: &PartitionId| view.route_for(self.writes, *at).keepers().any(can_write);
-        is_cut_off || self.plane.node.refuses_writes() && self.partitions.iter().all(has_successor)
+        let has_successor = |at: &PartitionId| {
+            view.route_for(places.writes(), *at)
+                .keepers()
+                .any(can_write)
+        };
+        is_cut_off
+            || self.plane.node.refuses_writes() && places.partitions.iter().all(has_successor)
     }
 
     /// Returns an error if the reachable nodes cannot meet this write's W.
     #[cold]
-    fn too_few(&self, session: &Session, what: &What<'_>) -> Option<CommandError> {
-        let commands = match *what {
-            What::Command(command, argv) => vec![(command, argv)],
-            What::Unit => queued(session).collect(),
+    fn too_few(&self, session: &Session, request: &Request<'_>) -> Option<CommandError> {
+        let commands = match *request {
+            Request::Command(command, argv) => vec![(command, argv)],
+            Request::Exec => queued(session).collect(),
         };
         let (view, node) = (&self.plane.view, &self.plane.node);
         let writes = commands
             .iter()
             .filter(|(command, argv)| is_to_write(node, command, *argv));
         let mut keys = writes.flat_map(|(command, argv)| command.keys(*argv));
-        let keyspace = &node.keyspace;
-        let (w, reached) = keys.find_map(|key| {
-            let w = self.w_of(quorum_of(session).w, key);
-            // This node's copy counts even if it is not an owner.
-            let w = Some(w.min(view.widest)).filter(|w| *w > 1)?;
-            view.route_for(self.writes, keyspace.partition_of(key))
-                .short_of(w)
-        })?;
-        Some(Self::short_of(w, reached))
+        let writes = self.command.places.writes();
+        keys.find_map(|key| {
+            let route = view.route_for(writes, node.keyspace.partition_of(key));
+            self.short_of(route, self.w_of(quorum_of(session).w, key))
+        })
     }
 
     /// Returns the error that rejects a transaction's write to this partition, if any.
@@ -80,17 +83,21 @@ impl Router<'_> {
     ) -> Option<CommandError> {
         let route = self.plane.view.route(partition);
         if self.is_full(route) {
-            return Some(self.overloaded());
+            self.plane.node.stats.peers.busy.fetch_add(1, Relaxed);
+            return Some(OVERLOAD);
         }
-        let w = Some(w.min(self.plane.view.widest)).filter(|w| *w > 1)?;
-        route
-            .short_of(w)
-            .map(|(w, reached)| Self::short_of(w, reached))
+        self.short_of(route, w)
             .inspect(|_| self.count_unreachable())
     }
 
-    fn short_of(w: u8, reached: u8) -> CommandError {
-        format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written").into()
+    /// The error if a route has too few reachable nodes. This node's copy counts even if it is not an owner.
+    fn short_of(&self, route: &Route, w: u8) -> Option<CommandError> {
+        let w = Some(w.min(self.plane.view.widest)).filter(|w| *w > 1)?;
+        let (w, reached) = route.short_of(w)?;
+        Some(
+            format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written")
+                .into(),
+        )
     }
 
     /// The W for a key: the client's choice, else the key's policy, else the cluster's default.

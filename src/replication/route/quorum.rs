@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
-use super::Router;
+use super::{Consistency, Origin, Router};
 use crate::commands::CommandError;
 use crate::node::Locked;
 use crate::node::replication::outbox::{Fanout, Touched};
@@ -14,12 +14,12 @@ use crate::protocol::transaction::Key;
 use crate::replication::codec::ReadItem;
 use crate::replication::codec::transaction::quorum_of;
 use crate::replication::pipeline::Waits;
-use crate::replication::quorum::read::Read;
+use crate::replication::quorum::read::{Read, ReadQuorum};
 use crate::replication::quorum::write::{Copies, Wanted};
 use crate::resp::OwnedArgv;
 use crate::session::{Reads, Session};
+use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, Writes};
 
 pub(super) const OVERLOAD: CommandError = CommandError::text(
     "TRYAGAIN a node that keeps this key is too far behind; nothing was written",
@@ -58,12 +58,6 @@ impl Router<'_> {
         peers.unreachable.fetch_add(1, Relaxed);
     }
 
-    /// Counts a command that is refused for overload, and returns its error.
-    pub(super) fn overloaded(&self) -> CommandError {
-        self.plane.node.stats.peers.busy.fetch_add(1, Relaxed);
-        OVERLOAD
-    }
-
     /// Registers what the reply of a command that has run here waits for.
     #[inline]
     pub(super) fn await_quorum(
@@ -99,13 +93,11 @@ impl Router<'_> {
         keys: &mut Locked<'_>,
         read: impl Iterator<Item = (Database, &'k [u8])>,
     ) {
-        if self.local_only && !self.anyway {
+        let is_own_copy = self.command.places.consistency == Consistency::OwnCopy;
+        if is_own_copy && self.hop.origin != Origin::Direct {
             self.plane.node.note_unconfirmed_read();
         }
-        if self.local_only || self.compared {
-            return;
-        }
-        if keys.is_unlocked() {
+        if is_own_copy || self.attempt.compared || keys.is_unlocked() {
             return;
         }
         let view = std::sync::Arc::clone(&self.plane.view);
@@ -113,23 +105,20 @@ impl Router<'_> {
         let mut asked = read.map(|(database, key)| {
             let policy = policies.of(key);
             let r = quorum.r.or(policy.r).unwrap_or(view.r).min(view.n);
-            (
-                database,
-                key,
-                (r, quorum.reads.or(policy.reads) == Some(Reads::Available)),
-            )
+            let is_available = quorum.reads.or(policy.reads) == Some(Reads::Available);
+            (database, key, ReadQuorum { r, is_available })
         });
         self.compare(keys, &mut asked);
     }
 
     /// Relays the messages that an EXEC or a script published here. A plain PUBLISH already runs on every node.
     fn pass_on(&mut self, published: &mut Vec<OwnedArgv>) {
-        if self.anyway {
+        if self.hop.origin == Origin::Direct {
             return;
         }
         for words in published.drain(..) {
-            self.plane
-                .publish_to_peers(words.argv(), self.writes, &mut self.pending.told);
+            let (writes, told) = (self.command.places.writes(), &mut self.pending.told);
+            self.plane.publish_to_peers(words.argv(), writes, told);
         }
     }
 
@@ -142,7 +131,7 @@ impl Router<'_> {
         dw: Option<u8>,
     ) {
         self.pass_on(&mut keys.stage.published);
-        if let Some(deadline_us) = self.deadline_us {
+        if let Some(deadline_us) = self.hop.deadline_us {
             self.plane.again.limit(deadline_us);
         }
         let Some(fanout) = &mut keys.stage.fanout else {
@@ -151,10 +140,8 @@ impl Router<'_> {
         let copies = copies_of(fanout);
         fanout.touched.clear();
         let view = &fanout.view;
-        let (w, dw) = (
-            w.unwrap_or(view.w).min(view.widest),
-            dw.unwrap_or(view.dw).min(view.widest),
-        );
+        let w = w.unwrap_or(view.w).min(view.widest);
+        let dw = dw.unwrap_or(view.dw).min(view.widest);
         if !copies.is_empty() && (w > 1 || dw > 0) {
             self.plane.wants_disk |= dw > 0;
             let synced = false;
@@ -170,38 +157,39 @@ impl Router<'_> {
         read: impl Iterator<Item = &'k Key>,
         r: u8,
     ) {
-        let r = r.min(self.plane.view.n);
+        let (r, is_available) = (r.min(self.plane.view.n), false);
+        let quorum = ReadQuorum { r, is_available };
         for key in read {
             let name = select(keys, key);
-            self.compare(keys, &mut std::iter::once((key.database, name, (r, false))));
+            self.compare(keys, &mut std::iter::once((key.database, name, quorum)));
         }
     }
 
-    /// Sends other owners the digests of the keys that were read. Each key comes with its R and whether the read is
-    /// `READS AVAILABLE`.
+    /// Sends other owners the digests of the keys that were read.
     pub(super) fn compare(
         &mut self,
         keys: &mut Locked<'_>,
-        read: &mut dyn Iterator<Item = (Database, &[u8], (u8, bool))>,
+        read: &mut dyn Iterator<Item = (Database, &[u8], ReadQuorum)>,
     ) {
         if is_planted(Wrong::ReadsAskNobody) {
             return;
         }
         let view = std::sync::Arc::clone(&self.plane.view);
         // A forwarded read does not wait here, because it would delay the other commands of its batch.
-        let mut waits = Read::new(self.writes, self.may_postpone && !self.forwarded);
+        let may_postpone = self.batch.may_postpone && !self.hop.is_from_peer();
+        let mut waits = Read::new(self.command.places.writes(), may_postpone);
         // The seat of a zone has all that the zone knows, so its copy always counts.
-        let is_local = self.writes == Writes::Local;
+        let is_local = self.command.places.is_in_zone();
         let is_whole = !self.plane.node.wholeness.is_partial();
         let owns = |partition| view.route(partition).mine;
-        for (database, key, (mut r, is_available)) in read {
+        for (database, key, mut quorum) in read {
             keys.database = database;
             let place = keys.place(key);
             if is_local {
-                r = self.zone_read_quorum(place.partition, r);
+                quorum.r = self.zone_read_quorum(place.partition, quorum.r);
                 self.plane.node.note_unconfirmed_read();
             }
-            if r < 2 && (is_local || is_whole && owns(place.partition)) {
+            if quorum.r < 2 && (is_local || is_whole && owns(place.partition)) {
                 if view.route(place.partition).seat != Some(NodeIndex::ME) {
                     self.plane.node.note_unconfirmed_read();
                 }
@@ -222,12 +210,7 @@ impl Router<'_> {
             // fallback.
             let unheard =
                 digest == 0 && (!route.mine || self.plane.node.wholeness.lacks(place.partition));
-            waits.add(
-                (self.plane, &view),
-                &item,
-                (r, is_available),
-                is_local || !unheard,
-            );
+            waits.add(self.plane, &view, &item, quorum, is_local || !unheard);
             if waits.asked_keys() > before || waits.may_wait_for_owners() {
                 self.pending.order.reads(place.token);
             }

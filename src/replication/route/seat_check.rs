@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
-use super::Router;
+use super::{Consistency, Declined, Origin, Router};
 use crate::commands::elsewhere::Before;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
@@ -12,8 +10,8 @@ use crate::protocol::receipts::Repeat;
 use crate::protocol::seat::Standing;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read_before_write::{Heard, ReadBeforeWrite, wanted_epoch};
+use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, NodeId};
 
 impl Router<'_> {
     /// May a write run now? It waits for the locks of transactions, and for the reads of an unseated coordinator.
@@ -42,20 +40,22 @@ impl Router<'_> {
         repeat: Repeat,
     ) -> Before {
         let named: Vec<_> = named.collect();
-        if self.may_write(keys, &mut named.iter().copied()) == Before::Again {
+        // A key may have become local since the first run.
+        let is_global = !self.command.places.is_in_zone();
+        if is_global && self.may_write(keys, &mut named.iter().copied()) == Before::Again {
             return Before::Again;
         }
-        let plane = &*self.plane;
+        let (plane, partitions) = (&*self.plane, &self.command.places.partitions);
         // No repeatable command names a key of another database.
-        self.declines_repeat = !self.partitions.iter().all(|at| plane.view.route(*at).mine)
-            || !named
-                .iter()
-                .all(|(_, key)| keys.may_repeat(&plane.node, key, repeat));
-        if self.declines_repeat {
-            Before::Again
-        } else {
-            Before::Run
+        let mut names = named.iter().map(|(_, key)| key);
+        if is_global
+            && partitions.iter().all(|at| plane.view.route(*at).mine)
+            && names.all(|key| keys.may_repeat(&plane.node, key, repeat))
+        {
+            return Before::Run;
         }
+        self.declined = Some(Declined::Repeat);
+        Before::Again
     }
 
     /// May a read run now? It waits only for the locks.
@@ -65,14 +65,14 @@ impl Router<'_> {
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
-        self.unread.clear();
-        if self.local_only || !self.may_be_locked(keys) {
+        self.command.unread.clear();
+        if self.command.places.consistency == Consistency::OwnCopy || !self.may_be_locked(keys) {
             return Before::Run;
         }
         let named: Vec<_> = named.collect();
         // The key was unlocked when this read first ran. Its stored value was therefore current at some time during the
         // read, even if the key is locked now.
-        if self.compared && named.len() == 1 && !self.gate.covers_partition {
+        if self.attempt.compared && named.len() == 1 && !self.command.places.covers_partition {
             return Before::Run;
         }
         self.wait_for_locks(keys, &named)
@@ -81,23 +81,15 @@ impl Router<'_> {
     /// A quick test: may a transaction have locked a key in these partitions?
     #[inline]
     fn may_be_locked(&self, keys: &Locked<'_>) -> bool {
-        !self.anyway
+        self.hop.origin != Origin::Direct
             && self.plane.node.transactions.locks.may_block(keys)
             && !is_planted(Wrong::CommandsIgnoreLocks)
-    }
-
-    fn wait_for_locks(&mut self, keys: &Locked<'_>, named: &[(Database, &[u8])]) -> Before {
-        let Some(ticket) = self.gate.check(self.plane, keys, named) else {
-            return Before::Run;
-        };
-        self.push(Waits::Lock(ticket));
-        Before::Again
     }
 
     /// Whether a forwarded write has missed its deadline. It is then refused when it runs again.
     #[inline]
     pub(super) fn is_late(&self, keys: &mut Locked<'_>) -> bool {
-        self.deadline_us.is_some_and(|deadline_us| {
+        self.hop.deadline_us.is_some_and(|deadline_us| {
             // The write sees only what precedes this check, because the lock is held. Its timestamps precede the check
             // too, however long the thread is paused afterwards.
             keys.pin_timestamps();
@@ -120,11 +112,11 @@ impl Router<'_> {
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
-        self.unread.clear();
+        self.command.unread.clear();
         if self.is_late(keys) {
             return Before::Again;
         }
-        if self.anyway || keys.is_unlocked() {
+        if self.hop.origin == Origin::Direct || keys.is_unlocked() {
             return Before::Run;
         }
         if self.has_stale_view() {
@@ -134,10 +126,11 @@ impl Router<'_> {
         if self.plane.has_injected_bugs {
             return Before::Run;
         }
-        let consulted = std::mem::take(&mut self.consulted);
+        let consulted = std::mem::take(&mut self.attempt.consulted);
         // A command that waits for another starts its quorum reads now, so a pipeline needs one round trip and not one
         // per command.
-        let mut waits = self.pending.order.has_postponed(&self.partitions);
+        let partitions = &self.command.places.partitions;
+        let mut waits = self.pending.order.has_postponed(partitions);
         // After a stall that the seat state machine has not handled yet, the routing table may be stale.
         let doubts = self.plane.node.pulses.has_stood_still(self.plane.batch_us);
         if !waits && !doubts && !self.plane.view.unseated {
@@ -145,7 +138,7 @@ impl Router<'_> {
         }
         let view = Arc::clone(&self.plane.view);
         let mut asked = consulted.next();
-        let here = keys.database;
+        let (here, pending_before) = (keys.database, self.pending.len());
         // An earlier seat may have prepared a transaction on these keys.
         let keyspace = keys.keyspace();
         let partitions = keys.partitions().filter(|_| view.has_transactions());
@@ -156,8 +149,8 @@ impl Router<'_> {
             keys.database = database;
             let place = self.plane.node.keyspace.place(key);
             let (reads, needs_owner) = match view.seats.standing(place.partition) {
-                Standing::Unseated { reads } => (reads, self.needs_owner(keys, (place, key))),
-                Standing::Elsewhere { .. } => (1, self.needs_owner(keys, (place, key))),
+                Standing::Unseated { reads } => (reads, self.needs_owner(keys, place, key)),
+                Standing::Elsewhere { .. } => (1, self.needs_owner(keys, place, key)),
                 Standing::Seated { .. } if doubts => (view.overlapping_reads(), false),
                 Standing::Seated { .. } => continue,
             };
@@ -170,20 +163,22 @@ impl Router<'_> {
                 .as_ref()
                 .is_some_and(|it| !it.contains(database, place))
             {
-                self.unread.push((database, key.into()));
+                self.command.unread.push((database, key.into()));
             }
             let is_read = consulted.covers(place.partition, promised);
-            if is_read || self.consult(keys, (place, key), reads, heard) {
+            if is_read || self.consult(keys, place, key, reads, heard) {
                 asked.add(place.partition, promised);
                 waits |= !is_read;
             }
         }
         keys.database = here;
         if waits {
-            self.consulted = asked;
+            self.attempt.consulted = asked;
             return Before::Again;
         }
-        self.unread.sort_unstable();
+        // Invariant 10: a write does not run ahead of a read that it has started.
+        debug_assert_eq!(self.pending.len(), pending_before);
+        self.command.unread.sort_unstable();
         Before::Run
     }
 
@@ -191,11 +186,11 @@ impl Router<'_> {
     pub(crate) fn read_for_watch(&mut self, keys: &mut Locked<'_>, key: &[u8]) {
         let place = self.plane.node.keyspace.place(key);
         let reads = self.plane.view.overlapping_reads();
-        self.consult(keys, (place, key), reads, None);
+        self.consult(keys, place, key, reads, None);
     }
 
     /// Whether this node's copy says nothing about a key: it is a fallback, or it has lost data and finds nothing.
-    fn needs_owner(&self, keys: &Locked<'_>, (place, key): (Place, &[u8])) -> bool {
+    fn needs_owner(&self, keys: &Locked<'_>, place: Place, key: &[u8]) -> bool {
         let plane = &*self.plane;
         let may_be_lost = || {
             plane.node.wholeness.lacks(place.partition)
@@ -210,26 +205,18 @@ impl Router<'_> {
     fn consult(
         &mut self,
         keys: &Locked<'_>,
-        (place, key): (Place, &[u8]),
+        place: Place,
+        key: &[u8],
         reads: u8,
         heard: Option<Heard>,
     ) -> bool {
-        let me: NodeId = self.plane.node.id;
         let view = Arc::clone(&self.plane.view);
-        // A corrupt or absent record compares as missing, so the owners send their copies.
-        let digest = keys.digest_at(place, key, &self.plane.actors).unwrap_or(0);
         let own = u8::from(view.route(place.partition).mine);
         let mut asked = ReadBeforeWrite {
-            place,
-            database: keys.database,
-            key: key.into(),
-            digest,
-            sent: SmallVec::new(),
-            unlinked: SmallVec::new(),
             wanted: reads.saturating_sub(own).max(1),
             heard,
-            epoch: wanted_epoch(&view.seats, me, place.partition),
-            ahead: Vec::new(),
+            epoch: wanted_epoch(&view.seats, self.plane.node.id, place.partition),
+            ..ReadBeforeWrite::new(self.plane, keys, place, key)
         };
         let owners = view.route(place.partition).owners.iter().copied();
         let others = owners.filter(|to| *to != NodeIndex::ME && view.is_reachable(*to));
@@ -238,7 +225,7 @@ impl Router<'_> {
                 asked.ask(self.plane, to);
             }
         }
-        let of_client = self.asks.1.and_then(|quorum| quorum.w);
+        let of_client = self.command.quorum.and_then(|quorum| quorum.w);
         if asked.sent.is_empty() && (asked.heard.is_some() || self.w_of(of_client, key) > 1) {
             asked.unlinked.extend(others);
         }

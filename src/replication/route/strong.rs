@@ -3,22 +3,18 @@
 //! A read of one key runs in place, and then waits for votes. If it gets too few, it runs at the seat, and after that
 //! as a transaction. Every other request is a transaction from the start.
 
-use super::locate::Places;
+use super::locate::{Consistency, Places};
 use super::quorum::copies_of;
-use super::{Router, Send, What};
-use crate::commands::elsewhere::Routed;
+use super::{Chooser, Origin, Path, Router};
 use crate::commands::{Command, CommandError, is_script, queued};
 use crate::node::Locked;
-use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::LedgerView;
 use crate::protocol::seat::Epoch;
-use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::DataPlane;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::majority::Majority;
 use crate::replication::quorum::votes::Votes;
 use crate::resp::Argv;
-use crate::session::Session;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
 
@@ -36,97 +32,83 @@ impl DataPlane {
                 .any(|at| LedgerView::of(keyspace, at, &keyspace.lock(at)).may_lock_keys());
         !self.is_free_of_intents
     }
-}
 
-impl Router<'_> {
     /// Whether some keys need majorities. A single node runs everything in place.
     #[inline]
-    pub(super) fn has_strong(&self) -> bool {
-        self.plane.has_strong && !self.plane.view.alone
+    pub(super) fn needs_majorities(&self) -> bool {
+        self.has_strong && !self.view.alone
     }
 
     fn is_strong(&self, key: &[u8]) -> bool {
-        self.plane.node.keyspace.policies.load().is_strong(key)
+        self.node.keyspace.policies.load().is_strong(key)
     }
 
     #[inline]
     pub(super) fn names_strong(&self, command: &Command, argv: Argv<'_>) -> bool {
-        self.has_strong()
+        self.needs_majorities()
             && command.keys(argv).any(|key| self.is_strong(key))
             && !(command.write && is_planted(Wrong::StrongWriteRunsInPlace))
     }
+}
 
-    /// Whether a key of a write has become strong since the write was routed.
-    pub(super) fn must_reroute(&self, named: &[(Database, &[u8])]) -> bool {
-        !self.anyway
-            && named.iter().any(|(_, key)| self.is_strong(key))
-            && !is_planted(Wrong::StrongWriteRunsInPlace)
-    }
-
-    /// Routes a command that names a strong key.
-    pub(super) fn route_strong(
-        &mut self,
-        session: &Session,
-        command: &'static Command,
+impl Chooser<'_> {
+    /// The path of a command that names a strong key.
+    pub(super) fn strong_command(
+        &self,
+        places: &mut Places,
+        command: &Command,
         argv: Argv<'_>,
-    ) -> Routed {
-        let has_failed = self.gate.take_timeout() || self.was_refused;
+    ) -> Path {
+        let has_failed = self.has_timed_out || self.attempt.was_refused;
         let mut keys = command.keys(argv);
         let only_key = keys.next().filter(|_| keys.next().is_none());
         let Some(key) = only_key.filter(|_| !command.write && !is_script(command) && !has_failed)
         else {
-            return self.route_as_transaction(command.keys(argv), command.write);
+            return self.transaction(places, command.keys(argv));
         };
         let (view, partition) = (&self.plane.view, self.plane.node.keyspace.partition_of(key));
-        if !self.forwarded && !view.reaches_majority(partition) {
-            self.count_unreachable();
-            return Routed::Refused(CommandError::text(NO_MAJORITY));
+        if !self.hop.is_from_peer() && !view.reaches_majority(partition) {
+            return Path::NoMajority;
         }
         // This node's vote and the seat's are a majority of up to three owners.
         let route = view.route(partition);
-        let at_seat = self.compared || !route.mine || route.keepers().count() > 3;
-        let places = self.place_all(at_seat, command, std::iter::once(key));
-        if places.is_unreachable || self.compared && places.to == Some(NodeIndex::ME) {
-            return self.route_as_transaction(std::iter::once(key), false);
+        let at_seat = self.attempt.compared || !route.mine || route.keepers().count() > 3;
+        self.place_all(places, at_seat, std::iter::once(key));
+        if places.is_unreachable || self.attempt.compared && !places.is_remote() {
+            return self.transaction(places, std::iter::once(key));
         }
-        self.reads_strong = true;
-        let send = Send {
-            write: false,
-            what: What::Command(command, argv),
-        };
-        self.settle_route(session, &places, &send)
+        places.consistency = Consistency::Majority;
+        self.path_to(places)
     }
 
-    /// Routes an EXEC if it names or watches a strong key.
+    /// The path of an EXEC, if it names or watches a strong key.
     #[inline]
-    pub(super) fn route_strong_exec(&mut self, session: &Session) -> Option<Routed> {
+    pub(super) fn strong_exec(&self, places: &mut Places) -> Option<Path> {
         let keys = || {
-            let named = queued(session).flat_map(|(command, argv)| command.keys(argv));
-            named.chain(session.watched.iter().map(|watched| &*watched.key))
+            let named = queued(self.session).flat_map(|(command, argv)| command.keys(argv));
+            named.chain(self.session.watched.iter().map(|watched| &*watched.key))
         };
-        let is_strong = self.has_strong() && keys().any(|key| self.is_strong(key));
-        is_strong.then(|| self.route_as_transaction(keys(), true))
+        let is_strong = self.plane.needs_majorities() && keys().any(|it| self.plane.is_strong(it));
+        places.write |= is_strong;
+        is_strong.then(|| self.transaction(places, keys()))
     }
 
-    /// Only the client's node can run a transaction, so a forwarded request is handed back.
-    fn route_as_transaction<'k>(
-        &mut self,
-        keys: impl Iterator<Item = &'k [u8]>,
-        write: bool,
-    ) -> Routed {
+    fn transaction<'k>(&self, places: &mut Places, keys: impl Iterator<Item = &'k [u8]>) -> Path {
         let keyspace = &self.plane.node.keyspace;
-        self.partitions = keys.map(|key| keyspace.partition_of(key)).collect();
-        if self.forwarded {
-            let places = Places {
-                partitions: self.partitions.clone(),
-                ..Places::default()
-            };
-            self.refuse(&places, write)
-        } else if self.plane.view.has_transactions() {
-            Routed::Split
-        } else {
-            Routed::Refused(UNKNOWN_MEMBERS)
+        places.partitions = keys.map(|key| keyspace.partition_of(key)).collect();
+        if !self.hop.is_from_peer() && !self.plane.view.has_transactions() {
+            return Path::Reject(UNKNOWN_MEMBERS);
         }
+        self.split_on_entry_node()
+    }
+}
+
+impl Router<'_> {
+    /// Whether a key of a write has become strong since the write was routed.
+    pub(super) fn must_reroute(&self, named: &[(Database, &[u8])]) -> bool {
+        self.hop.origin != Origin::Direct
+            && named.iter().any(|(_, key)| self.plane.is_strong(key))
+            && !is_planted(Wrong::StrongWriteRunsInPlace)
     }
 
     /// Makes the reply of a read in place wait for its votes.

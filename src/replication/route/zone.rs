@@ -8,20 +8,18 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::atomicity::is_per_key;
-use super::locate::Places;
-use super::{Router, Send, What};
-use crate::commands::blocking::may_block;
-use crate::commands::elsewhere::{Before, Routed};
-use crate::commands::sort::names_others;
+use super::locate::{Consistency, Places};
+use super::path::is_wide;
+use super::{Chooser, Path, Router};
+use crate::commands::elsewhere::Before;
 use crate::commands::{
-    Command, CommandError, Dependence, Group, Placement, Semantics, Trait, is_script, placement,
-    queued,
+    Command, CommandError, Dependence, Group, Placement, Trait, is_script, placement, queued,
 };
 use crate::node::Locked;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::replication::DataPlane;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read_before_write::ReadBeforeWrite;
-use crate::replication::transaction::SEAT_MOVING;
 use crate::resp::Argv;
 use crate::session::Session;
 use crate::types::planted::{Wrong, is_planted};
@@ -45,22 +43,37 @@ const UNTRACKED: CommandError = CommandError::text(
 /// are refused at the limit, and for published messages.
 const LINK_SHARE: usize = 4;
 
-impl Router<'_> {
+impl DataPlane {
+    /// Whether a seat in this zone coordinates any of the command's keys for this client.
+    pub(super) fn names_local(&self, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
+        let (mut keys, keyspace) = (command.keys(argv), &self.node.keyspace);
+        keys.any(|key| self.view.is_local(keyspace, key, session.writes()))
+    }
+
+    /// Whether this node's copy has all that the zone has written to the partition.
+    fn is_current(&self, partition: PartitionId) -> bool {
+        self.view.is_seated_in_zone(partition) && !self.node.pulses.has_stood_still(self.batch_us)
+            || is_planted(Wrong::ZoneSeatReadsNobody)
+    }
+}
+
+impl Chooser<'_> {
     /// A quick test: whether the next request can have a local key.
     #[inline]
-    pub(super) fn may_be_local(&self, session: &Session) -> bool {
-        if self.forwarded {
-            self.came_local
+    pub(super) fn may_be_local(&self) -> bool {
+        if self.hop.is_from_peer() {
+            self.hop.has_local_keys
         } else {
-            self.plane.view.may_be_local(session.writes())
+            self.plane.view.may_be_local(self.session.writes())
         }
     }
 
     /// Whether all of these keys are local, or `None` if none is. The client's node decides that for a forwarded
     /// request, because two nodes can differ while a policy spreads.
-    fn are_all_local(&self, session: &Session, keys: &[&[u8]]) -> Option<bool> {
+    fn are_all_local(&self, keys: &[&[u8]]) -> Option<bool> {
         let policies = self.plane.node.keyspace.policies.load();
-        let asked = self.forwarded.then_some(Writes::Local).or(session.writes());
+        let of_peer = self.hop.is_from_peer().then_some(Writes::Local);
+        let asked = of_peer.or(self.session.writes());
         let count = keys
             .iter()
             .filter(|it| policies.is_local(it, asked))
@@ -76,15 +89,15 @@ impl Router<'_> {
         })
     }
 
-    /// Routes a command, unless it has no local key.
-    pub(super) fn route_local(
-        &mut self,
-        session: &Session,
-        command: &'static Command,
+    /// The path of a command, unless it has no local key.
+    pub(super) fn local_command(
+        &self,
+        places: &mut Places,
+        command: &Command,
         argv: Argv<'_>,
-    ) -> Option<Routed> {
+    ) -> Option<Path> {
         let keys: SmallVec<[&[u8]; 4]> = command.keys(argv).collect();
-        let is_mixed = !self.are_all_local(session, &keys)?;
+        let is_mixed = !self.are_all_local(&keys)?;
         let is_spread = self.is_spread(&keys);
         // Any other command can run key by key.
         let must_be_atomic = || {
@@ -92,109 +105,75 @@ impl Router<'_> {
                 || command.write && command.spec.group == Group::Stream
                 || (command.spec.dependence)(argv) == Dependence::Conditional
         };
-        Some(if is_mixed && (self.forwarded || !is_per_key(command)) {
-            Routed::Refused(MIXED)
-        } else if is_spread && must_be_atomic() {
-            Routed::Refused(SPREAD)
-        } else if is_mixed
-            || is_spread
-            || names_others(command, argv)
-            || may_block(command, argv) && session.may_wait()
-        {
-            Routed::Split
-        } else {
-            let send = Send {
-                write: command.write,
-                what: What::Command(command, argv),
-            };
-            let is_open = self.may_use_undeclared(command, argv);
-            self.route_to_zone_seat(session, &keys, &send, is_open)
-        })
+        Some(
+            if is_mixed && (self.hop.is_from_peer() || !is_per_key(command)) {
+                Path::Reject(MIXED)
+            } else if is_spread && must_be_atomic() {
+                Path::Reject(SPREAD)
+            } else if is_mixed || is_spread || self.needs_connection(command, argv) {
+                self.split()
+            } else {
+                self.path_to_zone_seat(places, &keys)
+            },
+        )
     }
 
-    /// Routes an EXEC, unless it has no local key.
-    pub(super) fn route_local_exec(&mut self, session: &Session) -> Option<Routed> {
+    /// The path of an EXEC, unless it has no local key.
+    pub(super) fn local_exec(&self, places: &mut Places) -> Option<Path> {
+        let session = self.may_be_local().then_some(self.session)?;
         let mut keys: Vec<&[u8]> = session.watched.iter().map(|one| &*one.key).collect();
-        let (mut write, mut is_unconfined, mut is_open) = (false, false, false);
+        let (mut write, mut is_unconfined) = (false, false);
         for (command, argv) in queued(session) {
             keys.extend(command.keys(argv).filter(|_| !command.own_copy));
-            let is_wide = matches!(
-                command.spec.semantics,
-                Semantics::Coverage | Semantics::NodeWide
-            );
             write |= command.write || command.publishes;
-            is_open |= self.may_use_undeclared(command, argv);
-            is_unconfined |= is_wide && !command.publishes
-                || command.own_copy
-                || command.is(Trait::UsesSession)
-                || names_others(command, argv);
+            is_unconfined |=
+                is_wide(command, argv) || command.own_copy || command.is(Trait::UsesSession);
         }
-        Some(if !self.are_all_local(session, &keys)? {
-            Routed::Refused(MIXED)
+        Some(if !self.are_all_local(&keys)? {
+            Path::Reject(MIXED)
         } else if self.is_spread(&keys) {
-            Routed::Refused(SPREAD)
+            Path::Reject(SPREAD)
         } else if is_unconfined {
-            Routed::Refused(UNCONFINED)
+            Path::Reject(UNCONFINED)
         } else {
-            let what = What::Unit;
-            self.route_to_zone_seat(session, &keys, &Send { write, what }, is_open)
+            places.write = write;
+            self.path_to_zone_seat(places, &keys)
         })
     }
 
-    /// Whether this is a script that may use other keys of its hash tag.
-    fn may_use_undeclared(&self, command: &Command, argv: Argv<'_>) -> bool {
-        is_script(command)
-            && command.keys(argv).any(|key| hash_tag(key) != key)
-            && placement(&self.plane.node, command, argv) != Placement::Declared
-    }
-
-    /// Routes a request on keys of one partition. Reads run at the seat too, because with W = 1 no other owner is sure
-    /// to have the client's last write. `is_open`: the request may use keys that it does not declare.
-    fn route_to_zone_seat(
-        &mut self,
-        session: &Session,
-        keys: &[&[u8]],
-        send: &Send<'_>,
-        is_open: bool,
-    ) -> Routed {
-        if is_open && session.is_tracking {
-            return Routed::Refused(UNTRACKED);
+    /// The path of a request on keys of one partition. Reads run at the seat too, because with W = 1 no other owner is
+    /// sure to have the client's last write.
+    fn path_to_zone_seat(&self, places: &mut Places, keys: &[&[u8]]) -> Path {
+        let plane = self.plane;
+        // A script may use undeclared keys of its hash tag.
+        let is_open = self.request.any(self.session, |command, argv| {
+            is_script(command)
+                && command.keys(argv).any(|key| hash_tag(key) != key)
+                && placement(&plane.node, command, argv) != Placement::Declared
+        });
+        if is_open && self.session.is_tracking {
+            return Path::Reject(UNTRACKED);
         }
-        self.writes = Writes::Local;
-        let mut places = Places::default();
-        if self.plane.view.zone.is_none() {
-            // No policy has started the zone's seat machine, and this is the first session to need it.
-            self.plane.node.seats.want_zone();
-            let keyspace = &self.plane.node.keyspace;
-            let partition = keys.first().map(|key| keyspace.partition_of(key));
+        places.consistency = Consistency::Zone;
+        if plane.view.zone.is_none() {
+            let partition = keys.first().map(|it| plane.node.keyspace.partition_of(it));
             places.partitions.extend(partition);
-            return self.postpone(session, &places, SEAT_MOVING.to_owned());
+            return Path::AwaitZoneSeat;
         }
-        self.place_unit(&mut places, send.write, keys.iter().copied());
-        if !send.write && is_planted(Wrong::LocalReadsUseAnyOwner) {
+        self.place_at_seats(places, places.write, keys.iter().copied());
+        if !places.write && is_planted(Wrong::LocalReadsUseAnyOwner) {
             places.to = Some(NodeIndex::ME);
         }
+        let runs_here = !(places.is_remote() || places.overtakes || places.is_unreachable);
         // An unseated coordinator cannot read undeclared keys from the other owners beforehand.
-        let is_unseated = |at: &PartitionId| !self.is_current(*at);
-        if is_open
-            && places.to == Some(NodeIndex::ME)
-            && !places.overtakes
-            && !places.is_unreachable
-            && places.partitions.iter().any(is_unseated)
-        {
-            return self.postpone(session, &places, SEAT_MOVING.to_owned());
+        if is_open && runs_here && !places.partitions.iter().all(|at| plane.is_current(*at)) {
+            return Path::AwaitZoneSeat;
         }
-        self.settle_route(session, &places, send)
+        self.path_to(places)
     }
+}
 
-    /// Whether this node's copy has all that the zone has written to the partition.
-    fn is_current(&self, partition: PartitionId) -> bool {
-        let plane = &*self.plane;
-        plane.view.is_seated_in_zone(partition)
-            && !plane.node.pulses.has_stood_still(plane.batch_us)
-            || is_planted(Wrong::ZoneSeatReadsNobody)
-    }
-
+impl Router<'_> {
     /// Decides under the partition lock whether a request on local keys may run. An unseated coordinator first reads
     /// the keys from the zone's other owners, even for a command that writes nothing.
     pub(super) fn may_run_in_zone(
@@ -203,19 +182,22 @@ impl Router<'_> {
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
         is_write: bool,
     ) -> Before {
-        self.unread.clear();
+        self.command.unread.clear();
         if is_write && (self.is_late(keys) || self.has_stale_view()) {
             return Before::Again;
         }
-        let (Some(&partition), Some(zone)) = (self.partitions.first(), &self.plane.view.zone)
-        else {
+        let partitions = &self.command.places.partitions;
+        let (Some(&partition), Some(zone)) = (partitions.first(), &self.plane.view.zone) else {
             return Before::Again;
         };
         let epoch = zone.seats.promised(partition);
-        let mut consulted = std::mem::take(&mut self.consulted);
-        let mut waits = is_write && self.pending.order.has_postponed(&self.partitions);
-        let is_read = consulted.covers(partition, epoch) || self.compared && !is_write;
-        if !is_read && !self.is_current(partition) && !is_planted(Wrong::LocalReadsUseAnyOwner) {
+        let mut consulted = std::mem::take(&mut self.attempt.consulted);
+        let mut waits = is_write && self.pending.order.has_postponed(partitions);
+        let is_read = consulted.covers(partition, epoch) || self.attempt.compared && !is_write;
+        if !is_read
+            && !self.plane.is_current(partition)
+            && !is_planted(Wrong::LocalReadsUseAnyOwner)
+        {
             let selected = keys.database;
             for (database, key) in named {
                 keys.database = database;
@@ -225,7 +207,7 @@ impl Router<'_> {
             consulted.add(partition, epoch);
         }
         if waits {
-            self.consulted = consulted;
+            self.attempt.consulted = consulted;
             return Before::Again;
         }
         self.replicate_in_zone(keys, partition);
@@ -239,18 +221,7 @@ impl Router<'_> {
         let owners = view.route_for(Writes::Local, place.partition).keepers();
         let mut has_asked = false;
         for owner in owners.filter(|it| *it != NodeIndex::ME && view.is_reachable(*it)) {
-            let mut asked = ReadBeforeWrite {
-                place,
-                database: keys.database,
-                key: key.into(),
-                digest: keys.digest_at(place, key, &self.plane.actors).unwrap_or(0),
-                sent: SmallVec::new(),
-                unlinked: SmallVec::new(),
-                wanted: 1,
-                heard: None,
-                epoch: None,
-                ahead: Vec::new(),
-            };
+            let mut asked = ReadBeforeWrite::new(self.plane, keys, place, key);
             if self.plane.is_linked(owner) {
                 asked.ask(self.plane, owner);
             } else {

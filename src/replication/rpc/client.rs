@@ -112,15 +112,7 @@ impl DataPlane {
     }
 
     fn await_answer(to: NodeIndex, number: u64, pass: &mut PendingReplies) {
-        let waits = Waits::Sent {
-            to,
-            number,
-            write: false,
-            is_last_try: true,
-            partitions: SmallVec::new(),
-            silent: false,
-            tracer: None,
-        };
+        let waits = Waits::answer(to, number);
         pass.push(waits, Span::default());
     }
 

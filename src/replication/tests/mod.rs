@@ -12,6 +12,7 @@ mod long_scripts;
 mod long_work;
 mod outages;
 mod parts;
+mod paths;
 mod published;
 mod quorums;
 mod scripts;

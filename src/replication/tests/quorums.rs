@@ -559,15 +559,7 @@ fn log_failure_errors_keep_their_order_among_pending_replies() {
         asked_to: from + 1,
     };
     let mut pass = PendingReplies::default();
-    let sent = |number| Waits::Sent {
-        to: index(0, 1),
-        number,
-        write: false,
-        is_last_try: true,
-        partitions: smallvec::SmallVec::new(),
-        tracer: None,
-        silent: false,
-    };
+    let sent = |number| Waits::answer(index(0, 1), number);
     pass.push(sent(8), span(4, 4));
     pass.push(sent(9), span(13, 13));
     let plane = &mut world.peers[0].plane;

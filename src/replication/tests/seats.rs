@@ -312,7 +312,7 @@ fn a_superseded_seat_is_unseated_before_its_write_is_acknowledged() {
 }
 
 /// The options of a forwarded command.
-fn ask(passed_on: bool) -> Ask {
+pub(super) fn ask(passed_on: bool) -> Ask {
     Ask {
         number: 1,
         local: false,

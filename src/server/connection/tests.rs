@@ -19,7 +19,7 @@ use crate::config::Config;
 use crate::env::clock::sleep;
 use crate::env::net::simulated::{self, Delay, End, NOWHERE, connect, listen};
 use crate::node::{Committed, Deadline, Locked};
-use crate::replication::{Consulted, Span};
+use crate::replication::{Consulted, Span, Split};
 use crate::resp::{OwnedArgv, request};
 use crate::server::multi_node::{run_next, wait_command};
 use crate::server::socket::Woken;
@@ -268,7 +268,7 @@ fn a_blocked_client_unpins_the_cache() {
         let held_by_others = async {
             tokio::select! {
                 biased;
-                () = run_next(sub, true) => None,
+                () = run_next(sub, Split::Blocking, true) => None,
                 hold = node.hold_cache() => hold,
             }
         };
@@ -416,7 +416,7 @@ fn waitaof_does_not_block_inside_exec() {
 /// Runs a command as one that concerns several nodes.
 async fn split(connection: &mut Connection, words: &[&[u8]]) -> Vec<u8> {
     (connection.pipeline.input, connection.pipeline.executed) = (request(words), 0);
-    run_next(&mut connection.subrequests(), true).await;
+    run_next(&mut connection.subrequests(), Split::Subrequests, true).await;
     std::mem::take(&mut connection.pipeline.output)
 }
 

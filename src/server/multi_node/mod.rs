@@ -1,6 +1,6 @@
 //! Commands that are made of other requests, mostly because they need several nodes.
 //!
-//! Each is a function over [`Subrequests`]. The [`Plan`] in the command table selects it.
+//! Each is a function over [`Subrequests`]. The router's [`Split`] selects it, and then the command's [`Plan`].
 
 mod blocking;
 mod broadcast;
@@ -21,18 +21,18 @@ use std::rc::Rc;
 
 use self::listing::Listing;
 use super::subrequests::{Subrequests, With, unexpected};
-use crate::commands::dispatch::has_only_strong_keys;
 use crate::commands::{
     Group, Plan, SWAPDB_ON_CLUSTER, Scan, end_caching, report_end, report_start, resolve, show,
     track_request,
 };
 use crate::membership::Capability;
+use crate::replication::Split;
 use crate::resp::{Argv, Value};
 use crate::session::ReplyMode;
 
 /// Runs the pipeline's next request as a multi-node command, reports it and appends its reply.
 /// `is_new`: dispatch has not run or reported it.
-pub(super) async fn run_next(sub: &mut Subrequests<'_>, is_new: bool) {
+pub(super) async fn run_next(sub: &mut Subrequests<'_>, split: Split, is_new: bool) {
     let Some((request, length)) = sub.parent.peek() else {
         return;
     };
@@ -57,7 +57,7 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, is_new: bool) {
     // QUORUM ONCE applies to every sub-request. CLIENT REPLY OFF and SKIP apply only to the final reply.
     let once = sub.session.quorum_once.take().map(With::Quorum);
     let mode = std::mem::take(&mut sub.session.reply_mode);
-    let reply = run(&mut sub.with(once), argv).await;
+    let reply = run(&mut sub.with(once), split, argv).await;
     end_caching(sub.session, argv);
     if let Some(mut timing) = timing {
         if let Some(command) = command.filter(|_| is_exec) {
@@ -83,27 +83,27 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, is_new: bool) {
 const CONSUMER_WRITES: u8 = 16;
 
 /// Runs a multi-node command, and returns its reply. Its sub-requests are not reported.
-pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>) -> Vec<u8> {
     let Some(command) = resolve(argv) else {
         return Vec::new();
     };
     let sub = &mut sub.with([With::Reported(true)]);
-    if command.waits && sub.session.may_wait() {
-        let reply = blocking::run(sub, command, argv).await;
-        if command.spec.group == Group::List {
-            sub.session.consumer_writes = CONSUMER_WRITES;
+    match split {
+        Split::Blocking => {
+            let reply = blocking::run(sub, command, argv).await;
+            if command.spec.group == Group::List {
+                sub.session.consumer_writes = CONSUMER_WRITES;
+            }
+            return reply;
         }
-        return reply;
+        Split::Transaction if command.spec.plan == Plan::Exec => {
+            return transaction::exec(sub).await;
+        }
+        Split::Transaction => return transaction::run(sub, argv).await,
+        Split::Subrequests => {}
     }
     let view = &sub.worker.node.view;
     let value = match command.spec.plan {
-        // One commit serves all keys. This also runs the strong parts of a command that has been split.
-        Plan::PerKey(_)
-            if view.load().has_transactions()
-                && has_only_strong_keys(&sub.worker.node, command, argv) =>
-        {
-            return transaction::run(sub, argv).await;
-        }
         Plan::PerKey(join) => return per_key::run(sub, command, argv, join).await,
         Plan::Scan(Scan::Page) => scan::page(sub, Listing::Keys, argv).await,
         Plan::Scan(Scan::Conflicts) => match view.load_full().require(Capability::Conflicts) {
@@ -121,13 +121,6 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
         Plan::Migrate => Box::pin(migrate_keys::run(sub, argv)).await,
         Plan::SwapDb => error(SWAPDB_ON_CLUSTER),
         Plan::Watch => watch::run(sub, argv).await,
-        Plan::Exec if view.load().has_transactions() => return transaction::exec(sub).await,
-        Plan::Keyed
-            if view.load().has_transactions()
-                && !command.keys(argv).any(|key| is_local(sub, key)) =>
-        {
-            return transaction::run(sub, argv).await;
-        }
         Plan::Exec | Plan::Keyed => match Box::pin(sort::run(sub, command, argv)).await {
             Some(sorted) => sorted,
             None => return Box::pin(key_by_key::run(sub, command, argv)).await,

@@ -40,7 +40,9 @@ impl<'a> Requests<'a> {
         worker: &'a Rc<Worker>,
         wire: &'a Rc<Wire>,
         forwarded: &'a Rc<Forwarded>,
-        (peer, life, from): (NodeId, Actor, Option<NodeIndex>),
+        peer: NodeId,
+        life: Actor,
+        from: Option<NodeIndex>,
     ) -> Self {
         Self {
             worker,

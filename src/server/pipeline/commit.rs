@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use super::{Pipeline, Step, first_request};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::commands::{Plan, is_script, resolve};
-use crate::replication::{PendingReplies, RetryState, Router, SavedSession, Span, travel_ms};
+use crate::replication::{
+    PendingReplies, RetryState, Router, SavedSession, Span, Split, travel_ms,
+};
 use crate::resp::{OwnedArgv, Protocol, Reply};
 use crate::server::multi_node;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
@@ -20,6 +22,7 @@ const QUICK_BYTES: usize = 16 * 1024;
 /// A retried request that has become a multi-node command, and the session state that it came with.
 pub(super) struct Deferred {
     request: OwnedArgv,
+    split: Split,
     asked: SavedSession,
     /// CLIENT REPLY suppresses the reply.
     silent: bool,
@@ -176,13 +179,12 @@ impl Pipeline {
         let mut pending = std::mem::take(&mut self.pending);
         let repeat = how.asked.repeat.clone();
         let unknown = repeat.is_some().then(|| plane.unknown_outcome());
+        // A deferred request runs once all before it have ended.
+        let may_defer = pending.len() == self.deferred.len();
         let mut router = Router::new(&mut plane, &mut pending).allow_postponing();
-        router.set_repeat(repeat.as_deref().copied());
+        router.set_sent_before(how.refused, repeat.as_deref().copied());
         router.set_consulted(how.consulted);
         router.set_compared(how.compared);
-        router.set_refused(how.refused);
-        // A deferred request runs once all before it have ended.
-        let may_defer = router.waiting() == self.deferred.len();
         let instant: Instant = worker.node.clock.now();
         router.set_left(deadline.saturating_duration_since(instant));
         let mut dispatch = Dispatch {
@@ -196,7 +198,7 @@ impl Pipeline {
         let database = how.asked.database;
         let writes = dispatch.stage.writes;
         let (mut ended, mut left) =
-            rerun_in_saved_state(session, (how.asked, how.silent), |session| {
+            rerun_in_saved_state(session, how.asked, how.silent, |session| {
                 dispatch.execute(session, request.argv(), out)
             });
         let has_written = dispatch.stage.writes != writes && dispatch.stage.logged;
@@ -227,6 +229,7 @@ impl Pipeline {
                 router.try_again(how.silent);
                 self.deferred.push(Deferred {
                     request,
+                    split: router.split(),
                     asked: SavedSession {
                         database,
                         once: left.once,
@@ -312,7 +315,7 @@ async fn run_deferred(sub: &mut Subrequests<'_>) {
         let quorum = With::Quorum(sub.session.quorum_once.take().unwrap_or(sub.session.quorum));
         let replies = With::ReplyMode(ReplyMode::On);
         let sub = &mut sub.with([quorum, replies, With::Authenticated(true)]);
-        let reply = multi_node::run(sub, deferred.request.argv()).await;
+        let reply = multi_node::run(sub, deferred.split, deferred.request.argv()).await;
         swap_state(sub.session, later);
         let reply = if deferred.silent { Vec::new() } else { reply };
         sub.parent.pending.resolve(item, reply);
@@ -322,7 +325,8 @@ async fn run_deferred(sub: &mut Subrequests<'_>) {
 /// Runs a request again in the state that it came with. Returns the state that it leaves.
 fn rerun_in_saved_state(
     session: &mut Session,
-    (asked, silent): (SavedSession, bool),
+    asked: SavedSession,
+    silent: bool,
     run: impl FnOnce(&mut Session) -> Ended,
 ) -> (Ended, SavedSession) {
     let mode = if silent {

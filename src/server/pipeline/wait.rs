@@ -9,6 +9,7 @@ use crate::commands::Wait;
 use crate::commands::dispatch::Ended;
 use crate::env::clock::sleep;
 use crate::env::net::has_ended;
+use crate::replication::Split;
 use crate::resp::Reply;
 use crate::server::multi_node::{self, snapshot, wait_command};
 use crate::server::socket::Socket;
@@ -38,8 +39,12 @@ impl Pipeline {
             Ended::Wait(Wait::Keys(_)) | Ended::Split => {
                 // The command's duration depends on the number of its sub-requests, so it says nothing about the load.
                 self.read_at = None;
+                let split = match ended {
+                    Ended::Split => std::mem::take(&mut self.split),
+                    _ => Split::Blocking,
+                };
                 let sub = &mut Subrequests::new(self, session, socket);
-                Box::pin(multi_node::run_next(sub, ended == Ended::Split)).await;
+                Box::pin(multi_node::run_next(sub, split, ended == Ended::Split)).await;
             }
             Ended::Wait(Wait::Snapshot) => {
                 Box::pin(snapshot::send(&mut Subrequests::new(self, session, socket))).await;

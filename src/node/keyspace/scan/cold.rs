@@ -4,33 +4,31 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Select, Stretch, behind};
+use super::{RangeQuery, Stretch, behind};
 use crate::node::keyspace::locked::Locked;
 use crate::node::storage::{DiskEngine, surviving_flushdb};
 use crate::record::Kind;
 use crate::store::key::{parse_record_key, parse_record_value, token_range};
-use crate::types::{PartitionId, Token};
+use crate::types::Token;
 
-/// Reads the selected keys from the LSM tree, between the tokens `from` and `end`. Skips the `hot` keys, which the
-/// memtable has. Stops at a cursor boundary after it has found `wanted` keys or examined `left` entries.
+/// Reads the selected keys from the LSM tree up to the token `end`, except the `hot` keys of the memtable.
 pub(super) fn cold_keys(
     locked: &Locked<'_>,
     durable: &DiskEngine,
-    (select, id): (Select<'_>, PartitionId),
-    (from, end): (Token, Option<Token>),
-    (wanted, left): (usize, usize),
+    query: &RangeQuery<'_>,
+    end: Option<Token>,
     hot: &BTreeSet<&[u8]>,
 ) -> Stretch {
     let (database, now, keyspace) = (locked.database, locked.now, locked.keyspace());
     let last = end.map_or(Token(u64::MAX), |end| Token(end.0.saturating_sub(1)));
-    let (low, high) = token_range(id, database, from, last);
+    let (low, high) = token_range(query.id, database, query.from, last);
     let mut keys: Vec<(Token, Vec<u8>, Kind)> = Vec::new();
     let (mut stopped, mut last_seen, mut looked) = (None, None, 0);
     let visited = durable.tree().visit(&low, Some(&high), &mut |name, value| {
         let Some(parsed) = parse_record_key(name) else {
             return ControlFlow::Continue(());
         };
-        if (keys.len() >= wanted || looked >= left)
+        if (keys.len() >= query.wanted || looked >= query.left)
             && let Some(boundary) = last_seen.and_then(behind)
             && parsed.token >= boundary
         {
@@ -45,7 +43,7 @@ pub(super) fn cold_keys(
         if let Some((key, bytes)) = parse_record_value(parsed.name, value)
             && !hot.contains(key)
             && let Some(bytes) = surviving_flushdb(keyspace, database, bytes)
-            && let Some(kind) = select.in_tree(keyspace, (key, &*bytes), now)
+            && let Some(kind) = query.select.in_tree(keyspace, (key, &*bytes), now)
         {
             keys.push((parsed.token, key.to_vec(), kind));
         }

@@ -1,0 +1,172 @@
+//! Forwards a request to the node that runs it.
+//!
+//! A client cannot resend a script in the middle of a pipeline or transaction. So its node caches the script, and sends
+//! it ahead of a call by SHA-1.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::quorum::OVERLOAD;
+use super::{Declined, Origin, Request, Router};
+use crate::commands::elsewhere::Routed;
+use crate::commands::{is_script, named_script, queued};
+use crate::membership::Capability;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::replication::codec::transaction::{PLAIN, item, unit_words};
+use crate::replication::codec::{
+    BRIEF, CommandItem, LOCAL, LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, as_user,
+    by_client, marks,
+};
+use crate::replication::pipeline::{Sent, Waits};
+use crate::resp::Argv;
+use crate::session::{ReplyMode, Session};
+use crate::types::Writes;
+
+/// The name and permissions of the session's user, if the node that runs this must check a script's calls.
+#[inline]
+pub(super) fn user_for_scripts(session: &Session, request: &Request<'_>) -> Option<Vec<u8>> {
+    let user = session.login.restricted.as_ref()?;
+    let has_script = request.any(session, |command, _| is_script(command));
+    has_script.then(|| [user.name.as_bytes(), &user.describe_permissions()].join(&b' '))
+}
+
+impl Router<'_> {
+    #[inline]
+    pub(super) fn forward(
+        &mut self,
+        session: &Session,
+        request: &Request<'_>,
+        to: NodeIndex,
+    ) -> Routed {
+        debug_assert!(to != NodeIndex::ME && self.hop.origin != Origin::Relayed);
+        if self.plane.is_full(to) {
+            return self.retry_or_reject(session, OVERLOAD);
+        }
+        let (id, repeat) = (self.hop.id, &self.attempt.repeat);
+        let user = user_for_scripts(session, request);
+        let writes_with = |it| self.command.places.write && self.plane.peer_supports(to, it);
+        let writer = session.writer.filter(|_| writes_with(Capability::Tracking));
+        let is_marked = (id.is_some() || repeat.is_some()) && writes_with(Capability::Replies);
+        if repeat.is_some() && !is_marked {
+            self.declined = Some(Declined::Repeat);
+            return Routed::Again;
+        }
+        // At most two hops: the second recipient must run or refuse the command.
+        let mut flags = PASSED_ON * u8::from(self.hop.is_from_peer());
+        let words = match *request {
+            Request::Command(command, argv) => {
+                if is_script(command) {
+                    self.send_script(to, argv);
+                }
+                if user.is_none() && writer.is_none() && !is_marked {
+                    return self.send_words(session, to, flags, argv.iter());
+                }
+                argv.iter().map(Box::from).collect()
+            }
+            Request::Exec => {
+                queued(session).for_each(|(_, argv)| self.send_script(to, argv));
+                flags |= UNIT;
+                unit_words(session)
+            }
+        };
+        let mut words = by_client(writer, as_user(user, words));
+        if is_marked {
+            flags |= MARKED;
+            words.splice(..0, marks(id, self.attempt.repeat));
+        }
+        self.send_words(session, to, flags, words.iter().map(|word| &**word))
+    }
+
+    /// Queues a command on the link to `to`, and adds the wait for its reply.
+    fn send_words<'k>(
+        &mut self,
+        session: &Session,
+        to: NodeIndex,
+        flags: u8,
+        words: impl ExactSizeIterator<Item = &'k [u8]>,
+    ) -> Routed {
+        let places = &self.command.places;
+        let (mut item, write, is_local) = (item(session, flags), places.write, places.is_in_zone());
+        if is_local {
+            item.protocol |= LOCAL_KEYS;
+            if session.writes() == Some(Writes::Local) {
+                item.protocol |= LOCAL_SESSION;
+            }
+            self.pending.order.follow_in_zone(&places.partitions);
+        }
+        let time_ms = match item.timeout_ms {
+            0 => self.plane.view.request_timeout_ms,
+            own => own,
+        };
+        // A write always states its timeout: the peer's default differs while a new setting spreads.
+        if write || self.hop.left_ms < time_ms {
+            item.timeout_ms = time_ms.min(self.hop.left_ms).max(1);
+        }
+        if write && self.is_brief(to, item.timeout_ms) {
+            item.flags |= BRIEF;
+        }
+        let link = self.plane.link(to);
+        let number = if write {
+            link.forward_write(&item, words, self.hop.deadline_us)
+        } else {
+            link.command(&item, words)
+        };
+        self.plane.node.stats.peers.forwarded.fetch_add(1, Relaxed);
+        let written = if write { number } else { 0 };
+        for partition in &places.partitions {
+            self.pending.order.follow(*partition, to, written);
+        }
+        // The search for a lost write asks the owners in all zones.
+        let tracer = (write && !is_local).then(|| self.plane.tracer(to, number));
+        let mut tracer = tracer.flatten();
+        if let (Some(tracer), Some(id)) = (&mut tracer, self.hop.id) {
+            tracer.id = id;
+        }
+        self.push(Waits::Sent(Sent {
+            tracer,
+            to,
+            number,
+            write,
+            is_last_try: self.is_last_try(to),
+            partitions: places.partitions.clone(),
+            silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),
+        }));
+        Routed::Sent
+    }
+
+    /// Whether a write gets half the usual time to begin, so that a failed seat delays its client by under half a
+    /// second. It gets the full time if the seat has just refused a command: that seat may be overloaded, and would
+    /// miss the shorter deadline.
+    fn is_brief(&self, to: NodeIndex, timeout_ms: u64) -> bool {
+        /// With a shorter timeout, the full window is short enough.
+        const TIMEOUT_MIN_MS: u64 = 1_000;
+        if self.hop.is_from_peer() {
+            return self.hop.is_brief;
+        }
+        let plane = &*self.plane;
+        let has_refused = plane
+            .link_of(to)
+            .is_some_and(|link| link.refused_until_us > plane.batch_us);
+        timeout_ms >= TIMEOUT_MIN_MS
+            && !self.attempt.was_refused
+            && !has_refused
+            && plane.view.supports(Capability::LinkHealth)
+    }
+
+    /// Sends a script once per connection, because it may be large and called thousands of times a second.
+    fn send_script(&mut self, to: NodeIndex, argv: Argv<'_>) {
+        let scripts = &self.plane.node.scripts;
+        let flushes = scripts.flushes();
+        let Some((name, text)) = named_script(scripts, argv) else {
+            return;
+        };
+        let link = self.plane.link(to);
+        if link.scripts.insert((flushes, name)) {
+            let item = CommandItem {
+                flags: LOCAL,
+                ..PLAIN
+            };
+            let words: [&[u8]; 3] = [b"SCRIPT", b"LOAD", &text];
+            link.tell(&item, words.into_iter());
+        }
+    }
+}

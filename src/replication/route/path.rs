@@ -1,0 +1,276 @@
+//! Chooses the path of a request. [`Chooser::choose`] only reads the node's state, and `Router::follow` acts on its
+//! result. `replication/tests/paths.rs` runs the table of paths in ARCHITECTURE.md.
+
+use super::atomicity::needs_transaction;
+use super::locate::{Consistency, Places};
+use super::state::{Attempt, Batch, Hop, Origin};
+use crate::commands::blocking::may_block;
+use crate::commands::dispatch::has_only_strong_keys;
+use crate::commands::sort::names_others;
+use crate::commands::{
+    Command, CommandError, Group, KeySpec, Plan, Semantics, Trait, check_stream_capability, queued,
+};
+use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::transaction::message::CONTENDED;
+use crate::replication::{DataPlane, PendingReplies};
+use crate::resp::Argv;
+use crate::session::Session;
+
+/// What happens to a request on this node.
+#[derive(Debug)]
+pub(crate) enum Path {
+    /// It runs here, wherever the seats are.
+    ThisNode,
+    /// It runs here on the stored keys, and its reply waits for a quorum.
+    InPlace,
+    /// That node runs it, and supplies the reply.
+    Forward(NodeIndex),
+    /// The connection runs it (`server/multi_node`), once the earlier requests have ended.
+    Split(Split),
+    /// It is routed again once the earlier requests have ended.
+    AwaitEarlier,
+    /// It is retried, because no node is reachable for some key.
+    AwaitOwner,
+    /// It is retried, because the seat in this zone is not ready.
+    AwaitZoneSeat,
+    /// It returns to its entry node, which routes it again.
+    HandBack,
+    /// It fails, because a strong read cannot reach a majority.
+    NoMajority,
+    Reject(CommandError),
+}
+
+/// How a connection runs a request that no single node can run at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Split {
+    /// It waits in the queues of the keys. Each attempt to run it is routed on its own.
+    Blocking,
+    Transaction,
+    /// It becomes independent requests, as the command's [`Plan`] says.
+    #[default]
+    Subrequests,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Request<'a> {
+    Command(&'static Command, Argv<'a>),
+    /// Its commands are in the session's queue.
+    Exec,
+}
+
+impl Request<'_> {
+    /// Whether any of its commands passes the test.
+    pub(super) fn any(&self, session: &Session, test: impl Fn(&Command, Argv<'_>) -> bool) -> bool {
+        match *self {
+            Self::Command(command, argv) => test(command, argv),
+            Self::Exec => queued(session).any(|(command, argv)| test(command, argv)),
+        }
+    }
+}
+
+/// All that a path depends on. `plane` has the routing table and the policies.
+pub(super) struct Chooser<'a> {
+    pub(super) request: &'a Request<'a>,
+    pub(super) session: &'a Session,
+    pub(super) plane: &'a DataPlane,
+    pub(super) pending: &'a PendingReplies,
+    pub(super) batch: &'a Batch,
+    pub(super) hop: &'a Hop,
+    pub(super) attempt: &'a Attempt,
+    /// The last attempt has waited for a transaction's locks until its time was up.
+    pub(super) has_timed_out: bool,
+}
+
+impl Chooser<'_> {
+    /// Returns the request's path. Overwrites `places` with where its keys are, which saves a copy for each command.
+    #[inline]
+    pub(super) fn choose(&self, places: &mut Places) -> Path {
+        *places = Places::default();
+        match *self.request {
+            Request::Command(command, argv) => self.command(places, command, argv),
+            Request::Exec => self.exec(places),
+        }
+    }
+
+    #[inline]
+    fn command(&self, places: &mut Places, command: &Command, argv: Argv<'_>) -> Path {
+        places.write = command.write;
+        let is_strong = self.plane.names_strong(command, argv);
+        if self.has_timed_out && !is_strong {
+            return Path::Reject(CommandError::text(CONTENDED));
+        }
+        if self.hop.origin == Origin::Direct || is_local_getversions(command, argv) {
+            places.consistency = Consistency::OwnCopy;
+            return Path::ThisNode;
+        }
+        match command.spec.semantics {
+            // RING EXPLAIN shows what this very node holds.
+            Semantics::Local if command.spec.group == Group::Dynamo => return Path::ThisNode,
+            Semantics::Local if command.spec.keys != KeySpec::None => {
+                return self.watch(command, argv);
+            }
+            Semantics::Local if self.changes_pending_replies(command) => return Path::AwaitEarlier,
+            Semantics::Coverage | Semantics::NodeWide if !self.hop.is_from_peer() => {
+                return self.split();
+            }
+            Semantics::Local | Semantics::Coverage | Semantics::NodeWide => return Path::ThisNode,
+            _ if command.spec.keys == KeySpec::None => return Path::ThisNode,
+            Semantics::QuorumRead | Semantics::QuorumWrite | Semantics::ReadModifyWrite => {}
+        }
+        if self.may_be_local()
+            && let Some(path) = self.local_command(places, command, argv)
+        {
+            return path;
+        }
+        if self.needs_connection(command, argv) {
+            return self.split();
+        }
+        if is_strong {
+            return self.strong_command(places, command, argv);
+        }
+        // An older seat would answer that it does not know the command.
+        if command.write
+            && command.spec.group == Group::Stream
+            && let Err(error) = check_stream_capability(&self.plane.node)
+        {
+            return Path::Reject(error);
+        }
+        self.place_command(places, command, argv);
+        self.path_to(places)
+    }
+
+    fn exec(&self, places: &mut Places) -> Path {
+        let (session, node) = (self.session, &self.plane.node);
+        if self.has_timed_out {
+            return Path::Reject(CommandError::text(CONTENDED));
+        }
+        if session.queue.as_ref().is_none_or(|queue| queue.aborted) {
+            return Path::ThisNode;
+        }
+        if let Some(path) = self.local_exec(places).or_else(|| self.strong_exec(places)) {
+            return path;
+        }
+        let has_transactions = self.plane.view.has_transactions();
+        // Session commands must run here. So must the others, for MONITOR to show them.
+        let mut must_stay = has_transactions && !self.hop.is_from_peer() && node.is_monitored();
+        for (command, argv) in queued(session) {
+            if self.changes_pending_replies(command) {
+                places.partitions.clear();
+                return Path::AwaitEarlier;
+            }
+            must_stay |= command.own_copy || command.is(Trait::UsesSession);
+            if has_transactions && needs_transaction(node, command, argv) || is_wide(command, argv)
+            {
+                places.must_split = true;
+                places.to.get_or_insert(NodeIndex::ME);
+                continue;
+            }
+            places.write |= command.write || command.publishes;
+            // The key of RING EXPLAIN does not affect routing.
+            let keys = command.keys(argv).filter(|_| !command.own_copy);
+            self.place_at_seats(places, command.write, keys);
+        }
+        self.place_at_seats(places, false, session.watched.iter().map(|it| &*it.key));
+        places.must_split |= has_transactions && places.write && places.partitions.len() > 1;
+        if places.must_split && self.hop.is_from_peer() {
+            return Path::HandBack;
+        }
+        places.must_split |= must_stay && places.is_remote();
+        self.path_to(places)
+    }
+
+    /// The path of a request whose keys have been located.
+    #[inline]
+    pub(super) fn path_to(&self, places: &Places) -> Path {
+        let Some(to) = places.to else {
+            return Path::ThisNode;
+        };
+        let (order, partitions) = (&self.pending.order, &places.partitions);
+        let is_from_peer = self.hop.is_from_peer();
+        let is_remote_write = places.write && to != NodeIndex::ME;
+        // A write on this node waits too, but starts its quorum reads first. See `may_run`.
+        let is_behind = is_remote_write && order.has_postponed(partitions);
+        // Once the earlier commands have finished, this one need not go to their node.
+        let follows = || partitions.iter().any(|at| order.followed(*at).is_some());
+        if places.overtakes || is_behind || places.must_split && follows() {
+            Path::AwaitEarlier
+        } else if places.is_unreachable {
+            Path::AwaitOwner
+        } else if places.must_split || is_remote_write && self.is_safe_write() {
+            self.split_on_entry_node()
+        } else if is_from_peer && places.write && order.has_refused(partitions) {
+            Path::HandBack
+        } else if to == NodeIndex::ME {
+            Path::InPlace
+        } else if self.hop.origin == Origin::Direct {
+            Path::ThisNode
+        } else if is_from_peer && !self.may_relay(to) {
+            Path::HandBack
+        } else if self.is_too_old_for_user(to) {
+            self.split_on_entry_node()
+        } else {
+            Path::Forward(to)
+        }
+    }
+
+    /// A repeat is not forwarded again, because this node may still consider the failed seat to be up.
+    fn may_relay(&self, to: NodeIndex) -> bool {
+        self.hop.origin == Origin::Forwarded
+            && self.attempt.repeat.is_none()
+            && self.plane.is_up(to)
+    }
+
+    /// Only the entry node can split a request. If it has forwarded this one, it has another routing table.
+    pub(super) fn split_on_entry_node(&self) -> Path {
+        if self.hop.is_from_peer() {
+            Path::HandBack
+        } else {
+            self.split()
+        }
+    }
+
+    /// Chooses how the connection runs the request.
+    pub(super) fn split(&self) -> Path {
+        let is_atomic = match *self.request {
+            Request::Exec => true,
+            Request::Command(command, _) if command.waits && self.session.may_wait() => {
+                return Path::Split(Split::Blocking);
+            }
+            Request::Command(command, argv) => match command.spec.plan {
+                // One commit serves all keys. This also runs the strong parts of a command that has been split.
+                Plan::PerKey(_) => has_only_strong_keys(&self.plane.node, command, argv),
+                Plan::Keyed => !self.plane.names_local(self.session, command, argv),
+                _ => false,
+            },
+        };
+        if is_atomic && self.plane.view.has_transactions() {
+            Path::Split(Split::Transaction)
+        } else {
+            Path::Split(Split::Subrequests)
+        }
+    }
+
+    /// Whether a command blocks, or finds its keys only as it runs.
+    #[inline]
+    pub(super) fn needs_connection(&self, command: &Command, argv: Argv<'_>) -> bool {
+        names_others(command, argv) || may_block(command, argv) && self.session.may_wait()
+    }
+
+    fn changes_pending_replies(&self, command: &Command) -> bool {
+        !self.pending.is_empty() && command.is(Trait::ChangesReplies)
+    }
+}
+
+/// Whether a command of an EXEC reaches beyond its keys. A PUBLISH does not: the node that runs the EXEC relays it.
+pub(super) fn is_wide(command: &Command, argv: Argv<'_>) -> bool {
+    let semantics = command.spec.semantics;
+    matches!(semantics, Semantics::Coverage | Semantics::NodeWide) && !command.publishes
+        || names_others(command, argv)
+}
+
+/// Whether the command is `GETVERSIONS key LOCAL`.
+#[inline]
+fn is_local_getversions(command: &Command, argv: Argv<'_>) -> bool {
+    let is_local = |word: &[u8]| word.eq_ignore_ascii_case(b"local");
+    !command.write && command.is(Trait::ReadsVersions) && argv.from(2).iter().any(is_local)
+}

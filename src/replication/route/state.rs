@@ -1,0 +1,166 @@
+//! The router's state, in one type for each lifetime: a batch, a hop, an attempt and a command.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::locate::Places;
+use super::path::Split;
+use super::{Fence, Router, Waits};
+use crate::config::SafeWrites;
+use crate::node::transaction::Ticket;
+use crate::protocol::receipts::{Repeat, RequestId};
+use crate::replication::{Consulted, SavedSession};
+use crate::session::Quorum;
+use crate::types::Database;
+
+/// What the commands of one pipeline batch share. Each setting is read when a command first needs it.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) fence: Fence,
+    /// Whether `client.pipeline_order` is `strict`.
+    pub(super) is_strict: Option<bool>,
+    pub(super) safe_writes: OnceCell<SafeWrites>,
+    /// The caller retries a request that cannot run now.
+    pub(super) may_postpone: bool,
+}
+
+/// Where a request came from.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Origin {
+    #[default]
+    Client,
+    /// The entry node. This node may forward the request once more.
+    Forwarded,
+    /// A second node. This node must run the request or hand it back.
+    Relayed,
+    /// A peer that addresses this very node, seat or not, as in a broadcast.
+    Direct,
+}
+
+/// How a request reached this node.
+#[derive(Default)]
+pub(super) struct Hop {
+    pub(super) origin: Origin,
+    /// How much longer the entry node will wait. `u64::MAX` on a client's first attempt.
+    pub(super) left_ms: u64,
+    /// The time after which the request must not begin to write.
+    pub(super) deadline_us: Option<u64>,
+    /// The request has half the usual time to begin (see `link::request_age`).
+    pub(super) is_brief: bool,
+    /// The entry node has found that the keys are local.
+    pub(super) has_local_keys: bool,
+    /// The ID that the request keeps on its second hop.
+    pub(super) id: Option<RequestId>,
+}
+
+impl Hop {
+    #[inline]
+    pub(super) fn is_from_peer(&self) -> bool {
+        self.origin != Origin::Client
+    }
+}
+
+/// What a command brings from its earlier attempts.
+#[derive(Default)]
+pub(super) struct Attempt {
+    /// The reads made before its write.
+    pub(super) consulted: Consulted,
+    /// Its place in the queue for a transaction's locks.
+    pub(super) ticket: Option<Arc<Ticket>>,
+    /// Its reads have been compared with other owners.
+    pub(super) compared: bool,
+    /// It was sent to another node, which did not run it.
+    pub(super) was_refused: bool,
+    /// Set for the second run of a lost write.
+    pub(super) repeat: Option<Repeat>,
+}
+
+/// The command that was routed last.
+#[derive(Default)]
+pub(super) struct CommandState {
+    pub(super) database: Database,
+    pub(super) quorum: Option<Quorum>,
+    pub(super) places: Places,
+    /// Its keys for which no owner could be read.
+    pub(super) unread: Vec<(Database, Box<[u8]>)>,
+    /// The number of its pending items that have no span yet.
+    pub(super) unplaced: usize,
+}
+
+/// Why the router has left a command to its caller.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Declined {
+    NotSeat,
+    /// The first run of a lost write may have arrived, or the peer cannot check that.
+    Repeat,
+    Split(Split),
+}
+
+impl Router<'_> {
+    /// Restores the quorum reads and the lock ticket from the next command's previous attempt.
+    pub fn set_consulted(&mut self, mut consulted: Consulted) {
+        self.attempt.ticket = consulted.ticket.take();
+        self.attempt.consulted = consulted;
+    }
+
+    /// Marks the command's reads as already compared with other owners. They are not compared again, or a constantly
+    /// written key could never be read.
+    pub fn set_compared(&mut self, compared: bool) {
+        self.attempt.compared = compared;
+    }
+
+    /// Records whether a peer has refused the next command, and whether it is the second run of a lost write.
+    pub(crate) fn set_sent_before(&mut self, was_refused: bool, repeat: Option<Repeat>) {
+        (self.attempt.was_refused, self.attempt.repeat) = (was_refused, repeat);
+    }
+
+    /// Sets the time by which the next write must begin, in microseconds since this node started.
+    pub(in crate::replication) fn set_deadline(&mut self, deadline_us: Option<u64>) {
+        self.hop.deadline_us = deadline_us;
+    }
+
+    /// Whether the router has declined to repeat a lost write. The caller must not try it again.
+    pub(crate) fn declines_repeat(&self) -> bool {
+        self.declined == Some(Declined::Repeat)
+    }
+
+    /// How to run a request that has ended with `Ended::Split`. Dispatch splits MIGRATE without asking the router.
+    pub(crate) fn split(&self) -> Split {
+        match self.declined {
+            Some(Declined::Split(split)) => split,
+            _ => Split::Subrequests,
+        }
+    }
+
+    /// Does the reply of the command that has just run wait for other nodes?
+    pub(crate) fn has_unplaced(&self) -> bool {
+        self.command.unplaced > 0
+    }
+
+    /// Sets the time that remains for a command that has already waited.
+    pub fn set_left(&mut self, left: Duration) {
+        self.hop.left_ms = (left + self.plane.timeout_extension()).as_millis() as u64;
+    }
+
+    /// Takes the quorum reads and the lock ticket, for the command's next attempt.
+    pub fn take_consulted(&mut self) -> Consulted {
+        let mut consulted = std::mem::take(&mut self.attempt.consulted);
+        consulted.ticket = self.attempt.ticket.take();
+        consulted
+    }
+
+    /// Saves the session state of a retried command, in case it needs another retry.
+    pub fn keep_asked(&mut self, asked: SavedSession) {
+        if self.command.unplaced > 0 {
+            self.pending.ask_last(asked);
+        }
+    }
+
+    /// Schedules a retry of the current command. `silent` suppresses its reply.
+    pub fn try_again(&mut self, silent: bool) {
+        let consulted = self.take_consulted();
+        self.pending.order.postpone(&self.command.places.partitions);
+        self.push(Waits::Retry { consulted, silent });
+    }
+}

@@ -1,0 +1,150 @@
+//! The path that the router chooses. The main cases are the examples in the table of ARCHITECTURE.md.
+
+use super::*;
+use crate::commands::resolve;
+use crate::membership::Capabilities;
+use crate::node::replication::zone_table::ZoneTable;
+use crate::node::{Conflict, Policies};
+use crate::replication::route::path::{Path, Request};
+use crate::types::Writes;
+
+/// Puts a node into a situation. Returns how the request was forwarded, if it was.
+fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
+    let mut policies = Policies::default();
+    policies.set_text(b"strong:", "strong", Conflict::Lww);
+    policies.set_text(b"local:", "writes=local", Conflict::Lww);
+    peer.node.keyspace.policies.store(Arc::new(policies));
+    let mut view = RoutingTable::clone(&peer.node.view.load());
+    let (routes, seats) = (view.routes.to_vec(), Arc::clone(&view.seats));
+    view.zone = Some(Arc::new(ZoneTable { routes, seats }));
+    view.capabilities = Capabilities::all();
+    let mut forwarded = None;
+    match situation {
+        "" | "compared" | "refused" => {}
+        "forwarded" | "relayed" | "direct" => {
+            forwarded = Some(ForwardedRequest {
+                local: situation == "direct",
+                ..seats::ask(situation == "relayed")
+            });
+        }
+        "consumer" => peer.session.consumer_writes = 1,
+        "woken" => peer.session.again = true,
+        "old peer" => view.capabilities = Capabilities::default(),
+        "isolated" => view.nodes[1..]
+            .iter_mut()
+            .for_each(|it| it.reachable = false),
+        "no seat" => view.routes = vec![Route::default(); view.routes.len()].into(),
+        "first local session" => {
+            (view.zone, peer.session.quorum.writes) = (None, Some(Writes::Local));
+        }
+        unknown => panic!("no such situation: {unknown}"),
+    }
+    peer.node.view.store(Arc::new(view));
+    peer.plane.refresh(&mut peer.stage);
+    forwarded
+}
+
+/// The name of the last request's path in `[situation] request; request`.
+fn path_of(example: &str) -> String {
+    let (situation, pipeline) = example.split_once("] ").unwrap_or(("[", example));
+    let (mut world, situation) = (World::seated(), &situation[1..]);
+    let pipeline = pipeline
+        .replace("there", &world.key_of(1))
+        .replace("here", &world.key_of(0));
+    let mut requests: Vec<Vec<&str>> = pipeline
+        .split("; ")
+        .map(|it| it.split(' ').collect())
+        .collect();
+    let last = requests.pop().expect("a request");
+    let (peer, mut pending) = (&mut world.peers[0], PendingReplies::default());
+    let forwarded = arrange(peer, situation);
+    for earlier in requests {
+        peer.execute(&earlier, Some(&mut pending), &mut Vec::new());
+    }
+    let words = OwnedArgv::from_words(last.iter().map(|word| word.as_bytes()));
+    let request = match last[..] {
+        ["EXEC"] => Request::Exec,
+        _ => Request::Command(resolve(words.argv()).expect("a command"), words.argv()),
+    };
+    let mut router = match &forwarded {
+        Some(forwarded) => Router::forwarded(&mut peer.plane, &mut pending, forwarded),
+        None => Router::new(&mut peer.plane, &mut pending),
+    };
+    router.set_compared(situation == "compared");
+    router.set_sent_before(situation == "refused", None);
+    match router.begin(&peer.session, &request) {
+        Path::Forward(to) if to == index(0, 1) => "Forward".to_owned(),
+        Path::Reject(_) => "Reject".to_owned(),
+        path => format!("{path:?}"),
+    }
+}
+
+fn check(cases: &[(&str, &str)]) {
+    let results = cases
+        .iter()
+        .map(|(path, example)| (example, path, path_of(example)));
+    let wrong: Vec<_> = results.filter(|(_, path, found)| *path != found).collect();
+    assert!(wrong.is_empty(), "example, expected, found: {wrong:#?}");
+}
+
+#[test]
+fn the_documented_examples_take_their_paths() {
+    let lines = include_str!("../../../ARCHITECTURE.md").lines();
+    let table = lines.skip_while(|line| !line.starts_with("| Path | When | Examples |"));
+    let mut cases = Vec::new();
+    for row in table.skip(2).take_while(|line| line.starts_with('|')) {
+        let cells: Vec<&str> = row
+            .split('|')
+            .map(|it| it.trim_matches([' ', '`']))
+            .collect();
+        cases.extend(cells[3].split("`, `").map(|example| (cells[1], example)));
+    }
+    assert!(!cases.is_empty(), "the table is missing");
+    check(&cases);
+}
+
+#[test]
+fn a_retried_read_moves_to_the_seat_and_then_to_a_transaction() {
+    check(&[
+        ("Forward", "[compared] GET there"),
+        ("Split(Transaction)", "[compared] SUNION here there"),
+        ("Forward", "[compared] GET strong:{there}"),
+        ("Split(Transaction)", "[compared] GET strong:{here}"),
+        ("Split(Transaction)", "[refused] GET strong:{there}"),
+    ]);
+}
+
+#[test]
+fn only_the_entry_node_runs_transactions() {
+    check(&[
+        ("HandBack", "[forwarded] RENAME here there"),
+        ("HandBack", "[forwarded] MULTI; INCR here; INCR there; EXEC"),
+        ("HandBack", "[forwarded] MULTI; GET strong:{here}; EXEC"),
+        ("InPlace", "[relayed] SET here v"),
+        ("ThisNode", "[direct] SET there v"),
+    ]);
+}
+
+#[test]
+fn a_split_request_is_a_transaction_only_where_one_can_run() {
+    check(&[
+        ("InPlace", "[woken] BLPOP here 0"),
+        ("Split(Transaction)", "[woken] BLPOP here there 0"),
+        (
+            "Split(Subrequests)",
+            "[woken] BLPOP local:{here} local:{there} 0",
+        ),
+        ("Split(Subrequests)", "DEL strong:{here} here"),
+        ("Split(Subrequests)", "DEL local:{here} here"),
+        (
+            "Split(Subrequests)",
+            "[old peer] MULTI; INCR here; INCR there; EXEC",
+        ),
+        ("Reject", "[old peer] SET strong:{here} v"),
+        (
+            "Reject",
+            "MULTI; INCR local:{here}; INCR local:{there}; EXEC",
+        ),
+        ("Forward", "MULTI; INCR local:{there}; EXEC"),
+    ]);
+}
