@@ -184,6 +184,13 @@ impl Scratch {
             return Ok(None);
         }
         drop(context);
+        if stage.has_stopped_script {
+            return Ok(Some(Made {
+                reply,
+                touched: Vec::new(),
+                published: Vec::new(),
+            }));
+        }
         let then = (held, &*before, again.random_seed);
         Ok(Some(Made {
             reply,

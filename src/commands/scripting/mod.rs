@@ -32,7 +32,7 @@ use mlua::Value;
 use smallvec::SmallVec;
 
 use self::call::Calls;
-use self::engine::{Engine, FUNCTION_CHUNK, SCRIPT_CHUNK};
+use self::engine::{Engine, FUNCTION_CHUNK, OUT_OF_MEMORY, SCRIPT_CHUNK};
 use self::header::Flags;
 use self::library::{first_line, uncaught};
 pub(crate) use self::merge::enable_merge_functions;
@@ -306,18 +306,39 @@ fn run(
         engine::discard();
     }
     session.is_error_counted &= verdict.is_none() && calls.cold.is_none();
-    match (verdict, calls.cold) {
+    let error = match (verdict, calls.cold) {
         (Some((stop @ (Stop::Move | Stop::Relock), _)), _) => {
             session.script_move.is_wanted = stop == Stop::Move;
-            Ok(Flow::Hold)
+            return Ok(Flow::Hold);
         }
-        (Some((Stop::Killed, line)), _) => Err(program.located(&Stop::Killed.text(), line)),
-        (_, Some((database, key))) => Ok(Flow::Load(database, key)),
-        (Some((Stop::Timeout, _)), None) => Err(program.located(&Stop::Timeout.text(), None)),
+        (Some((Stop::Killed, line)), _) => program.located(&Stop::Killed.text(), line),
+        (_, Some((database, key))) => return Ok(Flow::Load(database, key)),
+        (Some((Stop::Timeout, _)), None) => timed_out(calls.context, program),
         (None, None) => {
-            ran.unwrap_or_else(|error| Err(format!("ERR {}", first_line(&error)).into()))
+            match ran.unwrap_or_else(|error| Err(format!("ERR {}", first_line(&error)).into())) {
+                Err(error) if is_out_of_memory(&error) => error,
+                outcome => return outcome,
+            }
         }
-    }
+    };
+    calls.context.keys.stage.has_stopped_script = calls.context.is_on_copies();
+    Err(error)
+}
+
+fn timed_out(context: &Context<'_>, program: Program<'_>) -> CommandError {
+    let writes = if context.is_on_copies() {
+        "nothing was written"
+    } else {
+        "its writes so far remain"
+    };
+    program.located(&format!("{}; {writes}", Stop::Timeout.text()), None)
+}
+
+/// Lua passes a failed allocation on as a plain string, so only the text identifies it.
+fn is_out_of_memory(error: &CommandError) -> bool {
+    let text = error.to_string();
+    let message = text.split(" script: ").next();
+    message.and_then(|it| it.strip_prefix("ERR ")) == Some(OUT_OF_MEMORY)
 }
 
 fn watchdog_for<'a, 'c: 'a>(context: &Context<'c>, name: &'a Name) -> Watchdog<'a> {

@@ -63,7 +63,7 @@ impl Stop {
     pub(super) fn text(self) -> String {
         match self {
             Self::Timeout => format!(
-                "ERR the script has run for {} s and was stopped; its writes so far remain",
+                "ERR the script has run for {} s and was stopped",
                 LONGEST.as_secs()
             ),
             Self::Killed => "ERR Script killed by user with SCRIPT KILL...".to_owned(),

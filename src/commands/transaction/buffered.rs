@@ -5,13 +5,15 @@
 //!
 //! For a key that is not locked yet, the run uses a guess and continues (`node/transaction/sources.rs`). That finds all
 //! new keys in one run, and needs no second run if the seats confirm the guesses.
+//!
+//! A script that the server stops must write nothing. Its job records the error, and the next run skips the script.
 
 mod call;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub(in crate::commands) use self::call::{Interrupt, call};
 use super::exec::{answer_at_once, in_databases, resolve};
@@ -49,6 +51,8 @@ pub(crate) struct Job {
     pub(crate) handle: Arc<ClientHandle>,
     /// The replies to the queries that earlier runs have made.
     pub(crate) answers: Arc<BTreeMap<Query, Vec<u8>>>,
+    /// The results of the scripts that the server has stopped in earlier runs, by their index in `commands`.
+    pub(crate) stopped: BTreeMap<usize, Executed>,
 }
 
 impl Job {
@@ -94,7 +98,7 @@ impl Job {
 }
 
 /// What one command of a job has produced.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Executed {
     pub(crate) reply: Vec<u8>,
     /// If the seat replays the command, the number of the seat's reply, which replaces `reply`.
@@ -114,6 +118,52 @@ pub(crate) struct Complete {
     pub(crate) denyoom: bool,
 }
 
+/// A script that the server has stopped at a limit, or for SCRIPT KILL.
+#[derive(Debug)]
+pub(crate) struct StoppedScript {
+    /// The job's index in the batch.
+    pub(crate) job: usize,
+    /// The script's index in the job.
+    command: usize,
+    executed: Executed,
+}
+
+impl StoppedScript {
+    /// Makes later runs of its job reply with the script's error instead of running it.
+    pub(crate) fn record_in(mut self, job: &mut Job) {
+        self.executed.published.clear();
+        self.executed.calls.retain(|call| !call.is_from_script);
+        job.stopped.insert(self.command, self.executed);
+    }
+}
+
+/// What a run has found out if its guesses are right.
+#[derive(Debug)]
+pub(crate) enum RunResult {
+    Complete(Complete),
+    Stopped(StoppedScript),
+}
+
+/// Why a run ends before its last job.
+enum EarlyEnd {
+    Asks(Query),
+    Stopped(StoppedScript),
+}
+
+/// The state of one run.
+struct Run<'a> {
+    node: &'a Node,
+    stats: &'a WorkerStats,
+    keyspace: Arc<Keyspace>,
+    stage: WriteBatch,
+    /// See [`RUN_BUDGET`].
+    budget_end: Instant,
+    /// Excerpts of which a command needed more.
+    lacking: BTreeSet<Key>,
+    /// No command has been interrupted.
+    is_whole: bool,
+}
+
 /// How a run ended.
 #[derive(Debug)]
 pub(crate) enum Trial {
@@ -125,7 +175,7 @@ pub(crate) enum Trial {
         /// Channels whose subscribers are to be counted.
         guessed: BTreeMap<Text, i64>,
         /// The result if all guesses about those keys and channels are right. `None`: the run was interrupted.
-        result: Option<Complete>,
+        result: Option<RunResult>,
     },
 }
 
@@ -203,74 +253,118 @@ impl Workspace {
             self.replica.as_ref(),
             self.again.random_seed,
         );
-        let (now, budget_end) = (self.now(), node.clock.now() + RUN_BUDGET);
+        let now = self.now();
         let snapshots = Arc::clone(&self.snapshots);
         stage.draft().sources =
             Sources::new(snapshots, self.replica.clone(), self.again.random_seed);
         stage.draft().audiences.clone_from(&self.audiences);
-        let (mut results, mut lacking, mut is_whole) = (Vec::new(), BTreeSet::new(), true);
-        let mut has_joined_scripts = false;
+        let mut run = Run {
+            node,
+            stats,
+            keyspace,
+            stage,
+            budget_end: node.clock.now() + RUN_BUDGET,
+            lacking: BTreeSet::new(),
+            is_whole: true,
+        };
+        let (mut results, mut stopped, mut has_joined_scripts) = (Vec::new(), None, false);
         self.commands_begun = 0;
         for (index, job) in jobs.enumerate() {
-            if self.has_watch_failed(&mut lock(&keyspace, now, &mut stage), job)
+            if self.has_watch_failed(&mut lock(&run.keyspace, now, &mut run.stage), job)
                 && !is_planted(Wrong::WatchIsUnchecked)
             {
                 results.push(None);
                 continue;
             }
-            stage.draft().answers = Arc::clone(&job.answers);
-            let mut session = job.session();
-            let mut executed = Vec::with_capacity(job.commands.len());
-            let mut reply_bytes = 0;
-            for (command, argv) in job.planned() {
-                let mut reply = Vec::new();
-                let mut context = Context {
-                    keys: lock(&keyspace, now, &mut stage),
-                    reply: Reply::new(&mut reply, job.protocol),
-                    session: &mut session,
-                    node,
-                    stats,
-                };
-                let ran = self.run_command(&mut context, command, argv);
-                drop(context);
-                let calls = std::mem::take(&mut stage.draft().calls);
-                if let Some(query) = stage.draft().unanswered.take() {
-                    return Ok(Trial::Asks(index, query));
+            match self.run_job(&mut run, index, job) {
+                Ok(executed) => {
+                    has_joined_scripts |= job.is_divisible && executed.len() > 1;
+                    results.push(Some(executed));
                 }
-                let published = std::mem::take(&mut stage.published);
-                reply_bytes += reply.len();
-                match ran {
-                    Ok(replay) => executed.push(Executed {
-                        reply,
-                        replay,
-                        published,
-                        calls,
-                    }),
-                    // Later commands run all the same, to show what they lack.
-                    Err(key) => {
-                        lacking.extend(key);
-                        is_whole = false;
-                    }
-                }
-                let is_full = self.must_divide || reply_bytes > REPLY_BUDGET_BYTES;
-                if job.is_divisible && (is_full || node.clock.now() > budget_end) {
+                Err(EarlyEnd::Asks(query)) => return Ok(Trial::Asks(index, query)),
+                Err(EarlyEnd::Stopped(script)) => {
+                    stopped = Some(script);
                     break;
                 }
             }
-            has_joined_scripts |= job.is_divisible && executed.len() > 1;
-            results.push(Some(executed));
         }
-        let (draft, effects) = Copies(&mut lock(&keyspace, now, &mut stage)).finish();
-        // If one script creates a key and another deletes it, WATCH and blocked clients must see it in between.
-        if has_joined_scripts && draft.has_transient_key {
-            (self.must_divide, is_whole) = (true, false);
+        let (draft, effects) = Copies(&mut lock(&run.keyspace, now, &mut run.stage)).finish();
+        let result = match stopped {
+            Some(script) => Some(RunResult::Stopped(script)),
+            // If one script creates a key and another deletes it, WATCH and blocked clients must see it in between.
+            None if has_joined_scripts && draft.has_transient_key => {
+                self.must_divide = true;
+                None
+            }
+            None => Some(RunResult::Complete(Complete {
+                results,
+                effects,
+                denyoom: draft.denyoom,
+            })),
+        };
+        self.conclude(*draft, run.lacking, result.filter(|_| run.is_whole))
+    }
+
+    /// Runs the commands of the job with this index.
+    fn run_job(
+        &mut self,
+        run: &mut Run<'_>,
+        index: usize,
+        job: &Job,
+    ) -> Result<Vec<Executed>, EarlyEnd> {
+        run.stage.draft().answers = Arc::clone(&job.answers);
+        let mut session = job.session();
+        let (mut all, mut reply_bytes) = (Vec::with_capacity(job.commands.len()), 0);
+        for (position, (command, argv)) in job.planned().into_iter().enumerate() {
+            if let Some(stopped) = job.stopped.get(&position) {
+                all.push(stopped.clone());
+                if job.is_divisible {
+                    // The script has used up the budget in an earlier run.
+                    break;
+                }
+                continue;
+            }
+            let mut reply = Vec::new();
+            let mut context = Context {
+                keys: lock(&run.keyspace, self.now(), &mut run.stage),
+                reply: Reply::new(&mut reply, job.protocol),
+                session: &mut session,
+                node: run.node,
+                stats: run.stats,
+            };
+            let outcome = self.run_command(&mut context, command, argv);
+            drop(context);
+            if let Some(query) = run.stage.draft().unanswered.take() {
+                return Err(EarlyEnd::Asks(query));
+            }
+            reply_bytes += reply.len();
+            let executed = Executed {
+                reply,
+                replay: None,
+                published: std::mem::take(&mut run.stage.published),
+                calls: std::mem::take(&mut run.stage.draft().calls),
+            };
+            match outcome {
+                Ok(_) if run.stage.has_stopped_script => {
+                    return Err(EarlyEnd::Stopped(StoppedScript {
+                        job: index,
+                        command: position,
+                        executed,
+                    }));
+                }
+                Ok(replay) => all.push(Executed { replay, ..executed }),
+                // Later commands run all the same, to show what they lack.
+                Err(key) => {
+                    run.lacking.extend(key);
+                    run.is_whole = false;
+                }
+            }
+            let is_full = self.must_divide || reply_bytes > REPLY_BUDGET_BYTES;
+            if job.is_divisible && (is_full || run.node.clock.now() > run.budget_end) {
+                break;
+            }
         }
-        let result = is_whole.then_some(Complete {
-            results,
-            effects,
-            denyoom: draft.denyoom,
-        });
-        self.conclude(*draft, lacking, result)
+        Ok(all)
     }
 
     /// Collects what the seats must still send or confirm after a run.
@@ -278,7 +372,7 @@ impl Workspace {
         &mut self,
         draft: Draft,
         mut lacking: BTreeSet<Key>,
-        result: Option<Complete>,
+        result: Option<RunResult>,
     ) -> Result<Trial, Refusal> {
         let sources = draft.sources;
         sources.failure.map_or(Ok(()), Err)?;

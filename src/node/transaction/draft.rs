@@ -25,7 +25,7 @@ use crate::version::{ActorTable, Floor};
 const DRAFT_ACTOR: Actor = Actor(u64::MAX);
 
 /// A command that ran on copies, for MONITOR and the statistics.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Call {
     /// The command's number in the registry.
     pub(crate) command: u16,

@@ -137,6 +137,7 @@ pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
         protocol: sub.session.protocol,
         handle: Arc::clone(&sub.session.handle),
         answers: Arc::new(BTreeMap::new()),
+        stopped: BTreeMap::new(),
     }
 }
 

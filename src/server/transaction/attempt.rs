@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::transport::send;
-use crate::commands::{Complete, Trial, Workspace};
+use crate::commands::{Complete, RunResult, Trial, Workspace};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::membership::Capability;
@@ -121,7 +121,7 @@ impl Attempt {
     /// numbers of subscribers. This fetches the real ones, and repeats the run until it completes with no wrong guess.
     async fn draft(&mut self, jobs: &mut Vec<Queued>) -> Result<(Workspace, Complete), Outcome> {
         let worker = Rc::clone(&self.worker);
-        let (node, began) = (&worker.node, worker.node.clock.now());
+        let (node, mut began) = (&worker.node, worker.node.clock.now());
         let declared: BTreeSet<&Key> = jobs.iter().flat_map(|queued| &queued.keys).collect();
         let replica = Replica::of(node);
         let declared = declared
@@ -147,8 +147,15 @@ impl Attempt {
                     let holds = workspace.learn(snapshots?) && counted == guessed;
                     let holds = holds || is_planted(Wrong::UndeclaredKeysAreAssumed);
                     workspace.audiences.extend(counted);
-                    if let Some(complete) = result.filter(|_| holds) {
-                        return Ok((workspace, complete));
+                    match result.filter(|_| holds) {
+                        Some(RunResult::Complete(complete)) => return Ok((workspace, complete)),
+                        Some(RunResult::Stopped(script)) => {
+                            if let Some(queued) = jobs.get_mut(script.job) {
+                                script.record_in(&mut queued.job);
+                            }
+                            began = node.clock.now();
+                        }
+                        None => {}
                     }
                 }
             }

@@ -3,6 +3,7 @@
 mod deltas;
 mod field_expiry;
 mod replica;
+mod stopped;
 mod streams;
 
 use proptest::prelude::*;
@@ -24,6 +25,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
         protocol: Protocol::Resp2,
         handle: Arc::clone(&bench.session.handle),
         answers: Arc::default(),
+        stopped: BTreeMap::new(),
     }
 }
 
@@ -52,6 +54,17 @@ fn draft(bench: &mut Bench, jobs: &[Job]) -> (Complete, usize) {
 }
 
 fn draft_with(bench: &mut Bench, replica: Option<Replica>, jobs: &[Job]) -> (Complete, usize) {
+    match run_until_confirmed(bench, replica, jobs) {
+        (RunResult::Complete(complete), runs) => (complete, runs),
+        (RunResult::Stopped(script), _) => panic!("{script:?}"),
+    }
+}
+
+fn run_until_confirmed(
+    bench: &mut Bench,
+    replica: Option<Replica>,
+    jobs: &[Job],
+) -> (RunResult, usize) {
     let declared = jobs.iter().flat_map(|job| job.keys(&bench.node));
     let declared = declared
         .map(|key| Workspace::first_want(replica.as_ref(), key))
@@ -66,8 +79,8 @@ fn draft_with(bench: &mut Bench, replica: Option<Replica>, jobs: &[Job]) -> (Com
             panic!("a query");
         };
         let holds = workspace.learn(read(bench, wanted));
-        if let Some(complete) = result.filter(|_| holds) {
-            return (complete, runs);
+        if let Some(result) = result.filter(|_| holds) {
+            return (result, runs);
         }
     }
     panic!("the runs do not end");

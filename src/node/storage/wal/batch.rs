@@ -85,6 +85,8 @@ pub struct WriteBatch {
     pub(crate) notices: Notices,
     /// A script is running. SORT then orders a set, as in Redis.
     pub(crate) is_in_script: bool,
+    /// The server has stopped a script that ran on copies, so the copies must be discarded.
+    pub(crate) has_stopped_script: bool,
     /// A buffer in which packed collections are encoded.
     pub(in crate::node) packed: Vec<u8>,
     /// Caches the index and ID of the actor that assigned the last dot.
@@ -125,6 +127,7 @@ impl WriteBatch {
             events: None,
             notices: Notices::default(),
             is_in_script: false,
+            has_stopped_script: false,
             packed: Vec::new(),
             minted_by: None,
             fanout: None,

@@ -1,0 +1,68 @@
+//! A script that the server stops writes nothing. One that fails by itself keeps its earlier writes.
+
+use super::*;
+
+/// Commits a batch, and returns the results of all its commands.
+fn commit(bench: &mut Bench, jobs: &mut [Job]) -> Vec<Executed> {
+    loop {
+        match run_until_confirmed(bench, None, jobs).0 {
+            RunResult::Complete(complete) => {
+                apply(bench, &complete.effects, |_| Applier::DIRECT);
+                return complete.results.into_iter().flatten().flatten().collect();
+            }
+            RunResult::Stopped(script) => {
+                let job = &mut jobs[script.job];
+                script.record_in(job);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stopped_script_writes_nothing_and_the_rest_of_its_exec_and_batch_commits() {
+    for (end, error, is_stopped) in [
+        ("while true do end", "stopped; nothing was written", true),
+        (
+            "local s = 'x' while true do s = s .. s end",
+            "not enough memory",
+            true,
+        ),
+        ("return string.rep('x', 2^27)", "not enough memory", true),
+        ("error('not enough memory')", "user_script:1", false),
+        ("redis.call('lpop', 'a')", "WRONGTYPE", false),
+    ] {
+        let bench = &mut Bench::new();
+        let script = format!(
+            "redis.call('incrby', KEYS[1], 100) redis.call('set', 'b', 1) redis.call('publish', 'c', 'm') {end}"
+        );
+        let incr = || vec!["INCR", "a"];
+        let mut jobs = [
+            job(bench, &[incr()]),
+            job(bench, &[incr(), vec!["EVAL", &script, "1", "a"], incr()]),
+            job(bench, &[incr()]),
+        ];
+        let executed = commit(bench, &mut jobs);
+        let reply = render(&executed[2].reply).0;
+        assert!(reply.contains(error), "{reply}");
+        assert_eq!(executed[2].published.is_empty(), is_stopped, "{end}");
+        let expected = if is_stopped {
+            [":3", "[4, nil]"]
+        } else {
+            [":103", "[104, 1]"]
+        };
+        assert_eq!(
+            [render(&executed[3].reply).0, bench.run("MGET a b")],
+            expected,
+            "{end}"
+        );
+    }
+}
+
+#[test]
+fn a_stop_that_a_wrong_guess_has_caused_does_not_count() {
+    let bench = &mut Bench::new();
+    bench.run("SET length 2");
+    let script = "return string.rep('x', redis.call('get', 'length') or 2^27)";
+    let mut jobs = [job(bench, &[vec!["EVAL", script, "0"]])];
+    assert_eq!(render(&commit(bench, &mut jobs)[0].reply).0, "xx");
+}
