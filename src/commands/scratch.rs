@@ -194,7 +194,7 @@ impl Scratch {
         let then = (held, &*before, again.random_seed);
         Ok(Some(Made {
             reply,
-            touched: changed(&keyspace, now, &mut stage, then, command.is(Trait::Unites)),
+            touched: changed(&keyspace, now, &mut stage, then, command.is(Trait::Unites))?,
             published: stage.published,
         }))
     }
@@ -236,7 +236,7 @@ fn changed(
     stage: &mut WriteBatch,
     (held, before, serial): (&[Held], &[u64], u64),
     unites: bool,
-) -> Vec<Touched> {
+) -> Result<Vec<Touched>, String> {
     let mut keys = Locked::new(keyspace, Database(0), now, stage);
     keys.lock_all();
     let mut touched = Vec::new();
@@ -259,7 +259,7 @@ fn changed(
             Ok(Some(Some(at))) => at.0,
             _ => 0,
         };
-        let is_there = keys.exists(&one.key).unwrap_or_default();
+        let is_there = keys.exists(&one.key).map_err(|error| error.to_string())?;
         if let Some(changes) = keys.take_changes(&one.key, serial).filter(|_| is_there) {
             touched.push(Touched::Changed {
                 database,
@@ -276,10 +276,11 @@ fn changed(
                 payload,
                 deadline_ms,
             },
-            _ => Touched::Gone { database, key },
+            Ok(None) => Touched::Gone { database, key },
+            Err(error) => return Err(error.to_string()),
         });
     }
-    touched
+    Ok(touched)
 }
 
 #[cfg(test)]

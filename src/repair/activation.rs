@@ -208,7 +208,7 @@ fn intents(node: &Node, id: PartitionId) -> Option<Vec<TransactionId>> {
     let keyspace = &node.keyspace;
     let partition = keyspace.lock_unless_busy(id).ok()?;
     let ledger = LedgerView::of(keyspace, id, &partition);
-    if matches!(ledger, LedgerView::Cold) {
+    if ledger.is_unknown() {
         drop(partition);
         node.load_soon(Database::INTERNAL, keyspace.ledger_key(id));
         return None;

@@ -22,14 +22,15 @@ use crate::commands::elsewhere::{Before, Elsewhere as _};
 use crate::commands::unread::NO_OWNER;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{Ledger, Ticket, select};
-use crate::node::{Locked, Node, WriteBatch};
+use crate::node::transaction::{Ledger, LedgerView, Ticket, select};
+use crate::node::{Locked, Node, Refusal, WriteBatch};
 use crate::protocol::seat::{Epoch, Standing};
 use crate::protocol::transaction::codec;
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Step, Terms, UNANSWERED};
 use crate::protocol::transaction::{Key, Verdict};
+use crate::record::CodecError;
 use crate::record::counter::IntentId;
 use crate::resp::{Protocol, Reply};
 use crate::types::planted::{Wrong, is_planted};
@@ -196,22 +197,24 @@ impl Participant {
             if matches!(self.step, Step::Decide { .. }) && node.is_paused_for_snapshot() {
                 return Err(Pending::Hold);
             }
-            self.prepare_keys(&mut keys, &mut hook, terms)
-                .and_then(|intent| {
-                    if !hook.unread().is_empty()
-                        && matches!(self.step, Step::Lock { .. })
-                        && terms.r != R_NONE
-                    {
-                        return Ok(Answer::refused(NO_OWNER));
-                    }
-                    let seat = steps::Seat {
-                        node: &node,
-                        view: &view,
-                        stats,
-                        terms,
-                    };
-                    seat.carry_out(self, (keys, &mut room), &mut hook, intent)
-                })
+            let intent = match self.intent_to_apply(&mut keys, terms) {
+                Ok(intent) => intent,
+                Err(error) => return Ok(Answer::refused(&Refusal::from(error))),
+            };
+            self.prepare_keys(&mut keys, &mut hook, terms, intent.as_ref())?;
+            if !hook.unread().is_empty()
+                && matches!(self.step, Step::Lock { .. })
+                && terms.r != R_NONE
+            {
+                return Ok(Answer::refused(NO_OWNER));
+            }
+            let seat = steps::Seat {
+                node: &node,
+                view: &view,
+                stats,
+                terms,
+            };
+            seat.carry_out(self, (keys, &mut room), &mut hook, intent)
         });
         stage.fan_out(false);
         hook.place(Span {
@@ -281,14 +284,34 @@ impl Participant {
         refusal.map(Ok)
     }
 
-    /// Loads the step's keys and the ledger, and reads other replicas if this node is unseated. Returns the intent that
-    /// the step is to apply.
+    /// The intent of a step that resolves a commit. A missing intent counts as applied, so one that cannot be read is
+    /// an error.
+    fn intent_to_apply(
+        &self,
+        keys: &mut Locked<'_>,
+        terms: &Terms,
+    ) -> Result<Option<Intent>, CodecError> {
+        let ledger = Ledger::new(keys, self.partition).view();
+        match self.step {
+            _ if matches!(ledger, LedgerView::Unreadable) => Err(CodecError::Unreadable),
+            Step::Resolve {
+                verdict: Verdict::Commit,
+            } if self.merged.is_none() => {
+                let intent = ledger.intent(terms.owner.id).map(codec::decode);
+                intent.transpose().map_err(|_| CodecError::Unknown)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Loads the step's keys and the ledger, and reads other replicas if this node is unseated.
     fn prepare_keys(
         &mut self,
         keys: &mut Locked<'_>,
         hook: &mut Router<'_>,
         terms: &Terms,
-    ) -> Result<Option<Intent>, Pending> {
+        intent: Option<&Intent>,
+    ) -> Result<(), Pending> {
         let mut cold = ColdKeys::new();
         if Ledger::new(keys, self.partition).is_cold() {
             cold.insert((
@@ -296,17 +319,6 @@ impl Participant {
                 keys.keyspace().ledger_key(self.partition).into(),
             ));
         }
-        let intent: Option<Intent> = match self.step {
-            Step::Resolve {
-                verdict: Verdict::Commit,
-            } if self.merged.is_none() => {
-                let encoded = Ledger::new(keys, self.partition)
-                    .view()
-                    .intent(terms.owner.id);
-                encoded.and_then(|encoded| codec::decode(encoded).ok())
-            }
-            _ => None,
-        };
         let named: Vec<&Key> = match &self.step {
             Step::Lock { keys } => keys.iter().map(|want| &want.key).collect(),
             Step::Validate { reads, .. } => reads.iter().map(|(key, _)| key).collect(),
@@ -336,13 +348,13 @@ impl Participant {
         hook.set_consulted(self.consulted.clone());
         let mut named = named.iter().map(|key| (key.database, &*key.name));
         if terms.is_strong && is_planted(Wrong::StrongRunsUnseated) {
-            return Ok(intent);
+            return Ok(());
         }
         if hook.may_run(keys, &mut named) == Before::Again {
             self.consulted = hook.take_consulted();
             return Err(Pending::Replicas);
         }
-        Ok(intent)
+        Ok(())
     }
 
     /// Updates the steps' answers once the requests in `pass` have ended, and releases the locks of finished steps.

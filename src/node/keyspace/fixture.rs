@@ -21,12 +21,16 @@ pub(super) const START: WallMs = WallMs(1_700_000_000_000);
 impl Keyspace {
     /// Marks a key as unreadable, as after a disk error.
     pub(crate) fn make_unreadable(&self, key: &str) {
-        let (place, record) = (self.place(key.as_bytes()), record::UNREADABLE);
+        self.make_unreadable_in(Database(0), key.as_bytes());
+    }
+
+    pub(crate) fn make_unreadable_in(&self, database: Database, key: &[u8]) {
+        let (place, record) = (self.place(key), record::UNREADABLE);
         let fill = |to: &mut [u8]| to.copy_from_slice(record);
-        let entry = Entry::new(key.as_bytes(), 0, record.len(), fill);
+        let entry = Entry::new(key, 0, record.len(), fill);
         let mut partition = self.lock(place.partition);
         partition
-            .space_mut(Database(0))
+            .space_mut(database)
             .table
             .insert(place.token, entry);
     }

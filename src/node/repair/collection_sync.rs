@@ -21,7 +21,8 @@ use crate::version::{Dot, Floor, History};
 const CONTEXT_ACTORS_MAX: usize = 2_000;
 
 impl Partition {
-    /// A key's history joined with the floor, and the timestamp of its oldest version. `None` if the key is cold.
+    /// A key's history joined with the floor, and the timestamp of its oldest version. `None` if the key is cold or
+    /// unreadable: the floor alone would claim that its versions were deleted.
     fn heard(
         &self,
         database: Database,
@@ -37,7 +38,7 @@ impl Partition {
                 if let Some(collection) = collections.of(found.record(), element_key) {
                     (collection.clock().clone(), collection.first())
                 } else {
-                    let decoded = record::decode(found.record()).unwrap_or_default();
+                    let decoded = record::decode(found.record()).ok()?;
                     let first = decoded.dots().map(|dot| dot.hlc).min();
                     (decoded.history().clone(), first)
                 }

@@ -164,9 +164,10 @@ fn look(tree: &dyn Tree, name: &[u8], key: &[u8]) -> Result<Looked, TreeError> {
         return Ok(Looked::Nothing);
     };
     let parsed = parse_record_key(name).and_then(|parsed| parse_record_value(parsed.name, &value));
-    let Some((_, bytes)) = parsed.filter(|(found, _)| *found == key) else {
+    let (found, bytes) = parsed.ok_or_else(|| unknown(CodecError::Unknown))?;
+    if found != key {
         return Ok(Looked::Nothing);
-    };
+    }
     Ok(match head_of(bytes)? {
         Some(head) => Looked::Head(Box::new(head)),
         None => Looked::Record(bytes.to_vec()),

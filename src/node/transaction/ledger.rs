@@ -5,11 +5,12 @@ use std::sync::OnceLock;
 
 use crate::node::keyspace::partition::{Known, Partition};
 use crate::node::{Keyspace, Locked, Refusal};
-use crate::protocol::transaction::codec::{self, Wire};
-use crate::protocol::transaction::ledger::{Field, Intent};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::codec::{self, Malformed, Wire};
+use crate::protocol::transaction::ledger::{Decision, Field, Intent};
 use crate::protocol::transaction::locks::Scope;
-use crate::protocol::transaction::{LockId, TransactionId};
-use crate::record::{Collection, Kind};
+use crate::protocol::transaction::{LockId, TransactionId, Verdict};
+use crate::record::{self, Collection, Kind};
 use crate::types::{Database, PartitionId, Token};
 
 /// The name and token of each partition's ledger. The name is the smallest number that hashes to the partition.
@@ -50,6 +51,8 @@ pub(crate) enum LedgerView<'p> {
     Empty,
     /// It has entries, which must be loaded first.
     Cold,
+    /// It has entries, but loading them has failed.
+    Unreadable,
     Here(&'p Collection),
 }
 
@@ -68,17 +71,23 @@ impl<'p> LedgerView<'p> {
         };
         let (name, token) = keyspace.ledgers.of(keyspace, id);
         match partition.look(Database::INTERNAL, token, name) {
+            Known::Here(found) if record::peek(found.record()).is_err() => Self::Unreadable,
             Known::Here(found) => space.standing_for(found).map_or(Self::Empty, Self::Here),
             Known::Absent => Self::Empty,
             Known::Partly(_) | Known::Cold | Known::Loading => Self::Cold,
         }
     }
 
+    /// Whether it has entries that [`Self::entries`] cannot list.
+    pub(crate) fn is_unknown(self) -> bool {
+        matches!(self, Self::Cold | Self::Unreadable)
+    }
+
     /// The ledger's entries with their encoded values. Skips fields in a later format version.
     pub(crate) fn entries(self) -> impl Iterator<Item = (Field, &'p [u8])> {
         let collection = match self {
             Self::Here(collection) => Some(collection),
-            Self::Empty | Self::Cold => None,
+            Self::Empty | Self::Cold | Self::Unreadable => None,
         };
         let all = collection.into_iter();
         let all = all.flat_map(|hash| hash.elements(Kind::Hash, 0..hash.count(Kind::Hash)));
@@ -104,24 +113,43 @@ impl<'p> LedgerView<'p> {
             .collect()
     }
 
-    /// The keys that its intents write. Expiry and eviction leave them alone.
-    pub(in crate::node) fn prepared_keys(self) -> BTreeSet<LockId> {
-        let intents = self
-            .entries()
-            .filter(|(field, _)| matches!(field, Field::Intent { .. }));
-        intents
-            .flat_map(|(_, value)| Intent::locks(value))
-            .collect()
+    /// The verdicts that seats have stored for a transaction, with their epochs.
+    pub(crate) fn verdicts_of(self, id: TransactionId) -> Result<Vec<(Epoch, Verdict)>, Malformed> {
+        let verdicts = self.entries().filter_map(|(field, value)| match field {
+            Field::Decision { id: of, epoch } if of == id => {
+                Some(codec::decode::<Decision>(value).map(|it| (epoch, it.verdict)))
+            }
+            _ => None,
+        });
+        verdicts.collect()
     }
 
-    /// Whether an intent may lock a key in `scope`, which is assumed while the ledger is cold. `opened` lists the
-    /// intents whose keys recovery has unlocked.
-    pub(in crate::node) fn blocks(self, scope: &Scope, opened: &[TransactionId]) -> bool {
-        matches!(self, Self::Cold)
-            || self.entries().any(|(field, value)| match field {
-                Field::Intent { id } => {
-                    !opened.contains(&id) && Intent::locks(value).any(|lock| scope.contains(lock))
+    /// The keys that its intents may write. Expiry and eviction leave them alone.
+    pub(in crate::node) fn prepared_keys(self) -> Scope {
+        match self.locks() {
+            Ok(locks) if !matches!(self, Self::Unreadable) => Scope::Keys(locks),
+            _ => Scope::Partition,
+        }
+    }
+
+    fn locks(self) -> Result<BTreeSet<LockId>, Malformed> {
+        let mut locks = BTreeSet::new();
+        for (field, value) in self.entries() {
+            if matches!(field, Field::Intent { .. }) {
+                for lock in Intent::locks(value)? {
+                    locks.insert(lock?);
                 }
+            }
+        }
+        Ok(locks)
+    }
+
+    /// Whether an intent may lock a key in `scope`, which is assumed while the entries are unknown. `opened` lists
+    /// the intents whose keys recovery has unlocked.
+    pub(in crate::node) fn blocks(self, scope: &Scope, opened: &[TransactionId]) -> bool {
+        self.is_unknown()
+            || self.entries().any(|(field, value)| match field {
+                Field::Intent { id } => !opened.contains(&id) && Intent::may_lock(value, scope),
                 Field::Decision { .. } => false,
             })
     }

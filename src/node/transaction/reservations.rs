@@ -133,21 +133,22 @@ impl Node {
 
     /// The actors that have prepared the intents in this node's ledgers. `None`: a ledger cannot be read now.
     pub(crate) fn actors_with_intents(&self) -> Option<BTreeSet<Actor>> {
-        let (mut actors, mut is_complete) = (BTreeSet::new(), true);
+        let (mut actors, mut is_complete) = (Vec::new(), true);
         for at in self.keyspace.partition_ids() {
             is_complete &= self.with_ledger(at, |ledger, _| {
                 for (field, value) in ledger.entries() {
                     if matches!(field, Field::Intent { .. }) {
-                        actors.extend(codec::decode::<Intent>(value).map(|it| it.actor));
+                        actors.push(codec::decode::<Intent>(value).map(|it| it.actor));
                     }
                 }
             });
         }
-        is_complete.then_some(actors)
+        let actors: Result<_, _> = actors.into_iter().collect();
+        actors.ok().filter(|_| is_complete)
     }
 
     /// Calls `visit` under the partition's lock. Returns false instead if a long script holds the partition, or if the
-    /// ledger must be loaded first.
+    /// ledger's entries are unknown.
     fn with_ledger(
         &self,
         at: PartitionId,
@@ -157,7 +158,7 @@ impl Node {
             return false;
         };
         let ledger = LedgerView::of(&self.keyspace, at, &partition);
-        if matches!(ledger, LedgerView::Cold) {
+        if ledger.is_unknown() {
             drop(partition);
             self.load_soon(Database::INTERNAL, self.keyspace.ledger_key(at));
             return false;

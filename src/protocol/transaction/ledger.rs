@@ -13,6 +13,7 @@
 use super::codec::{self, Malformed, Wire, wire_enum, wire_struct};
 use super::deltas::Deltas;
 use super::effect::{Effect, Text};
+use super::locks::Scope;
 use super::{LockId, TransactionId, Verdict};
 use crate::protocol::seat::Epoch;
 use crate::types::{Actor, Hlc, PartitionId, WallMs};
@@ -130,14 +131,20 @@ impl Wire for Intent {
 }
 
 impl Intent {
-    /// The locks of an encoded intent. One that does not decode has none.
-    pub(crate) fn locks(encoded: &[u8]) -> impl Iterator<Item = LockId> {
-        codec::open::<Self>(encoded)
-            .into_iter()
-            .flat_map(|mut reader| {
-                let count = u64::take(&mut reader).unwrap_or(0);
-                (0..count).map_while(move |_| LockId::take(&mut reader).ok())
-            })
+    /// The locks of an encoded intent.
+    pub(crate) fn locks(
+        encoded: &[u8],
+    ) -> Result<impl Iterator<Item = Result<LockId, Malformed>>, Malformed> {
+        let mut reader = codec::open::<Self>(encoded)?;
+        let count = u64::take(&mut reader)?;
+        Ok((0..count).map(move |_| LockId::take(&mut reader)))
+    }
+
+    /// Whether an encoded intent may lock a key in `scope`. One that does not decode may lock any.
+    pub(crate) fn may_lock(encoded: &[u8], scope: &Scope) -> bool {
+        let is_outside =
+            |lock: Result<LockId, Malformed>| lock.is_ok_and(|it| !scope.contains(&it));
+        !Self::locks(encoded).is_ok_and(|mut locks| locks.all(is_outside))
     }
 }
 

@@ -21,14 +21,14 @@ const WAITER_LEASE_MS: u64 = 100;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Keys(BTreeSet<LockId>),
-    /// A script that runs in place and may touch any key of the partition.
+    /// Any key of the partition, as for a script that runs in place.
     Partition,
 }
 
 impl Scope {
-    pub(crate) fn contains(&self, lock: LockId) -> bool {
+    pub(crate) fn contains(&self, lock: &LockId) -> bool {
         match self {
-            Self::Keys(keys) => keys.contains(&lock),
+            Self::Keys(keys) => keys.contains(lock),
             Self::Partition => true,
         }
     }

@@ -42,7 +42,23 @@ pub(crate) enum Entry {
         /// This node reaches too few replicas of the home, or of the intent's own partition.
         is_cut_off: bool,
     },
+    /// An orphan whose home is unknown. It stays for a seat that can decode it.
+    UndecodableIntent,
     Decision(Decision),
+}
+
+impl Entry {
+    /// How long it locks its ordinary keys. `None`: it locks no key.
+    fn open_after_ms(&self) -> Option<u64> {
+        match self {
+            Self::Orphan {
+                is_cut_off: true, ..
+            } => Some(OPEN_CUT_OFF_MS),
+            Self::Orphan { participants, .. } if participants.is_sloppy => Some(OPEN_SLOPPY_MS),
+            Self::Orphan { .. } | Self::UndecodableIntent => Some(OPEN_ANYWAY_MS),
+            Self::Decision(_) => None,
+        }
+    }
 }
 
 /// Where an entry is, and whether it is an orphan.
@@ -93,11 +109,7 @@ impl Recovery {
         let mut before = std::mem::take(&mut self.tracked);
         let mut actions = Vec::new();
         for (partition, transaction, entry) in entries {
-            let id = (
-                partition,
-                transaction,
-                matches!(entry, Entry::Orphan { .. }),
-            );
+            let id = (partition, transaction, !matches!(entry, Entry::Decision(_)));
             let mut tracked = before.remove(&id).unwrap_or(Tracked {
                 since: now,
                 is_busy: false,
@@ -105,21 +117,16 @@ impl Recovery {
             });
             let age_ms = now.0 - tracked.since.0;
             let healthy_ms = age_ms.min(now.0.saturating_sub(self.degraded_at.0));
+            if entry
+                .open_after_ms()
+                .is_some_and(|limit_ms| age_ms >= limit_ms)
+                && !std::mem::replace(&mut tracked.is_open, true)
+            {
+                actions.push((id, Action::Open));
+            }
             let action = match entry {
-                Entry::Orphan {
-                    participants,
-                    is_cut_off,
-                } => {
-                    let limit_ms = if is_cut_off {
-                        OPEN_CUT_OFF_MS
-                    } else if participants.is_sloppy {
-                        OPEN_SLOPPY_MS
-                    } else {
-                        OPEN_ANYWAY_MS
-                    };
-                    if age_ms >= limit_ms && !std::mem::replace(&mut tracked.is_open, true) {
-                        actions.push((id, Action::Open));
-                    }
+                Entry::UndecodableIntent => None,
+                Entry::Orphan { participants, .. } => {
                     let is_due = !participants.is_sloppy || healthy_ms >= SLOPPY_ORPHAN_KEPT_MS;
                     is_due.then_some(Action::Decide(participants))
                 }

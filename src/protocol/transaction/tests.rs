@@ -446,6 +446,20 @@ fn an_orphan_is_decided_at_once_and_opened_only_when_that_fails_for_long() {
     }
 }
 
+#[test]
+fn an_undecodable_intent_is_reported_and_opened_but_never_decided() {
+    let mut recovery = Recovery::default();
+    let actions = [0, 5_000, 900_000].map(|now| {
+        let entries = vec![(A, owner(1).id, Entry::UndecodableIntent)];
+        recovery
+            .observe(entries, MonoMs(now))
+            .pop()
+            .map(|(_, action)| action)
+    });
+    assert_eq!(actions, [None, Some(Action::Open), None]);
+    assert_eq!(recovery.orphans(MonoMs(900_000)), (1, 900_000));
+}
+
 /// A seat aborted a transaction that a fallback coordinator had committed, just after a network partition healed.
 #[test]
 fn a_sloppy_orphan_is_decided_only_after_all_members_have_been_reachable_for_a_while() {
@@ -652,7 +666,13 @@ fn the_encoding_is_frozen() {
     assert_eq!(decode(&encoded[0]), Ok(request()));
     assert_eq!(decode(&encoded[1]), Ok(answers));
     assert_eq!(decode(&encoded[2]), Ok(fields));
-    assert_eq!(Intent::locks(&encoded[3]).collect::<Vec<_>>(), intent.locks);
+    assert_eq!(
+        Intent::locks(&encoded[3])
+            .unwrap()
+            .flatten()
+            .collect::<Vec<_>>(),
+        intent.locks
+    );
     assert_eq!(decode(&encoded[3]), Ok(intent));
 }
 
@@ -683,7 +703,13 @@ fn an_intent_with_deltas_keeps_its_encoding() {
         hex(&encoded),
         include_str!("../../../tests/fixtures/intent_v2.hex").trim()
     );
-    assert_eq!(Intent::locks(&encoded).collect::<Vec<_>>(), intent.locks);
+    assert_eq!(
+        Intent::locks(&encoded)
+            .unwrap()
+            .flatten()
+            .collect::<Vec<_>>(),
+        intent.locks
+    );
     assert_eq!(decode(&encoded), Ok(intent));
     for length in 0..encoded.len() {
         assert!(decode::<Intent>(&encoded[..length]).is_err(), "{length}");

@@ -21,6 +21,7 @@ mod sloppy;
 mod slow_peers;
 mod steps;
 mod strong;
+mod undecodable;
 mod units;
 mod waiting;
 

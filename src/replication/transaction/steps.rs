@@ -15,7 +15,6 @@ use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Applier, Ledger, Ticket, lock_id, renew, select, snapshot};
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
-use crate::protocol::transaction::codec;
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
@@ -23,6 +22,7 @@ use crate::protocol::transaction::message::{
     Answer, CONTENDED, Content, Parts, Reads, Step, Terms, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
+use crate::record::CodecError;
 use crate::replication::route::Router;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
@@ -304,14 +304,13 @@ impl<'a> Seat<'a> {
         proposal: &Decision,
     ) -> Result<Answer, Refusal> {
         let (ledger, id) = (Ledger::new(keys, partition).view(), self.id());
-        let stored = ledger.entries().filter_map(|(field, value)| match field {
-            Field::Decision { id: of, epoch } if of == id => {
-                Some((epoch, codec::decode::<Decision>(value).ok()?.verdict))
-            }
-            _ => None,
-        });
+        let stored = ledger.verdicts_of(id).map_err(|_| CodecError::Unknown)?;
         let is_certain = self.knows_verdict(ledger);
-        let verdict = decide(stored, proposal.verdict, ledger.intent(id).is_some());
+        let verdict = decide(
+            stored.into_iter(),
+            proposal.verdict,
+            ledger.intent(id).is_some(),
+        );
         let decision = Decision {
             verdict,
             participants: proposal.participants.clone(),

@@ -96,7 +96,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
             Some(NodeIndex::ME) => LedgerView::of(keyspace, at, &partition),
             _ => LedgerView::Empty,
         };
-        if matches!(ledger, LedgerView::Cold) {
+        if ledger.is_unknown() {
             drop(partition);
             node.load_soon(Database::INTERNAL, keyspace.ledger_key(at));
             continue;
@@ -106,11 +106,11 @@ fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
                 Field::Intent { id } => {
                     intents.push(id);
                     if !locks.is_active((at, id), now) {
-                        entries.extend(orphan(&view, at, value).map(|entry| (at, id, entry)));
+                        entries.push((at, id, orphan(&view, at, value)));
                     }
                 }
                 Field::Decision { id, .. } => {
-                    // Fields of several epochs are one entry.
+                    // Fields of several epochs are one entry. A decision that does not decode is never deleted.
                     let is_new = !entries
                         .iter()
                         .any(|one| matches!(one, (_, of, Entry::Decision(_)) if *of == id));
@@ -126,18 +126,20 @@ fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
     Ok(entries)
 }
 
-fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Option<Entry> {
-    let Intent { participants, .. } = codec::decode(intent).ok()?;
+fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entry {
+    let Ok(Intent { participants, .. }) = codec::decode(intent) else {
+        return Entry::UndecodableIntent;
+    };
     // A seat needs W replicas, and a new one has to hear from N − W + 1.
     let needed = usize::from(view.w.max((view.n + 1).saturating_sub(view.w)));
     let is_cut_off = [partition, participants.home].iter().any(|at| {
         let route = view.routes.get(usize::from(at.0));
         route.is_none_or(|route| view.owners_up(route) < needed)
     });
-    Some(Entry::Orphan {
+    Entry::Orphan {
         participants,
         is_cut_off,
-    })
+    }
 }
 
 /// Gets the verdict by proposing "abort" at the home. Then resolves the orphan or, for a delivery, resolves all

@@ -64,11 +64,19 @@ impl Select<'_> {
         if !Head::is(bytes) {
             return self.of_record(keyspace, (key, bytes), now);
         }
-        let head = Head::decode(bytes).ok()?;
+        let Ok(head) = Head::decode(bytes) else {
+            return self.of_undecodable();
+        };
         match self {
             Self::Live => head.shown_kind(now, || keyspace.actors.lock().clone()),
             Self::Conflicts(_) => conflict_among(keyspace, &head.single, now),
         }
+    }
+
+    /// A key that does not decode is listed as a string. A client that copies all keys then gets an error for it, instead
+    /// of missing it.
+    fn of_undecodable(self) -> Option<Kind> {
+        matches!(self, Self::Live).then_some(Kind::String)
     }
 
     fn admits(self, key: &[u8]) -> bool {
@@ -84,12 +92,17 @@ impl Select<'_> {
         (key, bytes): (&[u8], &[u8]),
         now: WallMs,
     ) -> Option<Kind> {
-        match (self, record::peek(bytes).ok()?) {
+        let Ok(peeked) = record::peek(bytes) else {
+            return self.of_undecodable();
+        };
+        match (self, peeked) {
             (Self::Live, Peek::Simple(Simple { expiry, value, .. })) => {
                 (value.is_some() && expiry.is_none_or(|at| now < at)).then_some(Kind::String)
             }
             (Self::Live, _) => {
-                let decoded = record::decode(bytes).ok()?;
+                let Ok(decoded) = record::decode(bytes) else {
+                    return self.of_undecodable();
+                };
                 // A scan runs no merge function. Like DBSIZE, it takes a key with a live sibling to exist.
                 let merged = keyspace
                     .merge_function(key, &decoded, now)
@@ -115,4 +128,17 @@ fn conflict_in(keyspace: &Keyspace, record: Record, now: WallMs) -> Option<Kind>
     let mut read = record.into_read();
     read.unite_hyperloglogs(now, &keyspace.actors.lock());
     read.has_conflict(now).then_some(Kind::String)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::keyspace::fixture::Fixture;
+
+    #[test]
+    fn a_key_in_a_later_format_is_listed() {
+        let fixture = Fixture::new(1, false);
+        let kind = Select::Live.in_tree(&fixture.keyspace, (b"k", &[4, 0, 0]), WallMs(1));
+        assert_eq!(kind, Some(Kind::String));
+    }
 }

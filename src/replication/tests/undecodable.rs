@@ -1,0 +1,80 @@
+//! A seat never takes a ledger, an intent or a decision that it cannot read for absent.
+
+use super::steps::{COMMIT, RunningStep, ordinary_terms};
+use super::*;
+use crate::node::Locked;
+use crate::node::transaction::Ledger;
+use crate::protocol::transaction::ledger::{Decision, Field};
+use crate::protocol::transaction::message::{Answer, CONTENDED, Parts, Step, Want};
+use crate::protocol::transaction::{Key, Verdict};
+
+/// A key whose seat is node 0, which has a truncated entry in that partition's ledger.
+struct Damaged {
+    world: World,
+    key: Key,
+    partition: PartitionId,
+}
+
+impl Damaged {
+    fn new(field: Field) -> Self {
+        let mut world = World::seated();
+        let key = Key::new(Database(0), world.key_of(0).as_bytes());
+        let peer = &mut world.peers[0];
+        let keyspace = &peer.plane.node.keyspace;
+        let partition = keyspace.partition_of(&key.name);
+        let mut keys = Locked::new(keyspace, Database(0), WallMs(1), &mut peer.stage);
+        keys.lock_at(partition);
+        Ledger::new(&mut keys, partition)
+            .put(field, &9_u64)
+            .unwrap();
+        drop(keys);
+        Self {
+            world,
+            key,
+            partition,
+        }
+    }
+
+    fn run(&mut self, step: Step) -> Answer {
+        RunningStep::new(0, ordinary_terms(1), self.partition, step).finish(&mut self.world)
+    }
+
+    fn lock(&mut self) -> Answer {
+        let (key, parts) = (self.key.clone(), Parts::All);
+        self.run(Step::Lock {
+            keys: vec![Want { key, parts }],
+        })
+    }
+}
+
+#[test]
+fn an_undecodable_intent_is_not_applied_and_locks_its_partition() {
+    let id = ordinary_terms(1).owner.id;
+    let mut seat = Damaged::new(Field::Intent { id });
+    assert!(matches!(seat.run(COMMIT), Answer::Refused { .. }));
+    assert_eq!(seat.lock(), Answer::retry(CONTENDED));
+    assert_eq!(seat.world.peers[0].plane.node.actors_with_intents(), None);
+}
+
+#[test]
+fn a_proposal_does_not_replace_an_undecodable_decision() {
+    let mut seat = Damaged::new(Field::conclusion(ordinary_terms(1).owner.id));
+    let proposal = Decision::of_pop(seat.partition, Verdict::Abort);
+    let answer = seat.run(Step::Decide {
+        proposal,
+        is_strict: true,
+    });
+    assert!(matches!(answer, Answer::Refused { .. }), "{answer:?}");
+}
+
+#[test]
+fn an_unreadable_ledger_is_not_empty() {
+    let mut seat = Damaged::new(Field::conclusion(ordinary_terms(2).owner.id));
+    assert_eq!(seat.run(COMMIT), Answer::DONE);
+    let node = &seat.world.peers[0].plane.node;
+    let ledger = node.keyspace.ledger_key(seat.partition);
+    node.keyspace.make_unreadable_in(Database::INTERNAL, ledger);
+    assert_eq!(node.actors_with_intents(), None);
+    assert!(matches!(seat.run(COMMIT), Answer::Refused { .. }));
+    assert!(matches!(seat.lock(), Answer::Refused { .. }));
+}
