@@ -218,7 +218,7 @@ impl Keyspace {
     }
 
     /// Records that a peer has an unknown dot of this actor. Returns true the first time.
-    pub(super) fn has_forgotten(&self) -> bool {
+    pub(crate) fn has_forgotten(&self) -> bool {
         !self.forgetful.swap(true, Ordering::AcqRel)
     }
 

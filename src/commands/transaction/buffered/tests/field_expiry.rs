@@ -51,7 +51,10 @@ fn a_large_hash_is_counted_from_an_excerpt() {
         };
         assert!(wanted.iter().all(|want| want.parts != Parts::All));
         workspace.learn(read(&mut seat, wanted));
-        Some(render(&result?.results.pop()??.pop()?.reply).0)
+        let RunResult::Complete(mut complete) = result? else {
+            panic!("there is no script");
+        };
+        Some(render(&complete.results.pop()??.pop()?.reply).0)
     });
     assert_eq!(reply.as_deref(), Some(":19800"));
 }

@@ -45,3 +45,16 @@ fn transactions_continue_the_run_of_the_seat() {
         1
     );
 }
+
+/// Its peers may have later entries of its run.
+#[test]
+fn a_seat_that_has_detected_a_rollback_begins_a_new_run() {
+    let mut seat = filled(10);
+    seat.node.keyspace.floors.have_company();
+    seat.run("XADD x * f v");
+    seat.node.keyspace.has_forgotten();
+    seat.run("XADD x * f v");
+    let mut keys = lock(&seat.node.keyspace, seat.node.clock.wall(), &mut seat.stage);
+    let stream = keys.stream(b"x").unwrap().unwrap();
+    assert_eq!(stream.runs().unwrap().count(), 2);
+}

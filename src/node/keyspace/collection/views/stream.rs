@@ -44,6 +44,22 @@ impl Locked<'_> {
         (actor.wrapping_add(opened) & OWNER_MASK).max(Writer::UNOWNED.owner + 1)
     }
 
+    /// Whether this replica certainly has the last entry that this process appended to a run. Continuing from an
+    /// earlier one would fork the run. A node that has detected a rollback is never certain.
+    fn has_latest_state(&self, place: Place, stream: &Collection, run: u64, extend: bool) -> bool {
+        let has_all_own_writes = || {
+            self.has_kept_own_writes(place.partition, false) && self.last_reserved(place).is_none()
+        };
+        let has_own_writes_since_run = || {
+            let (clock, me) = (stream.clock(), self.keyspace.actor());
+            let both = stream
+                .element(Kind::Stream, &name::run(run))
+                .zip(clock.top(me));
+            extend && both.is_some_and(|(run, top)| clock.spans(run.dot(), Dot::new(me, top)))
+        };
+        self.keyspace.floors.is_alone() || has_all_own_writes() || has_own_writes_since_run()
+    }
+
     /// Finds the run that `owner` may continue, and checks whether this replica's history of the stream has gaps.
     /// `extend` means that this node has not dropped the key since it last wrote it.
     pub(in crate::node) fn writer_of(
@@ -52,22 +68,9 @@ impl Locked<'_> {
         owner: u64,
         extend: bool,
     ) -> Writer {
-        let (clock, me) = (stream.clock(), self.keyspace.actor());
+        let clock = stream.clock();
         let is_alone = self.keyspace.floors.is_alone();
-        // A run must not fork, so the owner continues it only from its latest state. A single node and a node that has
-        // detected a rollback skip this check.
-        let is_latest = |run: &u64| {
-            let written = || stream.element(Kind::Stream, &name::run(*run));
-            let is_unbroken = || {
-                let both = written().zip(clock.top(me));
-                both.is_some_and(|(run, top)| clock.spans(run.dot(), Dot::new(me, top)))
-            };
-            is_alone
-                || self.keyspace.is_forgetful()
-                || self.has_kept_own_writes(place.partition, false)
-                    && self.last_reserved(place).is_none()
-                || extend && is_unbroken()
-        };
+        let is_latest = |run: &u64| self.has_latest_state(place, stream, *run, extend);
         let runs = Stream(stream).runs().into_iter().flatten();
         let own = runs
             .filter(|(_, run)| run.owner == owner)
