@@ -12,6 +12,7 @@
 //!   │◀───────── Held: its elements where digests differ ─┤
 //!   ├── Take: the removals among those elements ────────▶│
 //!   ├── Take: the unseen writes, oldest first ──────────▶│ repeated until it has seen all
+//!   ├── Compare and Take again, with longer ranges ─────▶│ if there were unseen writes
 //! ```
 //!
 //! # Invariants

@@ -20,6 +20,9 @@ const TAKE_BYTES: usize = 64 << 10;
 /// finds the rest.
 const LACKING_MAX: usize = 65_536;
 
+/// The comparison after the additions rarely finds a difference, so its ranges are this many times longer.
+const VERIFY_FACTOR: usize = 4;
+
 /// The caller's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -74,11 +77,11 @@ pub struct Sender {
     lacking: Vec<Lacking>,
     /// Whether `lacking` was truncated.
     is_truncated: bool,
-    /// Whether a queued element also carries a removal of one of the receiver's versions.
-    has_queued_removals: bool,
-    /// Whether truncation may have dropped such an element. If it is then deleted here, only
-    /// another comparison can find it.
+    /// Whether the sync has extended the receiver's history since the last comparison began. The receiver may hold
+    /// removed elements in that part: a hint has delivered them meanwhile, or truncation has dropped their removal.
     must_compare_again: bool,
+    /// Whether the additions are complete, and the comparison only verifies them.
+    is_verifying: bool,
     /// The receiver's history once it accepts the outstanding `Take` request.
     pending_history: Option<History>,
 }
@@ -96,8 +99,8 @@ impl Sender {
             stretches: Vec::new(),
             lacking: Vec::new(),
             is_truncated: false,
-            has_queued_removals: false,
             must_compare_again: false,
+            is_verifying: false,
             pending_history: None,
         }
     }
@@ -152,7 +155,7 @@ impl Sender {
             self.phase = Phase::Gathering(FIRST);
             return Step::Again;
         }
-        let size = stretch_cells(ours.len());
+        let size = stretch_cells(ours.len()) * if self.is_verifying { VERIFY_FACTOR } else { 1 };
         let mut scanned = 0;
         self.stretches.clear();
         while let Some((kind, from)) = at
@@ -194,7 +197,6 @@ impl Sender {
                 dots.filter(|dot| self.upto.covers(*dot) && !self.receiver_history.covers(*dot));
             let first = new.min();
             if let Some(dot) = first {
-                self.has_queued_removals = true;
                 self.lacking.push(Lacking {
                     dot,
                     kind: cell.kind,
@@ -217,10 +219,7 @@ impl Sender {
         self.lacking.dedup();
         let newest = self.lacking.len().saturating_sub(LACKING_MAX);
         self.lacking.drain(..newest);
-        if newest > 0 {
-            self.is_truncated = true;
-            self.must_compare_again |= self.has_queued_removals;
-        }
+        self.is_truncated |= newest > 0;
     }
 
     fn gather(&mut self, ours: &Collection, mut at: Position) -> Step {
@@ -228,7 +227,7 @@ impl Sender {
             if !std::mem::take(&mut self.must_compare_again) {
                 return Step::Done;
             }
-            self.phase = Phase::Comparing(FIRST);
+            (self.phase, self.is_verifying) = (Phase::Comparing(FIRST), true);
             return Step::Again;
         }
         let Self {
@@ -289,6 +288,7 @@ impl Sender {
         }
         let mut receiver_history = self.receiver_history.clone();
         receiver_history.join(&heard);
+        self.must_compare_again = true;
         self.send(cells, receiver_history)
     }
 

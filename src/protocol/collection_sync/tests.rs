@@ -233,6 +233,28 @@ fn a_sender_that_loses_its_copy_stops() {
     }
 }
 
+/// The sync extends the receiver's history over the removal, but has no element to send for it.
+#[test]
+fn a_removed_element_that_a_hint_delivers_during_the_sync_does_not_stay() {
+    let mut a = Copy::new(0);
+    a.add("removed", 1);
+    let hint = a.clone();
+    a.remove("removed", 2);
+    for number in 3..2_000 {
+        a.add(&number.to_string(), number);
+    }
+    for arrival in 0..6 {
+        let mut b = Copy::new(1);
+        let ended = sync_while(&mut a, &mut b, |step, _, to| {
+            if step == arrival {
+                to.merge_from(&hint);
+            }
+        });
+        assert_eq!((ended, b.has("removed")), (Step::Done, false), "{arrival}");
+        assert_eq!(a.digest(), b.digest());
+    }
+}
+
 /// If the entire floor entered the receiver's history, a reader that compares with the receiver
 /// would wait for all of it.
 #[test]
