@@ -165,12 +165,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         }
         if session.queue.is_some() && !command.is(Trait::NotQueued) {
             // In a cluster, EXEC checks memory on the nodes that hold the keys.
-            let room = if self.elsewhere.is_none() {
+            let admitted = if self.elsewhere.is_none() {
                 self.may_write(command, argv.span())
             } else {
-                Ok(())
+                transaction::check_seats(self.node, command)
             };
-            if let Err(error) = room.and_then(|()| transaction::queue(session, command, argv)) {
+            if let Err(error) = admitted.and_then(|()| transaction::queue(session, command, argv)) {
                 return Err(self.refuse(session, Some(command), &error, out));
             }
             Reply::new(out, session.protocol).simple("QUEUED");

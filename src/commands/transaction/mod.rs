@@ -10,6 +10,8 @@ use super::context::{Context, Flow, Outcome};
 use super::error::CommandError;
 use super::registry::Command;
 use super::spec::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Trait};
+use crate::membership::Capability;
+use crate::node::Node;
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{KEPT_BYTES_MAX, Queue, Session, Watched};
 use crate::types::Database;
@@ -134,6 +136,29 @@ pub(super) fn abort(session: &mut Session, error: &CommandError) -> CommandError
     let text = error.to_string();
     let text = text.strip_prefix("ERR ").unwrap_or(&text);
     format!("EXECABORT Transaction discarded because of: {text}").into()
+}
+
+/// The capability without which a command must not be queued. A seat of 0.1.0 drops the commands that it lacks from a
+/// forwarded EXEC, and runs the rest. It has no streams, no sharded channels, and nothing after Redis 7.2.
+fn capability_to_queue(command: &Command) -> Option<Capability> {
+    let release = command.spec.since.split('.').flat_map(str::parse::<u32>);
+    let is_later = release.ge([7, 4]);
+    match command.spec.group {
+        Group::Stream => Some(Capability::Streams),
+        Group::Hash if is_later => Some(Capability::FieldExpiry),
+        _ => (is_later || command.is(Trait::Sharded)).then_some(Capability::Transactions),
+    }
+}
+
+/// Checks that every seat would run a command of an EXEC.
+pub(super) fn check_seats(node: &Node, command: &Command) -> Result<(), CommandError> {
+    let view = node.view.load();
+    if !view.supports(Capability::Transactions)
+        && let Some(capability) = capability_to_queue(command)
+    {
+        view.require(capability)?;
+    }
+    Ok(())
 }
 
 /// Queues a command for EXEC.
