@@ -180,6 +180,7 @@ impl Node {
             snapshots: super::backup::ClusterSnapshots::default(),
             paused_until: AtomicU64::new(0),
             paused_all: AtomicBool::new(false),
+            departures: super::clients::departures::Departures::default(),
         });
         if node.wholeness.is_partial() {
             node.keyspace.drop_floors();

@@ -187,6 +187,7 @@ pub struct Node {
     pub paused_until: AtomicU64,
     /// CLIENT PAUSE holds reads too.
     pub paused_all: std::sync::atomic::AtomicBool,
+    pub(crate) departures: clients::departures::Departures,
 }
 
 impl Node {

@@ -42,6 +42,7 @@ impl Connection {
             stream,
             backlog: connection_state.ahead,
             is_gone: false,
+            departure: None,
         };
         Self {
             worker,

@@ -13,6 +13,7 @@ use super::pipeline::Pipeline;
 use crate::commands::acl;
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, end_with_next};
+use crate::node::clients::departures::Departure;
 use crate::resp::MAX_REQUEST_BYTES;
 use crate::session::{Session, Turn};
 use crate::worker::Worker;
@@ -45,6 +46,8 @@ pub(super) struct Socket {
     pub(super) backlog: Ahead,
     /// The client left while its command was waiting.
     pub(super) is_gone: bool,
+    /// The client closed at least its sending side while writes were held.
+    pub(super) departure: Option<Departure>,
 }
 
 /// What ends the wait of a blocked client.

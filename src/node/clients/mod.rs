@@ -6,11 +6,13 @@
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
+//! - `departures`: clients that left while their writes were held.
 //! - `functions`: function libraries.
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
 
 pub(super) mod auth_limiter;
 pub(crate) mod denial_log;
+pub(crate) mod departures;
 pub(crate) mod functions;
 pub(crate) mod isolation;
 pub(super) mod monitor;

@@ -339,6 +339,34 @@ fn a_write_that_is_held_back_does_not_outlive_its_client() {
 }
 
 #[test]
+fn after_a_disk_stall_the_write_of_a_client_that_has_left_runs_first() {
+    run(async {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (mut old, client) = holding_the_cache(directory.path()).await;
+        let node = Arc::clone(&old.worker.node);
+        let dirty_bytes = &node.keyspace.sums.dirty_bytes;
+        dirty_bytes.fetch_add(1 << 40, Ordering::Relaxed);
+        drop(client);
+        deliver();
+        old.wait(Ended::Hold).await;
+        assert!(!old.socket.is_gone, "it may only be half-closed");
+        let (mut new, _client) = connected_to(Rc::clone(&old.worker)).await;
+        let mut held = pin!(new.wait(Ended::Hold));
+        let mut ends_within = async |ms| {
+            tokio::time::timeout(Duration::from_millis(ms), held.as_mut())
+                .await
+                .is_ok()
+        };
+        assert!(!ends_within(1).await);
+        dirty_bytes.fetch_sub(1 << 40, Ordering::Relaxed);
+        assert!(!ends_within(100).await);
+        drop(old);
+        assert!(ends_within(10).await);
+        node.durable.as_ref().expect("it has a log").stop();
+    });
+}
+
+#[test]
 fn wait_ends_when_its_client_disconnects() {
     run(async {
         let (mut connection, client) = connected().await;

@@ -30,11 +30,7 @@ impl Pipeline {
             Ended::Load(database, key) => self.load(session, database, &key).await,
             Ended::Hold => {
                 handle.blocked.store(true, Ordering::Relaxed);
-                self.pause(session).await;
-                // A client that left during CLIENT PAUSE may have written on a new connection, so its old write is
-                // dropped. During a disk stall, the write of a half-closed client still runs.
-                let has_left = self.worker.node.is_paused() && has_ended(&socket.stream);
-                socket.is_gone |= handle.killed.load(Ordering::Acquire) || has_left;
+                self.hold(session, socket).await;
             }
             Ended::Wait(Wait::Keys(_)) | Ended::Split => {
                 // The command's duration depends on the number of its sub-requests, so it says nothing about the load.
@@ -73,6 +69,22 @@ impl Pipeline {
             Ended::Again | Ended::Replied | Ended::Close | Ended::Sent => {}
         }
         handle.blocked.store(blocked, Ordering::Relaxed);
+    }
+
+    /// Pauses a held command. A client that has left meanwhile may have written on a new connection. So CLIENT PAUSE
+    /// drops its old write, as in Redis. After a disk stall, that write runs first.
+    async fn hold(&mut self, session: &mut Session, socket: &mut Socket) {
+        let were_writes_held = self.worker.node.holds(true, false);
+        self.pause(session).await;
+        let (node, handle) = (&self.worker.node, &session.handle);
+        let has_left = has_ended(&socket.stream);
+        socket.is_gone |= handle.killed.load(Ordering::Acquire) || has_left && node.is_paused();
+        if were_writes_held && !socket.is_gone {
+            if has_left && socket.departure.is_none() {
+                socket.departure = Some(node.departures.add(handle.id));
+            }
+            node.give_way_to_departed(socket.departure.as_ref()).await;
+        }
     }
 
     /// Waits before a held command is retried. Unpins the cache, because CLIENT PAUSE may last long.

@@ -1,0 +1,52 @@
+//! Orders the held writes of clients that have disconnected before those of other clients.
+//!
+//! A client that times out while writes are held may write again on a new connection. Its old write must not overwrite
+//! the new one. Nor can the node drop it, because the client may only have closed its sending side.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::node::Node;
+
+/// A client gives way for at most this many holds, about a second. A half-closed client may never read its replies.
+const HOLDS_MAX: usize = 200;
+
+/// The IDs of the clients that left while their writes were held, in that order.
+#[derive(Debug, Default)]
+pub(crate) struct Departures(Arc<Mutex<VecDeque<u64>>>);
+
+/// A place among the [`Departures`], until the connection ends.
+#[derive(Debug)]
+pub(crate) struct Departure {
+    queue: Arc<Mutex<VecDeque<u64>>>,
+    client: u64,
+}
+
+impl Departures {
+    pub(crate) fn add(&self, client: u64) -> Departure {
+        self.0.lock().push_back(client);
+        let queue = Arc::clone(&self.0);
+        Departure { queue, client }
+    }
+}
+
+impl Drop for Departure {
+    fn drop(&mut self) {
+        self.queue.lock().retain(|client| *client != self.client);
+    }
+}
+
+impl Node {
+    /// After a hold, waits for the clients that left before `own`. Returns at once while writes are still held.
+    pub(crate) async fn give_way_to_departed(&self, own: Option<&Departure>) {
+        for _ in 0..HOLDS_MAX {
+            let first = self.departures.0.lock().front().copied();
+            if first.is_none() || first == own.map(|it| it.client) || self.holds(true, false) {
+                return;
+            }
+            self.hold().await;
+        }
+    }
+}
