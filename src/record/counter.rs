@@ -21,6 +21,7 @@
 
 mod fold;
 mod number;
+mod rebase;
 mod receipt;
 mod strings;
 

@@ -9,9 +9,10 @@ use bytes::Bytes;
 
 use super::Keyspace;
 use super::locked::{Locked, Refusal};
+use crate::datatypes::string::parse_integer;
 use crate::record::{self, Cell, Counts, Kind, Peek, Record, Version};
 use crate::types::WallMs;
-use crate::version::lww_order;
+use crate::version::{Dot, lww_order};
 
 /// Runs merge functions. The scripting layer, which is above this one, provides it.
 pub(crate) trait MergeRunner: Debug + Send + Sync {
@@ -136,6 +137,28 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
+    /// If the key is a counter whose siblings a function has merged to `merged`, replaces them and keeps its increments.
+    /// Otherwise it does nothing.
+    pub(in crate::node) fn resolve_counter(
+        &mut self,
+        key: &[u8],
+        merged: &[u8],
+    ) -> Result<(), Refusal> {
+        if self.needs_merge(key)
+            && let Ok(total) = parse_integer(merged)
+        {
+            let (place, mut record) = (self.place(key), self.record(key)?);
+            let seen: Vec<Dot> = record.dots().collect();
+            self.note_siblings(key, record.sibling_count(), 1);
+            let expiry = record.clone().into_read().last_expiry_of_siblings(self.now);
+            let mint = self.mint_for(place, key, record.history());
+            record.rebase(mint, total, expiry);
+            self.trim(place, &mut record, &seen);
+            self.put_record(place, key, &record, mint.dot.hlc);
+        }
+        Ok(())
+    }
+
     /// Whether a key is a string whose siblings a function merges. This does not run the function.
     pub(in crate::node) fn needs_merge(&mut self, key: &[u8]) -> bool {
         let (keyspace, now) = (self.keyspace, self.now);

@@ -122,9 +122,13 @@ impl Applier {
                 from,
                 to,
                 ..
-            } => keys
-                .increment_general(key, self.receipt(), |now| sum(now, (from, to)))
-                .map(drop),
+            } => {
+                if self.late.is_none() {
+                    keys.resolve_counter(key, from)?;
+                }
+                keys.increment_general(key, self.receipt(), |now| sum(now, (from, to)))
+                    .map(drop)
+            }
             Operation::Increment {
                 kind,
                 name,

@@ -166,6 +166,9 @@ impl Locked<'_> {
             .map(|shown| (shown.value.to_vec(), shown.expiry));
         let before = shown.as_ref().map_or(&b"0"[..], |(value, _)| value);
         let total = sum(before)?;
+        if shown.is_some() {
+            self.resolve_counter(key, before)?;
+        }
         let mut record = match self.collection_header(place, key) {
             Some(apart) => apart,
             None => self.record(key)?,

@@ -38,6 +38,12 @@ impl Locked<'_> {
             let Some(merged) = self.peek(key)?.map(|shown| shown.value.to_vec()) else {
                 return Ok(false);
             };
+            if record.is_counted() && self.stage.draft.is_none() {
+                self.resolve_counter(key, &merged)?;
+                if self.record(key)?.sibling_count() == 1 {
+                    return self.set_expiry(key, expiry);
+                }
+            }
             return self
                 .overwrite(key, Some(&merged), expiry, None)
                 .map(|()| true);

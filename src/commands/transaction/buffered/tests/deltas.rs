@@ -291,6 +291,43 @@ fn a_write_to_an_opened_key_is_concurrent_with_the_intent() {
     }
 }
 
+/// Each node has siblings, and increments that the other has not seen.
+#[test]
+fn concurrent_increments_of_merged_siblings_all_count() {
+    let code = "#!lua name=lib\nredis.register_function{function_name = 'max', flags = {'no-writes'}, \
+                callback = function(keys, v) return tostring(math.max(unpack(v))) end}";
+    for (line, is_transaction, total) in [
+        ("INCR k", false, "332"),
+        ("INCR k", true, "332"),
+        ("EXPIRE k 90", false, "330"),
+    ] {
+        let mut pair = replicas(&[]);
+        for (bench, set) in pair.iter_mut().zip(["SET k 300", "SET k 100"]) {
+            bench.run_words(&["FUNCTION", "LOAD", code]);
+            run_all(bench, &["POLICY SET k MERGE max", set]);
+        }
+        let sets = pair.each_ref().map(|it| it.stage.log.clone());
+        let [a, b] = &mut pair;
+        a.run("INCRBY k 10");
+        b.run("INCRBY k 20");
+        a.merge_log(&sets[1], b);
+        b.merge_log(&sets[0], a);
+        for bench in &mut pair {
+            bench.pass(10);
+            if is_transaction {
+                commit(bench, &split(&[line]));
+            } else {
+                bench.run(line);
+            }
+            assert_eq!(record(bench, "k").sibling_count(), 1);
+        }
+        Bench::meet(&mut pair);
+        for bench in &mut pair {
+            assert_eq!(bench.run("GET k"), total, "{line}, {is_transaction}");
+        }
+    }
+}
+
 #[test]
 fn commits_and_aborts_leave_records_compact() {
     for has_dropped in [false, true] {
