@@ -31,10 +31,9 @@ use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Step, Terms, UNANSWERED};
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
-use crate::record::counter::IntentId;
 use crate::resp::{Protocol, Reply};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, Hlc, PartitionId};
+use crate::types::{Database, PartitionId};
 
 /// The answer of a node that is not, or not yet, the partition's seat.
 pub(crate) const SEAT_MOVING: &str =
@@ -105,9 +104,7 @@ pub(crate) struct Participant {
     awaited: Option<steps::intent::Awaited>,
     /// The answer of a `Resolve` step whose deltas have W. Only the removal of the intent is left.
     merged: Option<Answer>,
-    /// A legacy intent with increments that the step has applied, the time of its prepare, and the tenure at the apply.
-    /// W acknowledgements within that tenure confirm that no other node will apply it.
-    unconfirmed: Option<(IntentId, Hlc, Tenure)>,
+    unconfirmed: Option<steps::legacy::UnconfirmedApply>,
     /// Whether to release the transaction's locks in this partition once the answer is final.
     releases: bool,
     ticket: Option<Ticket>,
@@ -406,17 +403,10 @@ impl Participant {
             if !one.tenure.take().is_none_or(has_kept) || has_written && !is_logged {
                 one.answer = Some(Answer::Unreplicated);
             }
-            let unconfirmed = &plane.node.keyspace.unconfirmed;
-            let has_fallback = || {
-                let mut targets = view.route(one.partition).targets.iter();
-                targets.any(|target| target.stands_for.is_some())
-            };
-            if let Some((intent, prepared, tenure)) = one.unconfirmed.take()
-                && has_kept(tenure)
+            if let Some(apply) = one.unconfirmed.take()
                 && one.answer.as_ref().is_some_and(Answer::is_success)
-                && !(unconfirmed.has_outage_since(prepared) && has_fallback())
             {
-                unconfirmed.confirm(intent);
+                apply.acknowledged(&plane.node, &view, one.partition);
             }
             one.settle_awaited(&plane.node, terms);
             if std::mem::take(&mut one.releases) {
@@ -424,7 +414,7 @@ impl Participant {
                     .node
                     .transactions
                     .locks
-                    .release((one.partition, terms.owner.id));
+                    .release(terms.branch(one.partition));
             }
         }
     }

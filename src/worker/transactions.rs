@@ -11,7 +11,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::commands::{Executed, Job};
 use crate::node::transaction::Query;
 use crate::protocol::transaction::batches::Batches;
-use crate::protocol::transaction::{Key, TransactionId};
+use crate::protocol::transaction::{Branch, Key};
 use crate::types::PartitionId;
 
 /// The quorums and the timeout of a job.
@@ -75,7 +75,7 @@ pub(crate) struct TransactionQueue {
     /// Notified when a batch is about to write to the seats.
     pub(crate) committing: Notify,
     /// Pops that have ended. The next pop in the same partition deletes their decisions.
-    pub(crate) ended_pops: RefCell<BTreeSet<(PartitionId, TransactionId)>>,
+    pub(crate) ended_pops: RefCell<BTreeSet<Branch>>,
     /// Notified when a batch has finished.
     pub(crate) finished: Notify,
     /// Strong keys that have expired, or have expired fields, and wait for their transaction.

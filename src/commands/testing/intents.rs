@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Bench;
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::Locked;
-use crate::node::transaction::{Applier, DryRun, Effect, Unmerged, merge_deltas, new_owner};
+use crate::node::transaction::{Direct, DryRun, Effect, Unmerged, merge_deltas, new_owner};
 use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::deltas::Deltas;
 use crate::types::{Database, Hlc, PartitionId};
@@ -33,9 +33,9 @@ impl Intents {
             let deltas = apply_effects(
                 (node, &bench.stats),
                 (keys, &mut room),
-                effects.iter().map(|it| (it, Applier::DIRECT)),
+                effects.iter().map(|it| (it, Direct)),
                 now,
-                |keys, replies| run.finish(keys, (id, None), replies),
+                |keys, replies| run.finish(keys, id, None, replies),
             );
             all.push((at, deltas));
         }
@@ -58,7 +58,7 @@ impl Intents {
             merge_deltas(
                 &bench.node,
                 &mut keys,
-                (*at, self.id),
+                self.id.at(*at),
                 &mut deltas.clone(),
                 true,
             )?;
@@ -72,7 +72,7 @@ impl Intents {
 
     pub(in crate::commands) fn abort(&self, bench: &Bench) {
         for (at, _) in &self.all {
-            bench.node.keyspace.end_reservations(&[(*at, self.id)]);
+            bench.node.keyspace.end_reservations(&[self.id.at(*at)]);
         }
     }
 

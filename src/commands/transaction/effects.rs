@@ -24,7 +24,7 @@ pub(crate) struct ReplayRoom {
 pub(crate) fn apply_effects<'e, 'a, T>(
     (node, stats): (&'a Node, &'a WorkerStats),
     (keys, room): (Locked<'a>, &'a mut ReplayRoom),
-    effects: impl Iterator<Item = (&'e Effect, Applier)>,
+    effects: impl Iterator<Item = (&'e Effect, impl Applier)>,
     then: WallMs,
     finish: impl FnOnce(&mut Locked<'_>, Replies) -> T,
 ) -> T {

@@ -22,6 +22,7 @@ use super::Place;
 use super::events::SIBLINGS;
 use super::large_values::AHEAD_BYTES;
 use super::locked::{Locked, Refusal};
+use crate::node::transaction::ReservedDots;
 use crate::record::{self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple};
 use crate::store::table::{Content, Edit, entry};
 use crate::types::planted::{Wrong, is_planted};
@@ -125,7 +126,8 @@ impl Locked<'_> {
     /// in between, which is unsafe if the node has dropped or lost one, or if one is still in an intent.
     #[inline]
     pub(super) fn may_extend(&self, place: Place, key: &[u8], mine: bool) -> bool {
-        self.has_kept_own_writes(place.partition, mine) && !self.is_behind_reserved(place, key)
+        self.has_kept_own_writes(place.partition, mine)
+            && !ReservedDots::of(self, place).are_ahead_of(key)
     }
 
     /// Whether this node has neither dropped nor lost one of its writes of a key. `mine` means that it has written the

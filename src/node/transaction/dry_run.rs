@@ -70,7 +70,8 @@ pub(crate) struct DryRun {
     is_complete: bool,
     is_replicating: bool,
     /// The write batch's changes to the table bytes and the dirty bytes.
-    sums: (isize, isize),
+    table_bytes: isize,
+    dirty_bytes: isize,
 }
 
 impl DryRun {
@@ -104,7 +105,8 @@ impl DryRun {
             spaces,
             is_complete: true,
             is_replicating: false,
-            sums: (0, 0),
+            table_bytes: 0,
+            dirty_bytes: 0,
         };
         run.swap(keys);
         run
@@ -115,7 +117,8 @@ impl DryRun {
     pub(crate) fn finish(
         mut self,
         keys: &mut Locked<'_>,
-        (id, epoch): (TransactionId, Option<Epoch>),
+        id: TransactionId,
+        epoch: Option<Epoch>,
         replies: Replies,
     ) -> Deltas {
         self.swap(keys);
@@ -143,8 +146,8 @@ impl DryRun {
             std::mem::swap(partition.space_mut(*database), space);
         }
         std::mem::swap(&mut partition.complete, &mut self.is_complete);
-        std::mem::swap(&mut keys.stage.table_bytes, &mut self.sums.0);
-        std::mem::swap(&mut keys.stage.dirty_bytes, &mut self.sums.1);
+        std::mem::swap(&mut keys.stage.table_bytes, &mut self.table_bytes);
+        std::mem::swap(&mut keys.stage.dirty_bytes, &mut self.dirty_bytes);
         self.is_replicating = keys.stage.set_replicating(self.is_replicating);
     }
 }

@@ -14,7 +14,7 @@ use super::ledger::LedgerView;
 use crate::node::{Locked, Node};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::locks::{LockTable, Scope};
-use crate::protocol::transaction::{LockId, Owner, TransactionId};
+use crate::protocol::transaction::{Branch, LockId, Owner, TransactionId};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
 
@@ -135,7 +135,7 @@ impl Locks {
     /// See [`LockTable::pin`].
     pub(crate) fn pin(
         &self,
-        (partition, id): (PartitionId, TransactionId),
+        Branch { partition, id }: Branch,
         keys: impl Iterator<Item = LockId>,
         until: MonoMs,
     ) -> bool {
@@ -143,25 +143,21 @@ impl Locks {
     }
 
     /// Does the transaction hold locks here under a lease that still runs?
-    pub(crate) fn is_active(
-        &self,
-        (partition, id): (PartitionId, TransactionId),
-        now: MonoMs,
-    ) -> bool {
+    pub(crate) fn is_active(&self, Branch { partition, id }: Branch, now: MonoMs) -> bool {
         self.with(partition, |state| state.table.is_active(id, now))
     }
 
     /// Drops a transaction's locks, and wakes the requests that wait.
-    pub(crate) fn release(&self, (partition, id): (PartitionId, TransactionId)) {
+    pub(crate) fn release(&self, Branch { partition, id }: Branch) {
         self.with(partition, |state| {
             state.table.release(id).for_each(|signal| signal.raise());
         });
     }
 
     /// Lets commands use the keys of an unresolved intent. Recovery calls this if it cannot get the decision.
-    pub(crate) fn open(&self, (partition, id): (PartitionId, TransactionId)) {
+    pub(crate) fn open(&self, Branch { partition, id }: Branch) {
         self.with(partition, |state| state.opened.push(id));
-        self.release((partition, id));
+        self.release(id.at(partition));
     }
 
     /// Forgets opened intents that are gone, and locks whose lease ended before `cutoff`.

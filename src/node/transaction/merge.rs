@@ -11,10 +11,10 @@ use crate::node::replication::outbox::Named;
 use crate::node::sim_hooks::observer;
 use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed};
 use crate::protocol::transaction::deltas::{Deltas, Write};
-use crate::protocol::transaction::{Key, TransactionId};
+use crate::protocol::transaction::{Branch, Key};
 use crate::record::CodecError;
 use crate::store::table::entry;
-use crate::types::{ActorIndex, PartitionId};
+use crate::types::ActorIndex;
 
 /// A greater actor index can only come from a damaged intent.
 const ACTOR_INDEX_MAX: u64 = 1 << 24;
@@ -35,7 +35,7 @@ pub(crate) enum Unmerged {
 pub(crate) fn merge_deltas(
     node: &Node,
     keys: &mut Locked<'_>,
-    (partition, id): (PartitionId, TransactionId),
+    Branch { partition, id }: Branch,
     deltas: &mut Deltas,
     is_isolated: bool,
 ) -> Result<(), Unmerged> {

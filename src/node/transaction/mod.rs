@@ -13,37 +13,38 @@
 //! | `dry_run` | turns effects into the finished deltas of an intent |
 //! | `reservations` | protects the dots that exist only in an intent |
 //! | `merge` | merges the deltas of a committed intent |
-//! | `unconfirmed` | the applied legacy intents that a later seat could apply again |
+//! | `legacy` | applies the intents of releases before 0.3.0 |
 
 mod apply;
 mod draft;
 mod dry_run;
 mod ledger;
+pub(crate) mod legacy;
 mod locks;
 mod merge;
 mod replica;
 mod reservations;
 mod snapshot;
 mod sources;
-mod unconfirmed;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::Notify;
 
-pub(crate) use self::apply::{Applier, Resolution, renew};
+pub(crate) use self::apply::{Applier, Direct, renew};
 pub(crate) use self::draft::{Call, Copies, Draft, Query};
 pub(crate) use self::dry_run::DryRun;
 pub(in crate::node) use self::dry_run::{Captured, record_of};
 pub(in crate::node) use self::ledger::LedgerKeys;
 pub(crate) use self::ledger::{Ledger, LedgerView};
+pub(crate) use self::legacy::Unconfirmed;
 pub(crate) use self::locks::{Locks, Ticket};
 pub(crate) use self::merge::{Unmerged, merge_deltas};
 pub(crate) use self::replica::Replica;
-pub(in crate::node) use self::reservations::Reservations;
-pub(crate) use self::snapshot::{history_of, snapshot};
+pub(crate) use self::reservations::Reservations;
+pub(in crate::node) use self::reservations::ReservedDots;
+pub(crate) use self::snapshot::snapshot;
 pub(crate) use self::sources::Sources;
-pub(crate) use self::unconfirmed::Unconfirmed;
 use super::{Keyspace, Locked, Node};
 // The data that this module's functions take and return.
 pub(crate) use crate::protocol::transaction::Key;

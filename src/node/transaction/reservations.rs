@@ -17,7 +17,7 @@ use super::LedgerView;
 use crate::node::{Keyspace, Locked, Node, Place};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Field, Intent};
-use crate::protocol::transaction::{LockId, TransactionId, codec};
+use crate::protocol::transaction::{Branch, LockId, TransactionId, codec};
 use crate::record;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, Database, Hlc, PartitionId};
@@ -36,7 +36,7 @@ pub(super) struct Reservation {
 
 /// The reservations of one partition, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Reservations {
+pub(crate) struct Reservations {
     open: Vec<Reservation>,
     /// The latest dot that was ever reserved.
     latest: Hlc,
@@ -65,14 +65,37 @@ impl Reservations {
     pub(in crate::node) fn may_have_issued(&self, hlc: Hlc) -> bool {
         hlc <= self.latest
     }
+
+    /// The epoch under which this node has reserved a transaction's dots as the seat.
+    pub(crate) fn epoch_of(keys: &Locked<'_>, branch: Branch) -> Option<Epoch> {
+        let open = &keys.partition(branch.partition).reservations.open;
+        open.iter().find(|it| it.id == branch.id)?.epoch
+    }
+
+    /// Ends the reservation of a transaction that will never commit.
+    pub(crate) fn cancel(keys: &mut Locked<'_>, branch: Branch) {
+        keys.partition_mut(branch.partition)
+            .reservations
+            .take(branch.id);
+    }
 }
 
-impl Locked<'_> {
-    /// The last reserved dot of a key.
+/// The reserved dots of one key, whose partition is locked.
+pub(in crate::node) struct ReservedDots<'l, 'a> {
+    keys: &'l Locked<'a>,
+    place: Place,
+}
+
+impl<'l, 'a> ReservedDots<'l, 'a> {
     #[inline]
-    pub(in crate::node) fn last_reserved(&self, place: Place) -> Option<Hlc> {
-        let (database, token) = (self.database, place.token);
-        let open = &self.partition(place.partition).reservations.open;
+    pub(in crate::node) fn of(keys: &'l Locked<'a>, place: Place) -> Self {
+        Self { keys, place }
+    }
+
+    #[inline]
+    pub(in crate::node) fn last(&self) -> Option<Hlc> {
+        let (database, token) = (self.keys.database, self.place.token);
+        let open = &self.keys.partition(self.place.partition).reservations.open;
         open.iter()
             .rev()
             .find_map(|it| it.keys.get(&LockId { database, token }).copied())
@@ -81,51 +104,40 @@ impl Locked<'_> {
     /// Whether an interval from this actor's last dot in the key would cover reserved dots. That holds only for the
     /// first write after the prepare, so a reservation leaves at most one gap in a history.
     #[inline]
-    pub(in crate::node) fn is_behind_reserved(&self, place: Place, key: &[u8]) -> bool {
-        self.last_reserved(place)
-            .is_some_and(|last| self.last_own_dot(place, key) < Some(last))
+    pub(in crate::node) fn are_ahead_of(&self, key: &[u8]) -> bool {
+        self.last()
+            .is_some_and(|last| self.last_own_dot(key) < Some(last))
     }
 
     #[cold]
-    fn last_own_dot(&self, place: Place, key: &[u8]) -> Option<Hlc> {
-        let me = self.keyspace.actor();
-        if let Some(collection) = self.collection_at(place, key) {
+    fn last_own_dot(&self, key: &[u8]) -> Option<Hlc> {
+        let me = self.keys.keyspace.actor();
+        if let Some(collection) = self.keys.collection_at(self.place, key) {
             return collection.clock().top(me);
         }
-        let record = record::decode(self.record_bytes_at(place, key)?).ok()?;
+        let record = record::decode(self.keys.record_bytes_at(self.place, key)?).ok()?;
         record.history().top(me)
-    }
-
-    /// The epoch under which this node has reserved a transaction's dots as the seat.
-    pub(crate) fn reserved_in(&self, (at, id): (PartitionId, TransactionId)) -> Option<Epoch> {
-        let open = &self.partition(at).reservations.open;
-        open.iter().find(|it| it.id == id)?.epoch
-    }
-
-    /// Ends the reservation of a transaction that will never commit.
-    pub(crate) fn cancel_reservation(&mut self, (at, id): (PartitionId, TransactionId)) {
-        self.partition_mut(at).reservations.take(id);
     }
 }
 
 impl Keyspace {
     /// Ends reservations whose dots have arrived here, or never will. The caller holds no partition.
-    pub(crate) fn end_reservations(&self, all: &[(PartitionId, TransactionId)]) {
-        for (at, id) in all {
-            self.lock(*at).reservations.take(*id);
+    pub(crate) fn end_reservations(&self, all: &[Branch]) {
+        for branch in all {
+            self.lock(branch.partition).reservations.take(branch.id);
         }
     }
 }
 
 impl Node {
     /// The reservations whose intents have left this node's ledgers.
-    pub(crate) fn abandoned_reservations(&self) -> Vec<(PartitionId, TransactionId)> {
+    pub(crate) fn abandoned_reservations(&self) -> Vec<Branch> {
         let mut abandoned = Vec::new();
         for at in self.keyspace.partition_ids() {
             self.with_ledger(at, |ledger, reservations| {
                 let ids = reservations.open.iter().map(|it| it.id);
                 let gone = ids.filter(|id| ledger.intent(*id).is_none());
-                abandoned.extend(gone.map(|id| (at, id)));
+                abandoned.extend(gone.map(|id| id.at(at)));
             });
         }
         abandoned

@@ -7,7 +7,6 @@ use super::select;
 use crate::node::backup::portable::{self, Portable};
 use crate::node::keyspace::merge::translated;
 use crate::node::{Locked, Refusal};
-use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
 use crate::record::collection::{Lack, Lacking, Reach};
@@ -174,17 +173,7 @@ fn record_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
     Some(bytes.into())
 }
 
-/// The causal history of a key, in a form that every node can read.
-pub(crate) fn history_of(keys: &mut Locked<'_>, key: &Key) -> Result<Text, Refusal> {
-    let name = select(keys, key);
-    let (record, _) = keys.versions(name)?;
-    let mut history = record.history().clone();
-    record.dots().for_each(|dot| history.insert_dot(dot));
-    let bytes = portable::encode_bare_history(history, &keys.keyspace().actors.lock());
-    Ok(bytes.ok_or(CodecError::Unknown)?.into())
-}
-
-/// Decodes what [`snapshot`] or [`history_of`] has encoded. `intern` gives each actor its local index.
+/// Decodes what [`snapshot`] or `history_of` has encoded. `intern` gives each actor its local index.
 pub(super) fn decode(
     bytes: &[u8],
     intern: impl FnMut(Actor) -> Option<ActorIndex>,

@@ -5,7 +5,7 @@
 use super::codec::{wire_enum, wire_struct};
 use super::effect::{Effect, Text};
 use super::ledger::{Decision, Participants};
-use super::{Key, Owner, TransactionId, Verdict};
+use super::{Branch, Key, Owner, TransactionId, Verdict};
 use crate::record::stream::Writer;
 use crate::types::{PartitionId, WallMs};
 
@@ -39,6 +39,10 @@ wire_struct!(Terms {
 } with mode);
 
 impl Terms {
+    pub(crate) fn branch(&self, partition: PartitionId) -> Branch {
+        self.owner.id.at(partition)
+    }
+
     /// Whether recovery sends the steps. It takes no locks, so it has no age.
     pub(crate) fn is_recovery(&self) -> bool {
         self.owner.since.0 == 0

@@ -26,7 +26,7 @@ pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;
 
-use crate::types::{Actor, Database, Hlc, Token};
+use crate::types::{Actor, Database, Hlc, PartitionId, Token};
 
 /// Names one attempt of a transaction. A restart takes a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,22 @@ pub(crate) struct TransactionId {
     pub(crate) actor: Actor,
     /// Unique within that incarnation.
     pub(crate) number: u64,
+}
+
+/// The part of a transaction in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Branch {
+    pub(crate) partition: PartitionId,
+    pub(crate) id: TransactionId,
+}
+
+impl TransactionId {
+    pub(crate) fn at(self, partition: PartitionId) -> Branch {
+        Branch {
+            partition,
+            id: self,
+        }
+    }
 }
 
 /// A request that holds or waits for locks (unrelated to the owners of a partition). The smaller `Owner` is the older

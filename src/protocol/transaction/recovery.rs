@@ -9,9 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use super::TransactionId;
+use super::Branch;
 use super::ledger::{Decision, Participants};
-use crate::types::{MonoMs, PartitionId};
+use crate::types::MonoMs;
 
 /// A seat leaves a decision to its executor for this long. The executor must stop asking for the decision well before:
 /// once it is deleted, a late recovery may store "abort" for a transaction that has committed.
@@ -62,7 +62,11 @@ impl Entry {
 }
 
 /// Where an entry is, and whether it is an orphan.
-pub(crate) type EntryId = (PartitionId, TransactionId, bool);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EntryId {
+    pub(crate) branch: Branch,
+    pub(crate) is_orphan: bool,
+}
 
 /// What the driver must do. It calls [`Recovery::finished`] after `Decide` and `Deliver`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,13 +107,14 @@ impl Recovery {
     /// because any other entry is no longer tracked.
     pub(crate) fn observe(
         &mut self,
-        entries: Vec<(PartitionId, TransactionId, Entry)>,
+        entries: Vec<(Branch, Entry)>,
         now: MonoMs,
     ) -> Vec<(EntryId, Action)> {
         let mut before = std::mem::take(&mut self.tracked);
         let mut actions = Vec::new();
-        for (partition, transaction, entry) in entries {
-            let id = (partition, transaction, !matches!(entry, Entry::Decision(_)));
+        for (branch, entry) in entries {
+            let is_orphan = !matches!(entry, Entry::Decision(_));
+            let id = EntryId { branch, is_orphan };
             let mut tracked = before.remove(&id).unwrap_or(Tracked {
                 since: now,
                 is_busy: false,
@@ -156,15 +161,12 @@ impl Recovery {
     /// Does an orphan still block its keys? Then the driver looks again soon.
     pub(crate) fn is_urgent(&self) -> bool {
         let mut all = self.tracked.iter();
-        all.any(|((.., is_orphan), tracked)| *is_orphan && !tracked.is_open)
+        all.any(|(id, tracked)| id.is_orphan && !tracked.is_open)
     }
 
     /// How many orphans there are, and the age of the oldest in milliseconds.
     pub(crate) fn orphans(&self, now: MonoMs) -> (u64, u64) {
-        let orphans = self
-            .tracked
-            .iter()
-            .filter(|((.., is_orphan), _)| *is_orphan);
+        let orphans = self.tracked.iter().filter(|(id, _)| id.is_orphan);
         orphans.fold((0, 0), |(count, oldest), (_, tracked)| {
             (count + 1, oldest.max(now.0 - tracked.since.0))
         })

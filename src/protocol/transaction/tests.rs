@@ -422,13 +422,19 @@ fn participants() -> Participants {
 #[test]
 fn an_orphan_is_decided_at_once_and_opened_only_when_that_fails_for_long() {
     for (is_cut_off, opens_at) in [(true, 200), (false, 5_000)] {
-        let (mut recovery, id) = (Recovery::default(), (A, owner(1).id, true));
+        let (mut recovery, id) = (
+            Recovery::default(),
+            super::recovery::EntryId {
+                branch: owner(1).id.at(A),
+                is_orphan: true,
+            },
+        );
         let look = |recovery: &mut Recovery, now| {
             let orphan = Entry::Orphan {
                 participants: participants(),
                 is_cut_off,
             };
-            let actions = recovery.observe(vec![(A, id.1, orphan)], MonoMs(now));
+            let actions = recovery.observe(vec![(id.branch, orphan)], MonoMs(now));
             actions
                 .into_iter()
                 .map(|(_, action)| action)
@@ -450,7 +456,7 @@ fn an_orphan_is_decided_at_once_and_opened_only_when_that_fails_for_long() {
 fn an_undecodable_intent_is_reported_and_opened_but_never_decided() {
     let mut recovery = Recovery::default();
     let actions = [0, 5_000, 900_000].map(|now| {
-        let entries = vec![(A, owner(1).id, Entry::UndecodableIntent)];
+        let entries = vec![(owner(1).id.at(A), Entry::UndecodableIntent)];
         recovery
             .observe(entries, MonoMs(now))
             .pop()
@@ -473,7 +479,7 @@ fn a_sloppy_orphan_is_decided_only_after_all_members_have_been_reachable_for_a_w
             is_cut_off: false,
         };
         recovery
-            .observe(vec![(A, owner(1).id, orphan)], MonoMs(now))
+            .observe(vec![(owner(1).id.at(A), orphan)], MonoMs(now))
             .pop()
             .map(|(_, action)| action)
     };
@@ -499,7 +505,7 @@ fn a_decision_is_left_to_its_executor_at_first() {
     let mut recovery = Recovery::default();
     let mut look = |now| {
         recovery.observe(
-            vec![(B, owner(1).id, Entry::Decision(decision.clone()))],
+            vec![(owner(1).id.at(B), Entry::Decision(decision.clone()))],
             MonoMs(now),
         )
     };

@@ -4,7 +4,7 @@
 //! partition stores its intents and decisions in its *ledger*, an internal key.
 
 pub(super) mod intent;
-mod legacy;
+pub(super) mod legacy;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,7 +13,7 @@ use super::{ColdKeys, Participant, Pending, SEAT_MOVING, Tenure, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{Applier, Ledger, Ticket, lock_id, renew, select, snapshot};
+use crate::node::transaction::{Direct, Ledger, Ticket, lock_id, renew, select, snapshot};
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
@@ -84,7 +84,10 @@ impl<'a> Seat<'a> {
                 )?;
                 // Release the locks at once. As after a pop outside a transaction, the next command on the key does not
                 // wait for the replicas.
-                self.node.transactions.locks.release((partition, self.id()));
+                self.node
+                    .transactions
+                    .locks
+                    .release(self.terms.branch(partition));
                 return Ok(answer);
             }
             Step::Revoke { effects } => {
@@ -147,7 +150,7 @@ impl<'a> Seat<'a> {
         self.node
             .transactions
             .locks
-            .pin((partition, self.id()), locks, until)
+            .pin(self.terms.branch(partition), locks, until)
     }
 
     fn replicate(&self, keys: &mut Locked<'_>, hook: &mut Router<'_>) {
@@ -241,7 +244,7 @@ impl<'a> Seat<'a> {
                 return Ok(Answer::refused(&refusal));
             }
         }
-        let effects = writes.effects.iter().map(|it| (it, Applier::DIRECT));
+        let effects = writes.effects.iter().map(|it| (it, Direct));
         let finish = |keys: &mut Locked<'_>, replies| {
             self.replicate(keys, hook);
             replies

@@ -69,10 +69,9 @@ impl Seat<'_> {
         };
         transactions.locks.enter_epoch(partition, epoch);
         one.confirmation.is_late_merge = has_intent
-            && !transactions.locks.is_active(
-                (partition, self.terms.owner.id),
-                MonoMs(self.node.mono_ms()),
-            );
+            && !transactions
+                .locks
+                .is_active(self.terms.branch(partition), MonoMs(self.node.mono_ms()));
         match one.step {
             Step::Validate { .. } if !is_planted(Wrong::StrongValidateIsUnconfirmed) => {
                 one.confirmation.ask(hook, partition, epoch);
@@ -141,7 +140,7 @@ impl Seat<'_> {
         if Ledger::new(keys, partition).view().intent(id).is_some() {
             return Ok(Answer::retry(SEAT_MOVING));
         }
-        self.node.transactions.locks.release((partition, id));
+        self.node.transactions.locks.release(id.at(partition));
         if !is_planted(Wrong::StrongLedgerIsUnsealed) {
             Ledger::new(keys, partition).rewrite()?;
         }

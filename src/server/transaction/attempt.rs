@@ -283,8 +283,8 @@ impl Attempt {
             let mut ended = self.worker.transactions.ended_pops.borrow_mut();
             forgets.extend(
                 ended
-                    .extract_if(.., |(at, _)| *at == *partition)
-                    .map(|(_, id)| id),
+                    .extract_if(.., |it| it.partition == *partition)
+                    .map(|it| it.id),
             );
             self.has_popped = true;
         }
@@ -312,8 +312,7 @@ impl Attempt {
             let (worker, has_popped) = (Rc::clone(&self.worker), self.has_popped);
             task::local("transaction cleanup", async move {
                 if has_popped && let [(partition, Step::Forget)] = *steps {
-                    let (ended, pop) =
-                        (&worker.transactions.ended_pops, (partition, terms.owner.id));
+                    let (ended, pop) = (&worker.transactions.ended_pops, terms.branch(partition));
                     ended.borrow_mut().insert(pop);
                     sleep(POP_FORGET_DELAY).await;
                     if !ended.borrow_mut().remove(&pop) {

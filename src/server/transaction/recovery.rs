@@ -15,8 +15,8 @@ use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::codec;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Step, Terms};
-use crate::protocol::transaction::recovery::{Action, Entry, EntryId, Recovery};
-use crate::protocol::transaction::{Owner, TransactionId, Verdict};
+use crate::protocol::transaction::recovery::{Action, Entry, Recovery};
+use crate::protocol::transaction::{Branch, Owner, Verdict};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, MonoMs, PartitionId};
 use crate::worker::Worker;
@@ -30,7 +30,7 @@ const SWEEP_URGENT: Duration = Duration::from_millis(20);
 /// Locks that nothing has asked for are dropped this long after their lease.
 const ABANDONED_MS: u64 = 60_000;
 
-type Entries = Vec<(PartitionId, TransactionId, Entry)>;
+type Entries = Vec<(Branch, Entry)>;
 
 /// Runs for as long as the worker lives.
 pub(in crate::server) async fn recover(worker: Rc<Worker>) {
@@ -68,16 +68,16 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
         for (id, action) in actions {
             if action == Action::Open {
                 tracing::warn!(
-                    partition = id.0.0,
+                    partition = id.branch.partition.0,
                     "a transaction's decision is unreachable; unlocking its keys"
                 );
                 node.keyspace.opened_intents.fetch_add(1, Relaxed);
-                transactions.locks.open((id.0, id.1));
+                transactions.locks.open(id.branch);
                 continue;
             }
             let (worker, recovery) = (Rc::clone(&worker), Rc::clone(&recovery));
             task::local("transaction recovery", async move {
-                act(&worker, id, action).await;
+                act(&worker, id.branch, action).await;
                 recovery.borrow_mut().finished(id);
             });
         }
@@ -105,17 +105,17 @@ fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
             match field {
                 Field::Intent { id } => {
                     intents.push(id);
-                    if !locks.is_active((at, id), now) {
-                        entries.push((at, id, orphan(&view, at, value)));
+                    if !locks.is_active(id.at(at), now) {
+                        entries.push((id.at(at), orphan(&view, at, value)));
                     }
                 }
                 Field::Decision { id, .. } => {
                     // Fields of several epochs are one entry. A decision that does not decode is never deleted.
                     let is_new = !entries
                         .iter()
-                        .any(|one| matches!(one, (_, of, Entry::Decision(_)) if *of == id));
+                        .any(|one| matches!(one, (of, Entry::Decision(_)) if of.id == id));
                     let decision = codec::decode(value).ok().filter(|_| is_new);
-                    entries.extend(decision.map(|decision| (at, id, Entry::Decision(decision))));
+                    entries.extend(decision.map(|decision| (id.at(at), Entry::Decision(decision))));
                 }
             }
         }
@@ -144,7 +144,7 @@ fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entry {
 
 /// Gets the verdict by proposing "abort" at the home. Then resolves the orphan or, for a delivery, resolves all
 /// partitions and deletes the decision.
-async fn act(worker: &Rc<Worker>, (partition, id, _): EntryId, action: Action) {
+async fn act(worker: &Rc<Worker>, Branch { partition, id }: Branch, action: Action) {
     let view = worker.node.view.load_full();
     let mut terms = Terms {
         owner: Owner { since: Hlc(0), id },

@@ -11,7 +11,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::commands::testing::{Bench, render};
 use crate::commands::{ReplayRoom, apply_effects};
-use crate::node::transaction::{Applier, Resolution, history_of, own_actor, snapshot};
+use crate::node::transaction::legacy::{LegacyApplier, Resolution, history_of};
+use crate::node::transaction::{Applier, Direct, own_actor, snapshot};
 use crate::record::counter::{IntentId, Receipt};
 
 fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
@@ -86,7 +87,7 @@ fn run_until_confirmed(
     panic!("the runs do not end");
 }
 
-fn apply(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usize) -> Applier) {
+fn apply<A: Applier>(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usize) -> A) {
     let (now, mut room) = (bench.node.clock.wall(), ReplayRoom::default());
     let keys = lock(&bench.node.keyspace, now, &mut bench.stage);
     let effects = effects
@@ -123,7 +124,9 @@ fn transact(bench: &mut Bench, commands: &[Vec<&str>], is_permanent: bool) -> Ve
     let resolution = resolution(bench, is_permanent);
     let jobs = [job(bench, commands)];
     let (mut complete, _) = draft(bench, &jobs);
-    apply(bench, &complete.effects, |_| Applier::unchanged(resolution));
+    apply(bench, &complete.effects, |_| {
+        LegacyApplier::unchanged(resolution)
+    });
     let executed = complete.results.pop().unwrap().unwrap();
     executed.iter().map(|one| render(&one.reply).0).collect()
 }
@@ -243,7 +246,7 @@ fn a_key_that_a_script_builds_needs_a_second_run_only_if_it_exists() {
     assert_eq!((complete.effects.len(), runs), (3, 1));
     bench.run("SET job:2 old");
     let (complete, runs) = draft(bench, &jobs);
-    apply(bench, &complete.effects, |_| Applier::DIRECT);
+    apply(bench, &complete.effects, |_| Direct);
     assert_eq!(
         (bench.run("MGET id job:1 job:2").as_str(), runs),
         ("[2, x, oldx]", 2)
@@ -375,7 +378,7 @@ fn prepare(
     let (first, same) = (resolution(bench, false), effects.clone());
     let apply_first = move |bench: &mut Bench| {
         bench.node.keyspace.unconfirmed.insert(first.receipt.intent);
-        apply(bench, &same, |_| Applier::unchanged(first));
+        apply(bench, &same, |_| LegacyApplier::unchanged(first));
     };
     (apply_first, move |bench: &mut Bench| {
         let node = Arc::clone(&bench.node);
@@ -390,7 +393,7 @@ fn prepare(
             ..first
         };
         apply(bench, &effects, |at| {
-            Applier::late(&node, &histories[at], late)
+            LegacyApplier::late(&node, &histories[at], late).unwrap()
         });
     })
 }

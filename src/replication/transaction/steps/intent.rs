@@ -9,7 +9,9 @@
 use super::{Seat, Tried, load};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::membership::Capability;
-use crate::node::transaction::{Applier, DryRun, Ledger, Unmerged, merge_deltas, own_actor};
+use crate::node::transaction::{
+    Direct, DryRun, Ledger, Reservations, Unmerged, merge_deltas, own_actor,
+};
 use crate::node::{Locked, Node, Refusal};
 use crate::protocol::transaction::ledger::{Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Replies, Terms, UNANSWERED, Writes};
@@ -62,10 +64,10 @@ impl<'a> Seat<'a> {
         let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let epoch = tenure.is_seated.then_some(tenure.epoch);
-            intent.deltas = Some(run.finish(keys, (id, epoch), replies));
+            intent.deltas = Some(run.finish(keys, id, epoch, replies));
             self.store_intent(keys, hook, partition, &intent)
         };
-        let effects = writes.effects.iter().map(|it| (it, Applier::DIRECT));
+        let effects = writes.effects.iter().map(|it| (it, Direct));
         Ok(apply_effects(
             (self.node, self.stats),
             (keys, room),
@@ -94,7 +96,7 @@ impl<'a> Seat<'a> {
     ) -> Answer {
         let id = self.id();
         if let Err(refusal) = Ledger::new(keys, partition).put(Field::Intent { id }, intent) {
-            keys.cancel_reservation((partition, id));
+            Reservations::cancel(keys, id.at(partition));
             return Answer::refused(&refusal);
         }
         self.replicate(keys, hook);
@@ -111,17 +113,17 @@ impl<'a> Seat<'a> {
         intent: Option<Intent>,
     ) -> Tried {
         let (partition, tenure) = (one.partition, Tenure::of(self.view, one.partition));
-        let (locks, id) = (&self.node.transactions.locks, (partition, self.id()));
+        let (locks, branch) = (&self.node.transactions.locks, self.terms.branch(partition));
         if let Some(answer) = one.merged.take() {
             if let Err(refusal) = self.drop_intent(&mut keys, partition) {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");
             }
             // The answer waits for no replica. A seat that still finds the intent has its deltas, whatever verdict it gets.
             hook.wrote(&mut keys, Some(1), Some(0));
-            locks.release(id);
+            locks.release(branch);
             return Ok(answer);
         }
-        let has_lease = locks.is_active(id, MonoMs(self.node.mono_ms()));
+        let has_lease = locks.is_active(branch, MonoMs(self.node.mono_ms()));
         let may_apply = tenure.is_seated || is_planted(Wrong::LateApplyIsANewWrite);
         let mut intent = match intent {
             Some(intent) if may_apply || !intent.needs_seat => intent,
@@ -134,7 +136,7 @@ impl<'a> Seat<'a> {
         let Some(mut deltas) = intent.deltas.take() else {
             return self.apply_legacy(one, (keys, room), hook, (&intent, has_lease));
         };
-        match merge_deltas(self.node, &mut keys, id, &mut deltas, has_lease) {
+        match merge_deltas(self.node, &mut keys, branch, &mut deltas, has_lease) {
             Ok(()) => {}
             Err(Unmerged::Cold(cold)) => {
                 let cold = cold.into_iter().map(|key| (key.database, key.name));
@@ -164,12 +166,15 @@ impl<'a> Seat<'a> {
         hook: &mut Router<'_>,
     ) -> Answer {
         let (partition, view) = (one.partition, self.view);
-        let (id, tenure) = ((partition, self.id()), Tenure::of(view, partition));
+        let (branch, tenure) = (self.terms.branch(partition), Tenure::of(view, partition));
         one.releases = true;
         if !self.terms.is_recovery() {
-            keys.cancel_reservation(id);
+            Reservations::cancel(keys, branch);
         }
-        let is_here = Ledger::new(keys, partition).view().intent(id.1).is_some();
+        let is_here = Ledger::new(keys, partition)
+            .view()
+            .intent(branch.id)
+            .is_some();
         if !is_here && !tenure.is_seated {
             return Answer::retry(SEAT_MOVING);
         }
@@ -184,7 +189,7 @@ impl<'a> Seat<'a> {
         let w = self.terms.w.saturating_add(fallbacks.count() as u8);
         // A strong step waits for a majority of the owners anyway.
         let can_confirm = is_here && tenure.is_seated && (w <= view.n || self.terms.is_strong);
-        if can_confirm && keys.reserved_in(id) == Some(tenure.epoch) {
+        if can_confirm && Reservations::epoch_of(keys, branch) == Some(tenure.epoch) {
             (one.tenure, one.awaited) = (Some(tenure), Some(Awaited::Abort));
         }
         if one.awaited.is_some() && !self.terms.is_strong {
@@ -225,7 +230,7 @@ impl Participant {
             }
             Some(Awaited::Abort) if is_replicated => {
                 node.keyspace
-                    .end_reservations(&[(self.partition, terms.owner.id)]);
+                    .end_reservations(&[terms.branch(self.partition)]);
             }
             Some(Awaited::Abort) | None => {}
         }

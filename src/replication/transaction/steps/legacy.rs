@@ -5,8 +5,10 @@
 
 use super::{Seat, Tried, load};
 use crate::commands::{ReplayRoom, apply_effects};
-use crate::node::transaction::{Applier, Resolution, history_of, own_actor, select};
-use crate::node::{Locked, Refusal, is_as_it_was};
+use crate::node::replication::routing_table::RoutingTable;
+use crate::node::transaction::legacy::{LegacyApplier, Resolution, history_of};
+use crate::node::transaction::{own_actor, select};
+use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Effect, Text};
 use crate::protocol::transaction::ledger::{Intent, Prepared};
@@ -15,12 +17,40 @@ use crate::record::counter::{IntentId, Receipt};
 use crate::replication::route::Router;
 use crate::replication::transaction::{Participant, Pending, Tenure, is_seated};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, PartitionId};
+use crate::types::{Database, Hlc, PartitionId};
 
 /// An apply counts as *prompt* if it follows its prepare within this much hybrid time, plus three round trips. The
 /// failure detector takes longer than that to replace a seat. If hybrid time is ahead of the wall clocks, the successor
 /// also advances its hybrid clock by more than this constant (`control/silent_clocks.rs`).
 const PROMPT_MS: u64 = 200;
+
+/// An applied intent with increments, which another node could still apply.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replication::transaction) struct UnconfirmedApply {
+    intent: IntentId,
+    prepared: Hlc,
+    /// The seat's tenure at the apply.
+    tenure: Tenure,
+}
+
+impl UnconfirmedApply {
+    /// The apply has W. Within its tenure, that proves that no other node will apply the intent, unless a fallback may
+    /// have counted for an owner that has it.
+    pub(in crate::replication::transaction) fn acknowledged(
+        self,
+        node: &Node,
+        view: &RoutingTable,
+        partition: PartitionId,
+    ) {
+        let unconfirmed = &node.keyspace.unconfirmed;
+        let mut targets = view.route(partition).targets.iter();
+        let may_have_missed_owner = unconfirmed.has_outage_since(self.prepared)
+            && targets.any(|it| it.stands_for.is_some());
+        if self.tenure.holds(view, partition) && !may_have_missed_owner {
+            unconfirmed.confirm(self.intent);
+        }
+    }
+}
 
 /// Adds to each effect the state of its key, so that the apply can detect a later change.
 pub(super) fn prepare(keys: &mut Locked<'_>, all: Vec<Effect>) -> Result<Vec<Prepared>, Refusal> {
@@ -42,6 +72,14 @@ pub(super) fn prepare(keys: &mut Locked<'_>, all: Vec<Effect>) -> Result<Vec<Pre
     Ok(effects)
 }
 
+fn is_late(keys: &mut Locked<'_>, prepared: &Prepared) -> bool {
+    let name = select(keys, &prepared.effect.key);
+    // Expiry changes only bit 0 of a fingerprint. It does not make an effect late, because effects are applied at the
+    // transaction's time.
+    let now = keys.exact_fingerprint(name);
+    !is_as_it_was(prepared.fingerprint, now) && prepared.fingerprint ^ now != 1
+}
+
 impl<'a> Seat<'a> {
     /// Applies the effects and removes the intent under one lock, so that replicas merge both together.
     pub(super) fn apply_legacy(
@@ -58,14 +96,11 @@ impl<'a> Seat<'a> {
             self.read_replicas(&mut keys, hook, partition, intent);
             return Err(Pending::Replicas);
         }
-        let is_late = |prepared: &Prepared| {
-            let name = select(&mut keys, &prepared.effect.key);
-            // Expiry changes only bit 0 of a fingerprint. It does not make an effect late, because effects are applied
-            // at the transaction's time.
-            let now = keys.exact_fingerprint(name);
-            !is_as_it_was(prepared.fingerprint, now) && prepared.fingerprint ^ now != 1
-        };
-        let late: Vec<bool> = intent.effects.iter().map(is_late).collect();
+        let late: Vec<bool> = intent
+            .effects
+            .iter()
+            .map(|it| is_late(&mut keys, it))
+            .collect();
         let effects = || intent.effects.iter().zip(late.iter().copied());
         load(
             &mut keys,
@@ -84,16 +119,20 @@ impl<'a> Seat<'a> {
             began,
             is_prompt: is_first && is_recent,
         };
-        self.pin(partition, std::iter::empty());
-        one.releases = true;
         let effects = effects().map(|(prepared, is_late)| {
             let applier = if is_late {
-                Applier::late(self.node, &prepared.history, resolution)
+                LegacyApplier::late(self.node, &prepared.history, resolution)?
             } else {
-                Applier::unchanged(resolution)
+                LegacyApplier::unchanged(resolution)
             };
-            (&prepared.effect, applier)
+            Ok((&prepared.effect, applier))
         });
+        let effects = match effects.collect::<Result<Vec<_>, Refusal>>() {
+            Ok(effects) => effects.into_iter(),
+            Err(refusal) => return Ok(Answer::refused(&refusal)),
+        };
+        self.pin(partition, std::iter::empty());
+        one.releases = true;
         let replies = apply_effects(
             (self.node, self.stats),
             (keys, room),
@@ -140,7 +179,11 @@ impl<'a> Seat<'a> {
         };
         if !receipt.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
             self.node.keyspace.unconfirmed.insert(receipt.intent);
-            one.unconfirmed = Some((receipt.intent, intent.hlc, tenure));
+            one.unconfirmed = Some(UnconfirmedApply {
+                intent: receipt.intent,
+                prepared: intent.hlc,
+                tenure,
+            });
         }
         receipt
     }

@@ -9,7 +9,7 @@ fn run(seat: &mut Bench, replica: Option<&Node>, commands: &[Vec<&str>]) -> (Vec
     let jobs = [job(seat, commands)];
     let replica = replica.map(|node| Replica::of(node).unwrap());
     let (mut complete, runs) = draft_with(seat, replica, &jobs);
-    apply(seat, &complete.effects, |_| Applier::DIRECT);
+    apply(seat, &complete.effects, |_| Direct);
     let executed = complete.results.pop().unwrap().unwrap();
     (
         executed.iter().map(|one| render(&one.reply).0).collect(),

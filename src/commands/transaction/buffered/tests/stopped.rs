@@ -7,7 +7,7 @@ fn commit(bench: &mut Bench, jobs: &mut [Job]) -> Vec<Executed> {
     loop {
         match run_until_confirmed(bench, None, jobs).0 {
             RunResult::Complete(complete) => {
-                apply(bench, &complete.effects, |_| Applier::DIRECT);
+                apply(bench, &complete.effects, |_| Direct);
                 return complete.results.into_iter().flatten().flatten().collect();
             }
             RunResult::Stopped(script) => {

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
+use crate::node::transaction::ReservedDots;
 use crate::record::stream::{Stream, Writer, name};
 use crate::record::{Collection, Kind};
 use crate::store::table::entry;
@@ -48,7 +49,8 @@ impl Locked<'_> {
     /// earlier one would fork the run. A node that has detected a rollback is never certain.
     fn has_latest_state(&self, place: Place, stream: &Collection, run: u64, extend: bool) -> bool {
         let has_all_own_writes = || {
-            self.has_kept_own_writes(place.partition, false) && self.last_reserved(place).is_none()
+            self.has_kept_own_writes(place.partition, false)
+                && ReservedDots::of(self, place).last().is_none()
         };
         let has_own_writes_since_run = || {
             let (clock, me) = (stream.clock(), self.keyspace.actor());

@@ -1,0 +1,302 @@
+//! Applies legacy intents, which hold effects instead of deltas. Seats write them only while a member is older than
+//! 0.3.0.
+//!
+//! Normally the key is as it was when the transaction validated it. An apply is *late* if it is not: a repair has
+//! merged a concurrent write, the key was opened, or an earlier seat has applied the effect already. A late effect
+//! acts like a concurrent write. It supersedes only what the transaction had seen.
+//!
+//! An apply cannot see the writes on the other side of a network partition. So its versions get new dots, but rank at
+//! the time of the prepare, below every write that followed the transaction.
+
+mod unconfirmed;
+
+pub(crate) use self::unconfirmed::Unconfirmed;
+use super::apply::{add_to_string, apply, put_with};
+use super::{Applier, select, snapshot};
+use crate::node::backup::portable;
+use crate::node::keyspace::policy::Conflict;
+use crate::node::{Change, Locked, Node, Refusal};
+use crate::protocol::transaction::Key;
+use crate::protocol::transaction::effect::{Operation, Text};
+use crate::record::collection::{Brief, Element, Value};
+use crate::record::counter::Receipt;
+use crate::record::{CodecError, Kind, Version, stream};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, WallMs};
+use crate::version::History;
+
+/// One apply of a legacy intent, which another seat may have applied too.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Resolution {
+    /// Identifies the intent. Increments carry this receipt, so that two applies count only once.
+    pub(crate) receipt: Receipt,
+    /// The hybrid time of the prepare.
+    pub(crate) prepared: Hlc,
+    /// The hybrid time before the apply. This apply has written any version with a later dot.
+    pub(crate) began: Hlc,
+    /// The seat that prepared the intent applies it, sooner than another node could replace that seat.
+    pub(crate) is_prompt: bool,
+}
+
+/// Applies the operations of one effect of a legacy intent.
+#[derive(Debug)]
+pub(crate) struct LegacyApplier {
+    resolution: Resolution,
+    /// Set for a late apply: the key's causal history at the prepare.
+    late: Option<History>,
+}
+
+impl Applier for LegacyApplier {
+    /// A rank costs a string 8 bytes, but takes an element out of its compact form. So a prompt apply gives elements
+    /// none.
+    fn rank(&self, operation: &Operation) -> Option<Hlc> {
+        let replaces = matches!(operation, Operation::Set { .. } | Operation::Delete);
+        let is_ranked = replaces || !self.resolution.is_prompt;
+        (is_ranked && !is_planted(Wrong::LateApplyIsANewWrite))
+            .then(|| self.resolution.prepared.next())
+    }
+
+    fn apply(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        operation: &Operation,
+    ) -> Result<(), Refusal> {
+        // Clients may have written since the prepare, so a version that turns out to be shadowed must not be restamped.
+        keys.stage.exact(true);
+        let applied = match &self.late {
+            Some(history) => self.apply_late(keys, key, operation, history),
+            None => apply(keys, key, operation, Some(self.resolution.receipt)),
+        };
+        keys.stage.exact(false);
+        applied
+    }
+}
+
+impl LegacyApplier {
+    /// For a key that has not changed.
+    pub(crate) fn unchanged(resolution: Resolution) -> Self {
+        Self {
+            resolution,
+            late: None,
+        }
+    }
+
+    /// For a key that has changed since it had this `history`, which is empty unless the effect replaces the key. All
+    /// of the key must be loaded.
+    pub(crate) fn late(
+        node: &Node,
+        history: &[u8],
+        resolution: Resolution,
+    ) -> Result<Self, Refusal> {
+        let late = Some(if history.is_empty() {
+            History::default()
+        } else {
+            let record = snapshot::decode(history, |actor| node.intern_actor(actor).ok());
+            record.ok_or(CodecError::Unknown)?.into_parts().0
+        });
+        Ok(Self { resolution, late })
+    }
+
+    /// Applies the part of an operation that no later write has overwritten.
+    fn apply_late(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        operation: &Operation,
+        history: &History,
+    ) -> Result<(), Refusal> {
+        let receipt = Some(self.resolution.receipt);
+        match operation {
+            Operation::Delete => self.replace(keys, key, history, None, None),
+            Operation::Set { value, expiry } => {
+                self.replace(keys, key, history, Some(value), *expiry)
+            }
+            Operation::Remove { kind, names } => {
+                if let Some(mut change) = keys.change_there(key, *kind)? {
+                    for name in names {
+                        if !self.is_newer(change.collection().element(*kind, name)) {
+                            change.remove(name);
+                        }
+                    }
+                }
+                Ok(())
+            }
+            Operation::Put { kind, elements } => {
+                put_with(keys, key, *kind, elements, |change, name, value| {
+                    if let Some(joined) = joined(change, name, value) {
+                        change.put_encoded(name, joined);
+                    } else if !self.is_newer(change.collection().element(*kind, name)) {
+                        change.put(name, Value::from_bytes(*kind, value));
+                    }
+                })
+            }
+            Operation::Increment {
+                kind: Kind::String,
+                from,
+                to,
+                ..
+            } => add_to_string(keys, key, from, to, receipt),
+            Operation::Expire { is_changed, .. }
+                if !is_changed || self.has_later_expiry(keys, key)? =>
+            {
+                Ok(())
+            }
+            Operation::ExpireField { name, value, .. }
+                if self.has_later_field(keys, key, name, value.is_some())? =>
+            {
+                Ok(())
+            }
+            _ => apply(keys, key, operation, receipt),
+        }
+    }
+
+    /// Has a hash field got a TTL after the prepare, or with `by_value`, a value?
+    fn has_later_field(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        name: &[u8],
+        by_value: bool,
+    ) -> Result<bool, Refusal> {
+        let change = keys.change(key, Kind::Hash)?;
+        let versions = change.collection().versions(Kind::Hash, name);
+        Ok(versions.iter().any(|it| {
+            if by_value {
+                self.is_later_value(it)
+            } else {
+                self.is_later_expiry(it)
+            }
+        }))
+    }
+
+    /// Sets the key to `value`, or deletes it if there is none.
+    fn replace(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        history: &History,
+        value: Option<&[u8]>,
+        expiry: Option<WallMs>,
+    ) -> Result<(), Refusal> {
+        // Under LWW, a write that came after the transaction would shadow the new version. Under the other policies it
+        // is a sibling, so it is left out only if an earlier seat has written it.
+        let is_lww = keys.keyspace().policies.load().of(key).conflict == Conflict::Lww;
+        let (record, _) = keys.versions(key)?;
+        let mut later = record
+            .siblings()
+            .iter()
+            .filter(|it| self.is_later_value(it));
+        if !later.any(|version| is_lww || version.value.as_deref() == value) {
+            keys.write_with_context(key, history, value, expiry)?;
+        }
+        Ok(())
+    }
+
+    /// Is `time` after the prepare, in a version that this apply did not write?
+    fn follows(&self, version: &Version, time: Hlc) -> bool {
+        time > self.resolution.prepared && version.dot.hlc <= self.resolution.began
+    }
+
+    /// Is this a value or a tombstone from after the prepare? An increment is neither.
+    fn is_later_value(&self, version: &Version) -> bool {
+        self.follows(version, version.stamp) && version.counts.run.is_none()
+    }
+
+    /// Did this value get its expiry time after the prepare? EXPIRE keeps the stamp, so the dot decides.
+    fn is_later_expiry(&self, version: &Version) -> bool {
+        self.follows(version, version.dot.hlc) && version.counts.run.is_none()
+    }
+
+    /// Has a write set or cleared the key's TTL after the prepare?
+    fn has_later_expiry(&self, keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal> {
+        if let Some(collection) = keys.shown_collection(key)? {
+            let versions = collection.versions(Kind::Deadline, b"");
+            return Ok(versions.iter().any(|it| self.is_later_value(it)));
+        }
+        let record = keys.record(key)?;
+        Ok(record.siblings().iter().any(|it| self.is_later_expiry(it)))
+    }
+
+    /// Whether this element was written after the prepare.
+    fn is_newer(&self, element: Option<&Element>) -> bool {
+        element.is_some_and(|element| {
+            element
+                .versions()
+                .iter()
+                .any(|it| self.follows(it, it.stamp))
+        })
+    }
+}
+
+/// Merges a write to a stream's state with the stored state, as a concurrent write would be merged. `None`: there is
+/// nothing to merge.
+fn joined(change: &Change<'_, '_>, name: &[u8], value: &[u8]) -> Option<Brief> {
+    let current = change
+        .collection()
+        .element(Kind::Stream, name)?
+        .value()
+        .bytes();
+    stream::join(name, [current, value].into_iter())
+}
+
+/// The causal history of a key, in a form that every node can read.
+pub(crate) fn history_of(keys: &mut Locked<'_>, key: &Key) -> Result<Text, Refusal> {
+    let name = select(keys, key);
+    let (record, _) = keys.versions(name)?;
+    let mut history = record.history().clone();
+    record.dots().for_each(|dot| history.insert_dot(dot));
+    let bytes = portable::encode_bare_history(history, &keys.keyspace().actors.lock());
+    Ok(bytes.ok_or(CodecError::Unknown)?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::node::keyspace::fixture::Fixture;
+    use crate::node::keyspace::policy::{Policies, Policy};
+    use crate::record::counter::IntentId;
+    use crate::types::Actor;
+
+    /// The applier of an intent that was prepared before `write`.
+    fn late_after(fixture: &mut Fixture, write: impl FnOnce(&mut Fixture)) -> LegacyApplier {
+        let prepared = fixture.keyspace.clock.last();
+        write(fixture);
+        let resolution = Resolution {
+            receipt: Receipt {
+                intent: IntentId::new(Actor(1), prepared),
+                is_permanent: true,
+            },
+            prepared,
+            began: fixture.keyspace.clock.last(),
+            is_prompt: false,
+        };
+        LegacyApplier {
+            resolution,
+            late: Some(History::default()),
+        }
+    }
+
+    #[test]
+    fn a_late_write_becomes_a_sibling_unless_it_would_hide_a_later_one() {
+        for (conflict, later, siblings) in [
+            (Conflict::Lww, "other", 1),
+            (Conflict::Siblings, "other", 2),
+            (Conflict::Siblings, "late", 1),
+        ] {
+            let (mut fixture, mut policies) = (Fixture::new(1, false), Policies::default());
+            policies.set_with(b"k", Policy::parse("", conflict), None);
+            fixture.keyspace.policies.store(Arc::new(policies));
+            let applier = late_after(&mut fixture, |fixture| {
+                fixture.set("k", later, None);
+            });
+            let record = fixture.run(|keys| {
+                applier.replace(keys, b"k", &History::default(), Some(b"late"), None)?;
+                keys.record(b"k")
+            });
+            assert_eq!(record.unwrap().siblings().len(), siblings, "{conflict:?}");
+        }
+    }
+}
