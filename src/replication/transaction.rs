@@ -168,6 +168,7 @@ impl Participant {
         terms: &Terms,
         index: usize,
     ) -> Pending {
+        debug_assert!(!(terms.is_strong && terms.is_sloppy));
         let StepContext {
             plane,
             stage,

@@ -155,6 +155,14 @@ pub const fn is_planted(_wrong: Wrong) -> bool {
     false
 }
 
+/// Whether any bug is injected on this thread. An invariant that other components uphold may then be broken.
+pub(crate) fn has_injected_bug() -> bool {
+    #[cfg(any(test, feature = "simulation"))]
+    return PLANTED.get().is_some();
+    #[cfg(not(any(test, feature = "simulation")))]
+    false
+}
+
 /// The number of elements that merges have removed but [`Wrong::MergeMiscounts`] still counts. It is zero-sized in a
 /// production build.
 #[derive(Clone, Debug, Default)]

@@ -98,6 +98,7 @@ impl DryRun {
             }
         }
         keys.now = now;
+        debug_assert!(keys.stage.captured.is_none(), "dry runs do not nest");
         keys.stage.captured = Some(Box::default());
         let mut run = Self {
             partition,
@@ -125,6 +126,7 @@ impl DryRun {
         let captured = *keys.stage.captured.take().unwrap_or_default();
         let reservation = Reservation {
             id,
+            actor: keys.keyspace().actor(),
             prepared: self.began,
             epoch,
             keys: captured.keys,

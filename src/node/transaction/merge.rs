@@ -15,6 +15,7 @@ use crate::protocol::transaction::{Branch, Key};
 use crate::record::CodecError;
 use crate::store::table::entry;
 use crate::types::ActorIndex;
+use crate::types::planted::has_injected_bug;
 
 /// A greater actor index can only come from a damaged intent.
 const ACTOR_INDEX_MAX: u64 = 1 << 24;
@@ -57,6 +58,13 @@ pub(crate) fn merge_deltas(
     }
     let held = keys.partition_mut(partition);
     let reservation = held.reservations.take(id);
+    debug_assert!(
+        reservation
+            .as_ref()
+            .is_none_or(|it| held.floor.get(it.actor) <= Some(it.prepared))
+            || has_injected_bug(),
+        "no floor passes the dots of an intent before their merge"
+    );
     if reservation.is_none() {
         node.keyspace.floors.retirement.note_restored();
     }

@@ -20,12 +20,14 @@ use crate::protocol::transaction::ledger::{Field, Intent};
 use crate::protocol::transaction::{Branch, LockId, TransactionId, codec};
 use crate::record;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Actor, Database, Hlc, PartitionId};
+use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId};
 
 /// The dots of one intent.
 #[derive(Debug)]
 pub(super) struct Reservation {
     pub(super) id: TransactionId,
+    /// The actor of the dots.
+    pub(super) actor: ActorIndex,
     /// The hybrid time of the prepare, which precedes all of the dots.
     pub(super) prepared: Hlc,
     /// The epoch of the prepare, if this node was seated.
@@ -44,6 +46,12 @@ pub(crate) struct Reservations {
 
 impl Reservations {
     pub(super) fn insert(&mut self, reservation: Reservation) {
+        debug_assert!(
+            self.open
+                .last()
+                .is_none_or(|it| it.prepared < reservation.prepared),
+            "the first reservation limits the floor for all"
+        );
         let dots = reservation.keys.values().copied();
         self.latest = dots.fold(self.latest, Hlc::max);
         if !is_planted(Wrong::DotsAreNotReserved) {

@@ -88,6 +88,10 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
 
     /// Records that a batch has ended, which lets the jobs that wait for its keys start.
     pub(crate) fn finish(&mut self, keys: &[LockId]) {
+        debug_assert!(
+            keys.iter().all(|key| self.running.contains(key)),
+            "a key belongs to one running batch"
+        );
         self.unfinished -= 1;
         for key in keys {
             self.running.remove(key);

@@ -308,6 +308,12 @@ impl Commit {
         if let Some(outcome) = failure(answers) {
             return self.abort(outcome);
         }
+        debug_assert!(
+            self.participants.all.iter().all(|at| answers
+                .iter()
+                .any(|(of, answer)| of == at && matches!(answer, Answer::Prepared { .. }))),
+            "a commit is proposed only after every written partition has its intent"
+        );
         // If the home was seated when it prepared, only a seated node may decide. A new network partition may have cut
         // it off from replicas that abort the transaction.
         let seated = (self.participants.home, Answer::Prepared { is_seated: true });
@@ -335,6 +341,10 @@ impl Commit {
     }
 
     fn decided(&mut self, verdict: Verdict) -> Next {
+        debug_assert!(
+            matches!(self.phase, Phase::Decide { .. }),
+            "only the home's verdict lets seats merge their intents"
+        );
         if verdict == Verdict::Abort {
             return self.abort(Outcome::Restart(CONTENDED.to_owned()));
         }
@@ -344,6 +354,10 @@ impl Commit {
 
     /// A read-only partition releases its locks when it validates, so only the written ones are left.
     fn abort(&self, outcome: Outcome) -> Next {
+        debug_assert!(
+            !matches!(self.phase, Phase::Resolve(_) | Phase::Revoke(_)),
+            "a transaction that may have taken effect is never aborted"
+        );
         let step = match self.phase {
             Phase::Validate(_) | Phase::Commit | Phase::Pop(_) => Step::Release,
             _ => resolve(Verdict::Abort),

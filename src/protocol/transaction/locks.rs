@@ -136,6 +136,10 @@ impl<W: Clone> LockTable<W> {
                 return false;
             }
         }
+        debug_assert!(
+            self.holders.iter().all(|it| it.keys.is_disjoint(&new)),
+            "a lock has one holder"
+        );
         self.waiters.retain(|waiter| waiter.owner != owner);
         match self.holder(owner.id) {
             Some(holder) => {

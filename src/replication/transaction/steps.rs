@@ -65,6 +65,13 @@ impl<'a> Seat<'a> {
                 if !self.validate(&mut keys, partition, reads) {
                     return Ok(Answer::retry(CONTENDED));
                 }
+                debug_assert!(
+                    !self.terms.is_strong
+                        || self.view.alone
+                        || one.confirmation.is_pending
+                        || is_planted(Wrong::StrongValidateIsUnconfirmed),
+                    "a strong read waits for a majority to confirm the epoch"
+                );
                 if *confirms && !one.is_confirmed {
                     hook.confirm(&mut keys, reads.iter().map(|(key, _)| key), self.terms.r);
                 }
@@ -229,6 +236,10 @@ impl<'a> Seat<'a> {
         if !self.validate(&mut keys, partition, &writes.reads) {
             return Ok(Answer::retry(CONTENDED));
         }
+        debug_assert!(
+            !self.terms.is_strong || self.view.alone || is_planted(Wrong::StrongCommitsInOnePhase),
+            "only decided writes enter a strong record"
+        );
         load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
         if let Some(forgets) = pop_forgets {
             let decision = Decision::of_pop(partition, Verdict::Commit);

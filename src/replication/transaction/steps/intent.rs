@@ -115,6 +115,10 @@ impl<'a> Seat<'a> {
         let (partition, tenure) = (one.partition, Tenure::of(self.view, one.partition));
         let (locks, branch) = (&self.node.transactions.locks, self.terms.branch(partition));
         if let Some(answer) = one.merged.take() {
+            debug_assert!(
+                answer.is_success() && one.awaited.is_none(),
+                "an intent stays until its deltas have W"
+            );
             if let Err(refusal) = self.drop_intent(&mut keys, partition) {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");
             }
