@@ -329,6 +329,22 @@ fn concurrent_increments_of_merged_siblings_all_count() {
 }
 
 #[test]
+fn a_late_expire_spares_the_elements_of_a_recreated_collection() {
+    let mut pair = replicas(&["SADD k old"]);
+    let intents = Intents::prepare(&mut pair[0], &["EXPIRE k 50"]);
+    run_all(&mut pair[1], &["DEL k", "SADD k new"]);
+    Bench::meet(&mut pair);
+    for bench in &mut pair {
+        intents.merge(bench);
+        let keyspace = &bench.node.keyspace;
+        let mut keys = lock(keyspace, bench.node.clock.wall(), &mut bench.stage);
+        let set = keys.shown_collection(b"k").unwrap().unwrap();
+        let left = set.past_deadline(&keyspace.actors.lock());
+        assert!(matches!(left.cells(), [only] if *only.element == *b"new"));
+    }
+}
+
+#[test]
 fn commits_and_aborts_leave_records_compact() {
     for has_dropped in [false, true] {
         let [mut seat, _] = replicas(&[]);
