@@ -1,4 +1,4 @@
-# Alert rules for Prometheus (`rule_files:`). `README.md` says what to do about each.
+# Alert rules for Prometheus (`rule_files:`). docs/monitoring.md says what to do about each.
 groups:
   - name: dynamo
     rules:
@@ -81,3 +81,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations: {summary: "the disk of {{ $labels.instance }} cannot keep up with writes"}
+      - alert: DynamoJobFailing
+        expr: dynamo_background_job_failing == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "the job {{ $labels.name }} keeps failing on {{ $labels.instance }}; the doctor says why"}

@@ -21,9 +21,39 @@ pub mod coordinator {
 pub(crate) mod replication {
     pub use crate::replication::{
         DataPlane as Plane, DeferredAnswer as Late, DeliveryStatus as Fate,
-        ForwardedRequest as Ask, PendingReplies as Pass, RetryState as Anew, Router as Hook,
-        SavedSession as Asked,
+        ForwardedRequest as Ask, Members as Whom, NodeRequest as Question, PendingReplies as Pass,
+        RetryState as Anew, Router as Hook, SavedSession as Asked,
     };
+}
+
+/// Words of RPCs, which [`crate::replication::rpc`] re-exports, and earlier names of its methods.
+pub(crate) mod rpc {
+    use crate::node::replication::routing_table::NodeIndex;
+    use crate::replication::{DataPlane, Members};
+
+    macro_rules! words {
+        ($($name:ident $word:literal)*) => {$(
+            #[doc = $word]
+            pub const $name: &[u8] = $word.as_bytes();
+        )*};
+    }
+
+    words! {
+        COUNT "count" PRINT "print" FIX "fix" MARK "mark" HASHES "hashes" FLOORS "floors" AGREED "agreed"
+        REACHED "reached" PEERS "peers" OWNERS "owners" DISK "disk" WHOLE "whole" ENTER "enter" LEAVE "leave"
+        INVITE "invite" EXCHANGE "exchange" CELLS "cells" URGENT "urgent" GIVES "gives"
+    }
+
+    #[doc(hidden)]
+    impl DataPlane {
+        pub fn whom(&self) -> Members {
+            self.members()
+        }
+
+        pub fn whom_to_tell(&self) -> Vec<NodeIndex> {
+            self.publish_targets()
+        }
+    }
 }
 
 /// Earlier names in [`crate::node::replication::routing_table`], which re-exports them.

@@ -14,6 +14,7 @@ use crate::membership::{
     REFUSES_PREFIX, Status, View as LifecycleView, drained, held_up,
 };
 use crate::node::control::rebalance::Held;
+use crate::node::status::jobs::Job;
 use crate::peer::FrameKind;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::protocol::seat::Input as SeatInput;
@@ -279,7 +280,9 @@ impl Control {
     /// reads.
     fn persist(&mut self) {
         let lagged = self.memory.lags();
-        match self.memory.keep(self.gossip.state().clone()) {
+        let saved = self.memory.keep(self.gossip.state().clone());
+        self.node.record_job(Job::ClusterState.local(), &saved);
+        match saved {
             Ok(()) if lagged => tracing::info!("cluster state can be saved again"),
             Err(error) if !lagged => tracing::error!(
                 %error,

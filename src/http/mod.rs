@@ -4,7 +4,7 @@
 mod console;
 mod latency;
 mod listener;
-mod page;
+pub(crate) mod page;
 
 use std::sync::{Arc, OnceLock};
 

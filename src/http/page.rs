@@ -8,12 +8,13 @@ use crate::metrics as catalog;
 use crate::metrics::{Metric, Page};
 use crate::node::replication::zone_lag::Lag;
 use crate::node::status::cluster_stats::Report;
+use crate::node::status::jobs::JobReport;
 use crate::node::status::memory;
 use crate::node::status::stats::CommandStats;
 use crate::node::storage::DiskEngine;
 use crate::node::{Node, REDIS_VERSION};
 
-pub(super) fn page(node: &Node) -> String {
+pub(crate) fn page(node: &Node) -> String {
     let mut page = Page::default();
     process(node, &mut page);
     traffic(node, &mut page);
@@ -24,6 +25,7 @@ pub(super) fn page(node: &Node) -> String {
     keyspace(node, &mut page);
     cluster(node, &mut page);
     zone_lag(node, &mut page);
+    jobs(node, &mut page);
     transactions(node, &mut page);
     if let Some(durable) = &node.durable {
         storage(durable, &mut page);
@@ -91,6 +93,21 @@ fn users(node: &Node, page: &mut Page) {
             page.sample(catalog::USER_DENIED, &labels, account.denials.get(reason));
         }
     }
+}
+
+fn jobs(node: &Node, page: &mut Page) {
+    let jobs = node.stats.jobs.report(node.mono_ms());
+    let mut put = |metric, value: fn(&JobReport) -> u64| {
+        page.head(metric);
+        for job in &jobs {
+            page.sample(metric, &[job.name], value(job));
+        }
+    };
+    put(catalog::JOB_FAILING, |it| it.failing.is_some().into());
+    put(catalog::JOB_FAILURES, |it| it.failures);
+    put(catalog::JOB_SUCCESS, |it| {
+        it.last_success.map_or(0, |at| at.0 / 1_000)
+    });
 }
 
 fn transactions(node: &Node, page: &mut Page) {

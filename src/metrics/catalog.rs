@@ -117,6 +117,9 @@ catalog! {
 
     FOREGROUND_P99: Gauge "foreground_p99_seconds" [], "seconds", "Recent p99 latency of request batches in a cluster, or 0 when idle.";
     BACKGROUND_PACE: Gauge "background_pace_percent" [], "percent", "Speed of repairs, transfers and handoff. Below 100, they are throttled.";
+    JOB_FAILING: Gauge "background_job_failing" ["name"], "0 or 1", "1 when the job has kept failing for a minute. The doctor shows its last error.";
+    JOB_FAILURES: Counter "background_job_failures_total" ["name"], "attempts", "Failed attempts, except those with a peer that is marked down.";
+    JOB_SUCCESS: Gauge "background_job_last_success_timestamp_seconds" ["name"], "seconds", "Unix time of the job's last success, or 0 if there was none. Most jobs run only when they have work.";
 
     TRANSACTIONS: Counter "transactions_total" ["outcome"], "transactions", "Commands, scripts and EXECs that ran across partitions: committed or failed.";
     TRANSACTION_RESTARTS: Counter "transaction_restarts_total" [], "restarts", "Transactions that started again after a conflict or a failover.";

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::transaction::codec::{wire_enum, wire_struct};
+use crate::protocol::codec::{wire_enum, wire_struct};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, NodeId};
 
@@ -201,7 +201,7 @@ impl Leader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::transaction::codec::{decode, encode};
+    use crate::protocol::codec::{decode, encode};
 
     const OTHER: NodeId = NodeId(2);
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::transaction::codec::wire_struct;
+use super::codec::wire_struct;
 use crate::types::NodeId;
 
 /// One node's deliveries to one peer.

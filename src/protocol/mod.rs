@@ -2,6 +2,7 @@
 //!
 //! - `activation`: the start of a strong policy.
 //! - `anti_entropy`: Merkle tree comparison.
+//! - `codec`: the encoding of their messages.
 //! - `collection_sync`: element-level repair of a large collection.
 //! - `gc`: the watermark of tombstone garbage collection.
 //! - `hints`: hinted handoff.
@@ -14,6 +15,7 @@
 
 pub(crate) mod activation;
 pub mod anti_entropy;
+pub(crate) mod codec;
 pub mod collection_sync;
 pub(crate) mod copies;
 pub(crate) mod disk_limit;

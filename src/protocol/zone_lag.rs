@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::transaction::codec::wire_struct;
+use super::codec::wire_struct;
 use crate::types::{NodeId, WallMs};
 
 /// Writes that a peer has not confirmed.

@@ -12,15 +12,17 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
 use crate::node::control::activation::active_fact;
+use crate::node::status::jobs::Job;
 use crate::node::transaction::{LedgerView, own_actor};
 use crate::protocol::activation::{Basis, Leader, Reports, Step, Task};
 use crate::protocol::gc::retirement::Pair;
 use crate::protocol::partition_sync::{Input, Purpose};
+use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::ledger::Field;
-use crate::protocol::transaction::{TransactionId, codec};
-use crate::replication::{PendingReplies, rpc};
+use crate::replication::rpc::{self, Level};
 use crate::types::{Database, PartitionId};
 use crate::worker::Worker;
+use crate::worker::rpc::Calls;
 
 /// How long a poll or a barrier waits before it is repeated.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -47,23 +49,21 @@ impl ActivationState {
 
 /// Sends `task` to all members. Returns this node's basis and all reports.
 pub(crate) async fn poll(worker: &Worker, task: Option<Task>) -> (Basis, Reports) {
-    let (node, request) = (&worker.node, codec::encode(&task));
+    let (node, call) = (&worker.node, rpc::Activate::call(&task));
     let own = node.activation_report(task);
-    let (basis, mut pass, mut asked) = (own.basis.clone(), PendingReplies::default(), Vec::new());
+    let (basis, mut calls, mut asked) = (own.basis.clone(), Calls::new(), Vec::new());
     for id in basis.members.iter().filter(|id| **id != node.id) {
-        let mut plane = worker.refreshed();
-        if let Some(to) = plane.view.index_of(*id).filter(|to| plane.is_up(*to)) {
-            let words: [&[u8]; 2] = [rpc::ACTIVATE, &request];
-            plane.inquire(to, words.into_iter(), &mut pass);
+        if let Some(to) = node.view.load().index_of(*id) {
+            calls.send(worker, to, &call);
             asked.push(*id);
         }
     }
-    worker.want_fan_out();
-    worker.settle(&mut pass, node.clock.now() + ATTEMPT).await;
-    let answers = asked.into_iter().zip(pass.take_answers());
-    let mut reports: Reports = answers
-        .filter_map(|(id, reply)| Some((id, codec::decode(rpc::bulk(&reply?)?).ok()?)))
-        .collect();
+    let replies = calls.replies(worker, node.clock.now() + ATTEMPT).await;
+    let mut reports = Reports::new();
+    for (id, reply) in asked.into_iter().zip(replies) {
+        node.record_job(Job::Activation.with(id), &reply);
+        reports.extend(reply.map(|report| (id, report)));
+    }
     reports.insert(node.id, own);
     (basis, reports)
 }
@@ -128,16 +128,16 @@ impl RepairDriver {
     }
 
     async fn perform(self: &Rc<Self>, step: Step) {
-        let levels: &[&[u8]] = match step {
-            Step::EndWrites => &[rpc::PEERS],
-            Step::HandOff => &[rpc::OWNERS, rpc::WHOLE],
+        let levels: &[Level] = match step {
+            Step::EndWrites => &[Level::Peers],
+            Step::HandOff => &[Level::Owners, Level::Complete],
             // The first level also commits what the workers have merged.
-            Step::Fsync => &[rpc::PEERS, rpc::DISK],
+            Step::Fsync => &[Level::Peers, Level::Disk],
             Step::Sync => return self.sync_with_owners().await,
             Step::Resolve => return await_intents(&self.worker.node).await,
         };
         for level in levels {
-            while !Barrier(&self.worker).has_reached(level, ATTEMPT).await {
+            while !Barrier(&self.worker).has_reached(*level, ATTEMPT).await {
                 sleep(STEP).await;
             }
         }

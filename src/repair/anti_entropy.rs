@@ -14,6 +14,7 @@ use crate::env::{rng, task};
 use crate::node::repair::anti_entropy::status::{Compared, Demand};
 use crate::node::repair::throttle::Work;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::status::jobs::Job;
 use crate::node::{Hashing, Node};
 use crate::protocol::anti_entropy::{Comparer, Effect, Input, Moment, Row};
 use crate::protocol::gc::retirement::Progress;
@@ -32,8 +33,10 @@ pub(crate) struct AntiEntropyState {
     machine: RefCell<Comparer>,
     /// The routing table from which the machine's shared partitions were last computed.
     view: RefCell<Arc<RoutingTable>>,
-    /// The partition being hashed, and the number of complete partitions found in this pass.
-    build_cursor: Cell<(u16, u64)>,
+    /// The partition being hashed.
+    build_cursor: Cell<u16>,
+    /// The complete partitions found in this pass.
+    built: Cell<u64>,
     /// When the next pass starts, or 0 during a pass.
     idle_until: Cell<MonoMs>,
     /// The disk is being read for a tree.
@@ -151,13 +154,17 @@ impl RepairDriver {
         if rows.iter().all(|row| matches!(row, Row::Partitions(..))) {
             self.ask_floors(with, &rows).await;
         }
-        self.compare(match self.hashes_of(with, &rows).await {
-            Some(theirs) => Input::Looked {
+        let theirs = self.hashes_of(with, &rows).await;
+        self.worker
+            .node
+            .record_job(Job::AntiEntropy.with(with), &theirs);
+        self.compare(match theirs {
+            Ok(theirs) => Input::Looked {
                 look,
                 ours: self.worker.node.hashes(&rows),
                 theirs,
             },
-            None => Input::Failed { look },
+            Err(_) => Input::Failed { look },
         });
     }
 
@@ -182,6 +189,7 @@ impl RepairDriver {
     fn build_trees(self: &Rc<Self>, view: &RoutingTable) {
         let AntiEntropyState {
             build_cursor,
+            built,
             idle_until,
             reading,
             ..
@@ -198,21 +206,24 @@ impl RepairDriver {
         let partitions = node.keyspace.partition_count();
         let mut pages = 0;
         while pages < PAGES {
-            let (id, built) = build_cursor.get();
+            let id = build_cursor.get();
             if id >= partitions {
-                node.repairs.hashed.store(built, Relaxed);
-                build_cursor.set((0, 0));
+                node.repairs.hashed.store(built.take(), Relaxed);
+                build_cursor.set(0);
                 return idle_until.set(MonoMs(node.mono_ms() + IDLE_MS));
             }
             let partition = PartitionId(id);
             let hashing = if view.route(partition).mine && !node.keyspace.is_stuck(partition) {
                 node.keyspace.hash_page(partition, databases)
             } else {
-                build_cursor.set((id + 1, built));
+                build_cursor.set(id + 1);
                 continue;
             };
             match hashing {
-                Hashing::Built => build_cursor.set((id + 1, built + 1)),
+                Hashing::Built => {
+                    built.set(built.get() + 1);
+                    build_cursor.set(id + 1);
+                }
                 Hashing::Going => pages += 1,
                 Hashing::Cold => {
                     if !reading.replace(true) {
@@ -222,7 +233,7 @@ impl RepairDriver {
                         );
                     }
                     // Continue with other partitions, which may be in memory.
-                    build_cursor.set((id + 1, built));
+                    build_cursor.set(id + 1);
                 }
             }
         }

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use super::RepairError;
 use crate::env::clock::sleep;
-use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
 use crate::protocol::collection_sync::{Sender, Step, decode_answer, encode_question};
 use crate::protocol::missed_keys::MissedKey;
-use crate::replication::rpc;
+use crate::replication::rpc::{self, Raw, RpcError};
 use crate::types::{Actor, NodeId};
 use crate::worker::Worker;
 
@@ -18,14 +18,17 @@ use crate::worker::Worker;
 const SETTLING: Duration = Duration::from_millis(50);
 
 /// Sends a peer the elements of a large collection that it lacks. Returns the bytes transferred in
-/// both directions, or `None` if the sync failed.
-pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) -> Option<usize> {
+/// both directions.
+pub(super) async fn send_cells(
+    worker: &Worker,
+    to: NodeId,
+    key: &MissedKey,
+) -> Result<usize, RepairError> {
     let node = &worker.node;
     let place = Place {
         partition: key.partition,
         token: key.token,
     };
-    let to: NodeId = node.view.load().node(to)?.id;
     let known = with_loaded_key(worker, key, |locked| {
         let heard = locked.heard(place, &key.key);
         (heard, locked.news(place, &key.key))
@@ -47,25 +50,25 @@ pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) 
                 let mut body = Vec::new();
                 let of = (key.database, &*key.key);
                 encode_question(of, question, &actors, &mut body);
-                let reply = worker.call_rpc(to, &[rpc::CELLS, &body]).await?;
-                bytes += body.len() + reply.len();
+                let call = rpc::SyncCells::call(&Raw(body));
+                let Raw(reply) = worker.call(to, &call).await?;
+                bytes += call.body_bytes() + reply.len();
                 let mut intern = |actor: Actor| node.intern_actor(actor).ok();
-                answer = Some(decode_answer(&reply, &mut intern).ok()?);
+                answer = Some(decode_answer(&reply, &mut intern).or(Err(RpcError::Malformed))?);
             }
             Step::Again => tokio::task::yield_now().await,
-            Step::Done => return Some(bytes),
-            Step::GivenUp => return None,
+            Step::Done => return Ok(bytes),
+            Step::GivenUp => return Err(RepairError::Stale),
         }
     }
 }
 
-/// Loads a key if it is cold, and calls the closure under the partition lock. Returns `None` if the
-/// key is unreadable.
+/// Loads a key if it is cold, and calls the closure under the partition lock.
 async fn with_loaded_key<T>(
     worker: &Worker,
     key: &MissedKey,
     look: impl FnOnce(&Locked<'_>) -> T,
-) -> Option<T> {
+) -> Result<T, RepairError> {
     let place = Place {
         partition: key.partition,
         token: key.token,
@@ -79,7 +82,9 @@ async fn with_loaded_key<T>(
             locked.lock_at(key.partition);
             if locked.first_cold(std::iter::once(&*key.key)).is_none() {
                 let is_there = !locked.is_unreadable(place, &key.key);
-                return is_there.then(|| look(&locked));
+                return is_there
+                    .then(|| look(&locked))
+                    .ok_or(RepairError::Unreadable);
             }
         }
         worker.node.load(key.database, &key.key).await;

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::partition_sync::RepairDriver;
 use crate::config::Config;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::status::jobs::Job;
 use crate::node::{Moment, Node};
 use crate::protocol::anti_entropy::Row;
 use crate::protocol::gc::Rising;
@@ -64,13 +65,14 @@ impl RepairDriver {
         let node = &self.worker.node;
         let ids = || rows.iter().flat_map(|row| row.partitions());
         self.gc.rounds.note(with, ids(), Progress::Comparing);
-        let wanted = rpc::bitmap(ids(), node.keyspace.partition_count());
-        let held = rpc::summaries(node, ids());
-        let reply = self
-            .worker
-            .call_rpc(with, &[rpc::FLOORS, &wanted, &held])
-            .await;
-        let floors = reply.and_then(|bytes| rpc::take_floors(node, &bytes).ok());
+        let call = rpc::Floors::call(&rpc::FloorsRequest {
+            partitions: rpc::bitmap(ids(), node.keyspace.partition_count()).into(),
+            summaries: rpc::summaries(node, ids()),
+        });
+        let reply = self.worker.call(with, &call).await;
+        let floors =
+            reply.and_then(|it| rpc::take_floors(node, &it.0).or(Err(rpc::RpcError::Malformed)));
+        node.record_job(Job::TombstoneGc.with(with), &floors);
         let mut rising = self.gc.rising.borrow_mut();
         rising.told(with, floors.unwrap_or_default());
     }
@@ -106,7 +108,9 @@ impl RepairDriver {
         gc.begun.replace(moment);
         let due = rising.period(&own);
         if let Some(durable) = node.durable.as_ref().filter(|_| !due.keep.is_empty()) {
-            match durable.log_floors(&due.keep) {
+            let logged = durable.log_floors(&due.keep);
+            node.record_job(Job::TombstoneGc.local(), &logged);
+            match logged {
                 Ok(group) => gc.kept.set(group),
                 Err(error) => {
                     // The next period must not adopt floors that are not on disk.

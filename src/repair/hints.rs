@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, oneshot};
 
-use super::Repair;
 use super::sender::{LOAD_ATTEMPTS, Operations, send_current};
 use super::zone_lag::ZoneLagDriver;
+use super::{Repair, RepairError};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::throttle::Work;
 use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::status::jobs::Job;
 use crate::node::{Absorbed, Incoming, Locked, NotAbsorbed, Place};
 use crate::protocol::hints::{self, Hint};
 use crate::protocol::missed_keys::{self, Batch, MissedKey};
@@ -207,11 +208,11 @@ impl HandoffDriver {
         missed: &mut Vec<missed_keys::Effect>,
     ) {
         let handoff = &self.worker.node.keyspace.handoff;
-        let exchanged = self.repair.exchanger().take_ended().into_iter();
-        let exchanged = exchanged.map(|(to, partition, done)| Sent {
-            what: DeliveryKind::Exchange(partition),
-            to,
-            state: DeliveryState::Finished(done),
+        let exchanged = self.repair.exchanger().ended.take().into_iter();
+        let exchanged = exchanged.map(|it| Sent {
+            what: DeliveryKind::Exchange(it.partition),
+            to: it.with,
+            state: DeliveryState::Finished(it.done),
         });
         self.sent.extend(exchanged);
         let plane = self.worker.plane.borrow();
@@ -228,6 +229,8 @@ impl HandoffDriver {
                 }
             };
             let to = sent.to;
+            let result = done.then_some(()).ok_or(RepairError::Unacknowledged);
+            self.worker.node.record_job(Job::Handoff.with(to), &result);
             match sent.what {
                 DeliveryKind::Hint(delivery) => {
                     let input = if done {

@@ -26,8 +26,22 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use crate::replication::rpc::RpcError;
 use crate::worker::Worker;
 use partition_sync::{PageId, RepairDriver};
+
+/// Why a step of repair has failed. The step can be repeated, because merging a record twice changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RepairError {
+    #[error(transparent)]
+    Rpc(#[from] RpcError),
+    #[error("a record cannot be read from disk")]
+    Unreadable,
+    #[error("the records were refused, or not acknowledged in time")]
+    Unacknowledged,
+    #[error("the data has changed during the sync")]
+    Stale,
+}
 
 /// The repair state of one worker. Never leaves the worker's thread.
 pub(crate) struct Repair {

@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use self::pages::Page;
 pub(crate) use self::records::PageId;
-use super::Repair;
 use super::activation::ActivationState;
 use super::anti_entropy::AntiEntropyState;
 use super::gc::GcState;
+use super::{Repair, RepairError};
 use crate::env::clock::sleep;
 use crate::env::task;
+use crate::node::status::jobs::Job;
 use crate::protocol::gc::Floors;
 use crate::protocol::gc::retirement::Progress;
 use crate::protocol::partition_sync::{Effect, Exchanges, Input, JobId, Purpose};
@@ -38,6 +39,20 @@ const IDLE_STEP: Duration = Duration::from_millis(100);
 /// The interval on a single node.
 const ALONE_STEP: Duration = Duration::from_millis(250);
 
+/// A peer's floor at the start of a sync.
+struct PeerFloor {
+    floor: Floor,
+    /// The local count of floor losses at that time.
+    lost: u64,
+}
+
+/// The end of a sync that replaces a missed list.
+pub(super) struct EndedSync {
+    pub(super) with: NodeId,
+    pub(super) partition: PartitionId,
+    pub(super) done: bool,
+}
+
 /// Runs this node's partition syncs, and the anti-entropy, GC and rebuild drivers that use them.
 pub(crate) struct RepairDriver {
     pub(crate) worker: Rc<Worker>,
@@ -50,14 +65,12 @@ pub(crate) struct RepairDriver {
     pub(super) rebuild_syncs: RefCell<BTreeSet<(PartitionId, NodeId)>>,
     /// The current page of each sync.
     pages: RefCell<BTreeMap<JobId, Page>>,
-    /// The peer's floor at the start of each sync, with the local count of floor losses at that
-    /// time.
-    peer_floors: RefCell<BTreeMap<JobId, (Floor, u64)>>,
+    peer_floors: RefCell<BTreeMap<JobId, PeerFloor>>,
     /// The syncs that must send the full floor with each page. An offer normally replaces the floor's old entries with
     /// a summary, which works only if the peer has the same old entries.
     unabridged: RefCell<BTreeSet<JobId>>,
-    /// The ended syncs for missed lists, each with whether it succeeded.
-    ended: RefCell<Vec<(NodeId, PartitionId, bool)>>,
+    /// The handoff driver takes these.
+    pub(super) ended: RefCell<Vec<EndedSync>>,
 }
 
 impl RepairDriver {
@@ -95,6 +108,7 @@ impl RepairDriver {
             for known in view.nodes.iter().skip(1) {
                 let before = up.insert(known.id, known.reachable);
                 if before == Some(true) && !known.reachable {
+                    self.worker.node.stats.jobs.forget(known.id);
                     self.step(Input::BelievedDown(known.id));
                 }
             }
@@ -143,6 +157,14 @@ impl RepairDriver {
         });
     }
 
+    fn missed_ended(&self, with: NodeId, partition: PartitionId, done: bool) {
+        self.ended.borrow_mut().push(EndedSync {
+            with,
+            partition,
+            done,
+        });
+    }
+
     fn move_ended(&self, ticket: u64, partition: PartitionId, with: NodeId, done: bool) {
         let how = rebalance::Input::Exchanged {
             ticket,
@@ -154,9 +176,17 @@ impl RepairDriver {
         transfers.ended((partition, with), how);
     }
 
-    /// Takes the results of the syncs for missed lists.
-    pub(crate) fn take_ended(&self) -> Vec<(NodeId, PartitionId, bool)> {
-        std::mem::take(&mut self.ended.borrow_mut())
+    /// Records the result of a page for operators.
+    fn record(&self, job: JobId, result: &Result<(), RepairError>) {
+        if let Some((with, partition)) = self.machine.borrow().pair(job) {
+            let scope = Job::PartitionSync.with(with).on(partition);
+            self.worker.node.record_job(scope, result);
+        }
+    }
+
+    fn fail(self: &Rc<Self>, job: JobId, error: RepairError) {
+        self.record(job, &Err(error));
+        self.step(Input::Failed { job });
     }
 
     pub(crate) fn step(self: &Rc<Self>, input: Input) {
@@ -202,6 +232,7 @@ impl RepairDriver {
                 task::local("exchange", this.read(job, partition, stretch));
             }
             Effect::Offer { job, to, offer } => {
+                debug_assert_eq!(self.machine.borrow().pair(job), Some((to, offer.partition)));
                 task::local("exchange", this.offer(job, to, offer));
             }
             Effect::Send { job, to, wanted } => {
@@ -224,8 +255,12 @@ impl RepairDriver {
                 }
                 let peer_floor = job.and_then(|job| self.peer_floors.borrow_mut().remove(&job));
                 task::local("exchanged", async move {
-                    // Adopt the floor before this copy counts as synced.
-                    this.adopt_floor(partition, peer_floor).await;
+                    // Adopt the floor before this copy counts as synced. It accounts for the tombstones that the peer
+                    // has collected.
+                    if let Some(it) = peer_floor.filter(|it| !it.floor.is_empty()) {
+                        let floors = Floors::from([(partition, it.floor)]);
+                        this.adopt_floors(&floors, it.lost).await;
+                    }
                     if !this.make_durable(purpose).await {
                         return;
                     }
@@ -261,7 +296,7 @@ impl RepairDriver {
                 Purpose::Missed => {
                     self.activation
                         .sync_ended((with, partition), purpose, false);
-                    self.ended.borrow_mut().push((with, partition, false));
+                    self.missed_ended(with, partition, false);
                 }
                 Purpose::Move { ticket, .. } => self.move_ended(ticket, partition, with, false),
                 Purpose::Whole => self.end_rebuild_sync(partition, with),
@@ -270,16 +305,6 @@ impl RepairDriver {
                 Purpose::Repair => self.repaired(with, partition, false),
             },
         }
-    }
-
-    /// After a full sync, persists and adopts the peer's initial floor. It accounts for the
-    /// tombstones that the peer has collected.
-    async fn adopt_floor(&self, partition: PartitionId, peer_floor: Option<(Floor, u64)>) {
-        let Some((floor, lost)) = peer_floor.filter(|(floor, _)| !floor.is_empty()) else {
-            return;
-        };
-        self.adopt_floors(&Floors::from([(partition, floor)]), lost)
-            .await;
     }
 
     /// Persists and adopts floors, unless one was lost since `lost` was read.
@@ -303,7 +328,7 @@ impl RepairDriver {
                 let seats = &self.worker.node.seats;
                 seats.exchanged(claim, partition, with);
             }
-            Purpose::Missed => self.ended.borrow_mut().push((with, partition, true)),
+            Purpose::Missed => self.missed_ended(with, partition, true),
             Purpose::Move { ticket, .. } => self.move_ended(ticket, partition, with, true),
             Purpose::Whole | Purpose::Repair => {}
         }

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::partition_sync::RepairDriver;
 use crate::node::replication::routing_table::RoutingTable;
+use crate::node::status::jobs::Job;
 use crate::protocol::partition_sync::{Input, Purpose};
 use crate::types::{NodeId, PartitionId};
 
@@ -14,7 +15,9 @@ impl RepairDriver {
         if !wholeness.is_partial() {
             return;
         }
-        let wanted = wholeness.advance(view).unwrap_or_else(|error| {
+        let wanted = wholeness.advance(view);
+        self.worker.node.record_job(Job::Rebuild.local(), &wanted);
+        let wanted = wanted.unwrap_or_else(|error| {
             tracing::error!(%error, "failed to record that the rebuild has finished; retrying");
             Vec::new()
         });

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::RepairError;
 use super::collection_sync::send_cells;
 use super::writers::Writers;
 use crate::env::clock::sleep;
@@ -14,6 +15,7 @@ use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
 use crate::protocol::missed_keys::MissedKey;
+use crate::replication::rpc::RpcError;
 use crate::replication::{DataPlane, Fate};
 use crate::types::NodeId;
 use crate::worker::Worker;
@@ -40,6 +42,7 @@ pub(crate) struct Operations(Vec<(u64, u64)>);
 impl Operations {
     /// Appends a number, which must be greater than all earlier ones.
     pub(crate) fn add(&mut self, number: u64) {
+        debug_assert!(number > self.last());
         match self.0.last_mut() {
             Some((_, last)) if *last + 1 == number => *last = number,
             _ => self.0.push((number, number)),
@@ -84,27 +87,30 @@ impl<'w> Sending<'w> {
         }
     }
 
-    /// Waits for room in the window. Returns false if the peer is down or times out.
-    pub(crate) async fn has_room(&mut self) -> bool {
+    /// Waits for room in the window. Fails if the peer is down or times out.
+    pub(crate) async fn has_room(&mut self) -> Result<(), RepairError> {
         if self.bytes > WINDOW_BYTES {
             let last = self.operations.last();
             let has_ended = |plane: &DataPlane| plane.has_ended(self.to, last);
             let ended = self.worker.wait_for_peer(self.to, self.bytes, has_ended);
             if !ended.await {
-                return false;
+                return Err(RepairError::Unacknowledged);
             }
             self.bytes = 0;
         }
-        true
+        Ok(())
     }
 
-    /// Sends a key's current record and returns the bytes sent, or `None` if either side cannot
-    /// read the key or the peer refuses it.
+    /// Sends a key's current record and returns the bytes sent.
     ///
     /// A small record leaves with the next commit group. A large record, or the missing part of a
     /// large collection, has arrived when this returns. If `spelled`, the record includes the floor
     /// in its history, for a peer that has a different version.
-    pub(crate) async fn send(&mut self, key: &MissedKey, spelled: bool) -> Option<usize> {
+    pub(crate) async fn send(
+        &mut self,
+        key: &MissedKey,
+        spelled: bool,
+    ) -> Result<usize, RepairError> {
         let (worker, to) = (self.worker, self.to);
         let named = Named {
             partition: key.partition,
@@ -125,7 +131,7 @@ impl<'w> Sending<'w> {
                 locked.lock_at(key.partition);
                 let cold = locked.first_cold(std::iter::once(&*key.key)).is_some();
                 if locked.is_unreadable(place, &key.key) {
-                    return None;
+                    return Err(RepairError::Unreadable);
                 }
                 if locked.is_told_by_cells(place, &key.key) {
                     break;
@@ -156,28 +162,34 @@ impl<'w> Sending<'w> {
             if let Some((record, floor)) = record {
                 let bytes = record.len();
                 if worker.uses_bulk_link(bytes) {
-                    let to = worker.node.view.load().node(to)?.id;
+                    let to = self.peer()?;
                     let arrived = worker
                         .send_via_large_worker(Long::new(to, named, record).with_floor(floor))
                         .await;
-                    return arrived.then_some(bytes);
+                    return arrived.then_some(bytes).ok_or(RepairError::Unacknowledged);
                 }
-                return Some(bytes);
+                return Ok(bytes);
             }
             worker.node.load(key.database, &key.key).await;
         }
-        send_cells(worker, to, key).await
+        send_cells(worker, self.peer()?, key).await
     }
 
-    /// Waits for the transfer to end, and returns whether the peer has committed every record.
-    pub(crate) async fn arrived(self) -> bool {
+    fn peer(&self) -> Result<NodeId, RpcError> {
+        let view = self.worker.node.view.load();
+        Ok(view.node(self.to).ok_or(RpcError::Unreachable)?.id)
+    }
+
+    /// Waits until the peer has committed every record.
+    pub(crate) async fn arrived(self) -> Result<(), RepairError> {
         // Check every operation, because a peer with a full disk accepts some and refuses others.
         let fate = |plane: &DataPlane| self.operations.fate(plane, self.to);
         let is_known = |plane: &DataPlane| fate(plane) != Fate::OnTheirWay;
-        self.worker
-            .wait_for_peer(self.to, self.bytes, is_known)
-            .await
-            && fate(&self.worker.plane.borrow()) == Fate::Committed
+        let ended = self.worker.wait_for_peer(self.to, self.bytes, is_known);
+        let is_committed = ended.await && fate(&self.worker.plane.borrow()) == Fate::Committed;
+        is_committed
+            .then_some(())
+            .ok_or(RepairError::Unacknowledged)
     }
 }
 
@@ -212,10 +224,8 @@ pub(super) async fn send_current(
             let rest = keys.iter().skip(number).map(|it| (it.database, &*it.key));
             loaded += worker.node.load_ahead(rest).await;
         }
-        if !sending.has_room().await {
-            return None;
-        }
-        if sending.send(key, true).await.is_some() {
+        sending.has_room().await.ok()?;
+        if sending.send(key, true).await.is_ok() {
             continue;
         }
         if !worker.refreshed().is_up(index) {

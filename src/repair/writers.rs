@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use crate::node::Locked;
-use crate::protocol::transaction::{Key, codec};
-use crate::replication::rpc;
+use crate::protocol::transaction::Key;
+use crate::replication::rpc::{self, RpcError};
 use crate::types::{Actor, ActorIndex, Database, NodeId};
 use crate::version::Floor;
 use crate::worker::Worker;
@@ -45,9 +45,8 @@ impl Writers {
             .map(|(database, key)| Key::new(database, key))
             .collect();
         for keys in keys.chunks(REQUEST_KEYS).map(<[Key]>::to_vec) {
-            let body = codec::encode(&keys);
-            let reply = worker.call_rpc(peer, &[rpc::WRITERS, &body]).await;
-            let Some(answer) = reply.and_then(|bytes| codec::decode::<Answer>(&bytes).ok()) else {
+            // Without an answer, the remaining records carry the full floor.
+            let Ok(answer) = worker.call(peer, &rpc::Writers::call(&keys)).await else {
                 break;
             };
             let actors = keyspace.actors.lock();
@@ -79,21 +78,20 @@ impl Writers {
     }
 }
 
-/// Answers [`rpc::WRITERS`].
-pub(crate) async fn serve(worker: &Worker, body: &[u8]) -> Vec<u8> {
+/// Answers [`rpc::Writers`].
+pub(crate) async fn serve(worker: &Worker, keys: &[Key]) -> Result<Answer, RpcError> {
     let node = &worker.node;
-    let keys = codec::decode::<Vec<Key>>(body).ok();
-    let keys = keys
-        .filter(|keys| keys.iter().all(|key| key.database <= Database::INTERNAL))
-        .unwrap_or_default();
+    if keys.iter().any(|key| key.database > Database::INTERNAL) {
+        return Err(RpcError::Malformed);
+    }
     node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
         .await;
     let stage = &mut *worker.stage.borrow_mut();
     let mut answer = Answer::new();
-    for key in &keys {
+    for key in keys {
         let mut locked = Locked::new(&node.keyspace, key.database, node.clock.wall(), stage);
         locked.lock_one(&key.name);
         answer.push(locked.writers(&key.name));
     }
-    codec::encode(&answer)
+    Ok(answer)
 }

@@ -6,9 +6,9 @@ use super::anti_entropy::may_compare;
 use crate::env::files;
 use crate::node::Node;
 use crate::node::replication::routing_table::RoutingTable;
+use crate::protocol::codec;
 use crate::protocol::gc::retirement::Progress;
 use crate::protocol::missed_keys::Effect;
-use crate::protocol::transaction::codec;
 use crate::protocol::zone_lag::{Backlog, Checkpoint};
 use crate::worker::Worker;
 

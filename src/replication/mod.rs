@@ -56,7 +56,7 @@ pub use read_repair::DeferredAnswer;
 pub use replica::{Served, put_synced};
 pub use route::Router;
 pub(crate) use route::path::Split;
-pub use rpc::client::{Question, Whom};
+pub use rpc::client::{Members, NodeRequest};
 
 #[doc(hidden)]
 pub use crate::released_paths::replication::*;

@@ -10,25 +10,21 @@ use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route};
 use crate::protocol::copies::{Peer, Report, Round};
-use crate::protocol::transaction::codec;
-use crate::replication::{PendingReplies, rpc};
+use crate::replication::rpc;
 use crate::types::NodeId;
 use crate::worker::Worker;
+use crate::worker::rpc::Calls;
 
 /// The least time between two polls of [`track_arrivals`].
 const ARRIVALS_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Answers [`rpc::DELIVERIES`].
-pub(super) fn serve(node: &Node) -> Vec<u8> {
-    codec::encode(&report(node))
-}
 
 fn steady_ms(node: &Node, peer: &NodeInfo) -> u64 {
     node.mono_ms()
         .saturating_sub(node.others.of(peer.id).since.0)
 }
 
-fn report(node: &Node) -> Report {
+/// Answers [`rpc::Deliveries`].
+pub(super) fn report(node: &Node) -> Report {
     let view = node.view.load();
     // The missed lists come last, because the other two move their entries there.
     let (unverified, in_flight) = (node.zone_lag.unverified_peers(), node.zone_lag.in_flight());
@@ -139,25 +135,11 @@ pub(super) async fn track_arrivals(worker: Rc<Worker>) {
 
 /// The reports of this node, and of the others that answer in time.
 async fn gather(worker: &Worker, deadline: Instant) -> Vec<Report> {
-    let mut pending = PendingReplies::default();
-    {
-        let mut plane = worker.refreshed();
-        for to in plane
-            .whom()
-            .up
-            .into_iter()
-            .filter(|to| *to != NodeIndex::ME)
-        {
-            plane.inquire(
-                to,
-                [rpc::REACHED, rpc::DELIVERIES].into_iter(),
-                &mut pending,
-            );
-        }
+    let (call, mut calls) = (rpc::Deliveries::call(&()), Calls::new());
+    let nodes = worker.refreshed().members().up;
+    for to in nodes.into_iter().filter(|to| *to != NodeIndex::ME) {
+        calls.send(worker, to, &call);
     }
-    worker.want_fan_out();
-    worker.settle(&mut pending, deadline).await;
-    let answers = pending.take_answers().into_iter().flatten();
-    let reports = answers.filter_map(|reply| codec::decode::<Report>(rpc::bulk(&reply)?).ok());
+    let reports = calls.replies(worker, deadline).await.into_iter().flatten();
     reports.chain([report(&worker.node)]).collect()
 }

@@ -10,17 +10,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::env::clock::sleep;
-use crate::membership::Capability;
 use crate::node::keyspace::eviction::replicated::{evict_stored, is_seat};
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::status::jobs::Job;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::disk_limit::ranking::{Page, Ranking};
 use crate::protocol::disk_limit::{Admission, Limit, Usage};
-use crate::protocol::transaction::{Key, codec};
+use crate::protocol::transaction::Key;
 use crate::repair::gc::replication_barrier::Barrier;
-use crate::replication::{PendingReplies, rpc};
+use crate::replication::rpc;
 use crate::types::PartitionId;
 use crate::worker::Worker;
+use crate::worker::rpc::Calls;
 
 /// The interval between checks of the size.
 const STEP: Duration = Duration::from_millis(50);
@@ -105,9 +106,9 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
     }
 }
 
-/// Serves [`rpc::SHRINK`].
-pub(super) async fn serve(worker: &Worker, body: &[u8]) {
-    if let (Some(durable), Ok(share)) = (&worker.node.durable, codec::decode::<Share>(body)) {
+/// Serves [`rpc::Shrink`].
+pub(super) async fn serve(worker: &Worker, share: Share) {
+    if let Some(durable) = &worker.node.durable {
         Reclaimer { worker, durable }.shrink(share).await;
     }
 }
@@ -183,20 +184,20 @@ impl Reclaimer<'_> {
                 share.1 += (*bytes as f64 * kept) as u64;
             }
         }
-        let (own, mut pending) = (shares.remove(&NodeIndex::ME), PendingReplies::default());
-        for (seat, share) in shares {
-            let (mut plane, body) = (worker.plane.borrow_mut(), codec::encode(&share));
-            if plane.is_up(seat) && view.supports(Capability::DiskEviction) {
-                plane.inquire(seat, [rpc::SHRINK, &body].into_iter(), &mut pending);
-            }
+        let (own, mut calls) = (shares.remove(&NodeIndex::ME), Calls::new());
+        for (seat, share) in &shares {
+            calls.send(worker, *seat, &rpc::Shrink::call(share));
         }
         worker.want_fan_out();
         if let Some(own) = own {
             self.shrink(own).await;
         }
-        worker
-            .settle(&mut pending, node.clock.now() + SHRINK_TIMEOUT)
-            .await;
+        let replies = calls.replies(worker, node.clock.now() + SHRINK_TIMEOUT);
+        for (seat, reply) in shares.keys().zip(replies.await) {
+            if let Some(seat) = view.node(*seat) {
+                node.record_job(Job::DiskEviction.with(seat.id), &reply);
+            }
+        }
     }
 
     /// Evicts from partitions whose seat this node holds, until at most `kept` bytes are live in them.
@@ -230,7 +231,9 @@ impl Reclaimer<'_> {
 
     async fn await_replicas(&self) {
         let within = Duration::from_millis(self.worker.node.view.load().request_timeout_ms);
-        Barrier(self.worker).has_reached(rpc::PEERS, within).await;
+        Barrier(self.worker)
+            .has_reached(rpc::Level::Peers, within)
+            .await;
     }
 
     async fn evict(&self, mut keys: Vec<Key>) {

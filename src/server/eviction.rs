@@ -10,10 +10,11 @@ use super::retry::RETRY;
 use crate::env::clock::sleep;
 use crate::node::keyspace::eviction::replicated::{Evictor, Verdict};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::protocol::transaction::{Key, codec};
-use crate::replication::{PendingReplies, rpc};
+use crate::protocol::transaction::Key;
+use crate::replication::rpc::{self, Raw, RpcError};
 use crate::types::{Database, NodeId};
 use crate::worker::Worker;
+use crate::worker::rpc::Calls;
 
 /// A seat that needs longer than this, apart from the round trip, counts as having declined.
 const SEAT_TIMEOUT_MS: u64 = 250;
@@ -44,35 +45,22 @@ pub(super) async fn evict(worker: Rc<Worker>) {
 async fn round(worker: &Worker) -> Option<bool> {
     let node = &worker.node;
     let nominees = with_evictor(worker, |mut it| it.nominate())??;
-    let (mut pending, mut asked, mut verdicts) =
-        (PendingReplies::default(), Vec::new(), Vec::new());
+    let (mut calls, mut asked, mut verdicts) = (Calls::new(), Vec::new(), Vec::new());
     for (seat, keys) in nominees {
         if seat == NodeIndex::ME {
             let own = with_evictor(worker, |mut it| it.serve(node.id, &keys));
             verdicts.extend(keys.into_iter().zip(own.unwrap_or_default()));
-        } else if worker.plane.borrow().is_up(seat) {
-            let body = codec::encode(&keys);
-            worker
-                .plane
-                .borrow_mut()
-                .inquire(seat, [rpc::EVICT, &body].into_iter(), &mut pending);
-            asked.push(keys);
         } else {
-            verdicts.extend(keys.into_iter().map(|key| (key, Verdict::Declined)));
+            calls.send(worker, seat, &rpc::Evict::call(&keys));
+            asked.push(keys);
         }
     }
     worker.want_fan_out();
     let time_limit = Duration::from_millis(SEAT_TIMEOUT_MS + node.view.load().round_trip_ms());
-    worker
-        .settle(&mut pending, node.clock.now() + time_limit)
-        .await;
-    for (keys, reply) in asked.into_iter().zip(pending.take_answers()) {
-        let mut bytes = reply
-            .as_deref()
-            .and_then(rpc::bulk)
-            .unwrap_or_default()
-            .iter()
-            .copied();
+    let replies = calls.replies(worker, node.clock.now() + time_limit).await;
+    for (keys, reply) in asked.into_iter().zip(replies) {
+        // A failed call declines all its keys.
+        let mut bytes = reply.into_iter().flat_map(|it| it.0);
         verdicts.extend(
             keys.into_iter()
                 .map(|key| (key, Verdict::from_byte(bytes.next()))),
@@ -86,14 +74,16 @@ async fn round(worker: &Worker) -> Option<bool> {
     })
 }
 
-/// Answers [`rpc::EVICT`] with one byte for each nominee. An empty answer declines all.
-pub(super) async fn serve(worker: &Worker, from: NodeId, body: &[u8]) -> Vec<u8> {
-    let nominees = codec::decode::<Vec<Key>>(body).ok();
-    let nominees = nominees.filter(|keys| keys.iter().all(|key| key.database < Database::INTERNAL));
-    let verdicts = nominees.and_then(|keys| with_evictor(worker, |mut it| it.serve(from, &keys)));
+/// Answers [`rpc::Evict`] with one byte for each nominee. An empty answer declines all.
+pub(super) async fn serve(worker: &Worker, from: NodeId, keys: &[Key]) -> Result<Raw, RpcError> {
+    if keys.iter().any(|key| key.database >= Database::INTERNAL) {
+        return Err(RpcError::Malformed);
+    }
+    let verdicts = with_evictor(worker, |mut it| it.serve(from, keys));
     // The removals leave before the answer, or the peer would nominate more keys for the same excess.
     worker.commit(worker.group()).await;
-    verdicts.into_iter().flatten().map(|it| it as u8).collect()
+    let bytes = verdicts.into_iter().flatten().map(|it| it as u8);
+    Ok(Raw(bytes.collect()))
 }
 
 fn with_evictor<T>(worker: &Worker, act: impl FnOnce(Evictor<'_>) -> T) -> Option<T> {

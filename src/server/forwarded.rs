@@ -10,6 +10,7 @@ mod await_quorum;
 mod backpressure;
 mod batch;
 mod deadline;
+mod rpc;
 mod session;
 mod slow;
 
@@ -28,11 +29,11 @@ use crate::env::task;
 use crate::node::storage::{LoadBatch, Searches};
 use crate::node::{Place, TOGETHER, WriteBatch};
 use crate::repair::Repair;
+use crate::replication::rpc::Lane;
 use crate::replication::{
-    Ask, Consulted, DataPlane, PendingReplies, Router, Span, TOO_LATE, put_answers, rpc,
+    Ask, Consulted, DataPlane, PendingReplies, Router, Span, TOO_LATE, put_answers,
 };
 use crate::resp::{OwnedArgv, Reply};
-use crate::server::watch;
 use crate::session::{ClientHandle, Session, Turn};
 use crate::types::{NodeId, WallMs};
 use crate::worker::Worker;
@@ -90,22 +91,8 @@ impl Forwarded {
     /// Starts the commands in order. Their answers may be sent in any order.
     pub(crate) fn run(self: &Rc<Self>, mut asks: Vec<Ask>) {
         let asked = self.worker.node.clock.now();
-        // A step of a transaction must not wait behind a command, which may wait for that transaction's locks.
-        let is_step =
-            |ask: &mut Ask| ask.inner && ask.words.argv().get(0) == Some(rpc::TRANSACTION);
-        for ask in asks.extract_if(.., is_step) {
-            // Counted before its task starts, so that no farewell declines a step that will run.
-            let serving = Serving::begin(&self.worker.node);
-            task::local(
-                "transaction step",
-                Rc::clone(self).transaction(ask, serving),
-            );
-        }
-        // Nor must a step of a snapshot, whose pause holds commands back.
-        let is_snapshot =
-            |ask: &mut Ask| ask.inner && ask.words.argv().get(0) == Some(rpc::SNAPSHOT);
-        for ask in asks.extract_if(.., is_snapshot) {
-            task::local("snapshot step", Rc::clone(self).snapshot(ask));
+        for ask in asks.extract_if(.., |ask| ask.inner && self.lane(ask) == Lane::Urgent) {
+            self.spawn_rpc(ask);
         }
         // A batch is answered as a whole, and an ordinary command may wait for another zone. So commands on local keys
         // run apart, as do the requests that they depend on. Scripts are loaded first.
@@ -225,46 +212,9 @@ impl Forwarded {
             }
             looked_at = looked_at.saturating_sub(1);
             let place = foreseen.take();
-            match ask.words.argv().get(0).filter(|_| ask.inner) {
-                Some(rpc::EXCHANGE) => {
-                    task::local("exchange", Rc::clone(self).exchange(ask));
-                    continue;
-                }
-                Some(rpc::EVICT) => {
-                    task::local("evict", Rc::clone(self).evict(ask));
-                    continue;
-                }
-                Some(rpc::WRITERS) => {
-                    task::local("writers", Rc::clone(self).writers(ask));
-                    continue;
-                }
-                Some(rpc::SHRINK) => {
-                    task::local("shrink", Rc::clone(self).shrink(ask));
-                    continue;
-                }
-                Some(rpc::RECEIPTS) => {
-                    task::local("receipts", Rc::clone(self).receipts(ask));
-                    continue;
-                }
-                Some(rpc::REACHED) => {
-                    task::local("reached", Rc::clone(self).reached(ask));
-                    continue;
-                }
-                Some(rpc::COUNT) if self.worker.node.keyspace.is_any_stuck() => {
-                    task::local("count", Rc::clone(self).count(ask));
-                    continue;
-                }
-                Some(rpc::PRINT)
-                    if ask.words.argv().get(2) != Some(rpc::IN_ZONE)
-                        && watch::may_be_stale(
-                            &self.worker.node,
-                            ask.words.argv().get(1).unwrap_or_default(),
-                        ) =>
-                {
-                    task::local("fingerprint", Rc::clone(self).fingerprint(ask));
-                    continue;
-                }
-                _ => {}
+            if ask.inner && self.lane(&ask) != Lane::Batch {
+                self.spawn_rpc(ask);
+                continue;
             }
             let from = batch.output.len();
             let ran = self.one(
@@ -409,23 +359,6 @@ impl Forwarded {
             ended,
             wrote,
             refused,
-        }
-    }
-
-    /// Serves an internal request. Its writes are committed before it is answered.
-    fn inner(&self, ask: &Ask, stage: &mut WriteBatch, output: &mut Vec<u8>) -> Ran {
-        let entries = stage.entries;
-        let mut reply = Reply::new(output, protocol_of(ask));
-        let words: Vec<Box<[u8]>> = ask.words.argv().iter().map(Box::from).collect();
-        let cold = rpc::answer(&self.worker.node, stage, ask.database, &words, &mut reply);
-        let ended = match cold {
-            Some((database, key)) => Ended::Load(database, key),
-            None => Ended::Replied,
-        };
-        Ran {
-            ended,
-            wrote: stage.entries != entries,
-            refused: false,
         }
     }
 

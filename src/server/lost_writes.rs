@@ -9,14 +9,14 @@ pub(super) mod owner;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use self::owner::{Inquiry, decode_reports};
 use super::retry::RETRY;
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::{Repeat, Report, Verdict, judge};
-use crate::replication::{Finding, LostWrite, PendingReplies, rpc};
+use crate::replication::{Finding, LostWrite, rpc};
 use crate::types::{NodeId, PartitionId};
 use crate::worker::Worker;
+use crate::worker::rpc::Calls;
 
 /// For each owner that has answered, one report for each write.
 type Reports = BTreeMap<NodeIndex, Vec<Report>>;
@@ -173,26 +173,16 @@ impl Search<'_> {
         writes: &[&LostWrite],
         spreads: bool,
     ) -> Reports {
-        let (worker, mut pending) = (self.worker, PendingReplies::default());
-        let inquiry = Inquiry {
+        let (worker, mut calls) = (self.worker, Calls::new());
+        let inquiry = rpc::Inquiry {
             seat: self.seat_id,
             age_us: worker.node.mono_us().saturating_sub(self.sent_us),
             spreads,
             ids: writes.iter().map(|write| write.tracer.id).collect(),
         };
-        let (body, mut asked) = (inquiry.encode(), Vec::new());
-        for &owner in owners {
-            let mut plane = worker.refreshed();
-            if owner != NodeIndex::ME && plane.is_up(owner) {
-                plane.inquire(
-                    owner,
-                    [rpc::RECEIPTS, body.as_slice()].into_iter(),
-                    &mut pending,
-                );
-                asked.push(owner);
-            }
-        }
-        worker.want_fan_out();
+        let call = rpc::Receipts::call(&inquiry);
+        let others = || owners.iter().copied().filter(|it| *it != NodeIndex::ME);
+        others().for_each(|owner| calls.send(worker, owner, &call));
         let mut reports = Reports::new();
         if owners.contains(&NodeIndex::ME) {
             let left = self
@@ -202,10 +192,8 @@ impl Search<'_> {
                 reports.insert(NodeIndex::ME, own);
             }
         }
-        worker.settle(&mut pending, self.deadline).await;
-        for (owner, answer) in asked.into_iter().zip(pending.take_answers()) {
-            let decoded = answer.and_then(|answer| decode_reports(rpc::bulk(&answer)?));
-            reports.extend(decoded.map(|decoded| (owner, decoded)));
+        for (owner, reply) in others().zip(calls.replies(worker, self.deadline).await) {
+            reports.extend(reply.map(|it| (owner, it)));
         }
         reports
     }

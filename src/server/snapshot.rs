@@ -12,11 +12,11 @@ use crate::env::{rng, task};
 use crate::node::backup::{Cursor, NO_INSTANT, NO_SNAPSHOT, SILENT_MS};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause};
-use crate::protocol::transaction::codec;
-use crate::replication::{PendingReplies, rpc};
+use crate::replication::rpc;
 use crate::resp::Value;
 use crate::types::{PartitionId, WallMs};
 use crate::worker::Worker;
+use crate::worker::rpc::Calls;
 
 /// The longest pause of writes on a LAN. Held writes notice its end within 10 ms.
 const PAUSE_MS: u64 = 150;
@@ -50,36 +50,24 @@ impl Round {
     /// Runs a step on all nodes at once. Fails unless each of them succeeds.
     async fn ask(&self, step: Step, timeout: Duration) -> Result<Vec<Answer>, String> {
         let (worker, node) = (&self.worker, &self.worker.node);
-        let (deadline, mut pending) = (node.clock.now() + timeout, PendingReplies::default());
-        let body = codec::encode(&(self.id, step.clone()));
+        let (deadline, mut calls) = (node.clock.now() + timeout, Calls::new());
+        let call = rpc::Snapshot::call(&(self.id, step.clone()));
         for to in self.nodes.iter().filter(|to| **to != NodeIndex::ME) {
-            worker
-                .refreshed()
-                .inquire(*to, [rpc::SNAPSHOT, &body].into_iter(), &mut pending);
-            worker.want_fan_out();
+            calls.send(worker, *to, &call);
         }
         let mut local = None;
-        if self.nodes.contains(&NodeIndex::ME) {
-            local = Some(node.snapshot_step(self.id, step).await);
+        if let Some(position) = self.nodes.iter().position(|it| *it == NodeIndex::ME) {
+            local = Some((position, node.snapshot_step(self.id, step).await));
         }
-        if !pending.is_empty() {
-            worker.settle(&mut pending, deadline).await;
+        let mut replies = calls.replies(worker, deadline).await;
+        if let Some((position, answer)) = local {
+            replies.insert(position, Ok(answer));
         }
-        let mut remote = pending.take_answers().into_iter();
-        let answers = self.nodes.iter().map(|to| {
-            let answer = if *to == NodeIndex::ME {
-                local.take()
-            } else {
-                remote
-                    .next()
-                    .flatten()
-                    .and_then(|reply| codec::decode::<Answer>(rpc::bulk(&reply)?).ok())
-            };
+        let answers = self.nodes.iter().zip(replies).map(|(to, reply)| {
             let who = || node.view.load().node(*to).map(name).unwrap_or_default();
-            match answer {
-                Some(Answer::Refused { reason }) => Err(format!("{}: {reason}", who())),
-                Some(answer) => Ok(answer),
-                None => Err(format!("{} did not answer in time", who())),
+            match reply {
+                Ok(Answer::Refused { reason }) => Err(format!("{}: {reason}", who())),
+                reply => reply.map_err(|error| format!("{}: {error}", who())),
             }
         });
         answers.collect()
@@ -126,8 +114,8 @@ impl Round {
 
 /// The reachable members. Each write is on W nodes, so fewer than W may be missing.
 fn participants(worker: &Worker) -> Result<Vec<NodeIndex>, String> {
-    let (whom, view) = (worker.refreshed().whom(), worker.node.view.load());
-    let down = whom.down.iter().filter_map(|at| view.node(*at));
+    let (members, view) = (worker.refreshed().members(), worker.node.view.load());
+    let down = members.down.iter().filter_map(|at| view.node(*at));
     let down: Vec<String> = down.filter(|it| !it.gone).map(name).collect();
     if down.len() >= usize::from(view.w.max(1)) {
         return Err(format!(
@@ -135,7 +123,7 @@ fn participants(worker: &Worker) -> Result<Vec<NodeIndex>, String> {
             down.join(", ")
         ));
     }
-    Ok(whom.up)
+    Ok(members.up)
 }
 
 /// Takes a snapshot, in place of the client's previous one. The error is the client's reply.
@@ -230,15 +218,4 @@ pub(super) async fn reply(worker: &Rc<Worker>, client: u64, begins: bool) -> Val
         ]),
         Err(error) => Value::Error(error),
     }
-}
-
-/// Answers a coordinator's request.
-pub(super) async fn serve(worker: &Worker, body: &[u8]) -> Vec<u8> {
-    let answer = match codec::decode::<(u64, Step)>(body) {
-        Ok((id, step)) => worker.node.snapshot_step(id, step).await,
-        Err(_) => Answer::Refused {
-            reason: "malformed snapshot request".to_owned(),
-        },
-    };
-    codec::encode(&answer)
 }

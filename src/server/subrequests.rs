@@ -14,7 +14,8 @@ use super::socket::Socket;
 use crate::commands::dispatch::Ended;
 use crate::commands::{Wait, answer_at_once};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{PendingReplies, Question, rpc};
+use crate::replication::rpc::{self, Call, Response, RpcError};
+use crate::replication::{NodeRequest, PendingReplies};
 use crate::resp::{Protocol, Reply, Value, request, request_of};
 use crate::session::{Quorum, ReplyMode, Session, Watched};
 use crate::types::Database;
@@ -173,53 +174,80 @@ impl<'a> Subrequests<'a> {
         reply.unwrap_or_else(unexpected)
     }
 
-    /// Sends the same request to each of these nodes. `inner`: it is an internal RPC and not a command.
+    /// Sends the same command to each of these nodes.
     pub(super) async fn ask_each<'w>(
         &mut self,
         nodes: &[NodeIndex],
-        inner: bool,
         words: impl IntoIterator<Item = &'w [u8]>,
     ) -> Vec<Option<Value>> {
         let words: Vec<Box<[u8]>> = words.into_iter().map(Box::from).collect();
         let copies = nodes.iter().zip(std::iter::repeat_n(words, nodes.len()));
-        let questions = copies.map(|(&to, words)| Question { to, inner, words });
-        self.ask(&questions.collect::<Vec<_>>()).await
+        let requests = copies.map(|(&to, words)| NodeRequest {
+            to,
+            inner: false,
+            words,
+        });
+        self.ask(&requests.collect::<Vec<_>>()).await
     }
 
     /// Sends each request to its node, which may be this one, all at once. `None`: no reply came in time.
-    pub(super) async fn ask(&mut self, questions: &[Question]) -> Vec<Option<Value>> {
+    pub(super) async fn ask(&mut self, requests: &[NodeRequest]) -> Vec<Option<Value>> {
+        let answers = self.answers(requests).await.into_iter();
+        answers
+            .map(|it| Value::parse_all(&it.ok()?).next())
+            .collect()
+    }
+
+    /// Like [`Self::ask`], for RPCs in the session's database.
+    pub(super) async fn rpcs<R: Response>(
+        &mut self,
+        calls: &[(NodeIndex, Call<R>)],
+    ) -> Vec<Result<R, RpcError>> {
+        let requests: Vec<_> = calls.iter().map(|(to, call)| call.to(*to)).collect();
+        let answers = self.answers(&requests).await.into_iter();
+        answers.map(|it| rpc::decode_reply(&it?)).collect()
+    }
+
+    async fn answers(&mut self, requests: &[NodeRequest]) -> Vec<Result<Vec<u8>, RpcError>> {
         let mut scope = self.with([With::Protocol(Protocol::Resp2)]);
         let (deadline, mut pending) = (scope.deadline(), PendingReplies::default());
         {
             let mut plane = scope.worker.refreshed();
-            for question in questions.iter().filter(|one| one.to != NodeIndex::ME) {
-                plane.ask(scope.session, question, &mut pending);
+            for request in requests.iter().filter(|one| one.to != NodeIndex::ME) {
+                plane.ask(scope.session, request, &mut pending);
             }
         }
         if !pending.is_empty() {
             scope.worker.want_fan_out();
         }
         let mut local = Vec::new();
-        for question in questions.iter().filter(|one| one.to == NodeIndex::ME) {
-            local.push(scope.ask_locally(question).await);
+        for request in requests.iter().filter(|one| one.to == NodeIndex::ME) {
+            local.push(scope.ask_locally(request).await);
         }
         scope.worker.settle(&mut pending, deadline).await;
         let (mut local, mut remote) = (local.into_iter(), pending.take_answers().into_iter());
-        let reply = |question: &Question| match question.to {
-            NodeIndex::ME => Value::parse_all(&local.next()?).next(),
-            _ => Value::parse_all(&remote.next()??).next(),
+        let reply = |request: &NodeRequest| match request.to {
+            NodeIndex::ME => local.next(),
+            _ => remote.next()?.map(Vec::from),
         };
-        questions.iter().map(reply).collect()
+        let is_late = scope.now() >= deadline;
+        let replies = requests.iter().map(reply);
+        replies
+            .map(|it| it.ok_or(RpcError::unanswered(is_late)))
+            .collect()
     }
 
-    async fn ask_locally(&mut self, Question { inner, words, .. }: &Question) -> Vec<u8> {
+    async fn ask_locally(&mut self, NodeRequest { inner, words, .. }: &NodeRequest) -> Vec<u8> {
         if !inner {
             let request = request_of(words.iter());
             return self.with([With::Local(true)]).run(request).await;
         }
         let (worker, mut cold) = (&self.worker, None);
         loop {
-            if words.first().is_some_and(|name| **name == *rpc::COUNT) {
+            if words
+                .first()
+                .is_some_and(|name| rpc::Count::NAME == [&**name])
+            {
                 worker.node.keyspace.wait_while_any_stuck().await;
             }
             let reply = self.reply(|reply| {

@@ -15,6 +15,7 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
 use crate::node::clients::tracking::Source;
+use crate::node::status::jobs::Job;
 use crate::protocol::tracking::Cursor;
 use crate::replication::rpc;
 use crate::session::{ClientHandle, Session};
@@ -66,9 +67,16 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
     let mut cursor = Cursor::default();
     while tracking.has_clients() && node.tracked_peers().contains(&peer) {
         let waiting = std::mem::take(&mut *source.waiting.lock());
-        let request = rpc::feed_request(node.id, cursor.position());
-        let answer = worker.call_rpc(peer, &[rpc::CHANGES, &request]).await;
-        let notices = cursor.advance(answer.as_deref());
+        let from = rpc::FeedPosition {
+            reader: node.id,
+            position: cursor.position(),
+        };
+        let answer = worker.call(peer, &rpc::Changes::call(&from)).await;
+        // The doctor reports an older release by itself.
+        if !matches!(answer, Err(rpc::RpcError::Unsupported)) {
+            node.record_job(Job::ChangeFeed.with(peer), &answer);
+        }
+        let notices = cursor.advance(answer.as_ref().ok().map(|it| &*it.0));
         if notices.is_some() || !is_planted(Wrong::FeedGapsAreIgnored) {
             tracking.invalidate(notices.as_deref());
         }

@@ -4,7 +4,7 @@
 //! worker's group, which commits once every ready connection has run. So one `write` to the commit log serves them all.
 //!
 //! - `pool`, `inbox`: the set of workers and their messages.
-//! - `replicate`, `durable_acks`, `large_records`, `peer_wait`: traffic with peers.
+//! - `replicate`, `durable_acks`, `large_records`, `peer_wait`, `rpc`: traffic with peers.
 //! - `slow_disk`: commits on a disk that lags.
 //! - `backlog`, `lookahead`: client input.
 //! - `net`: socket utilities.
@@ -18,6 +18,7 @@ pub(crate) mod net;
 pub(crate) mod peer_wait;
 pub(crate) mod pool;
 mod replicate;
+pub(crate) mod rpc;
 mod slow_disk;
 pub(crate) mod transactions;
 

@@ -17,8 +17,8 @@ use crate::env::files;
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::repair::hints::Handoff;
+use crate::protocol::codec;
 use crate::protocol::gc::retirement::{Pair, Progress};
-use crate::protocol::transaction::codec;
 use crate::protocol::zone_lag::{Backlog, Backlogs, Checkpoint, of_zone};
 use crate::types::{NodeId, PartitionId, WallMs};
 

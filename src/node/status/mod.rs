@@ -3,6 +3,7 @@
 //! - `stats`, `cluster_stats`, `durations`, `memory`, `peers`: figures for INFO and /metrics.
 //! - `doctor`: RING DOCTOR.
 //! - `history`, `hot_keys`: RING TRAFFIC and RING HOTKEYS.
+//! - `jobs`: the results of background jobs.
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
 //! - `readiness`: `/readyz`.
 
@@ -12,6 +13,7 @@ pub(crate) mod durations;
 mod hash_tags;
 pub(crate) mod history;
 mod hot_keys;
+pub(crate) mod jobs;
 pub mod latency;
 pub mod memory;
 pub(super) mod peers;

@@ -154,6 +154,7 @@ struct Rates {
 pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
     pub(crate) untagged: super::hash_tags::UntaggedPrefixes,
+    pub(crate) jobs: super::jobs::Jobs,
     pub(crate) hot_keys: super::hot_keys::HotKeys,
     pub(crate) history: Mutex<super::history::Readings>,
     /// Connections accepted.

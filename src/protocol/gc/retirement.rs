@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::protocol::transaction::codec::wire_struct;
+use crate::protocol::codec::wire_struct;
 use crate::types::{Actor, Hlc, NodeId, PartitionId};
 
 /// After the first pass this node has the dead actors' writes. After the second, all owners have them. After the third,

@@ -69,6 +69,11 @@ impl Exchanges {
         self.running.contains_key(&job)
     }
 
+    /// The peer and the partition of a running sync.
+    pub(crate) fn pair(&self, job: JobId) -> Option<(NodeId, PartitionId)> {
+        self.running.get(&job).map(|it| (it.with, it.partition))
+    }
+
     /// Whether a claim is waiting for this sync. Until it ends, the partition's writes must read
     /// other nodes first.
     pub fn is_urgent(&self, job: JobId) -> bool {

@@ -12,10 +12,8 @@
 //! | `commit` | the executor's side of the commit |
 //! | `recovery` | what a seat does with intents and decisions that an executor has left behind |
 //! | `effect`, `ledger`, `message` | the data that is stored and sent |
-//! | `codec` | its encoding |
 
 pub(crate) mod batches;
-pub(crate) mod codec;
 pub(crate) mod commit;
 pub(crate) mod deltas;
 pub(crate) mod effect;
@@ -26,6 +24,8 @@ pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use super::codec;
+use super::codec::{wire_enum, wire_struct};
 use crate::types::{Actor, Database, Hlc, PartitionId, Token};
 
 /// Names one attempt of a transaction. A restart takes a new ID.
@@ -89,3 +89,12 @@ pub(crate) enum Verdict {
     Abort,
     Commit,
 }
+
+wire_struct!(TransactionId { actor, number });
+wire_struct!(Owner { since, id });
+wire_struct!(Key { database, name });
+wire_struct!(LockId { database, token });
+wire_enum!(Verdict {
+    0 => Abort {},
+    1 => Commit {},
+});

@@ -14,10 +14,11 @@ use tokio::sync::oneshot;
 use super::period_ms;
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{PendingReplies, rpc};
+use crate::replication::rpc::{self, Level};
 use crate::types::Hlc;
 use crate::worker::Worker;
 use crate::worker::inbox::WorkerMessage;
+use crate::worker::rpc::Calls;
 
 /// Waits until none of these workers' earlier writes is in flight. Returns false if the node is
 /// stopping.
@@ -62,10 +63,10 @@ async fn run_barrier(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
     let now = keyspace.tick(node.clock.wall());
     let within = Duration::from_millis(node.view.load().request_timeout_ms);
     // A restarted node reports no hints only because it has lost them. A node that has not released
-    // a moved partition has old values, and may own it again. `WHOLE` rules out both.
+    // a moved partition has old values, and may own it again. `Complete` rules out both.
     let (barrier, abandoned) = (Barrier(worker), node.abandoned_reservations());
     let is_everywhere =
-        barrier.is_everywhere(within).await && barrier.all_reached(rpc::WHOLE, within).await;
+        barrier.is_everywhere(within).await && barrier.all_reached(Level::Complete, within).await;
     if !is_everywhere || !all_there() {
         return None;
     }
@@ -83,43 +84,36 @@ impl Barrier<'_> {
     /// Whether all earlier writes, from every node, have reached all their owners.
     pub(crate) async fn is_everywhere(&self, within: Duration) -> bool {
         // The order matters: fallbacks must receive their hints before they report having none.
-        self.all_reached(rpc::PEERS, within).await && self.all_reached(rpc::OWNERS, within).await
+        self.all_reached(Level::Peers, within).await
+            && self.all_reached(Level::Owners, within).await
     }
 
-    /// Whether every member confirms the condition `what`. False if one is unreachable, because it
+    /// Whether every member has reached the level. False if one is unreachable, because it
     /// may have unsent writes.
-    pub(crate) async fn all_reached(&self, what: &[u8], within: Duration) -> bool {
-        const YES: &[u8] = b":1\r\n";
-        let mut pass = PendingReplies::default();
-        {
-            let mut plane = self.0.refreshed();
-            let whom = plane.whom();
-            if !whom.down.is_empty() {
-                return false;
-            }
-            for to in whom.up.into_iter().filter(|to| *to != NodeIndex::ME) {
-                let words: [&[u8]; 2] = [rpc::REACHED, what];
-                plane.inquire(to, words.into_iter(), &mut pass);
-            }
+    pub(crate) async fn all_reached(&self, level: Level, within: Duration) -> bool {
+        let members = self.0.refreshed().members();
+        if !members.down.is_empty() {
+            return false;
         }
-        self.0.want_fan_out();
+        let (call, mut calls) = (rpc::Reached::call(&level), Calls::new());
+        for to in members.up.into_iter().filter(|to| *to != NodeIndex::ME) {
+            calls.send(self.0, to, &call);
+        }
         let deadline = self.0.node.clock.now() + within;
-        let here = self.has_reached(what, within).await;
-        self.0.settle(&mut pass, deadline).await;
-        let mut replies = pass.take_answers().into_iter();
-        here && replies.all(|reply| reply.as_deref() == Some(YES))
+        let here = self.has_reached(level, within).await;
+        let replies = calls.replies(self.0, deadline).await;
+        here && replies.iter().all(|reply| *reply == Ok(1))
     }
 
-    /// Answers [`rpc::REACHED`] for this node. Returns false on a timeout, since a peer may be
+    /// Answers [`rpc::Reached`] for this node. Returns false on a timeout, since a peer may be
     /// unreachable.
-    pub(crate) async fn has_reached(&self, what: &[u8], within: Duration) -> bool {
+    pub(crate) async fn has_reached(&self, level: Level, within: Duration) -> bool {
         let reached = async {
-            match what {
-                rpc::PEERS => end_writes(self.0.spread.all()).await,
-                rpc::OWNERS => self.0.node.keyspace.handoff.is_empty(),
-                rpc::DISK => self.0.node.is_logged() && self.0.node.fsynced(None).await,
-                rpc::WHOLE => self.is_whole(),
-                _ => false,
+            match level {
+                Level::Peers => end_writes(self.0.spread.all()).await,
+                Level::Owners => self.0.node.keyspace.handoff.is_empty(),
+                Level::Disk => self.0.node.is_logged() && self.0.node.fsynced(None).await,
+                Level::Complete => self.is_whole(),
             }
         };
         tokio::time::timeout(within, reached).await.unwrap_or(false)

@@ -11,10 +11,10 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::gc::retirement::Retired;
 use crate::node::replication::routing_table::RoutingTable;
+use crate::node::status::jobs::Job;
 use crate::protocol::gc::Floors;
 use crate::protocol::gc::retirement::{Census, Next, Progress, Round};
 use crate::protocol::seat::Partitions;
-use crate::protocol::transaction::codec;
 use crate::repair::anti_entropy::others;
 use crate::repair::partition_sync::RepairDriver;
 use crate::replication::rpc;
@@ -25,15 +25,23 @@ use crate::version::Floor;
 /// The interval between checks whether a pass is over.
 const POLL: Duration = Duration::from_millis(250);
 
+/// What a round starts from. While this is unchanged, another starts only if a record needs one.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Inputs {
+    actors: usize,
+    layout: u64,
+    floor_losses: u64,
+    floor_entries: usize,
+}
+
 /// The state of the retirement driver.
 #[derive(Default)]
 pub(in crate::repair) struct Rounds {
     running: RefCell<Option<Round>>,
     /// The earliest start of the next round, or 0 before the first check.
     next_ms: Cell<u64>,
-    /// The state at the start of the last successful round: the number of actors, the layout's number, the count of
-    /// floor losses and the number of floor entries. While it is unchanged, a round starts only if a record needs one.
-    done_for: Cell<(usize, u64, u64, usize)>,
+    /// The inputs of the last successful round.
+    done_for: Cell<Inputs>,
     /// The actors that were still running in that round.
     living: RefCell<Vec<ActorIndex>>,
 }
@@ -79,12 +87,12 @@ impl RepairDriver {
         let floors = keyspace
             .partition_ids()
             .filter_map(|id| Some(keyspace.lock_unless_busy(id).ok()?.floor.len()));
-        let state = (
-            keyspace.actors_met(),
-            view.layout,
-            keyspace.floors.lost(),
-            floors.sum::<usize>(),
-        );
+        let inputs = Inputs {
+            actors: keyspace.actors_met(),
+            layout: view.layout,
+            floor_losses: keyspace.floors.lost(),
+            floor_entries: floors.sum(),
+        };
         let is_dead = |actor| !rounds.living.borrow().contains(&actor);
         let is_awaited = keyspace
             .floors
@@ -94,7 +102,7 @@ impl RepairDriver {
             .iter()
             .any(|(actor, _)| is_dead(actor));
         let members = view.nodes.iter().filter(|known| !known.gone).count();
-        let is_done = state.0 <= members || state == rounds.done_for.get() && !is_awaited;
+        let is_done = inputs.actors <= members || inputs == rounds.done_for.get() && !is_awaited;
         let abandoned = node.abandoned_reservations();
         if is_done && abandoned.is_empty() {
             return;
@@ -113,10 +121,12 @@ impl RepairDriver {
                 this.retire(Retired {
                     actors: Arc::new(actors),
                     partitions,
-                    lost: state.2,
+                    lost: inputs.floor_losses,
                 })
                 .await;
-                this.gc.rounds.done_for.set(state);
+                this.gc.rounds.done_for.set(inputs);
+            } else {
+                tracing::debug!("abandoned a round of retirement: the cluster has not settled");
             }
             this.gc.rounds.running.replace(None);
         });
@@ -145,6 +155,7 @@ impl RepairDriver {
                 Next::Abandon => return None,
                 Next::Pass => {}
                 Next::Retire(dead, until) => {
+                    debug_assert!(census.values().all(|it| !dead.contains(&it.actor)));
                     let actors = self.worker.node.keyspace.actors.lock();
                     rounds.living.replace(
                         census
@@ -176,15 +187,17 @@ impl RepairDriver {
             .skip(1)
             .filter(|known| !known.gone && known.reachable)
         {
-            let answer = self.worker.call_rpc(known.id, &[rpc::CENSUS]).await?;
-            census.insert(known.id, codec::decode(&answer).ok()?);
+            let answer = self.worker.call(known.id, &rpc::Census::call(&())).await;
+            node.record_job(Job::Retirement.with(known.id), &answer);
+            census.insert(known.id, answer.ok()?);
         }
         let (barrier, within) = (
             Barrier(&self.worker),
             Duration::from_millis(view.request_timeout_ms),
         );
         let is_delivered = is_planted(Wrong::UnreachableIsDead)
-            || barrier.is_everywhere(within).await && barrier.all_reached(rpc::WHOLE, within).await;
+            || barrier.is_everywhere(within).await
+                && barrier.all_reached(rpc::Level::Complete, within).await;
         (is_delivered && self.is_stable(view)).then_some(census)
     }
 

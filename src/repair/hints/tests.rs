@@ -12,15 +12,18 @@ use tokio::task::{LocalSet, yield_now};
 use super::*;
 use crate::config::{Config, Durability, Engine};
 use crate::env::{Clock, task};
+use crate::membership::Capabilities;
 use crate::node::replication::outbox::Missed;
 use crate::node::replication::routing_table::Route;
+use crate::node::status::doctor::{Facts, findings};
 use crate::node::storage::Storage;
 use crate::node::{Deadline, Identity, Node, Part};
 use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, encode_long, parse};
 use crate::protocol::missed_keys::NOTED_KEY_MAX;
-use crate::protocol::partition_sync::{Offer, encode_offer};
+use crate::protocol::partition_sync::Offer;
+use crate::repair::partition_sync::PageId;
 use crate::repair::sender::Sending;
-use crate::replication::rpc;
+use crate::replication::rpc::{self, PageOffer, RpcError, SyncMode};
 use crate::store::disk::simulated::SimDisk;
 use crate::store::tree::MemoryTree;
 use crate::types::{Database, Hlc};
@@ -156,16 +159,19 @@ fn set(worker: &Worker, key: &str, value: &[u8]) {
 }
 
 /// The offer of an empty replica.
-fn offer_nothing(partition: PartitionId) -> Vec<u8> {
+fn offer_nothing(partition: PartitionId, mode: SyncMode) -> PageOffer {
     let offer = Offer {
         partition,
         from: partition_sync::Place::FIRST,
         to: None,
         held: Vec::new(),
     };
-    let mut body = Vec::new();
-    encode_offer(&offer, &mut body);
-    body
+    PageOffer {
+        offer,
+        mode,
+        floor: None,
+        leaves: None,
+    }
 }
 
 /// Waits until this many pages are being sent.
@@ -225,14 +231,14 @@ fn a_refused_write_between_records_does_not_fail_the_transfer() {
         worker.plane.borrow_mut().connected(THERE);
         let [a, b, other] = ["a", "b", "other"].map(|key| write_key(&worker, key, b"v"));
         let mut page = Sending::new(&worker, THERE);
-        assert!(page.send(&a, true).await.is_some());
+        assert!(page.send(&a, true).await.is_ok());
         let mut beside = Sending::new(&worker, THERE);
-        assert!(beside.send(&other, true).await.is_some());
-        assert!(page.send(&b, true).await.is_some());
+        assert!(beside.send(&other, true).await.is_ok());
+        assert!(page.send(&b, true).await.is_ok());
         assert_eq!(sent(&worker), 3);
         acknowledge(&worker, 3, 2);
-        assert!(page.arrived().await);
-        assert!(!beside.arrived().await, "this one was refused");
+        assert!(page.arrived().await.is_ok());
+        assert!(beside.arrived().await.is_err(), "this one was refused");
     });
 }
 
@@ -243,11 +249,11 @@ fn an_unreadable_key_fails_the_page() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
         set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
-        let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
-        let answer = || repair.answer_offer(OTHER, &body, rpc::URGENT, None, None);
-        assert!(answer().await.is_some(), "there is nothing to send");
+        let partition = worker.node.keyspace.place(b"k").partition;
+        let answer = || repair.answer_offer(OTHER, offer_nothing(partition, SyncMode::Urgent));
+        assert!(answer().await.is_ok(), "there is nothing to send");
         worker.node.keyspace.make_unreadable("k");
-        assert_eq!(answer().await, None);
+        assert_eq!(answer().await, Err(RepairError::Unreadable));
     });
 }
 
@@ -260,8 +266,8 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
         set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
-        let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
-        let answer = || repair.answer_offer(OTHER, &body, rpc::URGENT, None, None);
+        let partition = worker.node.keyspace.place(b"k").partition;
+        let answer = || repair.answer_offer(OTHER, offer_nothing(partition, SyncMode::Urgent));
         let mut second = pin!(answer());
         {
             let mut first = pin!(answer());
@@ -282,7 +288,7 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
             }
             assert_eq!(sent(&worker), 1);
         }
-        assert_eq!(second.await, None, "the offer is stale");
+        assert_eq!(second.await, Err(RepairError::Stale));
         assert!(repair.sending_pages.borrow().is_empty());
     });
 }
@@ -296,10 +302,10 @@ fn a_claim_does_not_wait_for_a_throttled_page() {
         set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
-        let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
-        let answer = |how: &'static [u8]| repair.answer_offer(OTHER, &body, how, None, None);
-        let mut first = pin!(answer(b""));
-        let mut claim = pin!(answer(rpc::URGENT));
+        let partition = worker.node.keyspace.place(b"k").partition;
+        let answer = |how| repair.answer_offer(OTHER, offer_nothing(partition, how));
+        let mut first = pin!(answer(SyncMode::Normal));
+        let mut claim = pin!(answer(SyncMode::Urgent));
         tokio::select! {
             biased;
             _ = &mut first => panic!("the page is not acknowledged yet"),
@@ -325,11 +331,15 @@ fn a_node_that_gives_a_partition_away_receives_no_records() {
         set(&worker, "k", b"v");
         let partition = worker.node.keyspace.place(b"k").partition;
         // A two-way sync of the same page may keep failing, and must not block this one.
-        let page = (OTHER, partition, partition_sync::Place::FIRST, false);
+        let page = PageId {
+            peer: OTHER,
+            partition,
+            from: partition_sync::Place::FIRST,
+            is_urgent: false,
+        };
         repair.sending_pages.borrow_mut().insert(page);
-        let body = offer_nothing(partition);
-        let answer = repair.answer_offer(OTHER, &body, rpc::GIVES, None, None);
-        assert!(answer.await.is_some());
+        let answer = repair.answer_offer(OTHER, offer_nothing(partition, SyncMode::GiveAway));
+        assert!(answer.await.is_ok());
         assert_eq!(sent(&worker), 0);
     });
 }
@@ -342,12 +352,16 @@ fn a_repeated_offer_waits_only_until_its_timeout() {
         let repair = Repair::new(Rc::clone(&worker));
         set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         let partition = worker.node.keyspace.place(b"k").partition;
-        let page = (OTHER, partition, partition_sync::Place::FIRST, true);
+        let page = PageId {
+            peer: OTHER,
+            partition,
+            from: partition_sync::Place::FIRST,
+            is_urgent: true,
+        };
         repair.sending_pages.borrow_mut().insert(page);
-        let body = offer_nothing(partition);
-        let answer = repair.answer_offer(OTHER, &body, rpc::URGENT, None, None);
+        let answer = repair.answer_offer(OTHER, offer_nothing(partition, SyncMode::Urgent));
         let answer = tokio::time::timeout(Duration::from_hours(1), answer).await;
-        assert_eq!(answer, Ok(None));
+        assert_eq!(answer, Ok(Err(RepairError::Stale)));
     });
 }
 
@@ -515,5 +529,65 @@ fn a_hint_for_this_node_stays_until_its_record_is_on_the_disk() {
         };
         tokio::join!(steps, disk);
         assert_eq!(kept(), 0);
+    });
+}
+
+#[test]
+fn a_failed_call_has_a_reason() {
+    let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
+    run_by(clock, |worker| async move {
+        task::local("ticker", Rc::clone(&worker).ticker());
+        let error = async || worker.call(OTHER, &rpc::Census::call(&())).await.err();
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        assert_eq!(error().await, Some(RpcError::Unreachable));
+        worker.plane.borrow_mut().connected(THERE);
+        assert_eq!(error().await, Some(RpcError::TimedOut));
+        let mut view = RoutingTable::clone(&worker.node.view.load());
+        (view.number, view.nodes[1].capabilities) = (2, Capabilities::default());
+        worker.node.view.store(Arc::new(view));
+        assert_eq!(error().await, Some(RpcError::Unsupported));
+    });
+}
+
+#[test]
+fn the_doctor_reports_a_job_that_keeps_failing_unless_its_peer_is_down() {
+    let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
+    run_by(clock, |worker| async move {
+        task::local("ticker", Rc::clone(&worker).ticker());
+        let finding_after = async |seconds| {
+            sleep(Duration::from_secs(seconds)).await;
+            let mut all = findings(&Facts::of(&worker.node)).into_iter();
+            all.find(|it| it.ailment.name == "job-failing")
+        };
+        // The peer is connected, but answers nothing.
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        worker.plane.borrow_mut().connected(THERE);
+        let (repair, purpose) = (
+            Repair::new(Rc::clone(&worker)),
+            partition_sync::Purpose::Missed,
+        );
+        let sync = || {
+            repair.exchanger().step(partition_sync::Input::Wanted {
+                with: OTHER,
+                partition: PartitionId(3),
+                purpose,
+            })
+        };
+        sync();
+        assert_eq!(finding_after(50).await, None);
+        let what = finding_after(100).await.expect("a finding").what;
+        for part in [
+            "anti-entropy",
+            "tombstone-gc",
+            "partition 3: the peer did not answer in time",
+        ] {
+            assert!(what.contains(part), "{what}");
+        }
+        let metrics = crate::http::page::page(&worker.node);
+        assert!(metrics.contains("job_failing{name=\"partition-sync\"} 1"));
+        set_view(&worker, 2, &[NodeIndex::ME, THERE], false);
+        assert_eq!(finding_after(1).await, None);
+        sync();
+        assert_eq!(finding_after(100).await, None);
     });
 }

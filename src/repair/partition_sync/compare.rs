@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::RepairDriver;
 use crate::node::Hashing;
 use crate::node::repair::throttle::Work;
-use crate::protocol::anti_entropy::{Descent, Row, decode_hashes, encode_rows};
+use crate::protocol::anti_entropy::{Descent, Row};
 use crate::protocol::partition_sync::{Input, JobId, Leaves};
-use crate::replication::rpc;
+use crate::replication::rpc::{self, RpcError};
 use crate::types::{NodeId, PartitionId};
 
 /// The memtable pages hashed before yielding to other tasks.
@@ -26,16 +26,18 @@ impl RepairDriver {
         partition: PartitionId,
     ) {
         self.build(partition, self.is_urgent(job)).await;
-        let looked = self.differing(with, partition).await;
-        self.step(match looked {
-            Some(leaves) => Input::Looked { job, leaves },
-            None => Input::Failed { job },
-        });
+        match self.differing(with, partition).await {
+            Ok(leaves) => self.step(Input::Looked { job, leaves }),
+            Err(error) => self.fail(job, error.into()),
+        }
     }
 
-    /// The leaves that differ. Returns `Some(None)` if either side has no tree, and `None` if the
-    /// peer does not answer.
-    async fn differing(&self, with: NodeId, partition: PartitionId) -> Option<Option<Leaves>> {
+    /// The leaves that differ, or `None` if either side has no tree.
+    async fn differing(
+        &self,
+        with: NodeId,
+        partition: PartitionId,
+    ) -> Result<Option<Leaves>, RpcError> {
         let mut descent = Descent::new(partition);
         if self.worker.node.view.load().has_transactions() {
             descent.include_internal(partition);
@@ -43,14 +45,14 @@ impl RepairDriver {
         loop {
             let rows = descent.rows();
             if rows.is_empty() {
-                return Some(Some(descent.found()));
+                return Ok(Some(descent.found()));
             }
             let theirs = self.hashes_of(with, &rows).await?;
             // Read the local hashes last, so that any write that the peer had is either here or
             // shows as a difference.
             let ours = self.worker.node.hashes(&rows);
             if !descent.looked(&rows, &ours, &theirs) {
-                return Some(None);
+                return Ok(None);
             }
         }
     }
@@ -60,12 +62,10 @@ impl RepairDriver {
         &self,
         with: NodeId,
         rows: &[Row],
-    ) -> Option<Vec<u64>> {
-        let mut body = Vec::new();
-        encode_rows(rows, &mut body);
-        self.repair.note_compared(&body);
-        let reply = self.worker.call_rpc(with, &[rpc::HASHES, &body]).await;
-        reply.and_then(|body| decode_hashes(&body).ok())
+    ) -> Result<Vec<u64>, RpcError> {
+        let call = rpc::Hashes::call(&rows.to_vec());
+        self.repair.note_compared(call.body_bytes());
+        Ok(self.worker.call(with, &call).await?.0)
     }
 
     /// Builds the partition's Merkle trees until they are complete or a disk read fails. An urgent build is not

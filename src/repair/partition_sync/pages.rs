@@ -3,14 +3,15 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::RepairDriver;
 use super::records::keys_at;
+use super::{PeerFloor, RepairDriver};
 use crate::node::HeldPage;
 use crate::node::repair::throttle::Work;
 use crate::protocol::partition_sync::{
-    Absence, Answer, Input, JobId, Leaves, Offer, Place, Stretch, decode_reply, encode_offer,
+    Absence, Answer, Input, JobId, Leaves, Offer, Place, Stretch, decode_reply,
 };
-use crate::replication::rpc;
+use crate::repair::RepairError;
+use crate::replication::rpc::{self, PageOffer, RpcError, SyncMode};
 use crate::types::{NodeId, PartitionId};
 use crate::version::Floor;
 
@@ -43,7 +44,7 @@ impl RepairDriver {
         let (from, leaves) = (stretch.from, stretch.leaves.clone());
         let wanted = self.repair.wanted(partition, stretch);
         let Some(held) = self.worker.node.held(wanted).await else {
-            return self.step(Input::Failed { job });
+            return self.fail(job, RepairError::Unreadable);
         };
         // Records that were released during the read are missing from the page. The floor would
         // mark them as dead.
@@ -71,36 +72,39 @@ impl RepairDriver {
     /// Sends a page and the local floor to the peer, and passes the answer to the state machine. An empty reply means
     /// that the peer cannot expand the abridged floor, so the offer is repeated with the full one.
     pub(super) async fn offer(self: Rc<Self>, job: JobId, to: NodeId, offer: Offer) {
-        let mut body = Vec::new();
-        encode_offer(&offer, &mut body);
-        self.repair.note_compared(&body);
         let (known, leaves) = {
             let pages = self.pages.borrow();
             let page = pages.get(&job);
             let known = page.map_or(Floor::NONE, |page| &page.known);
             let leaves = page.and_then(|page| page.leaves.as_ref());
-            (known.clone(), leaves.map(|leaves| leaves.encode()))
+            (known.clone(), leaves.cloned())
         };
-        let how = if self.is_urgent(job) {
-            rpc::URGENT
+        let mode = if self.is_urgent(job) {
+            SyncMode::Urgent
         } else if self.machine.borrow().gives(job) {
-            rpc::GIVES
+            SyncMode::GiveAway
         } else {
-            b""
+            SyncMode::Normal
         };
-        let leaves = leaves.as_deref();
+        let mut request = PageOffer {
+            offer,
+            mode,
+            floor: None,
+            leaves,
+        };
         let reply = loop {
             let summary = rpc::summary(&self.worker.node, &known);
             let summary = summary.filter(|_| !self.unabridged.borrow().contains(&job));
-            let floor = rpc::abridge(&self.worker.node, &known, summary);
-            let mut words = vec![rpc::EXCHANGE, &body, how, &floor];
-            words.extend(leaves);
-            let reply = self.worker.call_rpc(to, &words).await;
-            if summary.is_none() || !reply.as_ref().is_some_and(Vec::is_empty) {
+            request.floor = Some(rpc::abridge(&self.worker.node, &known, summary));
+            let call = rpc::SyncPage::call(&request);
+            self.repair.note_compared(call.body_bytes());
+            let reply = self.worker.call(to, &call).await;
+            if summary.is_none() || !reply.as_ref().is_ok_and(|it| it.0.is_empty()) {
                 break reply;
             }
             self.unabridged.borrow_mut().insert(job);
         };
+        let PageOffer { offer, leaves, .. } = request;
         // Estimate progress from the tokens of database 0, which usually has all the keys.
         let percent = match offer.from.database.0 {
             0 => (((offer.from.token.0 >> 32) * 100) >> 32) as u8,
@@ -108,22 +112,23 @@ impl RepairDriver {
         };
         let transfers = &self.worker.node.transfers;
         transfers.went_on(offer.partition, to, percent);
-        match reply.and_then(|body| decode_reply(&body).ok()) {
-            Some((mut answer, absence)) => {
+        match reply.and_then(|body| decode_reply(&body.0).or(Err(RpcError::Malformed))) {
+            Ok((mut answer, absence)) => {
                 if let Some(absence) = absence {
                     // Adopt the peer's floor only from the start of a full scan. Skipped leaves
                     // were compared before the peer reported it.
                     let is_first = offer.from == Place::FIRST && leaves.is_none();
-                    self.apply_peer_floor((job, is_first), &mut answer, absence, &known)
+                    self.apply_peer_floor(job, is_first, &mut answer, absence, &known)
                         .await;
                 }
                 let is_over = answer.wanted.is_empty() || self.machine.borrow().takes(job);
                 if is_over && let Some(page) = self.pages.borrow().get(&job) {
+                    self.record(job, &Ok(()));
                     self.worker.node.took_since(Work::Exchange, page.began_us);
                 }
                 self.step(Input::Answered { job, answer });
             }
-            None => self.step(Input::Failed { job }),
+            Err(error) => self.fail(job, error.into()),
         }
     }
 
@@ -131,7 +136,8 @@ impl RepairDriver {
     /// list.
     async fn apply_peer_floor(
         &self,
-        (job, is_first): (JobId, bool),
+        job: JobId,
+        is_first: bool,
         answer: &mut Answer,
         absence: Absence,
         ours: &Floor,
@@ -152,7 +158,10 @@ impl RepairDriver {
             return;
         };
         if is_first {
-            let peer_floor = (floor.clone(), lost);
+            let peer_floor = PeerFloor {
+                floor: floor.clone(),
+                lost,
+            };
             self.peer_floors.borrow_mut().insert(job, peer_floor);
         }
         let dead = self.repair.drop_dead(partition, keys, &floor).await;
@@ -163,23 +172,15 @@ impl RepairDriver {
     }
 
     pub(super) async fn send(self: Rc<Self>, job: JobId, to: NodeId, wanted: Vec<Place>) {
-        let page = self.pages.borrow_mut().remove(&job);
-        let sent = match page {
-            Some(page) => {
-                let keys = keys_at(&page.held, &wanted);
-                let sent = self
-                    .repair
-                    .send_records(to, page.partition, keys, &page.absent)
-                    .await;
-                self.worker.node.took_since(Work::Exchange, page.began_us);
-                sent
-            }
-            None => false,
+        let Some(page) = self.pages.borrow_mut().remove(&job) else {
+            return self.fail(job, RepairError::Stale);
         };
-        self.step(if sent {
-            Input::Sent { job }
-        } else {
-            Input::Failed { job }
-        });
+        let (repair, keys) = (&self.repair, keys_at(&page.held, &wanted));
+        let sent = repair
+            .send_records(to, page.partition, keys, &page.absent)
+            .await;
+        self.worker.node.took_since(Work::Exchange, page.began_us);
+        self.record(job, &sent);
+        self.step(sent.map_or(Input::Failed { job }, |()| Input::Sent { job }));
     }
 }

@@ -13,22 +13,22 @@ use crate::node::repair::throttle::Work;
 use crate::node::{self, Absorbed, HeldPage, Incoming, Locked, Wanted};
 use crate::protocol::missed_keys::MissedKey;
 use crate::protocol::partition_sync::{
-    Absence, Answer, Held, Leaves, PAGE_ITEMS, Place, Stretch, compare, decode_offer,
-    encode_answer, encode_reply,
+    Absence, Answer, Held, PAGE_ITEMS, Place, Stretch, compare, encode_answer, encode_reply,
 };
-use crate::repair::Repair;
 use crate::repair::sender::{LOAD_ATTEMPTS, Sending};
 use crate::repair::writers::Writers;
-use crate::replication::rpc;
+use crate::repair::{Repair, RepairError};
+use crate::replication::rpc::{self, PageOffer, RpcError, SyncMode};
 use crate::types::{Database, NodeId, PartitionId};
 use crate::version::Floor;
-use crate::worker::peer_wait::RPC_TIMEOUT;
+use crate::worker::rpc::RPC_TIMEOUT;
 
 /// The records sent before yielding to clients, which takes 0.1 to 0.2 ms.
 const RECORDS_PER_YIELD: usize = 64;
 
 /// The keys of a page at these places.
 pub(super) fn keys_at(page: &HeldPage, places: &[Place]) -> Vec<(Place, Vec<u8>)> {
+    debug_assert!(places.is_sorted());
     let keys = page.keys.iter();
     keys.filter(|(place, _)| places.binary_search(place).is_ok())
         .cloned()
@@ -45,9 +45,15 @@ fn is_held(held: &[Held], place: Place) -> bool {
     held.binary_search_by_key(&place, |held| held.place).is_ok()
 }
 
-/// Identifies a page whose records are being sent: peer, partition, start and urgency. Urgency is
-/// included so that a claim does not wait for a throttled transfer of the same page.
-pub(crate) type PageId = (NodeId, PartitionId, Place, bool);
+/// Identifies a page whose records are being sent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PageId {
+    pub(crate) peer: NodeId,
+    pub(crate) partition: PartitionId,
+    pub(crate) from: Place,
+    /// Included so that a claim does not wait for a throttled transfer of the same page.
+    pub(crate) is_urgent: bool,
+}
 
 /// A guard that marks a page as being sent.
 struct SendingGuard<'w>(&'w RefCell<BTreeSet<PageId>>, PageId);
@@ -62,7 +68,8 @@ impl<'w> SendingGuard<'w> {
 
 impl Drop for SendingGuard<'_> {
     fn drop(&mut self) {
-        self.0.borrow_mut().remove(&self.1);
+        let was_marked = self.0.borrow_mut().remove(&self.1);
+        debug_assert!(was_marked);
     }
 }
 
@@ -148,12 +155,12 @@ impl Repair {
     }
 
     /// Counts an outgoing message in the metric of comparison bytes.
-    pub(super) fn note_compared(&self, body: &[u8]) {
-        let bytes = &self.worker.node.repairs.compared_bytes;
-        bytes.fetch_add(body.len() as u64, Relaxed);
+    pub(super) fn note_compared(&self, bytes: usize) {
+        let total = &self.worker.node.repairs.compared_bytes;
+        total.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Sends records as operations, and returns whether all were acknowledged. Unless its location
+    /// Sends records as operations, and waits until all are acknowledged. Unless its location
     /// is in `absent`, a record includes the floor in its history, because the peer has a different
     /// version.
     pub(super) async fn send_records(
@@ -162,11 +169,10 @@ impl Repair {
         partition: PartitionId,
         keys: Vec<(Place, Vec<u8>)>,
         absent: &[Place],
-    ) -> bool {
-        let Some(index) = self.worker.node.view.load().index_of(to) else {
-            return false;
-        };
-        let mut sending = Sending::new(&self.worker, index);
+    ) -> Result<(), RepairError> {
+        debug_assert!(absent.is_sorted());
+        let index = self.worker.node.view.load().index_of(to);
+        let mut sending = Sending::new(&self.worker, index.ok_or(RpcError::Unreachable)?);
         let differing = keys
             .iter()
             .filter(|(place, _)| absent.binary_search(place).is_err());
@@ -190,12 +196,8 @@ impl Repair {
                 token,
                 key: key.clone().into(),
             };
-            if !sending.has_room().await {
-                return false;
-            }
-            let Some(bytes) = sending.send(&key, spelled).await else {
-                return false;
-            };
+            sending.has_room().await?;
+            let bytes = sending.send(&key, spelled).await?;
             let repairs = &self.worker.node.repairs;
             repairs.records.fetch_add(1, Relaxed);
             repairs.record_bytes.fetch_add(bytes as u64, Relaxed);
@@ -218,65 +220,56 @@ impl Repair {
 
     /// Answers an offer, after sending the records that the peer lacks. The comparison is cheap and
     /// runs at once, but the records are throttled.
-    ///
-    /// - `how`: [`rpc::URGENT`] skips the throttle, for a claim. [`rpc::GIVES`] sends no records,
-    ///   because the peer is giving the partition away.
-    /// - `known`: the peer's floor, which earlier releases do not send. An empty answer asks for
-    ///   it unabridged.
-    /// - `leaves`: the leaves to which the offer is limited, if any.
     pub(crate) async fn answer_offer(
         &self,
         peer: NodeId,
-        body: &[u8],
-        how: &[u8],
-        known: Option<&[u8]>,
-        leaves: Option<&[u8]>,
-    ) -> Option<Vec<u8>> {
-        let offer = decode_offer(body).ok()?;
+        request: PageOffer,
+    ) -> Result<Vec<u8>, RepairError> {
+        let (offer, mode) = (request.offer, request.mode);
         let keyspace = &self.worker.node.keyspace;
         if offer.partition.0 >= keyspace.partition_count() {
-            return None;
+            return Err(RpcError::Malformed.into());
         }
-        let (is_urgent, sends_records) = (how == rpc::URGENT, how != rpc::GIVES);
+        let (is_urgent, sends_records) = (mode == SyncMode::Urgent, mode != SyncMode::GiveAway);
         // A peer that times out repeats its offer. Do not send the same records in parallel. Once
         // the first transfer ends, this offer is stale, so fail it and let the peer make a new one.
-        let page_id = (peer, offer.partition, offer.from, is_urgent);
+        let page_id = PageId {
+            peer,
+            partition: offer.partition,
+            from: offer.from,
+            is_urgent,
+        };
         if sends_records && self.is_being_sent(&page_id).await {
-            return None;
+            return Err(RepairError::Stale);
         }
         keyspace.wait_while_stuck(offer.partition).await;
         let lost = keyspace.floors.lost();
         let floor = self.known(offer.partition);
-        let (known, summary) =
-            match known.map(|it| rpc::restore_abridged(&self.worker.node, it, &floor)) {
-                Some(Some((known, summary))) => (Some(known), summary),
-                Some(None) => return Some(Vec::new()),
-                None => (None, None),
-            };
+        let restore = |it: &[u8]| rpc::restore_abridged(&self.worker.node, it, &floor);
+        let (known, summary) = match request.floor.as_deref().map(restore) {
+            Some(Some((known, summary))) => (Some(known), summary),
+            Some(None) => return Ok(Vec::new()),
+            None => (None, None),
+        };
         // Check before reading the page, because the rebuild may finish in between.
         let whole = !self.worker.node.wholeness.lacks(offer.partition);
-        let leaves = match leaves {
-            Some(leaves) => Some(Leaves::decode(leaves)?.into()),
-            None => None,
-        };
         let stretch = Stretch {
             from: offer.from,
             to: offer.to,
-            leaves,
+            leaves: request.leaves,
         };
         let wanted = self.wanted(offer.partition, stretch);
-        let page = self.worker.node.held(wanted).await?;
+        let page = self.worker.node.held(wanted).await;
+        let page = page.ok_or(RepairError::Unreadable)?;
         // Records that were released during the read are missing from the page. The floor would
         // mark them as dead.
         let is_lost = keyspace.floors.lost() != lost;
         let floor = if is_lost { Floor::NONE } else { &floor };
         let floor = rpc::abridge(&self.worker.node, floor, summary);
         let compared_to = page.end;
-        let theirs: Vec<_> = offer
-            .held
-            .into_iter()
-            .filter(|held| compared_to.is_none_or(|end| held.place < end))
-            .collect();
+        let mut theirs = offer.held;
+        theirs.retain(|held| compared_to.is_none_or(|end| held.place < end));
+        debug_assert!(page.held.is_sorted_by_key(|it| it.place));
         let mut difference = compare(&page.held, &theirs);
         let mut absent = difference.send.clone();
         absent.retain(|place| !is_held(&theirs, *place));
@@ -288,15 +281,14 @@ impl Repair {
         let keys = keys_at(&page, &difference.send);
         if sends_records && !keys.is_empty() {
             // Two offers may have been compared at the same time.
-            let _guard = SendingGuard::begin(&self.sending_pages, page_id)?;
+            let _guard =
+                SendingGuard::begin(&self.sending_pages, page_id).ok_or(RepairError::Stale)?;
             if !is_urgent {
                 self.worker.node.turn(Work::Answer).await;
             }
             let began = self.worker.node.mono_us();
             let sent = self.send_records(peer, offer.partition, keys, &absent);
-            if !sent.await {
-                return None;
-            }
+            sent.await?;
             self.worker.node.took_since(Work::Answer, began);
         }
         let mut out = Vec::new();
@@ -312,7 +304,7 @@ impl Repair {
         } else {
             encode_answer(&answer, &mut out);
         }
-        self.note_compared(&out);
-        Some(out)
+        self.note_compared(out.len());
+        Ok(out)
     }
 }

@@ -200,7 +200,11 @@ impl Link {
         self.dates.probed_us = now_us;
         put_extended(header, FrameKind::COMMAND, &[], &mut self.out, |out| {
             codec::put_numbers(out, &[CLOCK_PROBE, 1]);
-            codec::put_command(out, &PLAIN, [rpc::AGREED].into_iter());
+            codec::put_command(
+                out,
+                &PLAIN,
+                rpc::SettingsHash::call(&()).words().into_iter(),
+            );
         });
     }
 

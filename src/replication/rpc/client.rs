@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use crate::membership::Capability;
 use crate::node::Waiter;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::record::Kind;
@@ -10,14 +11,14 @@ use crate::replication::codec::{CommandItem, INNER, LOCAL};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::lost::Tracer;
 use crate::replication::pipeline::{PendingReplies, Span, Waits};
-use crate::replication::rpc;
+use crate::replication::rpc::{self, RpcError};
 use crate::resp::Argv;
 use crate::session::Session;
 use crate::types::{PartitionId, Writes};
 
 /// A request to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct NodeRequest {
     /// The recipient.
     pub to: NodeIndex,
     /// True for a request of [`crate::replication::rpc`]. False for a command that the recipient runs, seat or not.
@@ -26,9 +27,19 @@ pub struct Question {
     pub words: Vec<Box<[u8]>>,
 }
 
+impl<R> rpc::Call<R> {
+    pub(crate) fn to(&self, to: NodeIndex) -> NodeRequest {
+        NodeRequest {
+            to,
+            inner: true,
+            words: self.words().into_iter().map(Box::from).collect(),
+        }
+    }
+}
+
 /// The members, split by whether this node can reach them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Whom {
+pub struct Members {
     /// Reachable members, this node first.
     pub up: Vec<NodeIndex>,
     /// Unreachable members.
@@ -37,27 +48,27 @@ pub struct Whom {
 
 impl DataPlane {
     /// All members.
-    pub fn whom(&self) -> Whom {
-        let mut whom = Whom::default();
+    pub fn members(&self) -> Members {
+        let mut members = Members::default();
         for (place, known) in self.view.nodes.iter().enumerate() {
             let index = NodeIndex(place as u16);
             if index == NodeIndex::ME || known.linked && self.is_up(index) {
-                whom.up.push(index);
+                members.up.push(index);
             } else if known.linked {
-                whom.down.push(index);
+                members.down.push(index);
             }
         }
-        whom
+        members
     }
 
     /// The nodes that receive a published message, this node first. It skips unreachable nodes, and those whose link
     /// has used half of its in-flight limit: there, messages would take memory and leave no room for writes.
-    pub fn whom_to_tell(&self) -> Vec<NodeIndex> {
+    pub fn publish_targets(&self) -> Vec<NodeIndex> {
         let most = self.in_flight_bytes_max / 2;
         let is_behind = |to: &NodeIndex| self.link_of(*to).is_some_and(|link| link.is_behind(most));
-        let mut whom = self.whom().up;
-        whom.retain(|to| !is_behind(to));
-        whom
+        let mut members = self.members().up;
+        members.retain(|to| !is_behind(to));
+        members
     }
 
     /// Owners of a partition that can be asked: this node first, if it is one.
@@ -74,23 +85,40 @@ impl DataPlane {
         self.view.route(partition).seat
     }
 
-    /// Sends a request to a peer. `pass` collects the answers in request order.
-    pub fn ask(&mut self, session: &Session, question: &Question, pass: &mut PendingReplies) {
-        let item = item(session, if question.inner { INNER } else { LOCAL });
-        let words = question.words.iter().map(|word| &**word);
-        let number = self.link(question.to).command(&item, words);
-        Self::await_answer(question.to, number, pass);
+    /// Sends a request to a peer. `pending` collects the answers in request order.
+    pub fn ask(&mut self, session: &Session, request: &NodeRequest, pending: &mut PendingReplies) {
+        let item = item(session, if request.inner { INNER } else { LOCAL });
+        let words = request.words.iter().map(|word| &**word);
+        let number = self.link(request.to).command(&item, words);
+        Self::await_answer(request.to, number, pending);
     }
 
-    /// Sends an internal request that belongs to no session. `pass` collects the answer.
+    /// Sends an internal request that belongs to no session. `pending` collects the answer.
     pub fn inquire<'k>(
         &mut self,
         to: NodeIndex,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
-        pass: &mut PendingReplies,
+        pending: &mut PendingReplies,
     ) {
         let number = self.link(to).command(&PLAIN, words);
-        Self::await_answer(to, number, pass);
+        Self::await_answer(to, number, pending);
+    }
+
+    /// Like `inquire`, but sends nothing to a peer that is down or lacks the capability.
+    pub(crate) fn call(
+        &mut self,
+        to: NodeIndex,
+        needs: Option<Capability>,
+        words: &[&[u8]],
+        pending: &mut PendingReplies,
+    ) -> Result<(), RpcError> {
+        let peer = self.view.node(to).filter(|_| self.is_up(to));
+        let announced = peer.ok_or(RpcError::Unreachable)?.capabilities;
+        if needs.is_some_and(|it| !announced.contains(it)) {
+            return Err(RpcError::Unsupported);
+        }
+        self.inquire(to, words.iter().copied(), pending);
+        Ok(())
     }
 
     /// Like `inquire`, for a request that writes. The peer refuses it if it cannot begin within the timeout or by the
@@ -100,27 +128,26 @@ impl DataPlane {
         to: NodeIndex,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
         (timeout_ms, deadline_us): (u64, Option<u64>),
-        pass: &mut PendingReplies,
+        pending: &mut PendingReplies,
     ) -> Option<Tracer> {
         let item = CommandItem {
             timeout_ms,
             ..PLAIN
         };
         let number = self.link(to).forward_write(&item, words, deadline_us);
-        Self::await_answer(to, number, pass);
+        Self::await_answer(to, number, pending);
         self.tracer(to, number)
     }
 
-    fn await_answer(to: NodeIndex, number: u64, pass: &mut PendingReplies) {
-        let waits = Waits::answer(to, number);
-        pass.push(waits, Span::default());
+    fn await_answer(to: NodeIndex, number: u64, pending: &mut PendingReplies) {
+        pending.push(Waits::answer(to, number), Span::default());
     }
 
     /// Sends a request and discards its answer.
-    pub fn tell(&mut self, session: &Session, question: &Question) {
-        let words = question.words.iter().map(|word| &**word);
-        let item = item(session, if question.inner { INNER } else { LOCAL });
-        self.link(question.to).tell(&item, words);
+    pub fn tell(&mut self, session: &Session, request: &NodeRequest) {
+        let words = request.words.iter().map(|word| &**word);
+        let item = item(session, if request.inner { INNER } else { LOCAL });
+        self.link(request.to).tell(&item, words);
     }
 
     /// Sends a publishing command to the other nodes, and adds each node and request number to `told`. A request on
@@ -135,7 +162,7 @@ impl DataPlane {
             flags: LOCAL,
             ..PLAIN
         };
-        for to in self.whom_to_tell() {
+        for to in self.publish_targets() {
             if writes == Writes::Local && self.view.condition(to).is_in_other_zone {
                 self.link(to).tell(&item, words.iter());
             } else if to != NodeIndex::ME {
@@ -151,7 +178,7 @@ impl DataPlane {
             flags: LOCAL,
             ..PLAIN
         };
-        for to in self.whom_to_tell() {
+        for to in self.publish_targets() {
             if to != NodeIndex::ME {
                 self.link(to).tell(&item, words.iter());
             }
@@ -161,9 +188,13 @@ impl DataPlane {
     /// Wakes a client of another node, because a key that it waits for has data.
     pub fn invite(&mut self, waiter: Waiter) {
         if let Some(to) = self.view.index_of(waiter.node) {
-            let words = rpc::line(rpc::INVITE, waiter, Kind::List, &[]);
-            let words = words.iter().map(|word| &**word);
-            self.link(to).tell(&PLAIN, words);
+            let call = rpc::Invite::call(&rpc::WaitRequest {
+                waiter,
+                kind: Kind::List,
+                group: None,
+                keys: Vec::new(),
+            });
+            self.link(to).tell(&PLAIN, call.words().into_iter());
         }
     }
 
@@ -173,7 +204,7 @@ impl DataPlane {
         if markers.is_empty() {
             return;
         }
-        let words: [&[u8]; 2] = [rpc::MARK, &rpc::put_markers(&markers)];
-        self.link(to).tell(&PLAIN, words.into_iter());
+        let call = rpc::Flush::call(&rpc::Markers(markers));
+        self.link(to).tell(&PLAIN, call.words().into_iter());
     }
 }

@@ -1,19 +1,20 @@
 //! Serves collection sync requests. See [`crate::protocol::collection_sync`].
 
+use super::{Raw, SyncCells};
 use crate::node::{Absorbed, Locked, Node};
 use crate::protocol::collection_sync::{
     Answer, BadCells, Question, compare, decode_question, encode_answer, take_name,
 };
 use crate::resp::Reply;
-use crate::types::{Actor, ActorIndex, Database};
+use crate::types::{Actor, ActorIndex};
 
-/// Answers a sync request. If its key must be loaded first, does nothing and returns the key.
+/// Answers a sync request. If its key must be loaded first, selects its database and returns the key.
 pub(super) fn answer(
     node: &Node,
     locked: &mut Locked<'_>,
     body: &[u8],
     reply: &mut Reply<'_>,
-) -> Option<(Database, Box<[u8]>)> {
+) -> Option<Box<[u8]>> {
     let mut intern = |actor: Actor| -> Option<ActorIndex> { node.intern_actor(actor).ok() };
     let asked = take_name(body).and_then(|of| Ok((of, decode_question(body, &mut intern)?)));
     let ((database, key), question) = match asked {
@@ -32,13 +33,13 @@ pub(super) fn answer(
     locked.database = database;
     locked.lock_one(key);
     if locked.first_cold(std::iter::once(key)).is_some() {
-        return Some((database, key.into()));
+        return Some(key.into());
     }
     match answered(node, locked, key, question) {
         Ok(answer) => {
             let (mut out, actors) = (Vec::new(), node.keyspace.actors.lock());
             encode_answer(answer, actors.entries(), &mut out);
-            reply.bulk(&out);
+            SyncCells::reply(&Raw(out), reply);
         }
         Err(error) => reply.error(&format!("ERR {error}")),
     }

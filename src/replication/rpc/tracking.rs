@@ -1,46 +1,70 @@
 //! Internal requests of client-side caching: read a peer's change feed, and wake its reader.
 
-use super::CHANGED;
+use smallvec::smallvec;
+
+use super::Changed;
+use super::call::{Arguments, Raw, Words};
 use crate::node::Node;
 use crate::replication::codec::transaction::PLAIN;
 use crate::replication::data_plane::DataPlane;
-use crate::resp::Reply;
 use crate::types::{MonoMs, NodeId};
 
-/// The argument of `changes`.
-pub(crate) fn feed_request(reader: NodeId, position: u64) -> Vec<u8> {
-    [&reader.0.to_le_bytes()[..], &position.to_le_bytes()].concat()
+/// Where a reader continues in the receiver's change feed.
+pub(crate) struct FeedPosition {
+    pub(crate) reader: NodeId,
+    pub(crate) position: u64,
 }
 
-fn take_node(bytes: &[u8]) -> Option<(NodeId, &[u8])> {
-    let (node, rest) = bytes.split_first_chunk()?;
-    Some((NodeId(u128::from_le_bytes(*node)), rest))
-}
-
-pub(super) fn changes(node: &Node, argument: &[u8], reply: &mut Reply<'_>) {
-    let request = take_node(argument)
-        .and_then(|(reader, rest)| Some((reader, u64::from_le_bytes(*rest.first_chunk()?))));
-    let Some((reader, position)) = request else {
-        return reply.error("ERR malformed position in the change feed");
-    };
-    let now = MonoMs(node.mono_ms());
-    reply.bulk(&node.keyspace.tracking.read_feed(reader, position, now));
-}
-
-pub(super) fn changed(node: &Node, argument: &[u8], reply: &mut Reply<'_>) {
-    let sources = node.keyspace.tracking.sources.lock();
-    if let Some(source) = take_node(argument).and_then(|(peer, _)| sources.get(&peer)) {
-        source.wake.notify_one();
+impl Arguments for FeedPosition {
+    fn to_words(&self) -> Words {
+        let reader = self.reader.0.to_le_bytes();
+        smallvec![[&reader[..], &self.position.to_le_bytes()].concat()]
     }
-    reply.ok();
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        let (reader, rest) = words.first()?.split_first_chunk()?;
+        Some(Self {
+            reader: NodeId(u128::from_le_bytes(*reader)),
+            position: u64::from_le_bytes(*rest.first_chunk()?),
+        })
+    }
+}
+
+impl FeedPosition {
+    pub(super) fn read_feed(&self, node: &Node) -> Raw {
+        let (tracking, now) = (&node.keyspace.tracking, MonoMs(node.mono_ms()));
+        Raw(tracking.read_feed(self.reader, self.position, now))
+    }
+}
+
+/// The node whose change feed has grown.
+pub(crate) struct FeedOwner(pub(super) NodeId);
+
+impl Arguments for FeedOwner {
+    fn to_words(&self) -> Words {
+        smallvec![self.0.0.to_le_bytes().into()]
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        let id = words.first()?.first_chunk()?;
+        Some(Self(NodeId(u128::from_le_bytes(*id))))
+    }
+}
+
+impl FeedOwner {
+    pub(super) fn wake_reader(&self, node: &Node) {
+        if let Some(source) = node.keyspace.tracking.sources.lock().get(&self.0) {
+            source.wake.notify_one();
+        }
+    }
 }
 
 impl DataPlane {
     /// Tells a peer that this node's feed has grown. If this is lost, the peer's next periodic read finds out.
     pub(crate) fn wake_reader(&mut self, reader: NodeId) {
         if let Some(to) = self.view.index_of(reader).filter(|to| self.is_up(*to)) {
-            let me = self.node.id.0.to_le_bytes();
-            self.link(to).tell(&PLAIN, [CHANGED, &me].into_iter());
+            let call = Changed::call(&FeedOwner(self.node.id));
+            self.link(to).tell(&PLAIN, call.words().into_iter());
         }
     }
 }

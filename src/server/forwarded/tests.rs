@@ -166,7 +166,7 @@ fn a_transaction_step_delays_the_farewell_from_its_arrival() {
         let forwarded = Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::new(wire), NodeId(2));
         forwarded.run(vec![Ask {
             inner: true,
-            words: OwnedArgv::from_words([rpc::TRANSACTION]),
+            words: OwnedArgv::from_words([b"txn".as_slice()]),
             ..ask(&["PING"])
         }]);
         assert_eq!(worker.node.stats.peers.serving.load(Ordering::Relaxed), 1);

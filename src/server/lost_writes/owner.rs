@@ -8,46 +8,13 @@ use std::time::Duration;
 
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::missed_keys::MissedKey;
-use crate::protocol::receipts::{Holding, Report, RequestId};
+use crate::protocol::receipts::Report;
 use crate::repair::sender::Sending;
-use crate::types::{NodeId, PartitionId};
-use crate::version::wire::{Reader, put_varint};
+use crate::replication::rpc::Inquiry;
+use crate::types::PartitionId;
 use crate::worker::Worker;
 
-/// The entry node's request for the state of some writes.
-pub(super) struct Inquiry {
-    /// The node that the writes were sent to, and how long ago.
-    pub(super) seat: NodeId,
-    pub(super) age_us: u64,
-    /// The owner first copies the written keys to the other owners.
-    pub(super) spreads: bool,
-    pub(super) ids: Vec<RequestId>,
-}
-
 impl Inquiry {
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = self.seat.0.to_le_bytes().to_vec();
-        put_varint(&mut out, self.age_us);
-        out.push(self.spreads.into());
-        out.extend(self.ids.iter().flat_map(|id| id.encode()));
-        out
-    }
-
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let (seat, rest) = bytes.split_first_chunk()?;
-        let mut reader = Reader::new(rest);
-        Some(Self {
-            seat: NodeId(u128::from_le_bytes(*seat)),
-            age_us: reader.varint().ok()?,
-            spreads: reader.byte().ok()? != 0,
-            ids: reader
-                .rest()
-                .chunks(16)
-                .map(RequestId::decode)
-                .collect::<Option<_>>()?,
-        })
-    }
-
     /// Returns one report for each of `ids`, or `None` if copying the keys to the other owners failed.
     pub(super) async fn answer(&self, worker: &Worker) -> Option<Vec<Report>> {
         let node = &worker.node;
@@ -87,48 +54,19 @@ impl Inquiry {
         for (owner, keys) in wanted {
             let mut sending = Sending::new(worker, owner);
             for key in &keys {
-                sending.has_room().await.then_some(())?;
-                sending.send(key, true).await?;
+                sending.has_room().await.ok()?;
+                sending.send(key, true).await.ok()?;
             }
-            sending.arrived().await.then_some(())?;
+            sending.arrived().await.ok()?;
         }
         Some(())
     }
 }
 
 /// Answers another node's inquiry.
-pub(in crate::server) async fn serve(worker: &Worker, body: &[u8]) -> Option<Vec<u8>> {
-    let mut out = Vec::new();
-    let inquiry = Inquiry::decode(body)?;
+pub(in crate::server) async fn serve(worker: &Worker, inquiry: &Inquiry) -> Option<Vec<Report>> {
     // After this time, the entry node has stopped waiting for the answer.
     let limit = Duration::from_millis(2 * worker.node.view.load().request_timeout_ms);
     let reports = tokio::time::timeout(limit, inquiry.answer(worker)).await;
-    for report in reports.ok()?? {
-        let flags = u8::from(report.has_closed) | u8::from(report.has_restarted) << 1;
-        out.extend_from_slice(&[report.holding as u8, report.w, flags]);
-        put_varint(&mut out, report.reply.len() as u64);
-        out.extend_from_slice(&report.reply);
-    }
-    Some(out)
-}
-
-pub(super) fn decode_reports(bytes: &[u8]) -> Option<Vec<Report>> {
-    let (mut reader, mut reports) = (Reader::new(bytes), Vec::new());
-    while !reader.is_empty() {
-        let &[holding, w, flags] = reader.bytes(3).ok()?.first_chunk::<3>()?;
-        let length = reader.varint().ok()?;
-        reports.push(Report {
-            holding: match holding {
-                0 => Holding::Nothing,
-                1 => Holding::Pending,
-                2 => Holding::Clean,
-                _ => Holding::Trace,
-            },
-            w,
-            reply: reader.bytes(length).ok()?.to_vec(),
-            has_closed: flags & 1 != 0,
-            has_restarted: flags & 2 != 0,
-        });
-    }
-    Some(reports)
+    reports.ok()?
 }

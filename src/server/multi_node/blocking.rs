@@ -21,8 +21,8 @@ use crate::commands::{Command, Group, acl};
 use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Waiter};
-use crate::replication::{Question, rpc};
-use crate::resp::{Argv, ErrorCode, Value, request_of};
+use crate::replication::rpc;
+use crate::resp::{Argv, ErrorCode, request_of};
 use crate::server::socket::Woken;
 use crate::session::Turn;
 
@@ -220,14 +220,9 @@ fn give_up(sub: &mut Subrequests<'_>, ended: &Woken) -> Vec<u8> {
 /// Joins each wait queue, or renews the place in it.
 async fn enter(sub: &mut Subrequests<'_>, awaited: &Awaited, group: Option<&[u8]>) -> Found {
     wait_for_scripts(sub, awaited).await;
-    let questions = seat_requests(sub, rpc::ENTER, awaited, group);
-    let replies = sub.ask(&questions).await;
-    let numbers = || {
-        replies.iter().map(|reply| match reply {
-            Some(Value::Integer(number)) => *number,
-            _ => 0,
-        })
-    };
+    let calls = seat_requests(sub, rpc::Enter::call, awaited, group);
+    let replies = sub.rpcs(&calls).await;
+    let numbers = || replies.iter().map(|reply| *reply.as_ref().unwrap_or(&0));
     if numbers().any(|number| number > 0) {
         Found::Something
     } else if numbers().any(|number| number == rpc::PROMISED) {
@@ -242,25 +237,27 @@ async fn enter(sub: &mut Subrequests<'_>, awaited: &Awaited, group: Option<&[u8]
 /// One request for each seat, with its keys.
 fn seat_requests(
     sub: &Subrequests<'_>,
-    verb: &[u8],
+    call: fn(&rpc::WaitRequest) -> rpc::Call<i64>,
     awaited: &Awaited,
     group: Option<&[u8]>,
-) -> Vec<Question> {
+) -> Vec<(NodeIndex, rpc::Call<i64>)> {
     let plane = sub.worker.plane.borrow();
     let group = group.filter(|_| plane.view.supports(Capability::ConsumerTurns));
-    let mut seats: BTreeMap<NodeIndex, Vec<&[u8]>> = BTreeMap::new();
+    let mut seats: BTreeMap<NodeIndex, Vec<Box<[u8]>>> = BTreeMap::new();
     for key in &awaited.keys {
         let (keyspace, asked) = (&sub.worker.node.keyspace, sub.session.writes());
         if let Some(seat) = plane.view.route_of_key(keyspace, key, asked).seat {
-            seats.entry(seat).or_default().push(key);
+            seats.entry(seat).or_default().push(Box::from(&**key));
         }
     }
-    let question = |(to, keys): (NodeIndex, Vec<&[u8]>)| Question {
-        to,
-        inner: true,
-        words: rpc::line_in_group(verb, waiter_of(sub), (awaited.kind, group), &keys),
+    let request = |keys| rpc::WaitRequest {
+        waiter: waiter_of(sub),
+        kind: awaited.kind,
+        group: group.map(bytes::Bytes::copy_from_slice),
+        keys,
     };
-    seats.into_iter().map(question).collect()
+    let seats = seats.into_iter();
+    seats.map(|(to, keys)| (to, call(&request(keys)))).collect()
 }
 
 fn waiter_of(sub: &Subrequests<'_>) -> Waiter {
@@ -275,7 +272,7 @@ fn leave(sub: &mut Subrequests<'_>, awaited: &Awaited) {
     let turn = sub.session.handle.decline().or(sub.parent.held.turn.take());
     let worker = Rc::clone(&sub.worker);
     let waiter = waiter_of(sub);
-    let requests = seat_requests(sub, rpc::LEAVE, awaited, None);
+    let requests = seat_requests(sub, rpc::Leave::call, awaited, None);
     {
         // This node may have been the seat when the wait began.
         let stage = &mut *worker.stage.borrow_mut();
@@ -289,8 +286,8 @@ fn leave(sub: &mut Subrequests<'_>, awaited: &Awaited) {
         worker.invite(stage, &turn.unwrap_or_else(Turn::unawaited));
     }
     let mut plane = worker.plane.borrow_mut();
-    for question in requests.iter().filter(|one| one.to != NodeIndex::ME) {
-        plane.tell(sub.session, question);
+    for (to, call) in requests.iter().filter(|(to, _)| *to != NodeIndex::ME) {
+        plane.tell(sub.session, &call.to(*to));
         worker.want_fan_out();
     }
 }

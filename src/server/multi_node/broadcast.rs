@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Subrequests, With, error, unexpected, without_errors};
+use super::{Subrequests, With, error, unexpected};
 use crate::commands::acl::channel_filter;
 use crate::commands::ring::{check_report, name};
 use crate::commands::{Broadcast, Command, Trait, resolve};
 use crate::env::clock::sleep;
 use crate::node::keyspace::flushdb::joined;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{Question, rpc};
+use crate::replication::{NodeRequest, rpc};
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Value, request_of};
 use crate::types::Database;
 
@@ -47,10 +47,10 @@ pub(super) async fn run(
     let is_local = sub.session.handle.is_cluster_client && !command.publishes;
     let nodes = match kind {
         Broadcast::PubSub if is_local => vec![NodeIndex::ME],
-        Broadcast::PubSub => sub.worker.plane.borrow().whom_to_tell(),
-        _ => sub.worker.plane.borrow().whom().up,
+        Broadcast::PubSub => sub.worker.plane.borrow().publish_targets(),
+        _ => sub.worker.plane.borrow().members().up,
     };
-    let replies = sub.ask_each(&nodes, false, argv.iter()).await;
+    let replies = sub.ask_each(&nodes, argv.iter()).await;
     let mut merged = merge(replies.into_iter().flatten().collect());
     if let (Broadcast::PubSub, Some(Value::Array(channels))) = (kind, &mut merged) {
         hide_channels(channels, channel_filter(&sub.worker.node, sub.session));
@@ -70,24 +70,30 @@ async fn flush(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) -> Value {
     }
     sub.session.handle.log_flush(all);
     let mut sub = sub.with_default_timeout(FLUSH_TIMEOUT_MS);
-    let nodes = sub.worker.plane.borrow().whom().up;
-    let replies = sub.ask_each(&nodes, true, [rpc::FIX]).await.into_iter();
-    let fixed = replies.filter_map(|reply| rpc::take_fixed(reply?.as_bulk()?).ok());
+    let nodes = sub.worker.plane.borrow().members().up;
+    let calls = rpc::PrepareFlush::call(&()).to_each(&nodes);
+    let fixed = sub.rpcs(&calls).await.into_iter().flatten();
     let marker = joined(&fixed.collect::<Vec<_>>());
     let flushed: Vec<_> = (0..sub.worker.node.config.load().client.databases)
         .map(Database)
         .filter(|database| all || *database == sub.session.database)
         .map(|database| (database, marker.clone()))
         .collect();
-    let (markers, members) = (rpc::put_markers(&flushed), nodes.len());
-    let replies = sub.ask_each(&nodes, true, [rpc::MARK, &markers]).await;
-    match without_errors(replies.into_iter().flatten().collect()).map(|acks| acks.len()) {
-        Ok(acked) if acked < members => error(format!(
-            "NOQUORUM W={members} not met (acked {acked}); the flush may still become visible"
-        )),
-        Ok(_) => Value::Simple("OK".into()),
-        Err(refusal) => refusal,
+    let calls = rpc::Flush::call(&rpc::Markers(flushed)).to_each(&nodes);
+    let (mut acked, members) = (0, nodes.len());
+    for reply in sub.rpcs(&calls).await {
+        match reply {
+            Ok(()) => acked += 1,
+            Err(rpc::RpcError::Refused(text)) => return error(text),
+            Err(_) => {}
+        }
     }
+    if acked < members {
+        return error(format!(
+            "NOQUORUM W={members} not met (acked {acked}); the flush may still become visible"
+        ));
+    }
+    Value::Simple("OK".into())
 }
 
 /// RING OTHERS: a map from each other member's name to its report, or to an error if it gave none.
@@ -97,9 +103,9 @@ async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value
     }
     let mut sub = sub.with_default_timeout(REPORT_TIMEOUT_MS);
     let view = Arc::clone(&sub.worker.plane.borrow().view);
-    let mut nodes = sub.worker.plane.borrow().whom();
+    let mut nodes = sub.worker.plane.borrow().members();
     nodes.up.retain(|to| *to != NodeIndex::ME);
-    let replies = sub.ask_each(&nodes.up, false, report.iter()).await;
+    let replies = sub.ask_each(&nodes.up, report.iter()).await;
     let replies = replies
         .into_iter()
         .map(|reply| reply.unwrap_or_else(|| error("ERR no answer in time")));
@@ -121,13 +127,13 @@ pub(super) async fn publish(
     if messages.is_empty() {
         return;
     }
-    let mut others = sub.worker.plane.borrow().whom_to_tell();
+    let mut others = sub.worker.plane.borrow().publish_targets();
     others.retain(|to| *to != NodeIndex::ME);
     let mut questions = Vec::new();
     for message in messages.iter().map(OwnedArgv::argv) {
         let is_sharded = resolve(message).is_some_and(|command| command.is(Trait::Sharded));
         sub.worker.node.pubsub.deliver(message, is_sharded);
-        questions.extend(others.iter().map(|to| Question {
+        questions.extend(others.iter().map(|to| NodeRequest {
             to: *to,
             inner: false,
             words: message.iter().map(Box::from).collect(),
@@ -149,12 +155,13 @@ pub(super) async fn publish(
 pub(super) async fn change_setting(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     let request = request_of(argv.iter());
     let reply = sub.with([With::Local(true)]).run(request).await;
-    let mut others = sub.worker.plane.borrow().whom().up;
+    let mut others = sub.worker.plane.borrow().members().up;
     others.retain(|to| *to != NodeIndex::ME);
     let deadline = sub.now() + GOSSIP_TIMEOUT;
     while ErrorCode::of_reply(&reply).is_none() && sub.now() < deadline {
-        let digests = sub.ask_each(&others, true, [rpc::AGREED]).await;
-        let ours = Value::Integer(sub.worker.node.facts.summary() as i64);
+        let calls = rpc::SettingsHash::call(&()).to_each(&others);
+        let digests = sub.rpcs(&calls).await;
+        let ours = sub.worker.node.facts.summary() as i64;
         if digests.iter().flatten().all(|digest| *digest == ours) {
             break;
         }

@@ -19,7 +19,7 @@ use crate::env::rng;
 use crate::node::clients::slot_map::SlotMap;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Place, cursor_at, partition_of};
-use crate::replication::{Question, rpc};
+use crate::replication::rpc;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Value};
 use crate::server::retry::RETRY;
 use crate::server::suspend::{CLIENT_GONE, is_client_gone};
@@ -140,7 +140,7 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
             continue;
         }
         asked.extend_from_slice(&nodes);
-        let replies = sub.ask_each(&nodes, false, words.iter().copied()).await;
+        let replies = sub.ask_each(&nodes, words.iter().copied()).await;
         for reply in replies.into_iter().flatten() {
             match reply {
                 Value::Array(both) => pages.extend(parse_page(both).filter(|one| {
@@ -280,10 +280,10 @@ pub(super) async fn random_key(sub: &mut Subrequests<'_>) -> Value {
     let partitions = partition_count(sub);
     let chosen = PartitionId((rng::random_u64() % u64::from(partitions)) as u16);
     let first = owners_up(sub, chosen);
-    let nodes = sub.worker.plane.borrow().whom().up;
+    let nodes = sub.worker.plane.borrow().members().up;
     let mut covered = true;
     for to in first.into_iter().take(1).chain(nodes) {
-        let mut replies = sub.ask_each(&[to], false, [&b"RANDOMKEY"[..]]).await;
+        let mut replies = sub.ask_each(&[to], [&b"RANDOMKEY"[..]]).await;
         match replies.pop().flatten() {
             Some(reply @ Value::Bulk(_)) => return reply,
             Some(Value::Null) => {}
@@ -315,14 +315,13 @@ pub(super) async fn count_keys(sub: &mut Subrequests<'_>) -> Value {
             };
             parts.entry(to).or_default().push(partition);
         }
-        let questions = parts.iter().map(|(to, part)| Question {
-            to: *to,
-            inner: true,
-            words: vec![rpc::COUNT.into(), rpc::bitmap(part.iter().copied(), of)],
+        let calls = parts.iter().map(|(to, part)| {
+            let bitmap = rpc::bitmap(part.iter().copied(), of);
+            (*to, rpc::Count::call(&rpc::Raw(bitmap.into())))
         });
-        let replies = sub.ask(&questions.collect::<Vec<_>>()).await;
+        let replies = sub.rpcs(&calls.collect::<Vec<_>>()).await;
         for ((to, part), reply) in parts.into_iter().zip(replies) {
-            if let Some(Value::Integer(some)) = reply {
+            if let Ok(some) = reply {
                 keys += some;
             } else {
                 failed.push(to);

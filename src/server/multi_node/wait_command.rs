@@ -86,7 +86,7 @@ async fn confirmed(
     } else {
         0
     };
-    let counts = copies > 0 && (!on_disk || barrier.all_reached(rpc::DISK, timeout).await);
+    let counts = copies > 0 && (!on_disk || barrier.all_reached(rpc::Level::Disk, timeout).await);
     Some(if counts { copies } else { 0 })
 }
 

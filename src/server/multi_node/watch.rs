@@ -3,7 +3,7 @@
 use super::{Subrequests, With, error, is_local};
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{Question, rpc};
+use crate::replication::rpc;
 use crate::resp::{Argv, Value, request};
 use crate::server::retry::RETRY;
 use crate::server::watch::{catch_up, may_be_stale};
@@ -16,21 +16,17 @@ const NO_SEAT: &str = "CLUSTERDOWN no node that keeps this key can be reached; n
 pub(super) const KEYS_AT_ONCE: usize = 256;
 
 /// The request for a key's fingerprint. `None`: the key has no seat.
-fn question(sub: &Subrequests<'_>, key: &[u8]) -> Option<Question> {
+fn seat_call(sub: &Subrequests<'_>, key: &[u8]) -> Option<(NodeIndex, rpc::Call<i64>)> {
     let (plane, keyspace) = (sub.worker.plane.borrow(), &sub.worker.node.keyspace);
     let to = plane
         .view
         .route_of_key(keyspace, key, sub.session.writes())
         .seat?;
-    let mut words: Vec<Box<[u8]>> = vec![rpc::PRINT.into(), key.into()];
-    if is_local(sub, key) {
-        words.push(rpc::IN_ZONE.into());
-    }
-    Some(Question {
-        to,
-        inner: true,
-        words,
-    })
+    let watched = rpc::WatchedKey {
+        key: key.into(),
+        is_local: is_local(sub, key),
+    };
+    Some((to, rpc::Fingerprint::call(&watched)))
 }
 
 /// Reads the fingerprints of keys of one database from their seats. If a seat fails, its successor is asked.
@@ -43,7 +39,7 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
             // Any read brings the copy of the zone's seat up to date.
             let read = request(&[b"TYPE".as_slice(), key]);
             sub.with([With::Database(database)]).run(read).await;
-        } else if question(sub, key).is_some_and(|it| it.to == NodeIndex::ME)
+        } else if seat_call(sub, key).is_some_and(|(to, _)| to == NodeIndex::ME)
             && may_be_stale(&sub.worker.node, key)
             && sub.now() < deadline
         {
@@ -52,19 +48,19 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
     }
     loop {
         let missing = keys.iter().zip(&prints).filter(|(_, it)| it.is_none());
-        let questions = missing.map(|((_, key), _)| question(sub, key));
-        let Some(questions) = questions.collect::<Option<Vec<_>>>() else {
+        let calls = missing.map(|((_, key), _)| seat_call(sub, key));
+        let Some(calls) = calls.collect::<Option<Vec<_>>>() else {
             if sub.now() >= deadline {
                 return None;
             }
             sleep(RETRY).await;
             continue;
         };
-        let replies = sub.with([With::Database(database)]).ask(&questions).await;
+        let replies = sub.with([With::Database(database)]).rpcs(&calls).await;
         let mut is_over = sub.now() >= deadline;
         let missing = prints.iter_mut().filter(|it| it.is_none());
         for (print, reply) in missing.zip(replies) {
-            if let Some(Value::Integer(reply)) = reply {
+            if let Ok(reply) = reply {
                 *print = Some(reply as u64);
                 // Cold keys take time, so the deadline does not apply while replies keep coming.
                 is_over = false;

@@ -13,18 +13,18 @@ use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Replica;
 use crate::protocol::transaction::Key;
-use crate::protocol::transaction::codec;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
 use crate::protocol::transaction::effect::{Effect, Text};
 use crate::protocol::transaction::message::{
     Answer, Answers, CONTENDED, Parts, Snapshot, Step, Steps, Terms, Want,
 };
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
-use crate::replication::{PendingReplies, rpc, travel_ms};
+use crate::replication::{rpc, travel_ms};
 use crate::server::retry::RETRY;
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
 use crate::worker::Worker;
+use crate::worker::rpc::Calls;
 use crate::worker::transactions::{Finish, Queued};
 
 /// Once a commit is proposed the executor keeps trying for at least this long, which outlasts a failover.
@@ -350,29 +350,18 @@ async fn count_subscribers(
     if counts.is_empty() {
         return counts;
     }
-    let mut pass = PendingReplies::default();
-    {
-        let plane = &mut *worker.plane.borrow_mut();
-        let channels = codec::encode(&counts.keys().cloned().collect::<Vec<Text>>());
-        for to in plane
-            .whom_to_tell()
-            .into_iter()
-            .filter(|to| *to != NodeIndex::ME)
-        {
-            plane.inquire(to, [rpc::AUDIENCE, &channels].into_iter(), &mut pass);
-        }
+    let (call, mut calls) = (
+        rpc::Audience::call(&counts.keys().cloned().collect()),
+        Calls::new(),
+    );
+    let nodes = worker.plane.borrow().publish_targets();
+    for to in nodes.into_iter().filter(|to| *to != NodeIndex::ME) {
+        calls.send(worker, to, &call);
     }
-    worker.want_fan_out();
     let round_trip = Duration::from_millis(worker.node.view.load().round_trip_ms());
-    worker
-        .settle(
-            &mut pass,
-            worker.node.clock.now() + SUBSCRIBER_COUNT_TIMEOUT + round_trip,
-        )
-        .await;
-    for reply in pass.take_answers().into_iter().flatten() {
-        let theirs = rpc::bulk(&reply).and_then(|body| codec::decode::<Vec<u64>>(body).ok());
-        for (count, more) in counts.values_mut().zip(theirs.unwrap_or_default()) {
+    let deadline = worker.node.clock.now() + SUBSCRIBER_COUNT_TIMEOUT + round_trip;
+    for theirs in calls.replies(worker, deadline).await.into_iter().flatten() {
+        for (count, more) in counts.values_mut().zip(theirs) {
             *count += more as i64;
         }
     }

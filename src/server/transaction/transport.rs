@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::seat::{self, LOAD_GRACE};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::RequestId;
-use crate::protocol::transaction::codec;
 use crate::protocol::transaction::message::{Answer, Answers, Parts, Step, Steps, Terms};
 use crate::replication::transaction::SEAT_MOVING;
 use crate::replication::{Finding, LostWrite, PendingReplies, rpc, travel_ms};
@@ -94,11 +93,11 @@ async fn relay(
                 .iter()
                 .any(|(_, step)| matches!(step, Step::Commit { .. }));
             let hops = terms.hops + 1;
-            let body = codec::encode(&(Terms { hops, ..terms }, steps));
+            let call = rpc::Transaction::call(&(Terms { hops, ..terms }, steps));
             let hop_ms = SLACK_MS + plane.view.round_trip_ms();
-            let slack_ms = hop_ms * u64::from(HOPS_MAX - terms.hops) + travel_ms(body.len());
+            let slack_ms = hop_ms * u64::from(HOPS_MAX - terms.hops) + travel_ms(call.body_bytes());
             time_limit = time_limit.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
-            let words = [rpc::TRANSACTION, &body].into_iter();
+            let words = call.words().into_iter();
             let tracer = if commits {
                 plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pass)
             } else {
@@ -145,7 +144,7 @@ async fn relay(
 /// One answer for each partition: those in the reply, or `otherwise` if there is no valid reply.
 fn decode(reply: Option<&[u8]>, partitions: &[PartitionId], otherwise: &Answer) -> Answers {
     reply
-        .and_then(|reply| codec::decode::<Answers>(rpc::bulk(reply)?).ok())
+        .and_then(|reply| rpc::decode_reply::<Answers>(reply).ok())
         .filter(|decoded| decoded.len() == partitions.len())
         .unwrap_or_else(|| {
             partitions
@@ -170,23 +169,16 @@ fn reads_all(step: &Step) -> bool {
     matches!(step, Step::Lock { keys } if keys.iter().any(|want| want.parts == Parts::All))
 }
 
-/// Answers another node's request. `None`: it does not decode.
+/// Answers another node's request.
 pub(in crate::server) async fn serve(
     worker: &Rc<Worker>,
-    body: &[u8],
+    terms: Terms,
+    steps: Steps,
     (deadline_us, id): (u64, Option<RequestId>),
-) -> Option<Vec<u8>> {
+) -> Answers {
     /// No client waits longer, so this only keeps the arithmetic on times in range.
     const DAY_MS: u64 = 86_400_000;
-    let (terms, steps): (Terms, Steps) = codec::decode(body).ok()?;
     let wait_ms = terms.wait_ms.min(DAY_MS);
-    Some(codec::encode(
-        &relay(
-            worker,
-            Terms { wait_ms, ..terms },
-            steps,
-            (Some(deadline_us), id),
-        )
-        .await,
-    ))
+    let terms = Terms { wait_ms, ..terms };
+    relay(worker, terms, steps, (Some(deadline_us), id)).await
 }

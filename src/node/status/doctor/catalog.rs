@@ -91,6 +91,8 @@ catalog! {
     UNREADABLE: Warning "keys-unreadable", "Restart {}. It will verify its LSM tree and get the unreadable data \
         from the other owners. On a single node, `dynamo check --data-dir DIR --accept-loss` keeps the readable \
         data. If this recurs, replace the disk.";
+    JOB_FAILING: Warning "job-failing", "Fix the cause that the error names; the server logs of {} and of its peer \
+        have more. The job retries by itself.";
     DESCRIPTORS: Warning "open-files", "Raise `ulimit -n` (LimitNOFILE) for {} and restart it. At the limit it \
         cannot open connections or data files.";
     CLIENTS: Warning "clients-near-limit", "Raise client.max_clients, or use CLIENT LIST to find the source of \

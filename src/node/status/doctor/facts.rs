@@ -8,10 +8,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use rustix::process::{Resource, getrlimit};
 
 use super::sites::Sites;
+use super::words::span;
 use crate::membership::Impairment;
 use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
+use crate::node::status::jobs::JobReport;
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -47,6 +49,8 @@ pub struct Facts {
     pub second_clusters: Vec<String>,
     /// Intents that have lost their executor, and how long the oldest has waited, in milliseconds.
     pub orphaned_intents: (u64, u64),
+    /// Background jobs that keep failing, one description each.
+    pub(crate) failing_jobs: Vec<String>,
     /// Strong prefixes that are not active yet.
     pub(crate) pending_strong: Vec<Box<[u8]>>,
     /// Prefixes that are strong only in this node's file.
@@ -213,6 +217,7 @@ impl Facts {
                 node.transactions.stats.orphans.load(Relaxed),
                 node.transactions.stats.oldest_orphan_ms.load(Relaxed),
             ),
+            failing_jobs: failing_jobs(node, &view, now),
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.ignored_strong_prefixes(),
             untagged: node.stats.untagged.frequent(node.mono_ms()),
@@ -242,6 +247,27 @@ fn name(known: &NodeInfo) -> String {
 fn named(view: &RoutingTable, id: &NodeId) -> String {
     let known = view.nodes.iter().find(|known| known.id == *id);
     known.map_or_else(|| id.to_string(), name)
+}
+
+fn failing_jobs(node: &Node, view: &RoutingTable, now: WallMs) -> Vec<String> {
+    let now_ms = node.mono_ms();
+    let describe = |job: JobReport| {
+        let (scope, streak) = job.failing?;
+        let peer = scope.peer.map(|it| format!(" with {}", named(view, &it)));
+        let partition = scope.partition.map(|it| format!(" on partition {}", it.0));
+        let ago = |at: WallMs| format!("{} ago", span(now.0.saturating_sub(at.0)));
+        Some(format!(
+            "The job {} has failed {} times in {}{}: {}. Its last success anywhere: {}.",
+            job.name,
+            streak.count,
+            span(now_ms.saturating_sub(streak.first_ms)),
+            peer.into_iter().chain(partition).collect::<String>(),
+            streak.last_error,
+            job.last_success.map_or_else(|| "none".to_owned(), ago)
+        ))
+    };
+    let jobs = node.stats.jobs.report(now_ms);
+    jobs.into_iter().filter_map(describe).collect()
 }
 
 fn outdated(view: &RoutingTable) -> Vec<(String, Vec<String>)> {

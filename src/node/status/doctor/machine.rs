@@ -70,6 +70,16 @@ pub(super) fn reads(facts: &Facts, found: &mut Findings) {
     }
 }
 
+pub(super) fn jobs(facts: &Facts, found: &mut Findings) {
+    if !facts.failing_jobs.is_empty() {
+        found.add(
+            catalog::JOB_FAILING,
+            &facts.node,
+            facts.failing_jobs.join(" "),
+        );
+    }
+}
+
 pub(super) fn memory(facts: &Facts, found: &mut Findings) {
     let (used, bound) = facts.machine.memory;
     if !facts.machine.evicts && is_near(used, bound) {

@@ -77,6 +77,7 @@ const CHECKS: &[Check] = &[
     machine::disk,
     machine::applier,
     machine::reads,
+    machine::jobs,
     machine::memory,
     machine::limits,
     machine::certificates,

@@ -1,9 +1,8 @@
-//! The encoding of transaction messages and ledger entries. All have version 1, except intents with deltas.
+//! The binary encoding of RPC bodies and ledger entries. All have version 1, except intents with deltas.
 //!
 //! Fields follow each other in the order in which `wire_struct!` and `wire_enum!` list them. Numbers are varints.
 //! Lists and byte strings begin with their length, and enums and options with a tag.
 
-use super::{Key, LockId, Owner, TransactionId, Verdict};
 use crate::protocol::seat::Epoch;
 use crate::record::Kind;
 use crate::types::{Actor, Database, Hlc, NodeId, PartitionId, Token, WallMs};
@@ -62,34 +61,34 @@ pub(super) fn open<T: Wire>(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
 macro_rules! wire_struct {
     // The last byte is the transaction's mode: 0 ordinary, 1 sloppy or 2 strong.
     ($name:ident { $($field:ident),* } with mode) => {
-        impl $crate::protocol::transaction::codec::Wire for $name {
+        impl $crate::protocol::codec::Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {
-                $($crate::protocol::transaction::codec::Wire::put(&self.$field, out);)*
+                $($crate::protocol::codec::Wire::put(&self.$field, out);)*
                 out.push(if self.is_strong { 2 } else { u8::from(self.is_sloppy) });
             }
 
             fn take(
                 reader: &mut $crate::version::wire::Reader<'_>,
-            ) -> Result<Self, $crate::protocol::transaction::codec::Malformed> {
-                $(let $field = $crate::protocol::transaction::codec::Wire::take(reader)?;)*
+            ) -> Result<Self, $crate::protocol::codec::Malformed> {
+                $(let $field = $crate::protocol::codec::Wire::take(reader)?;)*
                 match reader.byte()? {
                     mode @ 0..=2 => Ok(Self { $($field,)* is_sloppy: mode == 1, is_strong: mode == 2 }),
-                    _ => Err($crate::protocol::transaction::codec::Malformed),
+                    _ => Err($crate::protocol::codec::Malformed),
                 }
             }
         }
     };
     ($name:ident { $($field:tt),* }) => {
-        impl $crate::protocol::transaction::codec::Wire for $name {
+        impl $crate::protocol::codec::Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {
-                $($crate::protocol::transaction::codec::Wire::put(&self.$field, out);)*
+                $($crate::protocol::codec::Wire::put(&self.$field, out);)*
             }
 
             #[allow(clippy::init_numbered_fields, reason = "one form serves tuple structs too")]
             fn take(
                 reader: &mut $crate::version::wire::Reader<'_>,
-            ) -> Result<Self, $crate::protocol::transaction::codec::Malformed> {
-                Ok(Self { $($field: $crate::protocol::transaction::codec::Wire::take(reader)?),* })
+            ) -> Result<Self, $crate::protocol::codec::Malformed> {
+                Ok(Self { $($field: $crate::protocol::codec::Wire::take(reader)?),* })
             }
         }
     };
@@ -97,31 +96,31 @@ macro_rules! wire_struct {
 
 macro_rules! wire_enum {
     ($name:ident { $($tag:literal => $variant:ident { $($field:ident),* },)* }) => {
-        impl $crate::protocol::transaction::codec::Wire for $name {
+        impl $crate::protocol::codec::Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Self::$variant { $($field),* } => {
                         out.push($tag);
-                        $($crate::protocol::transaction::codec::Wire::put($field, out);)*
+                        $($crate::protocol::codec::Wire::put($field, out);)*
                     })*
                 }
             }
 
             fn take(
                 reader: &mut $crate::version::wire::Reader<'_>,
-            ) -> Result<Self, $crate::protocol::transaction::codec::Malformed> {
+            ) -> Result<Self, $crate::protocol::codec::Malformed> {
                 match reader.byte()? {
                     $($tag => Ok(Self::$variant {
-                        $($field: $crate::protocol::transaction::codec::Wire::take(reader)?),*
+                        $($field: $crate::protocol::codec::Wire::take(reader)?),*
                     }),)*
-                    _ => Err($crate::protocol::transaction::codec::Malformed),
+                    _ => Err($crate::protocol::codec::Malformed),
                 }
             }
         }
     };
 }
 
-pub(in crate::protocol) use {wire_enum, wire_struct};
+pub(super) use {wire_enum, wire_struct};
 
 macro_rules! wire_number {
     ($($number:ty),*) => {$(
@@ -145,14 +144,6 @@ wire_struct!(PartitionId { 0 });
 wire_struct!(Token { 0 });
 wire_struct!(WallMs { 0 });
 wire_struct!(Epoch { hlc, node });
-wire_struct!(TransactionId { actor, number });
-wire_struct!(Owner { since, id });
-wire_struct!(Key { database, name });
-wire_struct!(LockId { database, token });
-wire_enum!(Verdict {
-    0 => Abort {},
-    1 => Commit {},
-});
 
 impl Wire for NodeId {
     fn put(&self, out: &mut Vec<u8>) {

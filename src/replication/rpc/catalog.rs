@@ -1,0 +1,135 @@
+//! Declares every RPC: its name on the wire, its request, its reply and the capability that a peer needs to serve it.
+//!
+//! A row makes a type whose `call` encodes a request and whose `reply` encodes a reply, and a variant of [`Request`]
+//! for the handler. Names and encodings are frozen.
+
+use super::blocked::WaitRequest;
+use super::call::{Arguments, Call, Raw, Response, RpcError};
+use super::messages::{FloorsRequest, HashList, Level, Markers, PageOffer, WatchedKey};
+use super::receipts::Inquiry;
+use super::tracking::{FeedOwner, FeedPosition};
+use crate::membership::Capability;
+use crate::node::keyspace::flushdb::Fixed;
+use crate::protocol::anti_entropy::Row;
+use crate::protocol::gc::retirement::Presence;
+use crate::protocol::transaction::Key;
+use crate::protocol::transaction::message::{Answers, Steps, Terms};
+use crate::protocol::{activation, copies, receipts, snapshot};
+use crate::resp::Reply;
+use crate::types::{Actor, PartitionId};
+
+/// Where the receiver runs an RPC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// In order with the commands that arrive with it. It waits only for a cold key.
+    Batch,
+    /// In a task of its own, which starts after the earlier commands have run.
+    Task,
+    /// In the batch, unless it would have to wait there.
+    BatchOrTask,
+    /// In a task that starts on arrival, because the earlier commands may be waiting for it.
+    Urgent,
+}
+
+macro_rules! rpcs {
+    ($($(#[$doc:meta])* $rpc:ident $($word:literal)+: $request:ty => $reply:ty, $lane:ident $(, $needs:ident)?;)*) => {
+        $(
+            $(#[$doc])*
+            pub(crate) struct $rpc;
+
+            impl $rpc {
+                pub(crate) const NAME: &[&[u8]] = &[$($word.as_bytes()),+];
+
+                pub(crate) fn call(request: &$request) -> Call<$reply> {
+                    let needs: &[Capability] = &[$(Capability::$needs)?];
+                    Call::new(Self::NAME, needs.first().copied(), request.to_words())
+                }
+
+                pub(crate) fn reply(value: &$reply, out: &mut Reply<'_>) {
+                    Response::write(value, out);
+                }
+            }
+        )*
+
+        /// A decoded request.
+        pub(crate) enum Request {
+            $($rpc($request),)*
+        }
+
+        impl Request {
+            pub(crate) fn decode(words: &[&[u8]]) -> Result<Self, RpcError> {
+                $(if let Some(arguments) = words.strip_prefix($rpc::NAME) {
+                    return Arguments::from_words(arguments).map(Self::$rpc).ok_or(RpcError::Malformed);
+                })*
+                Err(RpcError::Unsupported)
+            }
+        }
+
+        impl Lane {
+            /// The lane of a request. An unknown request gets its error in the batch.
+            pub(crate) fn of(words: &[&[u8]]) -> Self {
+                const ALL: &[(&[&[u8]], Lane)] = &[$(($rpc::NAME, Lane::$lane)),*];
+                ALL.iter().find(|(name, _)| words.starts_with(name)).map_or(Self::Batch, |(_, lane)| *lane)
+            }
+        }
+    };
+}
+
+rpcs! {
+    /// Runs steps of a transaction.
+    Transaction "txn": (Terms, Steps) => Answers, Urgent, Transactions;
+    /// Counts the subscribers of each channel.
+    Audience "audience": Vec<Box<[u8]>> => Vec<u64>, Batch, Transactions;
+    /// Returns a key's fingerprint for WATCH.
+    Fingerprint "print": WatchedKey => i64, BatchOrTask;
+    /// Reports on writes whose seat has failed.
+    Receipts "receipts": Inquiry => Vec<receipts::Report>, Task, Replies;
+
+    /// Adds a client to wait queues, and counts the keys that have data for it.
+    Enter "enter": WaitRequest => i64, Batch;
+    /// Removes a client from wait queues.
+    Leave "leave": WaitRequest => i64, Batch;
+    /// Wakes a blocked client of the receiver.
+    Invite "invite": WaitRequest => i64, Batch;
+
+    /// Counts the keys of the partitions in a bitmap.
+    Count "count": Raw => i64, BatchOrTask;
+    /// The first round of FLUSHDB or FLUSHALL.
+    PrepareFlush "fix": () => Fixed, Batch;
+    /// The second round, which distributes the flush markers.
+    Flush "mark": Markers => (), Batch;
+    /// Returns a hash of the receiver's cluster settings.
+    SettingsHash "agreed": () => i64, Batch;
+    /// Runs a step of the snapshot with this ID.
+    Snapshot "snapshot": (u64, snapshot::Step) => snapshot::Answer, Urgent, Snapshots;
+    /// Reports the receiver's undelivered writes. This row must precede the next, whose name is a prefix of its own.
+    Deliveries "reached" "deliveries": () => copies::Report, Task, LocalWrites;
+    /// The replication barrier. Replies 1 if the receiver has reached the level, and otherwise 0.
+    Reached "reached": Level => i64, Task;
+
+    /// Reads the receiver's change feed (`protocol::tracking`).
+    Changes "changes": FeedPosition => Raw, Batch, Tracking;
+    /// Signals that the sender's change feed has grown.
+    Changed "changed": FeedOwner => (), Batch, Tracking;
+
+    /// Returns rows of Merkle trees.
+    Hashes "hashes": Vec<Row> => HashList, Batch;
+    /// Syncs one page of a partition. The reply is that of `protocol::partition_sync`, or empty to ask for the
+    /// unabridged floor.
+    SyncPage "exchange": PageOffer => Raw, Task;
+    /// Syncs part of a large collection (`protocol::collection_sync`).
+    SyncCells "cells": Raw => Raw, Batch;
+    /// Returns the actors of each key's versions, or `None` for a key that could not be loaded.
+    Writers "writers": Vec<Key> => Vec<Option<Vec<Actor>>>, Task, Retirement;
+    /// Returns the floors of some partitions, for `take_floors`.
+    Floors "floors": FloorsRequest => Raw, Batch;
+    /// Returns what a round of retirement needs to know of the receiver.
+    Census "census": () => Presence, Batch, Retirement;
+    /// Gives the receiver its task in the activation of strong policies, and returns its progress.
+    Activate "activate": Option<activation::Task> => activation::Report, Batch, Strong;
+
+    /// Evicts keys for a full node. The reply has one byte for each verdict.
+    Evict "evict": Vec<Key> => Raw, Task, SeatEviction;
+    /// Evicts from the disk engine until these partitions have that size.
+    Shrink "shrink": (Vec<PartitionId>, u64) => (), Task, DiskEviction;
+}

@@ -1,0 +1,188 @@
+//! The requests and replies that have an encoding of their own, and not that of `protocol::codec`.
+
+use std::sync::Arc;
+
+use smallvec::smallvec;
+
+use super::call::{Arguments, Response, Words};
+use super::{bulk, put_fixed, put_markers, take_fixed, take_markers};
+use crate::node::keyspace::flushdb::{Fixed, Marker};
+use crate::protocol::anti_entropy::{Row, decode_hashes, decode_rows, encode_hashes, encode_rows};
+use crate::protocol::partition_sync::{Leaves, Offer, decode_offer, encode_offer};
+use crate::resp::Reply;
+use crate::types::Database;
+
+/// A condition of the replication barrier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Level {
+    /// Each recipient, owner or fallback, has the node's writes or never will.
+    Peers,
+    /// The node holds no hints or missed keys for any owner.
+    Owners,
+    /// The node has fsynced its writes.
+    Disk,
+    /// The node has all the data that it owns, and no other.
+    Complete,
+}
+
+impl Arguments for Level {
+    fn to_words(&self) -> Words {
+        let word = match self {
+            Self::Peers => "peers",
+            Self::Owners => "owners",
+            Self::Disk => "disk",
+            Self::Complete => "whole",
+        };
+        smallvec![word.into()]
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        match *words.first()? {
+            b"peers" => Some(Self::Peers),
+            b"owners" => Some(Self::Owners),
+            b"disk" => Some(Self::Disk),
+            b"whole" => Some(Self::Complete),
+            _ => None,
+        }
+    }
+}
+
+pub(crate) struct WatchedKey {
+    pub(crate) key: Box<[u8]>,
+    /// The key has `WRITES LOCAL`, so the receiver reads no other owner first.
+    pub(crate) is_local: bool,
+}
+
+impl Arguments for WatchedKey {
+    fn to_words(&self) -> Words {
+        let zone = self.is_local.then(|| b"zone".to_vec());
+        std::iter::once(self.key.to_vec()).chain(zone).collect()
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        Some(Self {
+            key: (*words.first()?).into(),
+            is_local: matches!(words, [_, b"zone", ..]),
+        })
+    }
+}
+
+pub(crate) struct Markers(pub(crate) Vec<(Database, Marker)>);
+
+impl Arguments for Markers {
+    fn to_words(&self) -> Words {
+        smallvec![put_markers(&self.0).into()]
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        take_markers(words.first()?).ok().map(Self)
+    }
+}
+
+impl Response for Fixed {
+    fn write(&self, out: &mut Reply<'_>) {
+        out.bulk(&put_fixed(self));
+    }
+
+    fn read(resp: &[u8]) -> Option<Self> {
+        take_fixed(bulk(resp)?).ok()
+    }
+}
+
+impl Arguments for Vec<Row> {
+    fn to_words(&self) -> Words {
+        let mut body = Vec::new();
+        encode_rows(self, &mut body);
+        smallvec![body]
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        decode_rows(words.first()?).ok()
+    }
+}
+
+pub(crate) struct HashList(pub(crate) Vec<u64>);
+
+impl Response for HashList {
+    fn write(&self, out: &mut Reply<'_>) {
+        let mut body = Vec::new();
+        encode_hashes(&self.0, &mut body);
+        out.bulk(&body);
+    }
+
+    fn read(resp: &[u8]) -> Option<Self> {
+        decode_hashes(bulk(resp)?).ok().map(Self)
+    }
+}
+
+pub(crate) struct FloorsRequest {
+    /// A bitmap.
+    pub(crate) partitions: Vec<u8>,
+    /// The summaries of the sender's floors. Earlier releases send none.
+    pub(crate) summaries: Vec<u8>,
+}
+
+impl Arguments for FloorsRequest {
+    fn to_words(&self) -> Words {
+        smallvec![self.partitions.clone(), self.summaries.clone()]
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        Some(Self {
+            partitions: words.first()?.to_vec(),
+            summaries: words.get(1).map_or_else(Vec::new, |it| it.to_vec()),
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SyncMode {
+    Normal,
+    /// A seat claim waits for the page, so it skips the throttle.
+    Urgent,
+    /// The sender is releasing the partition, and wants no records back.
+    GiveAway,
+}
+
+/// One page of a partition sync.
+pub(crate) struct PageOffer {
+    pub(crate) offer: Offer,
+    pub(crate) mode: SyncMode,
+    /// The sender's floor, perhaps abridged. A sender that omits it gets a reply without a floor.
+    pub(crate) floor: Option<Vec<u8>>,
+    /// The leaves to which the page is limited. They can only follow a floor.
+    pub(crate) leaves: Option<Arc<Leaves>>,
+}
+
+impl Arguments for PageOffer {
+    fn to_words(&self) -> Words {
+        debug_assert!(self.floor.is_some() || self.leaves.is_none());
+        let mut body = Vec::new();
+        encode_offer(&self.offer, &mut body);
+        let mode = match self.mode {
+            SyncMode::Normal => "",
+            SyncMode::Urgent => "urgent",
+            SyncMode::GiveAway => "gives",
+        };
+        let mut words: Words = smallvec![body, mode.into()];
+        words.extend(self.floor.clone());
+        words.extend(self.leaves.as_deref().map(Leaves::encode));
+        words
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        Some(Self {
+            offer: decode_offer(words.first()?).ok()?,
+            mode: match words {
+                [_, b"urgent", ..] => SyncMode::Urgent,
+                [_, b"gives", ..] => SyncMode::GiveAway,
+                _ => SyncMode::Normal,
+            },
+            floor: words.get(2).map(|it| it.to_vec()),
+            leaves: match words.get(3) {
+                Some(leaves) => Some(Leaves::decode(leaves)?.into()),
+                None => None,
+            },
+        })
+    }
+}

@@ -1,0 +1,79 @@
+//! The encoding of the RPC `receipts` (`protocol::receipts`).
+
+use smallvec::smallvec;
+
+use super::bulk;
+use super::call::{Arguments, Response, Words};
+use crate::protocol::receipts::{Holding, Report, RequestId};
+use crate::resp::Reply;
+use crate::types::NodeId;
+use crate::version::wire::{Reader, put_varint};
+
+/// The entry node's request for the state of some writes.
+pub(crate) struct Inquiry {
+    /// The node that the writes were sent to, and how long ago.
+    pub(crate) seat: NodeId,
+    pub(crate) age_us: u64,
+    /// The owner first copies the written keys to the other owners.
+    pub(crate) spreads: bool,
+    pub(crate) ids: Vec<RequestId>,
+}
+
+impl Arguments for Inquiry {
+    fn to_words(&self) -> Words {
+        let mut out = self.seat.0.to_le_bytes().to_vec();
+        put_varint(&mut out, self.age_us);
+        out.push(self.spreads.into());
+        out.extend(self.ids.iter().flat_map(|id| id.encode()));
+        smallvec![out]
+    }
+
+    fn from_words(words: &[&[u8]]) -> Option<Self> {
+        let (seat, rest) = words.first()?.split_first_chunk()?;
+        let mut reader = Reader::new(rest);
+        Some(Self {
+            seat: NodeId(u128::from_le_bytes(*seat)),
+            age_us: reader.varint().ok()?,
+            spreads: reader.byte().ok()? != 0,
+            ids: reader
+                .rest()
+                .chunks(16)
+                .map(RequestId::decode)
+                .collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl Response for Vec<Report> {
+    fn write(&self, out: &mut Reply<'_>) {
+        let mut body = Vec::new();
+        for report in self {
+            let flags = u8::from(report.has_closed) | u8::from(report.has_restarted) << 1;
+            body.extend_from_slice(&[report.holding as u8, report.w, flags]);
+            put_varint(&mut body, report.reply.len() as u64);
+            body.extend_from_slice(&report.reply);
+        }
+        out.bulk(&body);
+    }
+
+    fn read(resp: &[u8]) -> Option<Self> {
+        let (mut reader, mut reports) = (Reader::new(bulk(resp)?), Vec::new());
+        while !reader.is_empty() {
+            let &[holding, w, flags] = reader.bytes(3).ok()?.first_chunk::<3>()?;
+            let length = reader.varint().ok()?;
+            reports.push(Report {
+                holding: match holding {
+                    0 => Holding::Nothing,
+                    1 => Holding::Pending,
+                    2 => Holding::Clean,
+                    _ => Holding::Trace,
+                },
+                w,
+                reply: reader.bytes(length).ok()?.to_vec(),
+                has_closed: flags & 1 != 0,
+                has_restarted: flags & 2 != 0,
+            });
+        }
+        Some(reports)
+    }
+}

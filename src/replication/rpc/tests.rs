@@ -1,0 +1,174 @@
+//! Tests of the encoding of RPCs.
+
+use super::*;
+use crate::node::Waiter;
+use crate::protocol::partition_sync::{Offer, Place, encode_offer};
+use crate::protocol::transaction::Key;
+use crate::record::Kind;
+use crate::types::NodeId;
+
+#[test]
+fn flush_markers_round_trip_and_garbage_is_refused() {
+    let marker = vec![(Actor(1), Hlc(7)), (Actor(u64::MAX), Hlc(1 << 60))];
+    let fixed = Fixed {
+        named: marker.clone(),
+        others: Vec::new(),
+    };
+    assert_eq!(take_fixed(&put_fixed(&fixed)), Ok(fixed));
+    let markers = vec![(Database(0), marker.clone()), (Database(15), marker)];
+    let bytes = put_markers(&markers);
+    assert_eq!(take_markers(&bytes), Ok(markers));
+    assert_eq!(take_markers(&bytes[..bytes.len() - 1]), Err(Malformed));
+    assert_eq!(take_fixed(&[255; 20]), Err(Malformed));
+}
+
+#[test]
+fn a_bitmap_has_what_was_put_in() {
+    let bits = bitmap([PartitionId(0), PartitionId(9)].into_iter(), 16);
+    let found = (0..16).filter(|id| has(&bits, PartitionId(*id)));
+    assert_eq!(found.collect::<Vec<_>>(), [0, 9]);
+    assert!(!has(&bits, PartitionId(4_000)));
+}
+
+#[track_caller]
+fn check<R>(call: &Call<R>, expected: &[&[u8]]) -> Request {
+    assert_eq!(call.words()[..], *expected);
+    Request::decode(expected).unwrap()
+}
+
+#[test]
+fn requests_have_the_bytes_of_earlier_releases() {
+    let (node, keys) = (7_u128.to_le_bytes(), vec![Key::new(Database(2), b"k")]);
+    check(&Count::call(&Raw(vec![5])), &[COUNT, &[5]]);
+    check(&SyncCells::call(&Raw(vec![5])), &[CELLS, &[5]]);
+    check(&PrepareFlush::call(&()), &[FIX]);
+    check(
+        &Flush::call(&Markers(vec![(Database(3), vec![])])),
+        &[MARK, &[3, 0]],
+    );
+    check(&SettingsHash::call(&()), &[AGREED]);
+    check(&Census::call(&()), &[b"census"]);
+    check(&Activate::call(&None), &[b"activate", &[1, 0]]);
+    check(&Audience::call(&vec![]), &[b"audience", &[1, 0]]);
+    check(&Writers::call(&keys), &[b"writers", b"\x01\x01\x02\x01k"]);
+    check(&Evict::call(&keys), &[b"evict", b"\x01\x01\x02\x01k"]);
+    check(
+        &Shrink::call(&(vec![PartitionId(4)], 9)),
+        &[b"shrink", &[1, 1, 4, 9]],
+    );
+    check(
+        &Changed::call(&tracking::FeedOwner(NodeId(7))),
+        &[b"changed", &node],
+    );
+    let from = FeedPosition {
+        reader: NodeId(7),
+        position: u64::MAX,
+    };
+    check(
+        &Changes::call(&from),
+        &[b"changes", &[&node[..], &[255; 8]].concat()],
+    );
+    let inquiry = Inquiry {
+        seat: NodeId(7),
+        age_us: 3,
+        spreads: true,
+        ids: vec![],
+    };
+    check(
+        &Receipts::call(&inquiry),
+        &[b"receipts", &[&node[..], &[3, 1]].concat()],
+    );
+    let watch = |is_local| {
+        Fingerprint::call(&WatchedKey {
+            key: [b'k'].into(),
+            is_local,
+        })
+    };
+    check(&watch(false), &[PRINT, b"k"]);
+    assert!(
+        matches!(check(&watch(true), &[PRINT, b"k", b"zone"]), Request::Fingerprint(it) if it.is_local)
+    );
+    let deliveries = check(&Deliveries::call(&()), &[REACHED, b"deliveries"]);
+    assert!(matches!(deliveries, Request::Deliveries(())));
+    for (level, word) in [
+        (Level::Peers, PEERS),
+        (Level::Owners, OWNERS),
+        (Level::Disk, DISK),
+        (Level::Complete, WHOLE),
+    ] {
+        let decoded = check(&Reached::call(&level), &[REACHED, word]);
+        assert!(matches!(decoded, Request::Reached(it) if it == level));
+    }
+}
+
+#[test]
+fn a_waiter_round_trips() {
+    let waiter = Waiter {
+        node: NodeId(7),
+        client: u64::MAX,
+    };
+    let who = [&7_u128.to_le_bytes()[..], &[255; 8], &[Kind::Stream as u8]].concat();
+    for (group, suffix) in [(None, &b""[..]), (Some("g".into()), b"\x01g")] {
+        let request = WaitRequest {
+            waiter,
+            kind: Kind::Stream,
+            group,
+            keys: vec![[b'k'].into()],
+        };
+        let who = [&who, suffix].concat();
+        let decoded = check(&Enter::call(&request), &[ENTER, &who, b"k"]);
+        assert!(matches!(decoded, Request::Enter(it) if it == request));
+        check(&Leave::call(&request), &[LEAVE, &who, b"k"]);
+        check(&Invite::call(&request), &[INVITE, &who, b"k"]);
+    }
+}
+
+#[test]
+fn optional_words_may_be_missing() {
+    let offer = Offer {
+        partition: PartitionId(1),
+        from: Place::FIRST,
+        to: None,
+        held: vec![],
+    };
+    let mut body = Vec::new();
+    encode_offer(&offer, &mut body);
+    for (mode, word) in [
+        (SyncMode::Normal, &b""[..]),
+        (SyncMode::Urgent, URGENT),
+        (SyncMode::GiveAway, GIVES),
+    ] {
+        let page = PageOffer {
+            offer: offer.clone(),
+            mode,
+            floor: Some(vec![0]),
+            leaves: None,
+        };
+        let decoded = check(&SyncPage::call(&page), &[EXCHANGE, &body, word, &[0]]);
+        assert!(matches!(decoded, Request::SyncPage(it) if it.mode == mode));
+    }
+    assert!(Request::decode(&[EXCHANGE, &body]).is_ok());
+    assert!(Request::decode(&[FLOORS, &[1]]).is_ok());
+}
+
+#[test]
+fn bad_requests_and_replies_have_a_reason() {
+    for name in [
+        "writers", "evict", "shrink", "audience", "txn", "snapshot", "hashes", "enter",
+    ] {
+        for body in [&[255; 25][..], &[]] {
+            let error = Request::decode(&[name.as_bytes(), body]).err();
+            assert_eq!(error, Some(RpcError::Malformed), "{name}");
+        }
+    }
+    assert_eq!(
+        Request::decode(&[b"later"]).err(),
+        Some(RpcError::Unsupported)
+    );
+    assert_eq!(decode_reply(b":-2\r\n"), Ok(-2_i64));
+    assert_eq!(decode_reply::<i64>(b"+OK\r\n"), Err(RpcError::Malformed));
+    assert_eq!(
+        decode_reply::<()>(b"-OOM full\r\n"),
+        Err(RpcError::Refused("OOM full".into()))
+    );
+}

@@ -1,0 +1,145 @@
+//! Dispatches a peer's RPCs (`replication::rpc`) to their handlers.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::Forwarded;
+use super::backpressure::Serving;
+use super::batch::Ran;
+use super::session::protocol_of;
+use crate::commands::dispatch::Ended;
+use crate::env::task;
+use crate::node::WriteBatch;
+use crate::repair::gc::replication_barrier::Barrier;
+use crate::repair::{RepairError, writers};
+use crate::replication::ForwardedRequest;
+use crate::replication::rpc::{self, Lane, Raw, Request};
+use crate::resp::Reply;
+use crate::server::{copies, disk_limit, eviction, lost_writes, transaction, watch};
+
+fn words(ask: &ForwardedRequest) -> SmallVec<[&[u8]; 4]> {
+    ask.words.argv().iter().collect()
+}
+
+impl Forwarded {
+    /// The declared lane of an RPC, unless it would have to wait in its batch.
+    pub(super) fn lane(&self, ask: &ForwardedRequest) -> Lane {
+        let (node, words) = (&self.worker.node, words(ask));
+        match Lane::of(&words) {
+            Lane::BatchOrTask => match Request::decode(&words) {
+                Ok(Request::Count(_)) if node.keyspace.is_any_stuck() => Lane::Task,
+                Ok(Request::Fingerprint(it))
+                    if !it.is_local && watch::may_be_stale(node, &it.key) =>
+                {
+                    Lane::Task
+                }
+                _ => Lane::Batch,
+            },
+            lane => lane,
+        }
+    }
+
+    /// Serves an internal request. Its writes are committed before it is answered.
+    pub(super) fn inner(
+        &self,
+        ask: &ForwardedRequest,
+        stage: &mut WriteBatch,
+        output: &mut Vec<u8>,
+    ) -> Ran {
+        let entries = stage.entries;
+        let mut reply = Reply::new(output, protocol_of(ask));
+        let words: Vec<Box<[u8]>> = ask.words.argv().iter().map(Box::from).collect();
+        let cold = rpc::answer(&self.worker.node, stage, ask.database, &words, &mut reply);
+        let ended = match cold {
+            Some((database, key)) => Ended::Load(database, key),
+            None => Ended::Replied,
+        };
+        Ran {
+            ended,
+            wrote: stage.entries != entries,
+            refused: false,
+        }
+    }
+
+    /// Serves an RPC in a task of its own.
+    pub(super) fn spawn_rpc(self: &Rc<Self>, ask: ForwardedRequest) {
+        // Counted before its task starts, so that no farewell declines a step that will run.
+        let is_step = words(&ask).starts_with(rpc::Transaction::NAME);
+        let serving = is_step.then(|| Serving::begin(&self.worker.node));
+        let this = Rc::clone(self);
+        task::local("rpc", async move {
+            let mut output = Vec::new();
+            let mut reply = Reply::new(&mut output, protocol_of(&ask));
+            if let Err(error) = this.serve(&ask, &mut reply).await {
+                reply.error(&format!("ERR {error}"));
+            }
+            drop(reply);
+            this.send(ask.number, &output);
+            drop(serving);
+        });
+    }
+
+    /// The large handlers are boxed, so that the task of a transaction step stays small.
+    async fn serve(&self, ask: &ForwardedRequest, out: &mut Reply<'_>) -> Result<(), RepairError> {
+        let (worker, node) = (&self.worker, &self.worker.node);
+        let timeout_ms = node.view.load().request_timeout_ms;
+        let request = Request::decode(&words(ask))?;
+        match request {
+            Request::Transaction((terms, steps)) => {
+                let commit = (ask.deadline_us(timeout_ms), ask.id);
+                let answers = transaction::serve(worker, terms, steps, commit).await;
+                rpc::Transaction::reply(&answers, out);
+            }
+            Request::Snapshot((id, step)) => {
+                rpc::Snapshot::reply(&node.snapshot_step(id, step).await, out)
+            }
+            Request::SyncPage(page) => {
+                let answer = Box::pin(self.repair.answer_offer(self.peer, page)).await?;
+                rpc::SyncPage::reply(&Raw(answer), out);
+            }
+            Request::Writers(keys) => {
+                rpc::Writers::reply(&writers::serve(worker, &keys).await?, out)
+            }
+            Request::Evict(keys) => {
+                rpc::Evict::reply(&eviction::serve(worker, self.peer, &keys).await?, out)
+            }
+            Request::Shrink(share) => {
+                Box::pin(disk_limit::serve(worker, share)).await;
+                rpc::Shrink::reply(&(), out);
+            }
+            Request::Receipts(inquiry) => {
+                let reports = Box::pin(lost_writes::owner::serve(worker, &inquiry)).await;
+                rpc::Receipts::reply(&reports.ok_or(RepairError::Unacknowledged)?, out);
+            }
+            Request::Deliveries(()) => rpc::Deliveries::reply(&copies::report(node), out),
+            Request::Reached(level) => {
+                let within = Duration::from_millis(ask.quorum.timeout_ms.unwrap_or(timeout_ms));
+                let has_reached = Barrier(worker).has_reached(level, within).await;
+                rpc::Reached::reply(&has_reached.into(), out);
+            }
+            Request::Fingerprint(it) => {
+                watch::catch_up(worker, ask.database, &it.key).await;
+                out.raw(&self.load_and_answer(ask).await);
+            }
+            request => {
+                debug_assert!(matches!(request, Request::Count(_)), "no handler");
+                node.keyspace.wait_while_any_stuck().await;
+                out.raw(&self.load_and_answer(ask).await);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the handler that a batch would run.
+    async fn load_and_answer(&self, ask: &ForwardedRequest) -> Vec<u8> {
+        let mut output = Vec::new();
+        while let Ended::Load(database, key) =
+            self.with_tools(|tools| self.inner(ask, tools.stage, &mut output).ended)
+        {
+            self.worker.node.load(database, &key).await;
+        }
+        output
+    }
+}

@@ -1,0 +1,88 @@
+//! Sends RPCs over a worker's links, and waits for their replies.
+
+use std::marker::PhantomData;
+use std::time::{Duration, Instant};
+
+use super::Worker;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::replication::PendingReplies;
+use crate::replication::rpc::{Call, Response, RpcError, decode_reply};
+use crate::types::NodeId;
+
+/// An internal request fails after this time. It is long because a peer may have to read a page from disk. A broken
+/// link is detected sooner.
+pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Calls that are in flight together.
+pub(crate) struct Calls<R> {
+    pending: PendingReplies,
+    /// For each call, whether it was sent.
+    sent: Vec<Result<(), RpcError>>,
+    reply: PhantomData<R>,
+}
+
+impl<R: Response> Calls<R> {
+    pub(crate) fn new() -> Self {
+        Self {
+            pending: PendingReplies::default(),
+            sent: Vec::new(),
+            reply: PhantomData,
+        }
+    }
+
+    /// Sends a call to a peer. A failure shows in [`Self::replies`].
+    pub(crate) fn send(&mut self, worker: &Worker, to: NodeIndex, call: &Call<R>) {
+        let sent = worker
+            .refreshed()
+            .call(to, call.needs, &call.words(), &mut self.pending);
+        if sent.is_ok() {
+            worker.want_fan_out();
+        }
+        self.sent.push(sent);
+    }
+
+    /// Returns one result for each call, in order.
+    pub(crate) async fn replies(
+        self,
+        worker: &Worker,
+        deadline: Instant,
+    ) -> Vec<Result<R, RpcError>> {
+        let answers = worker.answers(self.pending, self.sent, deadline).await;
+        answers.into_iter().map(|it| decode_reply(&it?)).collect()
+    }
+}
+
+impl Worker {
+    /// Calls one peer.
+    pub(crate) async fn call<R: Response>(
+        &self,
+        to: NodeId,
+        call: &Call<R>,
+    ) -> Result<R, RpcError> {
+        let (to, mut calls) = (self.node.view.load().index_of(to), Calls::new());
+        calls.send(self, to.ok_or(RpcError::Unreachable)?, call);
+        let deadline = self.node.clock.now() + RPC_TIMEOUT;
+        calls.replies(self, deadline).await.remove(0)
+    }
+
+    /// The part of [`Calls::replies`] that is compiled once for all types of reply.
+    async fn answers(
+        &self,
+        mut pending: PendingReplies,
+        sent: Vec<Result<(), RpcError>>,
+        deadline: Instant,
+    ) -> Vec<Result<Box<[u8]>, RpcError>> {
+        if !pending.is_empty() {
+            self.settle(&mut pending, deadline).await;
+        }
+        let is_late = self.node.clock.now() >= deadline;
+        let mut answers = pending.take_answers().into_iter();
+        let mut next = |()| {
+            answers
+                .next()
+                .flatten()
+                .ok_or(RpcError::unanswered(is_late))
+        };
+        sent.into_iter().map(|it| it.and_then(&mut next)).collect()
+    }
+}
