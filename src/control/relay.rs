@@ -84,15 +84,18 @@ pub(super) async fn choose_paths(
     path::until(&node, to, |known| !is_direct(known)).await;
     loop {
         let (current, is_up) = (path::of(&node, to), path::is_reachable(&node, to));
-        let (chosen, pause) = if is_up && is_connected() {
+        let mut pause = RETEST;
+        let chosen = if is_up && is_connected() {
             let works = trial(&node, to, None, RETEST).await;
-            (searches, good_tests) = (0, if works { good_tests + 1 } else { 0 });
-            (current.filter(|_| good_tests < GOOD_TESTS), RETEST)
+            searches = 0;
+            good_tests = if works { good_tests + 1 } else { 0 };
+            current.filter(|_| good_tests < GOOD_TESTS)
         } else {
             let found = search(&node, to, current, searches).await;
-            let pause = SEARCH_PAUSE * (1 << searches.min(3));
-            (searches, good_tests) = (searches + 1, 0);
-            (found, pause)
+            pause = SEARCH_PAUSE * (1 << searches.min(3));
+            searches += 1;
+            good_tests = 0;
+            found
         };
         if chosen != current && events.send(Event::Path(to, chosen)).await.is_err() {
             return;

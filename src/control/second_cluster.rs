@@ -102,15 +102,21 @@ async fn first_cluster(seeds: &[String], local: &Local) -> (String, ClusterId) {
         probe_all(seeds, &BTreeSet::new(), local, &mut probes).await;
         sleep(SEARCH_RETRY).await;
         while let Some(probed) = probes.try_join_next() {
-            if let Ok((_, address, Ok(cluster))) = probed {
-                return (address, cluster);
+            if let Ok(probed) = probed
+                && let Ok(cluster) = probed.cluster
+            {
+                return (probed.address, cluster);
             }
         }
     }
 }
 
 /// A seed, one of its addresses, and the cluster that answers there.
-type Probed = (String, String, Result<ClusterId, DialError>);
+struct Probed {
+    seed: String,
+    address: String,
+    cluster: Result<ClusterId, DialError>,
+}
 
 /// Starts a handshake with each address of the seeds, except those in `skip`. `local` names no cluster, so that a
 /// member of any cluster with the same secret answers with its own. The connection is closed without a request.
@@ -128,11 +134,11 @@ async fn probe_all(
             let seed = seed.clone();
             probes.spawn_local(async move {
                 let dialled = dial(&address, &local, Class::Control, 0, HANDSHAKE_TIMEOUT).await;
-                (
+                Probed {
                     seed,
                     address,
-                    dialled.map(|(_, established)| established.cluster),
-                )
+                    cluster: dialled.map(|(_, established)| established.cluster),
+                }
             });
         }
     }
@@ -154,13 +160,14 @@ pub(crate) async fn watch_seeds(node: Arc<Node>) {
         };
         let mut probes = JoinSet::new();
         probe_all(&seeds, &ours, &anonymous, &mut probes).await;
-        while let Some(Ok((seed, address, found))) = probes.join_next().await {
-            match found {
+        while let Some(Ok(probed)) = probes.join_next().await {
+            let address = probed.address;
+            match probed.cluster {
                 Ok(cluster) if cluster != node.cluster => {
                     node.saw_second_cluster(Sighting::Seed, cluster, &address);
                     // The seed refuses this handshake, and so learns of the conflict too.
                     let mut member = member.clone();
-                    member.secrets.expect_host_of(&seed);
+                    member.secrets.expect_host_of(&probed.seed);
                     drop(dial(&address, &member, Class::Control, 0, HANDSHAKE_TIMEOUT).await);
                 }
                 Ok(_) => drop(ours.insert(address)),

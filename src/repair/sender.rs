@@ -104,12 +104,12 @@ impl<'w> Sending<'w> {
     /// Sends a key's current record and returns the bytes sent.
     ///
     /// A small record leaves with the next commit group. A large record, or the missing part of a
-    /// large collection, has arrived when this returns. If `spelled`, the record includes the floor
+    /// large collection, has arrived when this returns. If `with_floor`, it includes the floor
     /// in its history, for a peer that has a different version.
     pub(crate) async fn send(
         &mut self,
         key: &MissedKey,
-        spelled: bool,
+        with_floor: bool,
     ) -> Result<usize, RepairError> {
         let (worker, to) = (self.worker, self.to);
         let named = Named {
@@ -138,12 +138,12 @@ impl<'w> Sending<'w> {
                 }
                 let long = locked.long_at(place, &key.key);
                 let long = long.filter(|long| worker.uses_bulk_link(long.len()));
-                let floor = (spelled && long.is_some()).then(|| locked.floor_at(key.partition));
+                let floor = (with_floor && long.is_some()).then(|| locked.floor_at(key.partition));
                 let record = match long {
                     Some(long) => Some(long),
-                    None if spelled => {
+                    None if with_floor => {
                         let all = locked.floor_at(key.partition);
-                        let needed = self.writers.needed((key.database, &*key.key), &all);
+                        let needed = self.writers.needed(key.database, &key.key, &all);
                         locked
                             .materialized_under(place, &key.key, needed.as_ref().unwrap_or(&*all))
                             .map(Bytes::from)

@@ -63,11 +63,7 @@ impl Writers {
     }
 
     /// The entries of `floor` that the peer needs for a key. `None`: it may need all.
-    pub(super) fn needed(
-        &self,
-        (database, key): (Database, &[u8]),
-        floor: &Floor,
-    ) -> Option<Floor> {
+    pub(super) fn needed(&self, database: Database, key: &[u8], floor: &Floor) -> Option<Floor> {
         let writers = self.0.get(&Key::new(database, key))?;
         Some(
             writers

@@ -188,7 +188,7 @@ impl Repair {
                 self.worker.want_fan_out();
                 tokio::task::yield_now().await;
             }
-            let spelled = absent.binary_search(place).is_err();
+            let with_floor = absent.binary_search(place).is_err();
             let Place { database, token } = *place;
             let key = MissedKey {
                 partition,
@@ -197,7 +197,7 @@ impl Repair {
                 key: key.clone().into(),
             };
             sending.has_room().await?;
-            let bytes = sending.send(&key, spelled).await?;
+            let bytes = sending.send(&key, with_floor).await?;
             let repairs = &self.worker.node.repairs;
             repairs.records.fetch_add(1, Relaxed);
             repairs.record_bytes.fetch_add(bytes as u64, Relaxed);

@@ -58,7 +58,9 @@ impl Partition {
         }
         self.floor = std::sync::Arc::default();
         self.drop_filter();
-        (self.complete, self.given_up) = (true, has_tree.then_some(self.evictions));
+        // The empty memtable is now the whole partition, although the LSM tree has records until the next flush.
+        self.complete = true;
+        self.given_up = has_tree.then_some(self.evictions);
         gone
     }
 }

@@ -16,7 +16,7 @@ use crate::node::storage::DiskEngine;
 use crate::protocol::anti_entropy::contribution;
 use crate::record::{self, Peek};
 use crate::store::table::entry;
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{PartitionId, Token};
 use crate::version::ActorTable;
 
 /// The most cold records hashed in one step.
@@ -50,7 +50,13 @@ impl Keyspace {
         }
         let space = partition.space_mut(database);
         let to = space.table.page_end(from);
-        space.hash_stretch((database, from, to), &self.actors, &[]);
+        let at = Where {
+            partition: id,
+            database,
+            from,
+            to,
+        };
+        space.hash_stretch(at, &self.actors, &[]);
         Hashing::Going
     }
 
@@ -85,7 +91,7 @@ impl Keyspace {
         if same {
             let to = stopped.or(at.to);
             let space = partition.space_mut(database);
-            space.hash_stretch((database, from, to), &self.actors, &cold);
+            space.hash_stretch(Where { to, ..at }, &self.actors, &cold);
         }
         Hashing::Going
     }
@@ -93,12 +99,8 @@ impl Keyspace {
 
 impl Space {
     /// Adds all keys between two tokens to the tree. The memtable takes precedence over `cold`.
-    fn hash_stretch(
-        &mut self,
-        (database, from, to): (Database, Token, Option<Token>),
-        actors: &Arc<Mutex<ActorTable>>,
-        cold: &[Found],
-    ) {
+    fn hash_stretch(&mut self, at: Where, actors: &Arc<Mutex<ActorTable>>, cold: &[Found]) {
+        let (database, to) = (at.database, at.to);
         let Self {
             table,
             collections,
@@ -108,7 +110,7 @@ impl Space {
         let begin = || Box::new(Kept::new(database, actors));
         let kept = hashes.0.get_or_insert_with(begin);
         let mut known: BTreeSet<&[u8]> = BTreeSet::new();
-        let mut next = Some(from);
+        let mut next = Some(at.from);
         while let Some(at) = next.filter(|at| to.is_none_or(|to| *at < to)) {
             let (slots, end) = table.page_sorted(at);
             for slot in slots {
