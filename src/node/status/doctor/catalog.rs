@@ -109,7 +109,8 @@ catalog! {
         Otherwise set storage.eviction = \"noeviction\", unless you need an LFU policy for `redis-cli \
         --hotkeys`.";
     UNTAGGED: Note "untagged-keys", "Give these keys a hash tag in the application, so that their commands need no \
-        two-phase commit. One node then coordinates them all: tag a queue or a customer, not a whole data set.";
+        two-phase commit. One node then coordinates them all: tag a queue or a customer, not a whole data set. If \
+        the keys have a policy such as STRONG, first set it on the new prefix, braces included.";
     TWO_SITES: Note "two-sites", "Use WRITES LOCAL for keys that each site must serve alone. Strong keys need a \
         third zone to survive the loss of one.";
     WEAK_QUORUM: Note "weak-quorum", "Unless you have chosen this for latency, raise cluster.r or cluster.w with \
