@@ -22,6 +22,7 @@ class Member(Node):
         self.name, self.port, self.seed = name, port, seed
         self.cluster_port = free_port() if has_cluster_port else None
         self.replica_port = None
+        self.settings: dict[str, object] = {}
 
     def command(self):
         entry = ["--seed", f"127.0.0.1:{self.seed.port + PEER_PORT_OFFSET}"] if self.seed else ["--found"]
@@ -29,6 +30,7 @@ class Member(Node):
             entry += ["--set", f"client.cluster_port={self.cluster_port}"]
         if self.replica_port:
             entry += ["--set", f"client.replica_port={self.replica_port}"]
+        entry += [f"--set={name}={value}" for name, value in self.settings.items()]
         return [*super().command(), "--set", f"node.name={self.name}", "--allow-faults", *entry]
 
     def kill(self):

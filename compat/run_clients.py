@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from cluster import Cluster
-from run import DEFAULT_DIR, HERE, Tally, choose_binary, run_suite, suite
+from run import DEFAULT_DIR, HERE, Tally, choose_binary, install_state, run_suite, suite
 
 TIMEOUT_S = 900
 MODES = ["single", "sentinel", "cluster"]
@@ -31,6 +31,8 @@ def installed(root: Path, parts: dict[str, str], chosen: list[str] | None, tally
         setup = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
         if setup.returncode:
             tally.record(library, "skipped", "(suite)", " ".join(setup.stdout.splitlines()))
+        elif reason := install_state(root, part):
+            tally.record(library, "skipped", "(suite)", reason)
         else:
             found.append(library)
     return found

@@ -117,7 +117,7 @@ class Comparison:
 
     def user(self) -> None:
         self.history = []
-        # These two together are `allkeys` here, and not in Redis (docs/acl.md), so each user gets at most one.
+        # These two together are `allkeys` here, and not in Redis (docs/users.md), so each user gets at most one.
         left_out = self.random.choice(["%R~*", "%w~*"])
         self.permissions = [rule for rule in PERMISSIONS if rule != left_out]
         self.both(self.admins, "ACL", "DELUSER", "u")

@@ -80,7 +80,7 @@ These directives differ from Redis:
 | `save`, `appendonly` | Every write goes to the commit log. Only `save \"\"` without `appendonly yes` and with an evicting `maxmemory-policy` selects the memory engine |
 | `appendfsync no` | Applies only with `save \"\"`, because Redis fsyncs its snapshots. Otherwise `everysec` applies |
 | `maxmemory`, `maxmemory-policy` | The disk engine limits its memory, and evicts keys only at `storage.max_disk` |
-| `user` | Adds to `client.users`. Like an [ACL file](acl.md#the-acl-file), the lines apply at the first start. To apply a change, restart the node and run ACL LOAD |
+| `user` | Adds to `client.users`. Like an [ACL file](users.md#the-acl-file), the lines apply at the first start. To apply a change, restart the node and run ACL LOAD |
 | `rename-command NAME \"\"` | Adds to `client.disabled_commands`. COMMAND still lists the command |
 | `port 0` with only `unixsocket` | The peer and HTTP ports stay closed too, unless `peer.port` or `http.port` is set. `dynamo admin --addr /PATH` connects to the socket |
 | `tls-port` | Clients need a certificate unless `tls-auth-clients` says otherwise, as in Redis |

@@ -54,7 +54,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             name: "setuser",
             arity: -3,
             summary: "Creates a user or changes its rules, on all nodes.",
-            divergence: Some("See the [ACL reference](acl.md#acl-differences-from-redis)."),
+            divergence: Some("See the [ACL reference](users.md#acl-differences-from-redis)."),
             complexity: "O(N), N rules",
             args: &[USERNAME, Arg::string("rule").maybe().many()],
             semantics: Semantics::NodeWide,

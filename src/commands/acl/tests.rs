@@ -126,7 +126,7 @@ fn every_key_of_every_command_in_the_table_is_checked() {
     assert!(checked > 170, "{checked}");
 }
 
-/// Key patterns cannot limit these commands. A new one needs a filter, or a line in `docs/acl.md`.
+/// Key patterns cannot limit these commands. A new one needs a filter, or a line in `docs/users.md`.
 #[test]
 fn commands_over_all_keys_and_channels_are_accounted_for() {
     let names = |wanted: &dyn Fn(&Command) -> bool| {

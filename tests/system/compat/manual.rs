@@ -1,4 +1,4 @@
-//! Runs the code blocks of the README and of `docs/*.md` as a reader would, on free ports.
+//! Runs the code blocks of the README and of the manual as a reader would, on free ports.
 //!
 //! | Block | Check |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | starts with `dynamo> ` | A page's blocks are one session of `dynamo demo`. Replies must match |
 //! | starts with `$ dynamo demo` | Run by `tests/system/demo.rs` |
 //! | `toml` | Must pass `dynamo check --config` |
+//! | `js`, `python` | Only in the recipe for queues. Run by `compat/run_recipes.py` |
 //! | `console`, `ini`, `text` | Not run: these need real machines, or are not commands |
 //!
 //! In an expected reply, `<name>` matches any text, which a later command can use. `...` matches any lines.
@@ -40,7 +41,7 @@ cargo() {
             until redis-cli -p 7999 PING 2>/dev/null; do sleep 0.1; done
             test -d dynamo-data
             redis-cli -p 7999 SHUTDOWN ;;
-        "test" | "install --locked --path .") ;;
+        "test" | "test -- --ignored" | "install --locked --path .") ;;
         *) false ;;
     esac
 }
@@ -49,8 +50,10 @@ cargo() {
 type Values = BTreeMap<String, String>;
 
 fn pages() -> Vec<String> {
-    let names = fs::read_dir(root().join("docs")).unwrap();
-    let paths = names.map(|entry| Path::new("docs").join(entry.unwrap().file_name()));
+    let paths = ["docs", "docs/recipes"].into_iter().flat_map(|folder| {
+        let entries = fs::read_dir(root().join(folder)).unwrap();
+        entries.map(move |entry| Path::new(folder).join(entry.unwrap().file_name()))
+    });
     let pages = paths.filter(|path| path.extension().is_some_and(|it| it == "md"));
     let pages = pages.map(|path| path.display().to_string());
     pages.chain(["README.md".to_owned()]).collect()
@@ -218,7 +221,11 @@ fn shell_blocks_work_when_pasted() {
     require!(Program("bash"), Program("openssl"), Part("debian"));
     let mut outputs = BTreeMap::new();
     for page in pages() {
-        let script = blocks(&page, "sh", "").concat();
+        let mut script = blocks(&page, "sh", "").concat();
+        if page == "docs/getting-started.md" {
+            // A reader comes from the README, in the same directory.
+            script = format!("{}wait\n{script}", blocks("README.md", "sh", "").concat());
+        }
         if !script.is_empty() {
             let output = run_in_shell(&script).unwrap_or_else(|why| panic!("{page}: {why}"));
             outputs.insert(page, output);
@@ -228,7 +235,7 @@ fn shell_blocks_work_when_pasted() {
         ("README.md", &["members 3", "hello"][..]),
         ("docs/getting-started.md", &["hello again", "exit code 2"]),
         (
-            "docs/deployment.md",
+            "docs/sites.md",
             &["written in the east", "written while alone"],
         ),
         ("docs/backup.md", &["taken 3", "3"]),
@@ -338,6 +345,7 @@ fn no_block_is_skipped_by_accident() {
                     ["docs/getting-started.md", "docs/sites.md"].contains(&page.as_str())
                 }
                 "" => text.starts_with("$ redis-cli\n") || text.starts_with(DEMO_PROMPT),
+                "js" | "python" => page == "docs/recipes/queue.md",
                 "console" | "ini" | "text" => page != "README.md",
                 _ => false,
             };

@@ -129,6 +129,13 @@ fn locks_and_job_queues_on_strong_keys_survive_a_split() {
     run_suites("run_strong.py", "--suite strong_applications");
 }
 
+#[test]
+#[ignore = "second tier: outside programs"]
+fn applications_that_follow_the_recipes_survive_a_kill_and_a_split() {
+    require!(Part("python"));
+    run_suites("run_recipes.py", "");
+}
+
 /// The programs of `examples/` print what their page says.
 #[test]
 #[ignore = "second tier: outside programs"]

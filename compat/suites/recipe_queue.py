@@ -1,0 +1,106 @@
+"""A job library that is set up by the lines of docs/recipes/queue.md. The programs are recipe_app.*."""
+
+import contextlib
+import itertools
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from drivers import eventually
+from harness import DIRECTORY, equal
+from recipe_page import Member, Page
+
+RUBY = Path(DIRECTORY, "bin/ruby")
+SIDEKIQ = Path(DIRECTORY, "ruby/usr/bin/sidekiq")
+APP = Path(__file__).resolve().with_name("recipe_app")
+PRODUCERS = {
+    "BullMQ": ["node", f"{APP}.mjs"],
+    "Sidekiq": [RUBY, f"{APP}.rb"],
+    "RQ": [sys.executable, f"{APP}.py", "rq"],
+    "Celery": [sys.executable, f"{APP}.py", "celery"],
+}
+
+
+class JobQueue(contextlib.ExitStack):
+    """One worker, and a producer at any node. A job waits for the gate file, and then creates its own file."""
+
+    def __init__(self, library: str, page: Page, worker_node: Member) -> None:
+        super().__init__()
+        self.library, self.page, self.worker_node = library, page, worker_node
+        self.directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.log = self.directory / "log"
+        self.producers: dict[Member, subprocess.Popen] = {}
+        self.numbers = map(str, itertools.count())
+        self.acknowledged: list[str] = []
+        self.start_worker()
+
+    def start(self, command: list, node: Member, is_worker: bool) -> subprocess.Popen:
+        def code(language: str) -> str:
+            return self.page.code(language).replace(":6379", f":{node.port}").replace(" 6379", f" {node.port}")
+
+        exports = re.findall(r"^export (.*)", code("sh"), re.MULTILINE)
+        environment = os.environ | dict(shlex.split(line)[0].split("=") for line in exports)
+        environment["RECIPE_CODE"] = code("js") + code("python")
+        environment.update(RECIPE_PORT=str(node.port), RECIPE_TAG=self.page.tag)
+        with open(self.log, "a") as log:
+            process = subprocess.Popen(
+                command,
+                cwd=self.directory,
+                env=environment,
+                stdin=subprocess.PIPE,
+                stdout=log if is_worker else subprocess.PIPE,
+                stderr=log,
+                text=True,
+                process_group=0,
+            )
+        self.callback(stop, process)
+        return process
+
+    def start_worker(self) -> None:
+        command = [*PRODUCERS[self.library], "work"]
+        if self.library == "Sidekiq":
+            command = [RUBY, SIDEKIQ, "--require", f"{APP}.rb", "--concurrency", "1", "--queue", self.page.tag]
+        self.worker = self.start(command, self.worker_node, is_worker=True)
+
+    def enqueue(self, node: Member) -> None:
+        if node not in self.producers:
+            self.producers[node] = self.start(PRODUCERS[self.library], node, is_worker=False)
+        producer, number = self.producers[node], next(self.numbers)
+        print(number, file=producer.stdin, flush=True)
+        if (answer := producer.stdout.readline().strip()) != "+":
+            raise ConnectionError(answer or self.log.read_text()[-2000:])
+        self.acknowledged.append(number)
+
+    def hold(self, node: Member, jobs: int) -> None:
+        """Adds jobs, and waits until the worker is in the middle of one."""
+        for name in "gate", "waiting":
+            (self.directory / name).unlink(missing_ok=True)
+        for _ in range(jobs):
+            eventually(lambda: self.enqueue(node))
+        self.wait_for_files(["waiting"])
+
+    def finish(self) -> None:
+        """Every acknowledged job must run."""
+        (self.directory / "gate").touch()
+        self.wait_for_files(self.acknowledged)
+
+    def wait_for_files(self, names: list[str]) -> None:
+        def check() -> None:
+            # The recipe asks for a supervisor.
+            if self.worker.poll() is not None:
+                self.start_worker()
+            missing = [name for name in names if not (self.directory / name).exists()]
+            equal(missing, [], f"{self.log.read_text()[-2000:]}\njobs of {self.library} that have not run")
+
+        eventually(check)
+
+
+def stop(process: subprocess.Popen) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
