@@ -17,13 +17,14 @@
 //! - Only a run's own actor continues it, and only if that actor has held the record ever since. Otherwise the actor
 //!   starts a new run (counterexamples F1b, G3).
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
-//! - A version changes only when retired runs are folded (`fold.rs`).
+//! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
 mod fold;
 mod number;
 mod rebase;
 mod receipt;
 mod strings;
+mod ttl;
 
 use std::cmp::Ordering;
 
@@ -190,6 +191,9 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
             Some(Some(number)) => value.value = Some(sum(number).bytes()),
             None if value.expiry.is_none() => {
                 value.value = Some(sum(Number::from_bits(kind, 0)).bytes());
+                if kind == Kind::String {
+                    ttl::inherit(value, versions, &runs);
+                }
             }
             Some(None) | None => {}
         }
@@ -200,11 +204,16 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
         let first = runs.iter().min_by_key(|one| one.version.counts.origin());
         let start = first.filter(|_| kind != Kind::String);
         let start = start.map_or(0, |first| first.run.from);
-        read.push(Version {
+        let mut restored = Version {
+            stamp: last.version.dot.hlc,
             value: Some(sum(Number::from_bits(kind, start)).bytes()),
             counts: Counts::default(),
             ..last.version.clone()
-        });
+        };
+        if kind == Kind::String {
+            ttl::inherit(&mut restored, versions, &runs);
+        }
+        read.push(restored);
     }
     read
 }
@@ -318,15 +327,18 @@ impl Increment<'_> {
         let folds = others.peek().is_some()
             && (others.all(|v| self.settled.covers(v.dot)) || is_planted(Wrong::AnybodyFolds));
         let zero = Number::from_bits(kind, 0);
-        let shown = if self.begins {
-            zero
+        let read = if self.begins {
+            Versions::new()
         } else {
-            let read = added_up(kind, versions, actors);
-            let shown = winner(&read, actors).and_then(|shown| shown.value.as_deref());
-            shown
-                .and_then(|value| Number::read(kind, value))
-                .unwrap_or(zero)
+            added_up(kind, versions, actors)
         };
+        let shown = winner(&read, actors);
+        let expiry = shown
+            .and_then(|it| it.expiry)
+            .filter(|_| kind == Kind::String);
+        let shown = shown
+            .and_then(|it| Number::read(kind, it.value.as_deref()?))
+            .unwrap_or(zero);
         let amount = Number::read(kind, &self.to).map_or(zero, |to| to.minus(shown));
         let continues = |version: &Version| {
             version.counts.run.is_some()
@@ -352,7 +364,7 @@ impl Increment<'_> {
         let version = Version {
             dot,
             stamp: dot.hlc,
-            expiry: None,
+            expiry,
             value: Some(to),
             counts: Counts {
                 run: Some(run),

@@ -78,6 +78,7 @@ impl Record {
                 self.history.insert(dot.actor, interval);
             }
         }
+        debug_assert!(self.is_canonical(), "{self:?}");
         changed
     }
 }
@@ -106,6 +107,7 @@ pub(super) fn merge_versions(
     theirs: SmallVec<[Version; 1]>,
     there: Side<'_>,
 ) -> SmallVec<[Version; 1]> {
+    debug_assert!(ours.is_sorted_by_key(|it| it.dot) && theirs.is_sorted_by_key(|it| it.dot));
     let mut kept = SmallVec::new();
     let mut ours = ours.into_iter().peekable();
     let mut theirs = theirs.into_iter().peekable();

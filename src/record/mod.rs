@@ -270,6 +270,18 @@ impl Record {
     ) -> bool {
         let before: SmallVec<[Dot; 2]> = self.dots().collect();
         theirs.spell_out(their_floor, &before);
+        self.absorb_with(floor, theirs, now, |_| true)
+    }
+
+    /// Like [`Self::absorb`], but a tombstone takes part in the merge unless it `is_stable`: it has met all concurrent
+    /// writes, so the sender may have collected it.
+    pub(crate) fn absorb_with(
+        &mut self,
+        floor: &Floor,
+        theirs: Self,
+        now: WallMs,
+        is_stable: impl FnOnce(&Self) -> bool,
+    ) -> bool {
         // A replica that still holds an expired version may have incremented it. Keep the version, so that those
         // increments expire with it.
         let is_there =
@@ -278,11 +290,12 @@ impl Record {
         if !floor.is_empty()
             && self.is_forgettable(floor, false, now)
             && !self.siblings().iter().any(is_there)
+            && is_stable(self)
         {
             // Report a change if the record has yet to expire by this node's clock. Otherwise it could stay for a long
             // time, and differ from the replicas that have dropped it.
-            let is_gone = |dot: &Dot| theirs.history.covers(*dot) && theirs.version(*dot).is_none();
-            is_outlived = self.last_deadline() > Some(now) && before.iter().all(is_gone);
+            let is_gone = |dot: Dot| theirs.history.covers(dot) && theirs.version(dot).is_none();
+            is_outlived = self.last_deadline() > Some(now) && self.dots().all(is_gone);
             *self = Self::default();
         }
         self.merge_into(floor, theirs, Floor::NONE) || is_outlived
@@ -302,6 +315,18 @@ impl Record {
         for dot in implied {
             self.history.insert(dot.actor, Interval::up_to(dot.hlc));
         }
+    }
+
+    /// Whether the history is canonical, and cells and versions are sorted, unique and non-empty.
+    fn is_canonical(&self) -> bool {
+        let is_sorted = |cell: &Cell| {
+            !cell.versions.is_empty() && cell.versions.is_sorted_by(|a, b| a.dot < b.dot)
+        };
+        self.history.is_canonical()
+            && self
+                .cells
+                .is_sorted_by(|a, b| (a.kind, &a.element) < (b.kind, &b.element))
+            && self.cells.iter().all(is_sorted)
     }
 
     fn place(&self, kind: Kind, element: &[u8]) -> Result<usize, usize> {

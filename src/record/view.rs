@@ -177,7 +177,8 @@ impl Record {
 
     /// The latest expiry time of any value, including expired values that were dropped.
     pub fn last_deadline(&self) -> Option<WallMs> {
-        let versions = self.valued().flat_map(|cell| &cell.versions);
+        let read = self.read();
+        let versions = read.valued().flat_map(|cell| &cell.versions);
         versions.filter_map(|version| version.expiry).max()
     }
 
@@ -185,7 +186,7 @@ impl Record {
     /// tombstone that shadows a live sibling therefore stays.
     ///
     /// A floor cannot replace notes on counter runs. They stay until every node that could continue a run has received
-    /// them, which the caller states with `heard`.
+    /// them, which the caller states with `heard`. In a cluster, the caller must also check the GC horizon.
     pub fn is_forgettable(&self, floor: &Floor, heard: bool, now: WallMs) -> bool {
         (heard || !self.has_seen_runs())
             && self.is_dead(now)

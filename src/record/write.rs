@@ -131,8 +131,8 @@ impl Record {
     /// false and changes nothing if there is no live string.
     ///
     /// The version keeps its stamp, so it cannot shadow a later value that this node has not seen (counterexample F13).
-    /// It supersedes only the winner, because a command that writes no value must not drop siblings. Counter runs are
-    /// unchanged, and apply to the rewritten value.
+    /// It supersedes only the winner, because a command that writes no value must not drop siblings. Counter runs
+    /// stay, and apply to the rewritten value.
     pub fn expire(
         &mut self,
         mint: Mint,
@@ -146,6 +146,12 @@ impl Record {
             return false;
         };
         self.cover(mint);
+        // A write that supersedes the new version has seen these runs too, so they need no expiry time of their own.
+        for cell in self.cells.iter_mut().filter(|it| it.kind == Kind::String) {
+            for version in &mut cell.versions {
+                version.take_run_expiry();
+            }
+        }
         let value = self.version(shown).filter(|v| v.counts.run.is_none());
         let Some(mut version) = value.cloned() else {
             if let Some(cell) = self.cells.iter_mut().find(|c| c.kind == Kind::String) {
@@ -199,9 +205,17 @@ impl Record {
         let mut dropped = false;
         let cells = self.cells.iter_mut();
         let valued = cells.filter(|cell| cell.kind != Kind::Deadline);
-        for version in valued.flat_map(|cell| &mut cell.versions) {
-            if version.value.is_some() && !version.is_live(now) {
-                version.value = None;
+        for cell in valued {
+            let expired = cell
+                .versions
+                .iter_mut()
+                .filter(|it| it.expiry.is_some() && !it.is_live(now));
+            for version in expired.filter(|it| !it.is_reaped()) {
+                if cell.kind == Kind::String {
+                    version.reap();
+                } else {
+                    version.value = None;
+                }
                 dropped = true;
             }
         }
@@ -211,6 +225,7 @@ impl Record {
     /// Adds `mint` to the history without storing a version, as a removal does.
     pub fn cover(&mut self, mint: Mint) {
         self.history.insert(mint.dot.actor, mint.interval());
+        debug_assert!(self.history.covers(mint.dot), "{mint:?} omits its own dot");
     }
 
     /// The versions of one cell that have counter state and that the write has `seen`.

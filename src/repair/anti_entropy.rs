@@ -103,7 +103,7 @@ impl RepairDriver {
                         .partitions_compared(&[partition], node.clock.wall());
                     if all {
                         self.gc.rising.borrow_mut().repairs(with, partition);
-                        self.gc.rounds.note(with, [partition], Progress::Syncing);
+                        self.note_progress(with, [partition], Progress::Syncing);
                         node.zone_lag
                             .compared(with, &[partition], Progress::Syncing);
                     }
@@ -120,9 +120,7 @@ impl RepairDriver {
                     equal,
                 } => {
                     self.gc.rising.borrow_mut().compared(with, &equal);
-                    self.gc
-                        .rounds
-                        .note(with, equal.iter().copied(), Progress::Equal);
+                    self.note_progress(with, equal.iter().copied(), Progress::Equal);
                     node.zone_lag.compared(with, &equal, Progress::Equal);
                     node.repairs.comparisons.fetch_add(1, Relaxed);
                     let differences = &node.repairs.differences;

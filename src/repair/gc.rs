@@ -3,6 +3,7 @@
 //! It runs `protocol::gc`: it requests a peer's floors before each Merkle comparison, and raises
 //! this node's floors once per period.
 
+mod horizon;
 pub(crate) mod replication_barrier;
 mod retirement;
 
@@ -47,6 +48,8 @@ pub(crate) struct GcState {
     begun: RefCell<Moment>,
     /// The commit group that holds the most recently logged floors.
     kept: Cell<u64>,
+    /// When the horizon's last barrier ended, or `u64::MAX` while one runs.
+    barrier_ended_ms: Cell<u64>,
 }
 
 impl GcState {
@@ -64,7 +67,7 @@ impl RepairDriver {
     pub(super) async fn ask_floors(&self, with: NodeId, rows: &[Row]) {
         let node = &self.worker.node;
         let ids = || rows.iter().flat_map(|row| row.partitions());
-        self.gc.rounds.note(with, ids(), Progress::Comparing);
+        self.note_progress(with, ids(), Progress::Comparing);
         let call = rpc::Floors::call(&rpc::FloorsRequest {
             partitions: rpc::bitmap(ids(), node.keyspace.partition_count()).into(),
             summaries: rpc::summaries(node, ids()),

@@ -118,6 +118,7 @@ impl RepairDriver {
             }
             self.rebuild_step(&view);
             self.gc_step(&view);
+            self.horizon_step(&view);
             self.retirement_step(&view);
             self.activation_step();
             self.compare_step();
@@ -343,7 +344,7 @@ impl RepairDriver {
         } else {
             Progress::Failed
         };
-        self.gc.rounds.note(with, [partition], progress);
+        self.note_progress(with, [partition], progress);
         self.worker
             .node
             .zone_lag

@@ -12,6 +12,7 @@ use crate::node::keyspace::eviction::drop_overdue;
 use crate::node::keyspace::expiry::{Ended, Overdue};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Locked, WriteBatch};
+use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, WallMs};
@@ -36,6 +37,16 @@ impl DataPlane {
         let now = node.clock.wall();
         let (mut ended, mut fields) = (0, 0);
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
+        // A cache may lose any key, and needs the memory.
+        let (grace_for_split_ms, keeps_fields) = if self.view.alone && self.view.number > 0
+            || node.keyspace.grace_ms() == 0
+            || node.keyspace.eviction.is_on()
+        {
+            (0, false)
+        } else {
+            let horizon = node.keyspace.floors.horizon.lock();
+            (horizon.collection_grace_ms(now), horizon.keeps_fields())
+        };
         for one in overdue {
             let mut locked = Locked::new(&node.keyspace, one.database, now, stage);
             locked.lock_at(one.partition);
@@ -55,8 +66,9 @@ impl DataPlane {
                 continue;
             }
             locked.stage.fan_out(true);
-            let mut outcome = locked.end(one, self.grace_for(one, grace_ms));
-            if outcome == Ended::Not {
+            let mut outcome =
+                locked.end(one, self.grace_for(one, grace_ms).max(grace_for_split_ms));
+            if outcome == Ended::Not && !keeps_fields {
                 match locked.reclaim_fields(&one.key, share) {
                     Some(removed) => fields += removed as u64,
                     None => outcome = Ended::Cold,
@@ -92,7 +104,7 @@ impl DataPlane {
         if view.reaches_every_zone(one.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
             grace_ms.max(ZONE_GRACE_MS).max(lag_ms)
         } else {
-            u64::MAX
+            RETENTION_MS
         }
     }
 

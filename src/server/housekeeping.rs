@@ -266,6 +266,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         if steps.is_multiple_of(OWN_STEPS) {
             own.step(&node);
         }
+        node.observe_horizon();
         let all_there = calm.have_all_heard(&node);
         let floors = &node.keyspace.floors;
         floors.all_there.store(all_there, Ordering::Relaxed);

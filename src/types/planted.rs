@@ -128,6 +128,9 @@ wrong! {
     LaterGroupWins "the later of two concurrent group states replaces the other"
     ClaimOutlivesAck "an acknowledged entry stays pending if it was claimed concurrently"
     DeliveryRewritesEntry "a group's read writes the entry that it delivers"
+    GcIgnoresAbsentWriters "tombstones and expired values are collected before they have met concurrent writes"
+    ExpiryIgnoresAbsentWriters "a seat removes expired collections and fields while unreachable members can write"
+    SurvivorsLoseTtl "increments and elements that survive a concurrent delete lose their key's TTL"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -54,6 +54,7 @@ impl Floor {
         for (actor, end) in other.iter() {
             self.raise(actor, end);
         }
+        debug_assert!(self.entries.is_sorted_by(|a, b| a.0 < b.0), "{self:?}");
     }
 
     /// All entries, by actor.

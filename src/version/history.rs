@@ -111,6 +111,18 @@ impl History {
         if from <= to && !self.extend_last(actor, from, to) {
             self.insert_among(actor, from, to);
         }
+        debug_assert!(
+            from > to || self.holds(&Span { actor, from, to }),
+            "an interval was not merged"
+        );
+    }
+
+    /// Whether the intervals are sorted, non-empty, disjoint and non-adjacent.
+    pub(crate) fn is_canonical(&self) -> bool {
+        self.spans.iter().all(|span| span.from <= span.to)
+            && self
+                .spans
+                .is_sorted_by(|a, b| (a.actor, above(a.to)) < (b.actor, b.from))
     }
 
     #[inline(never)]
@@ -188,6 +200,7 @@ impl History {
             };
             self.spans.extend_touching(next.copied());
         }
+        debug_assert!(self.is_canonical() && self.includes(other), "{self:?}");
     }
 
     /// Adds everything that `floor` covers.
@@ -215,6 +228,7 @@ impl History {
                 theirs.next();
             }
         }
+        debug_assert!(common.is_canonical(), "{common:?}");
         common
     }
 
@@ -257,6 +271,7 @@ impl History {
                     self.spans.insert(place + 1, Span { from, ..whole });
                 }
             }
+            debug_assert!(!self.covers(dot), "two intervals covered {dot:?}");
         }
     }
 
@@ -277,6 +292,11 @@ impl History {
             }
             kept.spans.push(span);
         }
+        debug_assert!(kept.is_canonical(), "{kept:?}");
+        debug_assert!(
+            kept.includes_above(self, floor),
+            "trimming has uncovered a dot"
+        );
         kept
     }
 

@@ -49,6 +49,10 @@ fn numbers(node: &Node, args: &mut Args<'_>, mut quorum: Quorum) -> Result<Quoru
             return Err(CommandError::Syntax);
         }
     }
+    let is_local = quorum.writes == Some(Writes::Local);
+    if let Some(w) = is_local.then_some(1).or(quorum.w) {
+        node.keyspace.floors.note_chosen_w(w);
+    }
     Ok(quorum)
 }
 

@@ -2,6 +2,7 @@
 
 mod cold;
 mod expiry;
+mod gc_laws;
 mod value;
 mod walks;
 

@@ -7,6 +7,7 @@ use crate::node::WriteBatch;
 use crate::node::backup::{Ask, Claims};
 use crate::node::keyspace::expiry;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
+use crate::protocol::gc::horizon::Time;
 use crate::store::disk::RealDisk;
 use crate::store::log::{Body, Entries, EntryKind, SavedRef, replay};
 use crate::types::{Database, NodeId, PartitionId};
@@ -368,6 +369,7 @@ fn forget(bench: &Bench, other: &Bench) {
     let floor: Floor = known.into_iter().collect();
     let floors = keyspace.partition_ids().map(|id| (id, floor.clone()));
     keyspace.raise_floors(&floors.collect(), keyspace.floors.lost());
+    keyspace.floors.horizon.lock().advance(Time::END);
     let now = bench.node.clock.wall();
     expiry::forget(keyspace, &mut WriteBatch::unlogged(), now, 1_000);
 }

@@ -228,6 +228,12 @@ pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: 
     let heard = keyspace.floors.have_all_heard();
     let everywhere = keyspace.everywhere();
     let replay_bound = keyspace.floors.replay_bound();
+    // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the memtable.
+    let stable = if stage.logged {
+        until
+    } else {
+        keyspace.floors.stable_until(now).hlc
+    };
     let (mut looked, mut forgotten) = (0, 0);
     let partitions = keyspace.partition_count();
     // Start at a random partition, so that none starves.
@@ -244,6 +250,11 @@ pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: 
         let known = by_age.or_else(|| floor.get(keyspace.actor()));
         let known = known.or_else(|| partition.last_dropped.and_then(|_| others()));
         let known = known.unwrap_or_default().min(until);
+        let known = if by_age.is_some() {
+            known
+        } else {
+            known.min(stable)
+        };
         let again = keyspace.clock.last().max(known.next());
         // A partition that has dropped records logs no floors, so its bound would never rise.
         let bound = replay_bound
@@ -259,11 +270,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: 
                     .retirement
                     .want_covered(record.history(), &floor);
             }
-            is_known
-                && keyspace
-                    .floors
-                    .has_passed_everywhere(record.last_deadline())
-                || by_age.is_some()
+            is_known && keyspace.floors.has_ended_everywhere(record, now) || by_age.is_some()
         };
         for (_, space) in partition.spaces_mut() {
             while looked < budget

@@ -10,6 +10,7 @@ use super::write::Deadline;
 use super::{Founding, Keyspace};
 use crate::env::rng::Sampler;
 use crate::node::storage::wal::batch::WriteBatch;
+use crate::protocol::gc::horizon::Time;
 use crate::record::{self, Collection};
 use crate::store::table::Entry;
 use crate::types::{Actor, Database, Hlc, WallMs};
@@ -65,6 +66,7 @@ impl Fixture {
             floor: Floor::default(),
             complete: true,
         });
+        keyspace.floors.horizon.lock().advance(Time::END);
         let mut stage = keyspace.stage(logged);
         stage.sampler = Sampler::seeded(1);
         Self {

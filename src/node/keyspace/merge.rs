@@ -251,7 +251,8 @@ impl Locked<'_> {
         let floor = &self.partition(place.partition).floor;
         let siblings = ours.live_siblings(self.now).count().max(1);
         let before = super::write::dots(&ours);
-        if !ours.absorb(floor, theirs, Floor::NONE, self.now) {
+        let is_stable = |dead: &Record| self.keyspace.floors.is_stable(dead, self.now);
+        if !ours.absorb_with(floor, theirs, self.now, is_stable) {
             return Ok(Absorbed::Known);
         }
         if ours.live_siblings(self.now).count() > siblings {

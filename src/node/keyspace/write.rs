@@ -312,7 +312,14 @@ impl Locked<'_> {
         }
         self.note_siblings(key, before, record.sibling_count());
         // Keep a collection's whole clock, because it is what supersedes the elements.
-        if !had_parts {
+        if !had_parts
+            && before == 0
+            && !self.keyspace.floors.is_alone()
+            && record.history().may_be_trimmed()
+        {
+            // The collection has been emptied, and another owner may have missed a removal that only the floor covers.
+            record.know(&self.partition(place.partition).floor);
+        } else if !had_parts {
             self.trim(place, &mut record, &seen);
         }
         self.put_record(place, key, &record, mint.dot.hlc);

@@ -10,11 +10,12 @@
 //! - A node's own entry stays below the dots that it has reserved for intents.
 //! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold.
 
+mod horizon;
 pub(crate) mod retirement;
 pub(crate) mod tombstones;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::locked::Locked;
 use crate::node::storage::wal::barrier::{FloorLimits, Moment};
 use crate::protocol::gc;
+use crate::record::Record;
 use crate::types::{ActorIndex, Hlc, PartitionId, WallMs};
 use crate::version::Floor;
 
@@ -50,6 +52,12 @@ pub struct Floors {
     /// The floors in the LSM tree's metadata. A start replays no write that they cover. `None`: there is no LSM tree.
     flushed: ArcSwapOption<gc::Floors>,
     pub(crate) retirement: retirement::Retirement,
+    /// Take no other lock while holding this one.
+    pub(crate) horizon: Mutex<gc::horizon::Horizon>,
+    /// A dead record has been kept for the horizon since the last barrier.
+    pub(crate) awaits_horizon: AtomicBool,
+    /// The least W that a client of this node has chosen. Clients of an unreachable node may do the same.
+    least_chosen_w: AtomicU8,
 }
 
 impl Floors {
@@ -58,8 +66,14 @@ impl Floors {
             alone: AtomicBool::new(alone),
             until: AtomicU64::new(u64::MAX),
             ended: AtomicU64::new(u64::MAX),
+            least_chosen_w: AtomicU8::new(u8::MAX),
             ..Self::default()
         }
+    }
+
+    /// Records a W that a client has chosen with QUORUM.
+    pub(crate) fn note_chosen_w(&self, w: u8) {
+        self.least_chosen_w.fetch_min(w, Ordering::Relaxed);
     }
 
     /// Records that the node is no longer alone: other nodes have copies from now on.
@@ -81,12 +95,11 @@ impl Floors {
         self.everywhere.fetch_max(to.0, Ordering::AcqRel);
     }
 
-    /// Whether an expiry time has passed on every node, so that its tombstone may be collected. Otherwise a peer's late
-    /// increment would create a new counter without a TTL.
-    pub(in crate::node) fn has_passed_everywhere(&self, deadline: Option<WallMs>) -> bool {
+    /// Whether a dead record has met all concurrent writes, and its expiry time has passed on every node's clock.
+    pub(in crate::node) fn has_ended_everywhere(&self, record: &Record, now: WallMs) -> bool {
         let until = Hlc(self.until.load(Ordering::Relaxed)).wall();
         let ended = WallMs(self.ended.load(Ordering::Relaxed));
-        deadline.is_none_or(|at| at <= until.min(ended))
+        self.is_stable(record, now) && record.last_deadline() <= Some(until.min(ended))
     }
 
     /// Records the floors that are now durable in the LSM tree's metadata.

@@ -327,6 +327,15 @@ impl Handoff {
         machines.book.is_empty() && machines.missed.by_owner().next().is_none()
     }
 
+    /// Whether all hints and missed keys are for owners that are down, or cannot write.
+    pub(crate) fn is_delivered(&self, view: &RoutingTable) -> bool {
+        let machines = self.0.lock();
+        let hinted = machines.book.backlogs().map(|(owner, _)| owner);
+        let owed = hinted.chain(machines.missed.by_owner().map(|(owner, ..)| owner));
+        owed.filter_map(|owner| view.index_of(owner))
+            .all(|owner| !view.is_reachable(owner) || view.condition(owner).is_read_only)
+    }
+
     /// For INFO and /metrics.
     pub fn metrics(&self, hlc: Hlc) -> (HintMetrics, MissedMetrics) {
         let machines = self.0.lock();

@@ -45,13 +45,16 @@
 //! - *No deleted value returns.* A replica that acknowledged a delete considers the deleted writes
 //!   dead forever. Its floor accompanies its replies about a key
 //!   ([`Record::absorb`](crate::record::Record::absorb)), and R + W > N.
-//! - *GC does not wait for unreachable owners.* Such an owner stalls only its own entry, so only
+//! - *Floors do not wait for unreachable owners.* Such an owner stalls only its own entry, so only
 //!   the tombstones of its last writes stay until it returns. This costs no safety: the other
 //!   owners' floors then show that its old copies are dead.
+//!
+//! A tombstone must also meet the writes that are concurrent with it. `horizon.rs` decides when it has.
 //!
 //! See `docs/internals/tombstone-gc.md` for details, and
 //! `docs/internals/decisions/0013-gc-watermarks-without-rounds.md` for the rejected alternative.
 
+pub(crate) mod horizon;
 mod machine;
 pub(crate) mod retirement;
 

@@ -52,63 +52,17 @@ pub(crate) enum Progress {
     Failed,
 }
 
-/// What follows a census.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
-    Pass,
-    Abandon,
-    /// These actors are retired, with their writes up to this time.
-    Retire(BTreeSet<Actor>, Hlc),
-}
-
-/// One attempt to retire actors.
+/// One comparison of each pair.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Round {
-    /// The candidates for retirement. Each census removes the actors that are running or connected.
-    dead: BTreeSet<Actor>,
-    pairs: Vec<Pair>,
-    /// The first census. The round is abandoned if a later one has other members, actors, layouts or restore counts.
-    first: Option<Census>,
-    passes: u8,
-    /// The pairs that this pass has yet to compare.
+pub(crate) struct Pass {
     pending: BTreeMap<Pair, Option<Progress>>,
 }
 
-impl Round {
-    /// Starts a round with `actors` as candidates. The caller must list them before the first census, so that none of
-    /// them starts after it.
-    pub(crate) fn new(actors: BTreeSet<Actor>, pairs: Vec<Pair>) -> Self {
+impl Pass {
+    pub(crate) fn of(pairs: &[Pair]) -> Self {
         Self {
-            dead: actors,
-            pairs,
-            ..Self::default()
+            pending: pairs.iter().map(|pair| (*pair, None)).collect(),
         }
-    }
-
-    /// Evaluates a census, which must have begun after the last pass, and returns the next step.
-    pub(crate) fn counted(&mut self, census: &Census) -> Next {
-        let first = self.first.get_or_insert_with(|| census.clone());
-        let state = |(node, it): (&NodeId, &Presence)| (*node, it.actor, it.layout, it.restored);
-        let layouts: BTreeSet<u64> = census.values().map(|it| it.layout).collect();
-        if !self.pending.is_empty()
-            || layouts.len() != 1
-            || !first.iter().map(state).eq(census.iter().map(state))
-        {
-            return Next::Abandon;
-        }
-        for actor in census
-            .values()
-            .flat_map(|it| it.connected.iter().chain([&it.actor]))
-        {
-            self.dead.remove(actor);
-        }
-        if self.passes == PASSES {
-            let until = first.values().map(|it| it.clock).min();
-            return Next::Retire(std::mem::take(&mut self.dead), until.unwrap_or_default());
-        }
-        self.passes += 1;
-        self.pending = self.pairs.iter().map(|pair| (*pair, None)).collect();
-        Next::Pass
     }
 
     /// Records anti-entropy's progress on a pair. Only a comparison that began during this pass counts.
@@ -128,8 +82,79 @@ impl Round {
         }
     }
 
-    pub(crate) fn is_pass_over(&self) -> bool {
+    pub(crate) fn retain(&mut self, is_needed: impl Fn(Pair) -> bool) {
+        self.pending.retain(|pair, _| is_needed(*pair));
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
         self.pending.is_empty()
+    }
+}
+
+/// What follows a census.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    Pass,
+    Abandon,
+    /// These actors are retired, with their writes up to this time.
+    Retire(BTreeSet<Actor>, Hlc),
+}
+
+/// One attempt to retire actors.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Round {
+    /// The candidates for retirement. Each census removes the actors that are running or connected.
+    dead: BTreeSet<Actor>,
+    pairs: Vec<Pair>,
+    /// The first census. The round is abandoned if a later one has other members, actors, layouts or restore counts.
+    first: Option<Census>,
+    passes: u8,
+    pass: Pass,
+}
+
+impl Round {
+    /// Starts a round with `actors` as candidates. The caller must list them before the first census, so that none of
+    /// them starts after it.
+    pub(crate) fn new(actors: BTreeSet<Actor>, pairs: Vec<Pair>) -> Self {
+        Self {
+            dead: actors,
+            pairs,
+            ..Self::default()
+        }
+    }
+
+    /// Evaluates a census, which must have begun after the last pass, and returns the next step.
+    pub(crate) fn counted(&mut self, census: &Census) -> Next {
+        let first = self.first.get_or_insert_with(|| census.clone());
+        let state = |(node, it): (&NodeId, &Presence)| (*node, it.actor, it.layout, it.restored);
+        let layouts: BTreeSet<u64> = census.values().map(|it| it.layout).collect();
+        if !self.pass.is_over()
+            || layouts.len() != 1
+            || !first.iter().map(state).eq(census.iter().map(state))
+        {
+            return Next::Abandon;
+        }
+        for actor in census
+            .values()
+            .flat_map(|it| it.connected.iter().chain([&it.actor]))
+        {
+            self.dead.remove(actor);
+        }
+        if self.passes == PASSES {
+            let until = first.values().map(|it| it.clock).min();
+            return Next::Retire(std::mem::take(&mut self.dead), until.unwrap_or_default());
+        }
+        self.passes += 1;
+        self.pass = Pass::of(&self.pairs);
+        Next::Pass
+    }
+
+    pub(crate) fn note(&mut self, pair: Pair, progress: Progress) {
+        self.pass.note(pair, progress);
+    }
+
+    pub(crate) fn is_pass_over(&self) -> bool {
+        self.pass.is_over()
     }
 }
 

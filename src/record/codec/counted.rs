@@ -205,6 +205,8 @@ pub(super) fn record(simple: &Simple<'_>, counted: &Counted) -> Record {
         began: counted.began,
         from: counted.from as u64,
     });
+    // The last increment has seen the expiry time, unless that was set later.
+    run.expiry = simple.expiry.filter(|_| counted.last == simple.dot.hlc);
     let mut versions: SmallVec<[Version; 1]> = smallvec![run];
     if let Some(below) = counted.below {
         let number = itoa::Buffer::new().format(counted.from).to_owned();
@@ -245,7 +247,7 @@ pub(super) fn as_simple<'r>(record: &'r Record, versions: &'r [Version]) -> Opti
                 && value.value.as_deref().is_some_and(is_from)
         });
     let is_whole = record.history().iter().next() == Some(only) && began <= run.dot.hlc;
-    if !is_plain || !is_whole || value.is_none() && from != 0 {
+    if !is_plain || !is_whole || value.is_none() && (from != 0 || run.expiry.is_some()) {
         return None;
     }
     Some(Simple {

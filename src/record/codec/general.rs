@@ -41,7 +41,7 @@ pub(in crate::record) fn encode_cell(cell: &Cell, out: &mut Vec<u8>) {
     out.extend_from_slice(&cell.element);
     put_varint(out, cell.versions.len() as u64);
     for version in &cell.versions {
-        encode_version(version, out);
+        encode_version(&version.to_stored(cell.kind), out);
     }
 }
 
@@ -55,6 +55,10 @@ pub(in crate::record) fn encode_history(history: &History, out: &mut Vec<u8>) {
 
 pub(in crate::record) fn encode_version(version: &Version, out: &mut Vec<u8>) {
     let Counts { run, seen } = &version.counts;
+    debug_assert!(
+        seen.is_sorted_by(|a, b| a.order() < b.order()),
+        "{seen:?} would not decode"
+    );
     let mut counts = 0;
     if run.is_some() {
         counts |= RUN;
@@ -250,13 +254,16 @@ pub(in crate::record) fn decode_cell(
     let kind = Kind::from_code(reader.byte()?).ok_or(CodecError::Unknown)?;
     let length = reader.varint()?;
     let element = Bytes::copy_from_slice(reader.bytes(length)?);
-    let versions = decode_versions(reader)?;
-    // Only the runs of a hash field have an expiry time.
+    let mut versions = decode_versions(reader)?;
+    // Only the runs of a hash field are encoded with an expiry time.
     let is_expiring_run = |it: &Version| it.counts.run.is_some() && it.expiry.is_some();
     if versions.is_empty() && !in_delta
         || kind != Kind::Hash && versions.iter().any(is_expiring_run)
     {
         return Err(CodecError::NotCanonical);
+    }
+    if kind == Kind::String {
+        versions.iter_mut().for_each(Version::restore_run_expiry);
     }
     Ok(Cell {
         kind,

@@ -109,7 +109,7 @@ impl Delta {
         for cell in &self.cells {
             cell_head(cell.kind, &cell.element, cell.versions.len(), out);
             for version in &cell.versions {
-                general::encode_version(version, out);
+                general::encode_version(&version.to_stored(cell.kind), out);
             }
         }
     }
@@ -308,7 +308,7 @@ fn cell(kind: Kind, element: &Element, out: &mut Vec<u8>) {
 fn versions_of(kind: Kind, name: &[u8], versions: &[Version], out: &mut Vec<u8>) {
     cell_head(kind, name, versions.len(), out);
     for version in versions {
-        general::encode_version(version, out);
+        general::encode_version(&version.to_stored(kind), out);
     }
 }
 

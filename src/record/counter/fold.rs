@@ -99,6 +99,10 @@ pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired:
     else {
         return;
     };
+    debug_assert!(
+        retired.covers(carrier.dot),
+        "the carrier's run can continue"
+    );
     versions.retain(|it| it.counts.run.is_none() || it.dot > carrier.dot);
     let place = versions.partition_point(|it| it.dot < carrier.dot);
     versions.insert(place, carrier);

@@ -196,6 +196,19 @@ fn fixture_two_runs_with_receipts_of_one_intent_open() {
 }
 
 #[test]
+fn fixture_runs_with_an_expiry_time_open() {
+    let mut versions = [1, 2].map(|actor| Version {
+        expiry: Some(WallMs(100)),
+        ..run(dot(actor, 9), 5, 0, "1")
+    });
+    versions[1].reap();
+    assert_frozen(
+        include_str!("../../../tests/fixtures/record_v3_expiring_runs.hex"),
+        &string(history(&[(1, 0, 9), (2, 0, 9)]), &versions),
+    );
+}
+
+#[test]
 fn non_canonical_counters_are_rejected() {
     let bytes = encoded(&string(
         history(&[(7, 0, HLC)]),

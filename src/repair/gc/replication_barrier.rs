@@ -88,11 +88,30 @@ impl Barrier<'_> {
             && self.all_reached(Level::Owners, within).await
     }
 
+    /// Like [`Self::is_everywhere`], among the members that the failure detector considers up.
+    pub(super) async fn is_on_reachable_owners(&self, within: Duration) -> bool {
+        let view = self.0.node.view.load_full();
+        let is_excused = |member| !view.is_reachable(member);
+        let reached = |level| self.reached_except(is_excused, level, within);
+        reached(Level::Peers).await
+            && (reached(Level::ReachableOwners).await || reached(Level::Owners).await)
+    }
+
     /// Whether every member has reached the level. False if one is unreachable, because it
     /// may have unsent writes.
     pub(crate) async fn all_reached(&self, level: Level, within: Duration) -> bool {
+        self.reached_except(|_| false, level, within).await
+    }
+
+    /// Like [`Self::all_reached`], but a member may be down if it `is_excused`.
+    async fn reached_except(
+        &self,
+        is_excused: impl Fn(NodeIndex) -> bool,
+        level: Level,
+        within: Duration,
+    ) -> bool {
         let members = self.0.refreshed().members();
-        if !members.down.is_empty() {
+        if !members.down.iter().copied().all(is_excused) {
             return false;
         }
         let (call, mut calls) = (rpc::Reached::call(&level), Calls::new());
@@ -112,6 +131,10 @@ impl Barrier<'_> {
             match level {
                 Level::Peers => end_writes(self.0.spread.all()).await,
                 Level::Owners => self.0.node.keyspace.handoff.is_empty(),
+                Level::ReachableOwners => {
+                    let node = &self.0.node;
+                    node.keyspace.handoff.is_delivered(&node.view.load())
+                }
                 Level::Disk => self.0.node.is_logged() && self.0.node.fsynced(None).await,
                 Level::Complete => self.is_whole(),
             }

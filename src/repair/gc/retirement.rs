@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::horizon::pairs;
 use super::period_ms;
 use super::replication_barrier::Barrier;
 use crate::env::clock::sleep;
@@ -13,13 +14,12 @@ use crate::node::repair::gc::retirement::Retired;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::jobs::Job;
 use crate::protocol::gc::Floors;
-use crate::protocol::gc::retirement::{Census, Next, Progress, Round};
+use crate::protocol::gc::retirement::{Census, Next, Pair, Progress, Round};
 use crate::protocol::seat::Partitions;
-use crate::repair::anti_entropy::others;
 use crate::repair::partition_sync::RepairDriver;
 use crate::replication::rpc;
+use crate::types::ActorIndex;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{ActorIndex, NodeId, PartitionId};
 use crate::version::Floor;
 
 /// The interval between checks whether a pass is over.
@@ -47,16 +47,10 @@ pub(in crate::repair) struct Rounds {
 }
 
 impl Rounds {
-    /// Passes anti-entropy's progress on these partitions to the running round, if there is one.
-    pub(in crate::repair) fn note(
-        &self,
-        with: NodeId,
-        ids: impl IntoIterator<Item = PartitionId>,
-        progress: Progress,
-    ) {
+    /// Passes anti-entropy's progress to the running round, if there is one.
+    pub(super) fn note(&self, pair: Pair, progress: Progress) {
         if let Some(round) = &mut *self.running.borrow_mut() {
-            ids.into_iter()
-                .for_each(|id| round.note((with, id), progress));
+            round.note(pair, progress);
         }
     }
 
@@ -107,13 +101,14 @@ impl RepairDriver {
         if is_done && abandoned.is_empty() {
             return;
         }
-        let (mut partitions, mut pairs) = (Partitions::new(), Vec::new());
+        let mut partitions = Partitions::new();
         for id in keyspace.partition_ids().filter(|id| view.route(*id).mine) {
             partitions.insert(id);
-            pairs.extend(others(view, id).into_iter().map(|with| (with, id)));
         }
         let actors = keyspace.actors.lock().entries().iter().copied().collect();
-        rounds.running.replace(Some(Round::new(actors, pairs)));
+        rounds
+            .running
+            .replace(Some(Round::new(actors, pairs(view))));
         let (this, view) = (Rc::clone(self), Arc::clone(view));
         task::local("retirement", async move {
             if let Some(actors) = this.run_round(&view).await {

@@ -19,6 +19,8 @@ pub(crate) enum Level {
     Peers,
     /// The node holds no hints or missed keys for any owner.
     Owners,
+    /// It holds none for an owner that can take them now. Releases up to 0.3.0 answer 0.
+    ReachableOwners,
     /// The node has fsynced its writes.
     Disk,
     /// The node has all the data that it owns, and no other.
@@ -30,6 +32,7 @@ impl Arguments for Level {
         let word = match self {
             Self::Peers => "peers",
             Self::Owners => "owners",
+            Self::ReachableOwners => "reachable-owners",
             Self::Disk => "disk",
             Self::Complete => "whole",
         };
@@ -40,6 +43,7 @@ impl Arguments for Level {
         match *words.first()? {
             b"peers" => Some(Self::Peers),
             b"owners" => Some(Self::Owners),
+            b"reachable-owners" => Some(Self::ReachableOwners),
             b"disk" => Some(Self::Disk),
             b"whole" => Some(Self::Complete),
             _ => None,

@@ -6,6 +6,7 @@ use super::*;
 use crate::node::Incoming;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::keyspace::expiry::forget;
+use crate::protocol::gc::horizon::Time;
 use crate::types::{Actor, ActorIndex};
 use crate::version::Floor;
 
@@ -25,6 +26,7 @@ impl World {
             let ids = keyspace.partition_ids();
             let floors = ids.map(|id| (id, floor.clone())).collect();
             keyspace.raise_floors(&floors, keyspace.floors.lost());
+            keyspace.floors.horizon.lock().advance(Time::END);
             forget(keyspace, &mut peer.stage, peer.node.clock.wall(), 1_000);
         }
     }

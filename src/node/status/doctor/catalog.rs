@@ -86,6 +86,8 @@ catalog! {
         writes it missed; its disk may be full or have failed.";
     DELETES_REMEMBERED: Warning "deletes-remembered", "Restart {}, or declare it lost with `dynamo admin lost {}`. \
         `dynamo admin explain KEY` shows why a tombstone is kept.";
+    GC_PAUSED: Warning "gc-paused", "Reconnect the members that {} cannot reach, or declare them lost. Until then, \
+        watch its memory and disk space.";
     BEHIND: Warning "applier-behind", "The disk of {} cannot keep up with writes. Use a faster disk, add nodes, \
         or write less.";
     UNREADABLE: Warning "keys-unreadable", "Restart {}. It will verify its LSM tree and get the unreadable data \

@@ -3,6 +3,7 @@
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
+use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::rebalance::Step;
 use crate::types::Printable;
 
@@ -160,6 +161,20 @@ pub(super) fn remembered(facts: &Facts, found: &mut Findings) {
             facts.node
         );
         found.add(catalog::DELETES_REMEMBERED, &names, what);
+    }
+}
+
+/// Garbage collection that waits for the writes of other members.
+pub(super) fn gc_paused(facts: &Facts, found: &mut Findings) {
+    /// Early, because a restart resets the measured time.
+    const WARN_MS: u64 = 3_600_000;
+    if facts.gc_held_ms >= WARN_MS {
+        let (node, held, bound) = (&facts.node, span(facts.gc_held_ms), span(RETENTION_MS));
+        let what = format!(
+            "{node} has kept deleted and expired keys for at least {held}, because other members may hold concurrent \
+             writes. It drops them after {bound}, and such a write can then undo a delete."
+        );
+        found.add(catalog::GC_PAUSED, node, what);
     }
 }
 

@@ -61,6 +61,8 @@ pub struct Facts {
     pub hint_bytes: (u64, u64),
     /// Tombstones in memory.
     pub dead: u64,
+    /// How long the GC horizon has been unable to move.
+    pub(crate) gc_held_ms: u64,
     /// The running layout change, if any.
     pub change: Option<Change>,
     /// The nodes that wait for a layout, and the unreachable members that block it.
@@ -221,6 +223,7 @@ impl Facts {
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.ignored_strong_prefixes(),
             untagged: node.stats.untagged.frequent(node.mono_ms()),
+            gc_held_ms: node.keyspace.floors.held_ms(),
             dead: node.keyspace.sums.dead.load(Relaxed),
             hint_bytes: (hints.bytes, HintLimits::default().max_bytes),
             change: change(node, &view),

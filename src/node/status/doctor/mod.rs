@@ -86,6 +86,7 @@ const CHECKS: &[Check] = &[
     cluster::degraded,
     cluster::kept,
     cluster::remembered,
+    cluster::gc_paused,
     cluster::change,
     cluster::layouts,
     cluster::wholeness,

@@ -218,6 +218,15 @@ fn tombstones_held_for_an_unreachable_node_are_reported() {
     );
 }
 
+#[test]
+fn paused_gc_is_reported_after_an_hour() {
+    assert_eq!(after(|facts| facts.gc_held_ms = 59 * MINUTE), []);
+    assert_eq!(
+        after(|facts| facts.gc_held_ms = 60 * MINUTE),
+        about("gc-paused", "a")
+    );
+}
+
 fn changing(step: Step, waits_for: &str, still_ms: u64) -> impl FnOnce(&mut Facts) {
     let change = Change {
         to: 5,

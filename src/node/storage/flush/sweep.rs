@@ -284,8 +284,7 @@ impl DiskEngine {
         let goes = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
         // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
         let kept = kept.get(&place.partition).unwrap_or(Floor::NONE);
-        let has_ended =
-            !decoded.has_value() && floors.has_passed_everywhere(decoded.last_deadline());
+        let has_ended = !decoded.has_value() && floors.has_ended_everywhere(&decoded, now);
         let dead = has_ended && goes(&partition.floor) && goes(kept);
         if flushed || dead {
             // A version in the memtable is newer, and will replace this one.

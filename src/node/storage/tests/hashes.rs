@@ -4,6 +4,7 @@ use super::*;
 use crate::node::keyspace::expiry::forget;
 use crate::node::{Hashing, HeldPage, Wanted};
 use crate::protocol::anti_entropy::{Row, UNREADY};
+use crate::protocol::gc::horizon::Time;
 use crate::protocol::partition_sync::{Leaves, Place, Stretch, leaf_of};
 use crate::record::Kind;
 use crate::types::PartitionId;
@@ -154,6 +155,7 @@ fn a_merkle_tree_is_not_saved_while_tombstone_gc_is_unflushed() {
     let keyspace = &store.keyspace;
     keyspace.raise_own_floor(keyspace.clock.last());
     keyspace.floors.have_company();
+    keyspace.floors.horizon.lock().advance(Time::END);
     let mut stage = store.keyspace.stage(true);
     let later = WallMs(store.clock.wall().0 + 1_000_000);
     assert!(forget(&store.keyspace, &mut stage, later, 10) > 0);

@@ -93,3 +93,24 @@ fn a_context_and_a_delete_cover_the_removed_member() {
     assert!(tombstone.expect("deletes").history().covers(REMOVED));
     store.stop();
 }
+
+#[test]
+fn a_set_over_the_emptied_collection_covers_the_removed_member() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (store, _) = trimmed(directory.path());
+    receive(
+        &store,
+        &Collection::new(set_of(2..30).clock().clone(), 1, [1; 16]),
+    );
+    let covers = || {
+        store
+            .on("s", |l| l.record(b"s"))
+            .expect("decodes")
+            .history()
+            .covers(REMOVED)
+    };
+    assert!(!covers());
+    store.set("s", "v");
+    assert!(covers());
+    store.stop();
+}

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! A deadline covers all future writes of its own actor. Another actor that writes to the collection adds a sibling
-//! with the same expiry time and stamp ([`Collection::join_deadline`]).
+//! with the same expiry time and stamp ([`Collection::join_deadline`]). In a cluster, each later write gives its actor's
+//! version a new dot. So whatever survives a concurrent DEL, EXPIRE or expiry still has a deadline that covers it.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -44,9 +45,10 @@ impl Collection {
     }
 
     /// Adds a sibling of the current deadline that covers the writes of `mint`'s actor, starting at `from`. It covers
-    /// no other local element, because EXPIRE may not have seen those.
+    /// no other local element, because EXPIRE may not have seen those. If the actor has a version already, the sibling
+    /// replaces it and covers the same dots.
     ///
-    /// The existing versions stay, since their actors may keep writing under them. `known` gets their dots, because the
+    /// The other versions stay, since their actors may keep writing under them. `known` gets their dots, because the
     /// delta includes those versions and its history must cover them.
     pub fn join_deadline(
         &mut self,
@@ -61,11 +63,24 @@ impl Collection {
         let dots = cell.versions.iter().map(|version| version.dot);
         dots.for_each(known);
         let shown = cell.winner(actors).map(|shown| (shown.expiry, shown.stamp));
-        let mut seen = vec![FORMAT];
-        let after = Interval { from, ..ALL_TIME };
-        put_actor(&mut seen, mint.dot.actor, &[after], actors);
-        let seen = Bytes::from(seen);
         let mut versions = cell.versions.clone();
+        let is_own = |it: &Version| {
+            it.dot.actor == mint.dot.actor && it.value.as_ref().is_some_and(|it| !it.is_empty())
+        };
+        let own = versions
+            .iter()
+            .rposition(is_own)
+            .and_then(|place| versions.remove(place).value);
+        let seen = own.unwrap_or_else(|| {
+            let mut seen = vec![FORMAT];
+            put_actor(
+                &mut seen,
+                mint.dot.actor,
+                &[Interval { from, ..ALL_TIME }],
+                actors,
+            );
+            seen.into()
+        });
         versions.extend(shown.map(|shown| version(shown, seen, mint.dot)));
         versions.sort_by_key(|version| version.dot);
         self.set_single(Kind::Deadline, versions);

@@ -62,6 +62,12 @@ impl Collection {
             .iter()
             .filter(|(actor, _)| !dropped.contains(actor))
             .collect();
+        debug_assert!(kept.may_be_trimmed(), "the trimmed clock looks complete");
+        debug_assert!(
+            floors
+                .iter()
+                .all(|floor| kept.includes_above(&self.clock, floor))
+        );
         self.digest.forget_actors_outside(&kept);
         self.clock = kept;
     }

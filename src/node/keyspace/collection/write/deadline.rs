@@ -7,6 +7,7 @@ use crate::node::keyspace::locked::Refusal;
 use crate::record::Kind;
 use crate::store::table::Entry;
 use crate::types::WallMs;
+use crate::types::planted::{Wrong, is_planted};
 
 impl Change<'_, '_> {
     /// EXPIRE and PERSIST of the whole collection.
@@ -33,9 +34,16 @@ impl Change<'_, '_> {
     }
 
     /// Updates the deadline at the end of a write. An emptied collection loses it, and a new one gets its policy's TTL.
-    /// A deadline set by another node is extended to cover this write.
+    /// An existing deadline is renewed to cover this write, and to survive whatever the write survives.
     pub(super) fn settle_deadline(&mut self) {
         let keyspace = self.locked.keyspace;
+        // A write that only removes elements has no dot yet.
+        let may_outlive_deadline = || {
+            self.first.is_some()
+                && !self.single.contains(&Kind::Deadline)
+                && !keyspace.floors.is_alone()
+                && !is_planted(Wrong::SurvivorsLoseTtl)
+        };
         let Some(collection) = &mut self.collection else {
             return;
         };
@@ -50,7 +58,8 @@ impl Change<'_, '_> {
             && let Some(at) = self.locked.policy_expiry(self.key)
         {
             self.set_deadline(Some(at));
-        } else if collection.is_ruled_by_others(keyspace.actor())
+        } else if collection.has_deadline()
+            && (may_outlive_deadline() || collection.is_ruled_by_others(keyspace.actor()))
             && collection
                 .deadline(|| keyspace.actors.lock().clone())
                 .is_some()

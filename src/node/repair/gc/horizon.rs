@@ -1,0 +1,126 @@
+//! This node's GC horizon (`protocol::gc::horizon`), and the test of whether unreachable members can be writing.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Floors;
+use crate::node::Node;
+use crate::node::replication::routing_table::RoutingTable;
+use crate::protocol::gc::horizon::Time;
+use crate::record::Record;
+use crate::types::WallMs;
+
+impl Floors {
+    /// How long the horizon has been unable to move.
+    pub(in crate::node) fn held_ms(&self) -> u64 {
+        self.horizon.lock().held_ms()
+    }
+
+    /// The time up to which deletes and expiries have met all concurrent writes.
+    pub(in crate::node) fn stable_until(&self, now: WallMs) -> Time {
+        if self.is_alone() {
+            Time::END
+        } else {
+            self.horizon.lock().time(now)
+        }
+    }
+
+    /// Whether a dead record has met all concurrent writes. If not, asks the driver to move the horizon.
+    pub(crate) fn is_stable(&self, record: &Record, now: WallMs) -> bool {
+        let Time { hlc, wall } = self.stable_until(now);
+        let is_stable =
+            record.dots().all(|dot| dot.hlc <= hlc) && record.last_deadline() <= Some(wall);
+        if !is_stable {
+            self.awaits_horizon.store(true, Relaxed);
+        }
+        is_stable
+    }
+}
+
+impl Node {
+    /// Whether the unreachable members are enough to acknowledge a write. Any W nodes are, through fallbacks.
+    pub(crate) fn is_split(&self, view: &RoutingTable) -> bool {
+        // Routing table 0 describes a single node even if the node belongs to a cluster.
+        if view.number == 0 || !view.has_layout() {
+            return true;
+        }
+        let policies = self.keyspace.policies.load();
+        let least_w = if policies.has_local() {
+            1
+        } else {
+            let chosen = self.keyspace.floors.least_chosen_w.load(Relaxed);
+            policies
+                .iter()
+                .filter_map(|(_, policy)| policy.w)
+                .fold(view.w.min(chosen), u8::min)
+        };
+        let absent = view
+            .nodes
+            .iter()
+            .skip(1)
+            .filter(|it| it.linked && !it.gone && !it.reachable);
+        absent.count() >= usize::from(least_w.max(1))
+    }
+
+    /// The present time, later than every write that this node has seen.
+    pub(crate) fn horizon_now(&self) -> Time {
+        let wall = self.clock.wall();
+        Time {
+            hlc: self.keyspace.tick(wall),
+            wall,
+        }
+    }
+
+    /// Tells the horizon about the current routing table.
+    pub(crate) fn observe_horizon(&self) {
+        let view = self.view.load();
+        let is_split = self.is_split(&view);
+        let now = Time {
+            hlc: self.keyspace.clock.last(),
+            wall: self.clock.wall(),
+        };
+        let mut horizon = self.keyspace.floors.horizon.lock();
+        horizon.observe(self.mono_ms(), is_split);
+        if view.alone && !is_split {
+            horizon.advance(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Config, Engine};
+    use crate::env::Clock;
+    use crate::node::keyspace::policy::{Conflict, Policies};
+
+    #[test]
+    fn a_split_needs_as_many_absent_members_as_the_least_write_quorum() {
+        let mut config = Config::default();
+        config.storage.engine = Engine::Memory;
+        let node = Node::open(config, Clock::Manual(std::sync::Arc::default())).expect("it opens");
+        let splits = || {
+            [0, 1, 2].map(|absent| {
+                let mut view = RoutingTable::alone(node.id, 1);
+                (view.number, view.w) = (1, 2);
+                view.nodes = vec![view.nodes[0].clone(); 3];
+                view.nodes
+                    .iter_mut()
+                    .skip(3 - absent)
+                    .for_each(|it| it.reachable = false);
+                node.is_split(&view)
+            })
+        };
+        for (policy, is_one_enough) in [
+            ("lww w=1", true),
+            ("lww writes=local", true),
+            ("lww w=3", false),
+        ] {
+            let mut policies = Policies::default();
+            policies.set_text(b"p", policy, Conflict::Lww);
+            node.keyspace.policies.store(policies.into());
+            assert_eq!(splits(), [false, is_one_enough, true], "{policy}");
+        }
+        node.keyspace.floors.note_chosen_w(1);
+        assert_eq!(splits(), [false, true, true]);
+    }
+}

@@ -1,0 +1,94 @@
+//! Runs the replication barriers that move the GC horizon (`protocol::gc::horizon`).
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::period_ms;
+use super::replication_barrier::Barrier;
+use crate::env::task;
+use crate::node::replication::routing_table::RoutingTable;
+use crate::protocol::gc::retirement::{Pair, Progress};
+use crate::repair::anti_entropy::{may_compare, others};
+use crate::repair::partition_sync::RepairDriver;
+use crate::types::{NodeId, PartitionId};
+
+/// The interval between barriers right after a split. Expired hash fields wait for the first that succeeds.
+const RETRY_MS: u64 = 250;
+
+impl RepairDriver {
+    /// Starts a barrier once per GC period, while anything waits for the horizon.
+    pub(in crate::repair) fn horizon_step(self: &Rc<Self>, view: &RoutingTable) {
+        let node = &self.worker.node;
+        let (floors, now_ms) = (&node.keyspace.floors, node.mono_ms());
+        let (is_held, interval_ms) = {
+            let (horizon, period) = (floors.horizon.lock(), period_ms(&node.config.load()));
+            (
+                horizon.is_held(),
+                if horizon.is_split() {
+                    RETRY_MS.min(period)
+                } else {
+                    period
+                },
+            )
+        };
+        if view.alone
+            || now_ms < self.gc.barrier_ended_ms.get().saturating_add(interval_ms)
+            || node.is_split(view)
+        {
+            return;
+        }
+        let is_awaited =
+            floors.awaits_horizon.swap(false, Relaxed) || node.keyspace.sums.dead.load(Relaxed) > 0;
+        if !is_awaited && !is_held {
+            return;
+        }
+        let (now, compares) = (node.horizon_now(), may_compare(node));
+        let is_compared =
+            |(with, id): Pair| compares && view.route(id).mine && others(view, id).contains(&with);
+        let Some(ticket) = floors.horizon.lock().begin(now, is_compared) else {
+            return self.gc.barrier_ended_ms.set(now_ms);
+        };
+        self.gc.barrier_ended_ms.set(u64::MAX);
+        let (this, within) = (
+            Rc::clone(self),
+            Duration::from_millis(view.request_timeout_ms),
+        );
+        task::local("horizon", async move {
+            let is_delivered = Barrier(&this.worker).is_on_reachable_owners(within).await;
+            let node = &this.worker.node;
+            let view = node.view.load();
+            if is_delivered && !node.is_split(&view) {
+                node.keyspace
+                    .floors
+                    .horizon
+                    .lock()
+                    .confirm(ticket, || pairs(&view));
+            }
+            this.gc.barrier_ended_ms.set(node.mono_ms());
+        });
+    }
+
+    /// Passes anti-entropy's progress on these partitions to the horizon, and to the round that retires actors.
+    pub(in crate::repair) fn note_progress(
+        &self,
+        with: NodeId,
+        ids: impl IntoIterator<Item = PartitionId>,
+        progress: Progress,
+    ) {
+        let mut horizon = self.worker.node.keyspace.floors.horizon.lock();
+        for id in ids {
+            horizon.note((with, id), progress);
+            self.gc.rounds.note((with, id), progress);
+        }
+    }
+}
+
+/// Each partition of this node, with each other reachable owner.
+pub(super) fn pairs(view: &RoutingTable) -> Vec<Pair> {
+    let mine = (0..view.routes.len() as u16)
+        .map(PartitionId)
+        .filter(|id| view.route(*id).mine);
+    mine.flat_map(|id| others(view, id).into_iter().map(move |with| (with, id)))
+        .collect()
+}
