@@ -122,6 +122,13 @@ pub(super) fn import(
 ) -> anyhow::Result<Imported> {
     let timer = Progress::start();
     let cluster = Cluster::discover(access, address)?;
+    // A full cluster refuses a key, but would apply its TTLs to an existing key of the same name.
+    if let Some(why) = &cluster.why_full
+        && !args.flush
+        && !args.finish
+    {
+        bail!("nothing was imported: {why}");
+    }
     let mut translator = Translator::new(cluster.abilities.clone(), args.follow);
     let imported = import_source(args, &cluster, &mut translator);
     if imported.is_err() && translator.postponed != Postponed::default() {

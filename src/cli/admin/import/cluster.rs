@@ -65,6 +65,8 @@ pub(super) struct Cluster<'a> {
     quorums: Option<[u8; 2]>,
     /// A policy has WRITES LOCAL, and the user may not override it.
     has_local_writes: bool,
+    /// The error with which a full cluster has refused a write.
+    pub(super) why_full: Option<String>,
     pub(super) id: Option<Value>,
     pub(super) abilities: Abilities,
 }
@@ -94,8 +96,8 @@ impl<'a> Cluster<'a> {
             client.call(&GLOBAL_WRITES)?.code().is_some() && policies.iter().any(is_local);
         // With XX, the probe creates no key.
         let probe: [&[u8]; 6] = [b"SET", SCRATCH_KEYS[0], b"", b"XX", b"PX", b"1"];
-        let has_scratch_keys =
-            !has_local_writes && client.call(&probe)?.code() != Some(ErrorCode::NoPerm);
+        let probed = client.call(&probe)?;
+        let has_scratch_keys = !has_local_writes && probed.code() != Some(ErrorCode::NoPerm);
         let status = client.call(&["RING", "STATUS"])?;
         let nodes = present(&status).unwrap_or_default();
         let seat = |row: &Value| {
@@ -114,6 +116,7 @@ impl<'a> Cluster<'a> {
             name: format!("import-{:016x}", rng::random_u64()),
             quorums: raised_quorums(&status, &policies),
             has_local_writes,
+            why_full: (probed.code() == Some(ErrorCode::Oom)).then(|| probed.plain()),
             id: status.field("cluster").cloned(),
             abilities: Abilities {
                 commands,
