@@ -8,6 +8,7 @@ mod balances;
 mod bank;
 mod cache;
 mod jobs;
+mod long_outage;
 mod outage;
 mod overwrites;
 mod schedule;
@@ -20,6 +21,7 @@ mod tally;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+pub use self::long_outage::simulate_long_outage;
 use self::outage::Outage;
 pub use self::sites::simulate_sites;
 pub use self::strong::simulate_strong;
@@ -217,6 +219,7 @@ impl Run {
     ) -> Outcome {
         plant(wrong);
         let outcome = world::run(seed, shape, delay, move |machines| async move {
+            conditions::vary_workers(seed);
             let count = shape.machines;
             let run = Rc::new(Self {
                 cluster: Cluster { machines, count },
@@ -320,6 +323,16 @@ impl Run {
         self.require(formed(&self.cluster.machines), "a cluster forms", ());
         // Wait for the remaining seats to move to their first owners.
         self.cluster.wait_ms(10_000).await;
+    }
+
+    async fn finish_rebalancing(&self) {
+        let is_settled = async || {
+            let machines = self.cluster.machines.borrow();
+            let change = machines.iter().find_map(|it| it.node()?.transfers.report());
+            change.map_or(Ok(()), |change| Err(format!("{change:?}")))
+        };
+        self.eventually("a change of members ends", is_settled)
+            .await;
     }
 
     /// Sends commands together on a new connection. Returns one response for each.

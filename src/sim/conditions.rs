@@ -12,7 +12,11 @@ use crate::node::sim_hooks::{slow_disk, threads};
 /// Nodes of a deployment refuse writes below this much free space.
 const RESERVE_BYTES: u64 = 64 << 20;
 
+/// The longest stall of a thread in a random run. It reorders the threads, and is too short to look like a fault.
+const STALL_MAX_MS: u64 = 10;
+
 thread_local! {
+    static HAS_TWO_WORKERS: Cell<bool> = const { Cell::new(false) };
     /// The number of zones of the running deployment. `None`: the run is no deployment.
     static ZONES: Cell<Option<u8>> = const { Cell::new(None) };
     static RELAYS: Cell<bool> = const { Cell::new(false) };
@@ -51,7 +55,16 @@ where
 pub(super) fn begin(seed: u64) {
     slow_disk::reset();
     threads::set_stall_max_ms(0);
+    HAS_TWO_WORKERS.set(false);
     RELAYS.set(ZONES.get().is_some() || seed.is_multiple_of(3));
+}
+
+/// Gives the nodes of every seventh random run two workers. No other choice by seed has that period.
+pub(super) fn vary_workers(seed: u64) {
+    if seed % 7 == 5 {
+        HAS_TWO_WORKERS.set(true);
+        threads::set_stall_max_ms(STALL_MAX_MS);
+    }
 }
 
 /// Changes the settings of every node that starts on this thread from now on.
@@ -67,6 +80,9 @@ pub(super) fn set_zones(zones: Option<u8>) {
 /// Completes the settings of a node that starts.
 pub(super) fn configure(host: Host, config: &mut Config) {
     config.peer.relay = RELAYS.get();
+    if HAS_TWO_WORKERS.get() {
+        config.node.workers = 2;
+    }
     if let Some(change) = OVERRIDE.get() {
         change(config);
     }

@@ -40,7 +40,9 @@ mod verdict;
 mod world;
 
 pub use crate::types::planted::Wrong;
-pub use application::{Variant, Workload, simulate_application, simulate_sites, simulate_strong};
+pub use application::{
+    Variant, Workload, simulate_application, simulate_long_outage, simulate_sites, simulate_strong,
+};
 pub use cache::{Cache, Subscription};
 pub use conditions::{deployment, override_settings, script_in_memory};
 pub use direct::{Outcome, simulate};

@@ -1,7 +1,7 @@
 //! Three nodes restart gracefully in turn, on busy machines. Clients get exact replies, well within the timeout.
 //!
-//! As in `tests/system/release/upgrade.rs`, a node leaves the service before it stops. `SIM_RUNS` and `SIM_FROM` set
-//! the number of seeds and the first. `SIM_SEED` and `SIM_LOG` replay one, and `SIM_STALL_MS` sets the longest stall.
+//! As in `tests/system/release/upgrade.rs`, a node leaves the service before it stops.
+//! `SIM_STALL_MS` sets the longest stall.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -9,13 +9,14 @@ use std::rc::Rc;
 use dynamo::config::Durability;
 use dynamo::env::clock::simulated_ms;
 use dynamo::env::rng::Sampler;
-use dynamo::sim::{Cluster, Connection, Wrong, override_settings, script, seeded_script};
+use dynamo::sim::{
+    Cluster, Connection, Outcome, Violation, Wrong, override_settings, script, seeded_script,
+};
 use dynamo::types::planted::plant;
-use parking_lot::Mutex;
 use tokio::task::spawn_local;
 
 use super::scenarios::{HANDOVER_MS, key_of};
-use crate::{each, number, show_logs};
+use crate::number;
 
 const NODES: u8 = 3;
 const CLIENTS: u8 = 6;
@@ -204,38 +205,24 @@ async fn rolling_restart(cluster: Cluster, seed: u64) -> Vec<String> {
     run.problems.take()
 }
 
-fn problems(seed: u64) -> Vec<String> {
+pub(super) fn simulate(seed: u64, bug: Option<Wrong>) -> Outcome {
     override_settings(Some(|config| config.node.workers = 2));
     // These runs use legacy intents, as a cluster does during an upgrade.
-    plant(seed.is_multiple_of(2).then_some(Wrong::IntentsHoldEffects));
-    let (mut problems, violation) =
-        seeded_script(seed, NODES, Durability::Always, move |cluster| {
-            rolling_restart(cluster, seed)
-        });
+    plant(bug.or(seed.is_multiple_of(2).then_some(Wrong::IntentsHoldEffects)));
+    let (problems, violation) = seeded_script(seed, NODES, Durability::Always, move |cluster| {
+        rolling_restart(cluster, seed)
+    });
     plant(None);
     override_settings(None);
-    problems.extend(violation.map(|it| format!("{it:?}")));
-    problems
-}
-
-#[test]
-fn a_rolling_restart_fails_and_delays_no_request() {
-    show_logs();
-    let (first, runs) = match number("SIM_SEED") {
-        Some(seed) => (seed, 1),
-        None => (
-            number("SIM_FROM").unwrap_or(1),
-            number("SIM_RUNS").unwrap_or(4),
-        ),
-    };
-    let (seeds, all): (Vec<u64>, _) = ((first..first + runs).collect(), Mutex::new(Vec::new()));
-    each(&seeds, |seed| {
-        let found = problems(*seed);
-        all.lock()
-            .extend(found.iter().map(|it| format!("seed {seed}: {it}")));
-    });
-    let all: Vec<String> = all.into_inner();
-    assert!(all.is_empty(), "{}", all.join("\n"));
+    let invariant = "a rolling restart fails and delays no request";
+    let problems = problems
+        .into_iter()
+        .map(|text| Violation { invariant, text });
+    Outcome {
+        seed,
+        violations: problems.chain(violation).collect(),
+        ..Outcome::default()
+    }
 }
 
 /// Node 1 hears late of the successor, so it sends one-phase commits to the old seat until the farewell.

@@ -3,18 +3,17 @@
 //!
 //! `SIM_SCENARIO` selects scenarios by a part of their name. `SIM_RUNS` sets the number of seeds for each.
 
-mod player;
+pub(super) mod player;
 
 use std::fs;
 use std::path::Path;
 
-use dynamo::sim::linearizability::{LINEARIZABLE, REFUSALS_WRITE_NOTHING};
 use dynamo::sim::{Variant, Violation};
 
 use self::player::{Scenario, play};
-use crate::{named, number, show_logs};
+use crate::{number, show_logs};
 
-fn scenarios() -> Vec<(String, Scenario)> {
+pub(super) fn scenarios() -> Vec<(String, Scenario)> {
     show_logs();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/strong");
     let wanted = std::env::var("SIM_SCENARIO").unwrap_or_default();
@@ -47,29 +46,4 @@ fn scenarios_are_linearizable() {
         }
     }
     assert!(failed.is_empty(), "replay with SIM_SCENARIO: {failed:?}");
-}
-
-/// The first seed normally catches a bug. The others allow for changes in the protocol's timing.
-#[test]
-fn scenarios_catch_their_injected_bugs() {
-    let mut missed = Vec::new();
-    for (name, scenario) in scenarios() {
-        for bug in scenario.arguments("catches").into_iter().flatten() {
-            let variant = match bug.as_str() {
-                "WithoutPolicy" => Variant::WithoutPolicy,
-                bug => Variant::With(named(bug).expect("the name of an injected bug")),
-            };
-            let seed = (0..number("SIM_RUNS").unwrap_or(12)).find(|seed| {
-                let violations = play(&scenario, *seed, variant);
-                violations
-                    .iter()
-                    .any(|it| [LINEARIZABLE, REFUSALS_WRITE_NOTHING].contains(&it.invariant))
-            });
-            match seed {
-                Some(seed) => println!("{name} catches {bug} with seed {seed}"),
-                None => missed.push(format!("{name} misses {bug}")),
-            }
-        }
-    }
-    assert!(missed.is_empty(), "{missed:#?}");
 }

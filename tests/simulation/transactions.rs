@@ -209,7 +209,7 @@ async fn info(cluster: &Cluster, node: u8, field: &str) -> u64 {
     digits.map_or(0, |digits| digits.parse().unwrap())
 }
 
-fn healthy(nodes: u8, seed: u64) -> Result<(), String> {
+pub(super) fn healthy(nodes: u8, seed: u64) -> Result<(), String> {
     script(nodes, move |cluster| async move {
         let workload = Workload::new(&Rc::new(cluster), 0);
         workload.run(seed, nodes, (9, 30)).await;
@@ -513,22 +513,6 @@ fn transfers_keep_the_total_through_repeated_network_partitions() {
 
 #[test]
 fn the_checker_catches_a_bug_in_each_step() {
-    let in_health = [
-        Wrong::WatchIsUnchecked,
-        Wrong::UndeclaredKeysAreAssumed,
-        Wrong::AnEffectIsMissed,
-        Wrong::PrepareIsUnchecked,
-    ];
-    for wrong in in_health {
-        plant(Some(wrong));
-        let found = (1..6).find_map(|seed| healthy(3, seed).err());
-        assert!(
-            found
-                .as_ref()
-                .is_some_and(|text| !text.starts_with("failed")),
-            "{wrong:?}: {found:?}"
-        );
-    }
     plant(Some(Wrong::CommandsIgnoreLocks));
     let found = reads_during_a_slow_commit().unwrap_err();
     assert!(found.contains("cycle"), "{found}");

@@ -1,11 +1,12 @@
 //! Random runs of `WRITES LOCAL` keys in zones that are 80 ms apart. All sites write the same keys.
 //!
 //! In half of the runs only the links between zones fail, so the guarantees of a healthy zone apply. In the others nodes
-//! fail too. No disk is lost, because W is 1.
+//! fail too, and members may change. No disk is lost, because W is 1.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::strong::{self, Group};
 use super::tally::{COUNTS_ONCE, Tally};
@@ -17,6 +18,7 @@ use crate::env::rng::Sampler;
 use crate::sim::conditions;
 use crate::sim::direct::Outcome;
 use crate::sim::machine::Shape;
+use crate::sim::operate::{Change, present};
 use crate::sim::plan::{self, Fault, LARGE_CACHE_BYTES, PARTITIONS};
 
 const POLICY: &str = "POLICY SET site: LWW R 1 W 1 WRITES LOCAL";
@@ -73,9 +75,14 @@ pub fn simulate_sites(seed: u64, variant: Variant) -> Outcome {
         _ => (4, 3),
     };
     let are_healthy = seed.is_multiple_of(2);
+    let changes = if are_healthy {
+        Vec::new()
+    } else {
+        changes(seed, machines, zones)
+    };
     let shape = Shape {
         machines,
-        spares: 0,
+        spares: u8::from(!changes.is_empty()),
         durability: Durability::Always,
         sloppy: true,
         partitions: PARTITIONS,
@@ -102,7 +109,10 @@ pub fn simulate_sites(seed: u64, variant: Variant) -> Outcome {
         });
         sites.form(&run, variant).await;
         let outages = (0..OUTAGES).map(|_| sites.outage(&run)).collect();
-        schedule::drive(&run, outages, &sites, Sites::step).await;
+        tokio::join!(
+            schedule::drive(&run, outages, &sites, Sites::step),
+            schedule::operate(&run, changes),
+        );
         sites.check(&run).await;
     };
     conditions::set_zones(Some(zones));
@@ -116,6 +126,20 @@ pub fn simulate_sites(seed: u64, variant: Variant) -> Outcome {
     outcome
 }
 
+/// The membership changes of a seed. Only a node of the new node's zone leaves, so each zone keeps an owner.
+fn changes(seed: u64, machines: u8, zones: u8) -> Vec<(Duration, Change)> {
+    let (new, old) = (machines, machines % zones);
+    let changes = match seed % 5 {
+        0 => vec![Change::Join(new)],
+        2 => vec![Change::Join(new), Change::Leave(old)],
+        3 => vec![Change::Replace(old, new)],
+        _ => Vec::new(),
+    };
+    let mut random = Sampler::seeded(seed ^ 0xc4a2);
+    let delayed = |change| (Duration::from_millis(random.below(5_000) as u64), change);
+    changes.into_iter().map(delayed).collect()
+}
+
 impl Sites {
     /// The nodes in the zone of `node`.
     fn zone_of(&self, run: &Run, node: Host) -> Vec<Host> {
@@ -125,19 +149,15 @@ impl Sites {
     }
 
     async fn form(&self, run: &Run, variant: Variant) {
-        for zone in 0..self.zones {
-            for (one, other) in run.cluster.across(&self.zone_of(run, zone)) {
+        let machines = run.cluster.machines.borrow().len() as Host;
+        for one in 0..machines {
+            for other in (0..one).filter(|other| other % self.zones != one % self.zones) {
                 run.cluster.set_round_trip(one, other, ROUND_TRIP_MS);
             }
         }
         run.skew_clocks();
         run.form().await;
-        let is_settled = async || {
-            let machines = run.cluster.machines.borrow();
-            let change = machines.iter().find_map(|it| it.node()?.transfers.report());
-            change.map_or(Ok(()), |change| Err(format!("{change:?}")))
-        };
-        run.eventually("a cluster forms", is_settled).await;
+        run.finish_rebalancing().await;
         run.set_policy(variant, POLICY).await;
         if self.strong.is_some() {
             if run.cluster.owners("strong:").len() > 3 {
@@ -266,15 +286,25 @@ impl Sites {
     }
 
     async fn check(&self, run: &Run) {
+        run.finish_rebalancing().await;
         run.eventually("the sites converge", async || self.compare_nodes(run).await)
             .await;
-        for node in 0..run.cluster.count {
-            run.eventually(COUNTS_ONCE, async || self.tally.check(run, node).await)
-                .await;
-            let elements = async || self.check_elements(run, node).await;
-            run.eventually("an element is present once, until it is removed", elements)
-                .await;
-        }
+        // A node can leave between two attempts.
+        let counts = async || {
+            for node in present(&run.cluster.machines) {
+                self.tally.check(run, node).await?;
+            }
+            Ok(())
+        };
+        run.eventually(COUNTS_ONCE, counts).await;
+        let elements = async || {
+            for node in present(&run.cluster.machines) {
+                self.check_elements(run, node).await?;
+            }
+            Ok(())
+        };
+        run.eventually("an element is present once, until it is removed", elements)
+            .await;
         if let Some(group) = &self.strong {
             group.read_all(run).await;
             group.check(run);
@@ -285,13 +315,15 @@ impl Sites {
         let mut reads = vec!["GET site:value".to_owned()];
         reads.extend(COLLECTIONS.map(|[_, _, list]| list.to_owned()));
         reads.extend(self.tally.keys().iter().map(|key| format!("GET {key}")));
+        let nodes = present(&run.cluster.machines);
+        let (first_node, others) = nodes.split_first().expect("a cluster has a member");
         for read in reads {
-            let first = run.send(0, &read).await;
-            for node in 1..run.cluster.count {
+            let first = run.send(*first_node, &read).await;
+            for &node in others {
                 let other = run.send(node, &read).await.text();
                 if !first.is_ok() || other != first.text() {
                     return Err(format!(
-                        "{read}: {} at node 0, {other} at node {node}",
+                        "{read}: {} at node {first_node}, {other} at node {node}",
                         first.text()
                     ));
                 }

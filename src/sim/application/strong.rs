@@ -2,9 +2,7 @@
 
 mod group;
 
-use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 pub(super) use self::group::Group;
 use super::tally::{COUNTS_ONCE, Tally};
@@ -12,11 +10,10 @@ use super::{Ended, Run, Variant, schedule};
 use crate::config::Durability;
 use crate::env::net::simulated::{Delay, Host};
 use crate::env::rng::Sampler;
-use crate::sim::client::Notes;
 use crate::sim::direct::Outcome;
 use crate::sim::linearizability::UNCHECKED_PREFIX;
 use crate::sim::machine::Shape;
-use crate::sim::operate::{Change, Operator, present};
+use crate::sim::operate::{Change, present};
 use crate::sim::plan::{self, Fault, PARTITIONS};
 
 pub(super) const POLICY: &str = "POLICY SET strong: STRONG";
@@ -33,6 +30,8 @@ struct Clients {
     ordinary: Tally,
     /// The run's settings let faults lose acknowledged writes of ordinary keys.
     is_lossy: bool,
+    /// Keys expire during the run. The clocks are then exact, because expiry is linearizable only without skew.
+    has_short_ttls: bool,
 }
 
 /// Runs strong keys under the faults of a seed.
@@ -41,6 +40,8 @@ pub fn simulate_strong(seed: u64, variant: Variant) -> Outcome {
     let machines = 3 + random.below(3) as u8;
     let mut changes = plan::changes(seed, machines);
     changes.retain(|(_, change)| machines > 3 || !matches!(change, Change::Leave(_)));
+    // The changes were planned for a longer run.
+    changes.iter_mut().for_each(|(after, _)| *after /= 3);
     let shape = Shape {
         machines,
         spares: changes.iter().filter(|(_, change)| change.adds()).count() as u8,
@@ -57,16 +58,21 @@ pub fn simulate_strong(seed: u64, variant: Variant) -> Outcome {
         least_ms: 1,
         more_ms: random.below(4) as u64,
     };
-    let outages = outages(&mut random, machines);
+    let has_short_ttls = seed % 4 == 3;
+    let mut outages = outages(&mut random, machines);
+    outages.retain(|faults| !(has_short_ttls && matches!(faults.as_slice(), [Fault::Clock(..)])));
     let body = async move |run: Rc<Run>| {
         run.log(&format!("{shape:?}"));
-        run.skew_clocks();
+        if !has_short_ttls {
+            run.skew_clocks();
+        }
         run.form().await;
         let w = *run.pick(&[2_u8, 2, 2, 2, 3]);
         let clients = Rc::new(Clients {
             groups: std::array::from_fn(|_| Group::new(&run)),
             ordinary: Tally::new(UNCHECKED_PREFIX),
             is_lossy: shape.durability != Durability::Always,
+            has_short_ttls,
         });
         // The policy is set on existing data.
         for group in clients.groups.iter().cycle().take(3 * GROUPS) {
@@ -75,7 +81,7 @@ pub fn simulate_strong(seed: u64, variant: Variant) -> Outcome {
         run.set_policy(variant, POLICY).await;
         tokio::join!(
             schedule::drive(&run, outages, &clients, Clients::step),
-            operate(&run, changes),
+            schedule::operate(&run, changes),
             change_w(&run, w),
         );
         clients.check(&run).await;
@@ -101,22 +107,6 @@ fn outages(random: &mut Sampler, machines: u8) -> Vec<Vec<Fault>> {
     (0..OUTAGES).map(outage).collect()
 }
 
-async fn operate(run: &Run, mut changes: Vec<(Duration, Change)>) {
-    // The changes were planned for a longer run.
-    changes.iter_mut().for_each(|(after, _)| *after /= 3);
-    let notes: Rc<RefCell<Notes>> = Rc::default();
-    let operator = Operator {
-        machines: Rc::clone(&run.cluster.machines),
-        rng: Sampler::seeded(run.below(usize::MAX) as u64),
-        notes: Rc::clone(&notes),
-        leaving: Rc::default(),
-    };
-    operator.run(changes).await;
-    let (mut notes, mut outcome) = (notes.take(), run.outcome.borrow_mut());
-    outcome.log.append(&mut notes.log);
-    outcome.faults.append(&mut notes.changes);
-}
-
 async fn change_w(run: &Run, w: u8) {
     run.cluster.wait_ms(run.below(5_000) as u64).await;
     let command = format!("CONFIG SET cluster.w {w}");
@@ -126,7 +116,9 @@ async fn change_w(run: &Run, w: u8) {
 
 impl Clients {
     async fn step(&self, run: &Run, node: Host) {
-        if run.below(12) == 0 {
+        if self.has_short_ttls && run.below(8) == 0 {
+            run.pick(&self.groups).expire_soon(run, node).await;
+        } else if run.below(12) == 0 {
             let (id, key, amount) = self.ordinary.begin();
             let ended = run
                 .send(node, &format!("INCRBY {key} {amount}"))

@@ -68,7 +68,7 @@ impl Value {
             (EXPIRY, []) if !self.has_ttl => flag(false),
             ("DEL" | EXPIRY, []) => flag(std::mem::take(self).exists()),
             ("EXISTS", []) => flag(self.exists()),
-            ("EXPIRE", [_]) => {
+            ("EXPIRE" | "PEXPIRE", [_]) => {
                 self.has_ttl = true;
                 flag(self.exists())
             }

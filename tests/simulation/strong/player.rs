@@ -19,10 +19,10 @@ const RETRY_MS: u64 = 500;
 
 /// The words of each statement.
 #[derive(Clone)]
-pub(super) struct Scenario(Vec<Vec<String>>);
+pub(crate) struct Scenario(Vec<Vec<String>>);
 
 impl Scenario {
-    pub(super) fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let lines = text
             .lines()
             .filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -34,7 +34,7 @@ impl Scenario {
     }
 
     /// The arguments of each statement with this verb.
-    pub(super) fn arguments(&self, verb: &str) -> Vec<&[String]> {
+    pub(crate) fn arguments(&self, verb: &str) -> Vec<&[String]> {
         self.0
             .iter()
             .filter(|words| words[0] == verb)
@@ -66,7 +66,7 @@ struct Player {
     violations: RefCell<Vec<Violation>>,
 }
 
-pub(super) fn play(scenario: &Scenario, seed: u64, variant: Variant) -> Vec<Violation> {
+pub(crate) fn play(scenario: &Scenario, seed: u64, variant: Variant) -> Vec<Violation> {
     let (scenario, nodes) = (scenario.clone(), scenario.number("nodes", 3));
     plant(variant.bug());
     // Seeds that are multiples of 3 would relay around the cut links.

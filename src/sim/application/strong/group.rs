@@ -102,6 +102,25 @@ impl Group {
         self.send(run, node, Form::Command, &[command]).await
     }
 
+    /// Gives a key a short TTL, and uses the key again at about the time when it ends.
+    pub(super) async fn expire_soon(&self, run: &Run, node: Host) {
+        // No COPY passes this key's TTL on, so each PEXPIRE explains at most one expiry.
+        let [_, _, key] = &self.keys;
+        let ttl_ms = 50 + run.below(1_000) as u64;
+        let commands = [
+            key.any_command(run),
+            format!("PEXPIRE {} {ttl_ms}", key.name),
+        ];
+        run.count("short TTLs");
+        tokio::join!(self.send(run, node, Form::Exec, &commands), async {
+            run.cluster.wait_ms(ttl_ms - 30).await;
+            self.history.allow_expiry(&key.name);
+            run.cluster.wait_ms(run.below(60) as u64).await;
+            self.send(run, run.any_node(), Form::Command, &[key.any_command(run)])
+                .await
+        });
+    }
+
     /// Sends one random request. Some transactions also increment an ordinary key of `tally`.
     pub(in crate::sim::application) async fn step(
         &self,

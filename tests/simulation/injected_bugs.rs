@@ -1,0 +1,264 @@
+//! The checkers of random runs catch the injected bugs. Every test that needs a recorded seed is in this module, which
+//! `cargo record-seeds` runs.
+
+use std::collections::BTreeMap;
+
+use dynamo::sim::linearizability::{LINEARIZABLE, REFUSALS_WRITE_NOTHING};
+use dynamo::sim::{Variant, Workload, Wrong};
+use dynamo::types::planted::plant;
+use parking_lot::Mutex;
+
+use crate::random_runs::Kind;
+use crate::recorded_seeds::{Control, assert_all_caught};
+use crate::strong::player::play;
+use crate::{named, strong, transactions};
+
+const LOST: &str = "no acknowledged write is lost";
+const RETURNS: &str = "nothing superseded returns";
+const SEEN: &str = "a read sees what was acknowledged";
+const COVERED: &str = "what is covered is live or superseded";
+const COUNTED: &str = "an increment is counted";
+
+/// Each injected bug, and the invariant that it must violate. Other violations may be unrelated to the bug.
+const BUGS: &[(Wrong, &str)] = &[
+    (Wrong::OverwritesInsteadOfMerging, LOST),
+    (Wrong::DotsAreIgnored, LOST),
+    (Wrong::ContextCoversUnseen, LOST),
+    (Wrong::ContextBeforeQuorum, LOST),
+    (Wrong::ForwardIsRepeated, COUNTED),
+    (Wrong::HistoryIsFlat, LOST),
+    (Wrong::UnseenIsMintedOver, LOST),
+    (Wrong::CountersAreTheGreatest, COUNTED),
+    (Wrong::ForeignRunsAreTakenOver, COUNTED),
+    (Wrong::CellsShareADot, LOST),
+    (Wrong::UnseenIsMintedOver, "an add stays"),
+    (Wrong::PlacesGoByTime, "who pushes keeps its order"),
+    (Wrong::ClockBeforeCells, "the last write"),
+    (Wrong::OneNodeCountsTwice, LOST),
+    (Wrong::HintCountsAtOnce, LOST),
+    (Wrong::HintsGoByAge, LOST),
+    (Wrong::FailedLogAcknowledges, LOST),
+    (Wrong::RefusedCounts, LOST),
+    (Wrong::ActorIsReused, LOST),
+    (Wrong::FloorIsScalar, LOST),
+    (Wrong::FlushIsScalar, LOST),
+    (Wrong::ExpiryForgets, RETURNS),
+    (Wrong::TombstonesGoByAge, RETURNS),
+    (Wrong::ExpireIsAWrite, SEEN),
+    (Wrong::FirstOwnerIsSeat, COUNTED),
+    (Wrong::UnseatedReadsNobody, COUNTED),
+    (Wrong::ServeAfterYield, "a whole cluster decides"),
+    (Wrong::ReadsAskNobody, SEEN),
+    (Wrong::LostIsWhole, SEEN),
+    (Wrong::ReadUnsynced, SEEN),
+    (Wrong::FirstLayoutStays, "a change of members ends"),
+    (Wrong::HintGoesUnconditionally, LOST),
+    (Wrong::SyncBeforeAll, SEEN),
+    (Wrong::RetireEarly, SEEN),
+    (Wrong::TransferIsUnverified, SEEN),
+    (Wrong::FallbackExtends, LOST),
+    (Wrong::RunsGoByActor, COUNTED),
+    (Wrong::FloorBeforeExchange, LOST),
+    (Wrong::ForgetsWhenAllAgree, RETURNS),
+    (Wrong::ClearedIsAVector, LOST),
+    (Wrong::LeavesLackCells, "owners converge"),
+    (Wrong::RemovalMintsNothing, "a watched key"),
+    (Wrong::AnybodyFolds, COUNTED),
+    (Wrong::LeavesHaveHistory, "repairs come to an end"),
+    (Wrong::MergeMiscounts, "a collection has as many"),
+    (Wrong::ClockComesAlone, LOST),
+    (Wrong::TimesStayAtHome, "a cluster forms"),
+    (Wrong::EvictsDuringFlush, COVERED),
+    (Wrong::FilterMissesEvictions, LOST),
+    (Wrong::SegmentGoesEarly, COVERED),
+    // The dot oracle: counterexamples F1a, F1b, F2 and F3.
+    (Wrong::HistoryIsFlat, COVERED),
+    (Wrong::FallbackExtends, COVERED),
+    (Wrong::ClearedIsAVector, COVERED),
+    (Wrong::FloorIsScalar, COVERED),
+    (Wrong::RemovalTakesUnseen, COVERED),
+    (Wrong::MergeMiscounts, "a collection is counted right"),
+    (Wrong::CellsShareADot, "no dot is minted twice"),
+];
+
+/// A run must violate `symptom`, which is the start of an invariant or the name of a case, and pass without the bug.
+fn control(kind: Kind, variant: Variant, symptom: &'static str) -> Control {
+    let bug = variant
+        .bug()
+        .map_or("WithoutPolicy".to_owned(), |bug| format!("{bug:?}"));
+    let name = format!("{kind:?}: {bug} breaks {symptom:?}");
+    let seeds = if kind == Kind::LongOutage {
+        1..=20
+    } else {
+        1..=500
+    };
+    Control::new(name, seeds, move |seed| {
+        let mut violations = kind.simulate(seed, variant).violations.into_iter();
+        violations.any(|it| {
+            it.invariant.starts_with(symptom) || it.text.contains(&format!("{symptom:?}"))
+        }) && is_clean(kind, seed)
+    })
+}
+
+/// Whether a seed passes without an injected bug. Cached, because several bugs share a seed.
+fn is_clean(kind: Kind, seed: u64) -> bool {
+    static KNOWN: Mutex<BTreeMap<(Kind, u64), bool>> = Mutex::new(BTreeMap::new());
+    let known = KNOWN.lock().get(&(kind, seed)).copied();
+    let is_clean =
+        known.unwrap_or_else(|| kind.simulate(seed, Variant::Correct).violations.is_empty());
+    KNOWN.lock().insert((kind, seed), is_clean);
+    is_clean
+}
+
+fn assert_caught(workload: Workload, wrong: Wrong, invariant: &'static str) {
+    let seeds = (0..).filter(|seed| Workload::of(*seed) == workload);
+    assert_all_caught([Control {
+        candidates: seeds.take(200).collect(),
+        ..control(Kind::Application, Variant::With(wrong), invariant)
+    }]);
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn every_wrong_rule_is_caught() {
+    assert_all_caught(
+        BUGS.iter()
+            .map(|&(bug, invariant)| control(Kind::Mixed, Variant::With(bug), invariant)),
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn overwrites_catch_a_late_apply() {
+    assert_caught(
+        Workload::Overwrites,
+        Wrong::LateApplyIsANewWrite,
+        "a transaction undoes no later write",
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn the_bank_catches_a_double_increment() {
+    assert_caught(
+        Workload::Bank,
+        Wrong::ReceiptsAreIgnored,
+        "a transfer counts once in both accounts",
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn the_job_queue_catches_a_partial_script() {
+    assert_caught(
+        Workload::Jobs,
+        Wrong::AnEffectIsMissed,
+        "a script's writes happen together, once",
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn the_consumer_group_catches_a_skipped_entry() {
+    assert_caught(
+        Workload::Streams,
+        Wrong::LateEntriesAreSkipped,
+        "a group delivers every entry",
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn the_cache_catches_an_eviction_at_one_owner() {
+    assert_caught(
+        Workload::Cache,
+        Wrong::SeatEvictsAlone,
+        "a cached key is whole or gone",
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn balances_catch_a_write_that_read_no_owner() {
+    assert_caught(
+        Workload::Balances,
+        Wrong::UnreadKeyIsMissing,
+        "an existing key is not taken for missing",
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn moving_jobs_catch_a_torn_snapshot() {
+    for wrong in [
+        Wrong::SnapshotPausesNothing,
+        Wrong::SnapshotIgnoresIntents,
+        Wrong::SnapshotReadsLiveData,
+    ] {
+        assert_caught(Workload::Snapshots, wrong, "a backup has each job");
+    }
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn ordinary_keys_are_not_linearizable() {
+    assert_all_caught([control(Kind::Strong, Variant::WithoutPolicy, LINEARIZABLE)]);
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn ordinary_keys_wait_for_other_zones() {
+    let invariant = "a healthy zone serves without the others";
+    assert_all_caught([control(Kind::Local, Variant::WithoutPolicy, invariant)]);
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn sites_catch_a_lost_increment() {
+    let variant = Variant::With(Wrong::CountersAreTheGreatest);
+    assert_all_caught([control(Kind::Local, variant, "each increment counts once")]);
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn scenarios_catch_their_injected_bugs() {
+    let mut controls = Vec::new();
+    for (name, scenario) in strong::scenarios() {
+        for bug in scenario.arguments("catches").into_iter().flatten() {
+            let variant = match bug.as_str() {
+                "WithoutPolicy" => Variant::WithoutPolicy,
+                bug => Variant::With(named(bug).expect("the name of an injected bug")),
+            };
+            let scenario = scenario.clone();
+            let catches = move |seed| {
+                let mut violations = play(&scenario, seed, variant).into_iter();
+                violations.any(|it| [LINEARIZABLE, REFUSALS_WRITE_NOTHING].contains(&it.invariant))
+            };
+            controls.push(Control::new(
+                format!("Scenario {name}: {bug}"),
+                0..=11,
+                catches,
+            ));
+        }
+    }
+    assert_all_caught(controls);
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn concurrent_transactions_catch_their_injected_bugs() {
+    let bugs = [
+        Wrong::WatchIsUnchecked,
+        Wrong::UndeclaredKeysAreAssumed,
+        Wrong::AnEffectIsMissed,
+        Wrong::PrepareIsUnchecked,
+    ];
+    assert_all_caught(bugs.map(|bug| {
+        Control::new(format!("Transactions: {bug:?}"), 1..=20, move |seed| {
+            plant(Some(bug));
+            let verdict = transactions::healthy(3, seed);
+            plant(None);
+            verdict.is_err_and(|text| !text.starts_with("failed"))
+        })
+    }));
+}

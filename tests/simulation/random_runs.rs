@@ -1,0 +1,216 @@
+//! Every kind of random run: on its first seeds in the first tier, and on fresh seeds in the second.
+//!
+//! `docs/internals/simulator.md` lists the `SIM_` variables, which choose and replay the fresh seeds.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use dynamo::sim::{
+    Outcome, Variant, Workload, simulate, simulate_application, simulate_long_outage,
+    simulate_sites, simulate_strong,
+};
+use parking_lot::Mutex;
+
+use crate::{each, named, number, report, rolling_restart, show_logs};
+
+/// The default first seed of a search, above those of the first tier and of the injected bugs.
+const FRESH_FROM: u64 = 2_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Mixed,
+    Application,
+    Strong,
+    Local,
+    LongOutage,
+    RollingRestart,
+}
+
+impl Kind {
+    pub(crate) fn simulate(self, seed: u64, variant: Variant) -> Outcome {
+        match self {
+            Self::Mixed => simulate(seed, variant.bug()),
+            Self::Application => simulate_application(seed, variant.bug()),
+            Self::Strong => simulate_strong(seed, variant),
+            Self::Local => simulate_sites(seed, variant),
+            Self::LongOutage => {
+                let file =
+                    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/long_outages.txt");
+                simulate_long_outage(seed, variant, &std::fs::read_to_string(file).unwrap())
+            }
+            Self::RollingRestart => rolling_restart::simulate(seed, variant.bug()),
+        }
+    }
+
+    /// The test that replays a seed.
+    fn test(self) -> &'static str {
+        match self {
+            Self::Mixed => "promises_hold_on_fresh_seeds",
+            Self::Application => "invariants_hold_on_fresh_seeds",
+            Self::Strong => "strong_keys_on_fresh_seeds",
+            Self::Local => "local_keys_on_fresh_seeds",
+            Self::LongOutage => "long_outages_on_fresh_seeds",
+            Self::RollingRestart => "rolling_restarts_on_fresh_seeds",
+        }
+    }
+
+    /// Whether these runs have done enough to show anything.
+    fn is_thorough(self, outcomes: &[Outcome]) -> bool {
+        let mut all = outcomes.iter();
+        match self {
+            Self::Mixed => all.all(|it| {
+                it.requests >= 300
+                    && it.faults.values().sum::<u64>() >= 10
+                    && it.simulated_ms >= 100_000
+            }),
+            Self::Application => all.all(|it| it.acknowledged >= 30),
+            Self::Strong | Self::Local | Self::LongOutage => {
+                all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
+            }
+            // Any request that fails is a violation.
+            Self::RollingRestart => true,
+        }
+    }
+
+    fn check(self, seeds: impl Iterator<Item = u64> + Send, variant: Variant) {
+        let (began, outcomes) = (Instant::now(), Mutex::new(Vec::new()));
+        each(seeds, |seed| {
+            let mut outcome = self.simulate(seed, variant);
+            let mut outcomes = outcomes.lock();
+            if number("SIM_SEED").is_some() || !outcome.violations.is_empty() {
+                report::tell(&outcome);
+            }
+            // A long search would otherwise fill the memory.
+            outcome.events = Vec::new();
+            outcomes.push(outcome);
+        });
+        let mut outcomes: Vec<Outcome> = outcomes.into_inner();
+        assert!(!outcomes.is_empty(), "the variables select no seed");
+        outcomes.sort_by_key(|it| it.seed);
+        report::summarize(&format!("{self:?}"), &outcomes, began.elapsed());
+        let failed = outcomes.iter().filter(|it| !it.violations.is_empty());
+        let failed: Vec<u64> = failed.map(|it| it.seed).collect();
+        assert!(
+            failed.is_empty(),
+            "seeds {failed:?} fail. Replay one: SIM_SEED={} cargo simulate {}",
+            failed[0],
+            self.test()
+        );
+        assert!(self.is_thorough(&outcomes), "the runs try too little");
+    }
+
+    fn search(self, default_runs: u64) {
+        show_logs();
+        let variant = std::env::var("SIM_WRONG").map_or(Variant::Correct, |name| {
+            Variant::With(named(&name).expect("SIM_WRONG names an injected bug"))
+        });
+        if let Some(seed) = number("SIM_SEED") {
+            return self.check(seed..=seed, variant);
+        }
+        let first = number("SIM_FROM").unwrap_or(FRESH_FROM);
+        let deadline = number("SIM_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
+        let runs = number("SIM_RUNS").unwrap_or(deadline.map_or(default_runs, |_| u64::MAX));
+        let workload = std::env::var("SIM_WORKLOAD")
+            .ok()
+            .filter(|_| self == Self::Application);
+        let seeds = (first..first.saturating_add(runs))
+            .take_while(|seed| *seed == first || deadline.is_none_or(|it| Instant::now() < it))
+            .filter(|seed| {
+                workload
+                    .as_ref()
+                    .is_none_or(|name| *name == format!("{:?}", Workload::of(*seed)))
+            });
+        self.check(seeds, variant);
+    }
+}
+
+#[test]
+fn mixed_commands_survive_random_faults() {
+    Kind::Mixed.check(1..=12, Variant::Correct);
+}
+
+#[test]
+fn applications_survive_outages() {
+    Kind::Application.check(1..=13, Variant::Correct);
+}
+
+#[test]
+fn strong_keys_are_linearizable() {
+    Kind::Strong.check(1..=8, Variant::Correct);
+}
+
+#[test]
+fn local_keys_converge() {
+    Kind::Local.check(1..=8, Variant::Correct);
+}
+
+#[test]
+fn a_long_outage_changes_no_reply() {
+    Kind::LongOutage.check(1..=5, Variant::Correct);
+}
+
+#[test]
+fn a_rolling_restart_fails_and_delays_no_request() {
+    Kind::RollingRestart.check(1..=2, Variant::Correct);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn promises_hold_on_fresh_seeds() {
+    Kind::Mixed.search(50);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn invariants_hold_on_fresh_seeds() {
+    Kind::Application.search(26);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn strong_keys_on_fresh_seeds() {
+    Kind::Strong.search(12);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn local_keys_on_fresh_seeds() {
+    Kind::Local.search(12);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn long_outages_on_fresh_seeds() {
+    Kind::LongOutage.search(8);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn rolling_restarts_on_fresh_seeds() {
+    Kind::RollingRestart.search(4);
+}
+
+#[test]
+fn a_seed_gives_the_same_run_twice() {
+    for seed in 1..4 {
+        let (once, again) = (simulate(seed, None), simulate(seed, None));
+        assert_eq!(once.trace, again.trace, "seed {seed}");
+        assert_eq!(once.violations, again.violations, "seed {seed}");
+        assert_eq!(once.delivered, again.delivered, "seed {seed}");
+    }
+    assert_ne!(simulate(1, None).trace, simulate(2, None).trace);
+}
+
+#[test]
+fn a_seed_gives_the_same_application_run_twice() {
+    for seed in 0..6 {
+        let [once, again] = [(); 2].map(|()| simulate_application(seed, None).trace);
+        assert_eq!(once, again, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_seed_gives_the_same_strong_run_twice() {
+    let [once, again] = [(); 2].map(|()| simulate_strong(1, Variant::Correct).trace);
+    assert_eq!(once, again);
+}

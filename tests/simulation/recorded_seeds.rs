@@ -1,0 +1,133 @@
+//! Replays the seeds of `recorded_seeds.txt`. With `BLESS=1`, replaces those that no longer catch their injected bugs.
+//!
+//! A change in the timing of any message alters every run. A test then fails, so a slow search never goes unnoticed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use parking_lot::Mutex;
+
+use crate::{each, report};
+
+const HEADER: &str =
+    "# The seed that catches each injected bug. `cargo record-seeds` writes this file.\n";
+
+/// Tests run side by side, and share the file.
+static FILE_LOCK: Mutex<()> = Mutex::new(());
+
+/// A negative control: a run with an injected bug, which some seeds catch.
+pub(crate) struct Control {
+    /// Its key in the file.
+    pub(crate) name: String,
+    /// The seeds that a search tries, in ascending order.
+    pub(crate) candidates: Vec<u64>,
+    pub(crate) catches: Box<dyn Fn(u64) -> bool + Sync>,
+}
+
+impl Control {
+    pub(crate) fn new(
+        name: String,
+        candidates: RangeInclusive<u64>,
+        catches: impl Fn(u64) -> bool + Sync + 'static,
+    ) -> Self {
+        Self {
+            name,
+            candidates: candidates.collect(),
+            catches: Box::new(catches),
+        }
+    }
+
+    /// The first candidate that catches the bug, however many cores search.
+    fn search(&self) -> Option<u64> {
+        let found = Mutex::new(BTreeSet::new());
+        let seeds = self.candidates.iter().copied();
+        each(seeds.take_while(|_| found.lock().is_empty()), |seed| {
+            if (self.catches)(seed) {
+                found.lock().insert(seed);
+            }
+        });
+        found.into_inner().pop_first()
+    }
+}
+
+pub(crate) fn assert_all_caught(controls: impl IntoIterator<Item = Control>) {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/recorded_seeds.txt");
+    let controls: Vec<_> = controls.into_iter().collect();
+    let mut missed = stale(&file, &controls);
+    let mut problem =
+        "The recorded seeds miss these bugs. Run `cargo record-seeds`, and commit its changes";
+    if std::env::var_os("BLESS").is_some() {
+        missed.retain(|control| {
+            let seed = record(&file, control);
+            report::say(&format!("{}: {seed:?}", control.name));
+            seed.is_none()
+        });
+        problem = "No seed catches these bugs, so a checker or a workload has become too weak";
+    }
+    let names: Vec<_> = missed.iter().map(|it| it.name.as_str()).collect();
+    assert!(names.is_empty(), "{problem}:\n{}", names.join("\n"));
+}
+
+fn read(file: &Path) -> BTreeMap<String, u64> {
+    let entry = |line: &str| {
+        let (name, seed) = line.rsplit_once(" = ").expect("a line is NAME = SEED");
+        (name.to_owned(), seed.parse().expect("a seed is a number"))
+    };
+    let text = fs::read_to_string(file).unwrap();
+    text.lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(entry)
+        .collect()
+}
+
+/// The controls that have no recorded seed, or one that misses their bug.
+fn stale<'a>(file: &Path, controls: &'a [Control]) -> Vec<&'a Control> {
+    let recorded = {
+        let _lock = FILE_LOCK.lock();
+        read(file)
+    };
+    let stale = Mutex::new(BTreeMap::new());
+    each(controls.iter(), |control| {
+        if !recorded
+            .get(&control.name)
+            .is_some_and(|seed| (control.catches)(*seed))
+        {
+            stale.lock().insert(&control.name, control);
+        }
+    });
+    stale.into_inner().into_values().collect()
+}
+
+/// Searches for a seed and saves it at once, so an interrupted command keeps its progress.
+fn record(file: &Path, control: &Control) -> Option<u64> {
+    let seed = control.search()?;
+    let _lock = FILE_LOCK.lock();
+    let mut recorded = read(file);
+    recorded.insert(control.name.clone(), seed);
+    let mut text = HEADER.to_owned();
+    text.extend(
+        recorded
+            .iter()
+            .map(|(name, seed)| format!("{name} = {seed}\n")),
+    );
+    fs::write(file, text).unwrap();
+    Some(seed)
+}
+
+#[test]
+fn only_stale_seeds_are_replaced() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("seeds.txt");
+    fs::write(&file, "current = 9\nstale = 2\nweak = 1\n").unwrap();
+    let controls = [("current", 3), ("new", 4), ("stale", 5), ("weak", 99)]
+        .map(|(name, first)| Control::new(name.to_owned(), 1..=20, move |seed| seed >= first));
+    let found = stale(&file, &controls)
+        .into_iter()
+        .map(|it| record(&file, it));
+    assert_eq!(found.collect::<Vec<_>>(), [Some(4), Some(5), None]);
+    let expected = format!("{HEADER}current = 9\nnew = 4\nstale = 5\nweak = 1\n");
+    assert_eq!(fs::read_to_string(&file).unwrap(), expected);
+    assert_eq!(stale(&file, &controls).len(), 1);
+}
