@@ -107,6 +107,12 @@ impl Bootstrap {
 
     pub(crate) fn end_round(&mut self, round: Round) -> Next {
         let proposal = std::mem::take(&mut self.proposal);
+        debug_assert!(
+            proposal
+                .first()
+                .is_none_or(|first| first.id == self.me && proposal.len() >= self.expected),
+            "only the first node of a full roster proposes it"
+        );
         if round.has_cluster {
             return Next::Wait(Waiting::Admission);
         }

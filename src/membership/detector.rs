@@ -226,6 +226,7 @@ impl Detector {
             }
             if peer.due <= now {
                 peer.check(*node, now, effects);
+                debug_assert!(peer.due > now, "a check schedules a later one");
             }
         }
         self.next = self.peers.values().map(|peer| peer.due).min();
@@ -357,6 +358,10 @@ impl Peer {
     }
 
     fn suspect(&mut self, node: NodeId, now: MonoMs, effects: &mut Vec<Effect>) {
+        debug_assert!(
+            matches!(self.phase, Phase::Up),
+            "only probe replies bring a peer back"
+        );
         self.phase = Phase::Suspect;
         self.probe(node, now, effects);
         self.wait_for_suspect(now);
@@ -368,6 +373,10 @@ impl Peer {
     }
 
     fn down(&mut self, node: NodeId, now: MonoMs, effects: &mut Vec<Effect>) {
+        debug_assert!(
+            !matches!(self.phase, Phase::Down { .. }),
+            "an outage is reported once"
+        );
         let forgiven = now.0.saturating_sub(self.up_since.0) / FORGIVE_MS;
         let forgiven = u32::try_from(forgiven).unwrap_or(u32::MAX);
         self.relapses = self.relapses.saturating_sub(forgiven).saturating_add(1);

@@ -87,6 +87,10 @@ impl Delays {
     /// Ends a period. If it and enough other recent periods were bad, returns the share of delays
     /// that [`BAD_PERIODS`] of them reached.
     fn end_period(&mut self, length_ms: u64) -> Option<u64> {
+        debug_assert!(
+            length_ms >= PERIOD_MS,
+            "a short period would exaggerate one delay"
+        );
         let percent = (std::mem::take(&mut self.sum_ms) * 100 / length_ms).min(100);
         self.percents.rotate_right(1);
         self.percents[0] = percent;

@@ -321,6 +321,14 @@ impl Lifecycle {
     }
 
     fn found(&mut self, now: MonoMs, view: View<'_>, effects: &mut Vec<Effect>) {
+        debug_assert!(
+            self.phase == Phase::Waiting && self.cluster.is_none(),
+            "a member creates no second cluster"
+        );
+        debug_assert!(
+            self.seeds.is_empty() || self.found_at.is_some(),
+            "a node with seeds needs --found"
+        );
         self.me.status = Status::Member;
         self.me.first_seen = view.hlc;
         self.found_at = None;

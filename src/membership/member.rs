@@ -119,6 +119,10 @@ impl MemberEntry {
         }
         self.status = self.status.max(other.status);
         self.first_seen = self.first_seen.min(other.first_seen);
+        debug_assert!(
+            self.described() >= other.described(),
+            "a second merge would change nothing"
+        );
         changed
     }
 

@@ -188,6 +188,12 @@ impl Leader {
             Some(_) => return false,
         };
         let is_over = position == STEPS.len() || is_planted(Wrong::StoredPolicyIsActive);
+        debug_assert!(
+            !is_over
+                || task.is_some_and(|it| it.step == Step::Fsync) && straggler(reports).is_none()
+                || is_planted(Wrong::StoredPolicyIsActive),
+            "invariant 17: a policy becomes active only after every member has fsynced"
+        );
         self.tasks += 1;
         self.round = (!is_over).then(|| Round {
             basis: basis.clone(),

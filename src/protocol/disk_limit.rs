@@ -111,6 +111,10 @@ impl Usage {
 
     /// Selects the keys to evict so that `kept` bytes stay. Returns `None` if no key needs to or can be evicted.
     pub(crate) fn cutoff(&self, kept: u64) -> Option<Cutoff> {
+        debug_assert!(
+            self.buckets.values().sum::<u64>() <= self.live,
+            "only live keys can be evicted"
+        );
         let (mut left, mut cutoff) = (self.live.saturating_sub(kept), None);
         for (bucket, bytes) in self.buckets.iter().rev() {
             if left == 0 {

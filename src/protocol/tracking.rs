@@ -100,6 +100,7 @@ impl Feed {
         self.bytes.drain(..excess);
         self.start += excess as u64;
         self.bytes.extend(notices);
+        debug_assert!(self.bytes.len() <= FEED_BYTES_MAX, "a feed is bounded");
     }
 
     /// Gives every reader a gap.
@@ -112,6 +113,7 @@ impl Feed {
     /// notices.
     pub(crate) fn read(&mut self, reader: NodeId, position: u64, now: MonoMs) -> Vec<u8> {
         let end = self.end();
+        debug_assert!(self.start > 0, "a new cursor gets a gap");
         self.last_read = now;
         self.readers.insert(reader, end);
         let is_kept = (self.start..=end).contains(&position);

@@ -80,6 +80,11 @@ pub fn claim(previous: &Layout, members: &[Member], n: u8) -> Result<Layout, Cla
     let zones = Zones::new(&members, replicas);
     let partitions = previous.partitions;
     let quotas = quotas(&members, &zones, partitions, replicas, &held);
+    debug_assert_eq!(
+        quotas.iter().sum::<u32>(),
+        u32::from(partitions) * u32::from(replicas),
+        "the quotas cover each replica once"
+    );
     let placed = place(&Ring {
         members: &members,
         zones: &zones,
@@ -279,5 +284,6 @@ fn in_order(kept: &[Option<u16>], placed: Vec<u16>) -> Vec<u16> {
         }
     }
     list.extend(coming);
+    debug_assert_eq!(list.len(), replicas, "ordering keeps every owner");
     list
 }

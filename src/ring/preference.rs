@@ -106,5 +106,6 @@ pub fn reachable(preference: &[NodeId], n: usize, is_up: impl Fn(NodeId) -> bool
         node: *node,
         stands_in_for: Some(owner),
     }));
+    debug_assert!(targets.len() <= n, "a fallback replaces one owner");
     targets
 }

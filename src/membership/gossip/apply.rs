@@ -229,6 +229,7 @@ impl Gossip {
             let message = Message::Items(items.clone());
             effects.push(Effect::Send { to, message });
         }
+        debug_assert!(rest.len() < unpushed.len(), "each push makes progress");
         self.unpushed = rest;
         self.push_from = MonoMs(now.0 + PUSH_GAP_MS);
     }

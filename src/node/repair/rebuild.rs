@@ -199,6 +199,13 @@ impl Wholeness {
         }
         let mut changed = lost.rebuilt.len() > before;
         if left == 0 && view.routes.iter().any(Route::kept) {
+            debug_assert!(
+                (0..)
+                    .map(PartitionId)
+                    .zip(view.routes.iter())
+                    .all(|(id, route)| !route.kept() || lost.rebuilt.contains(&id)),
+                "invariant 11: the marker stays until every partition is rebuilt"
+            );
             if let Some(file) = &self.file {
                 files::remove(file)?;
             }

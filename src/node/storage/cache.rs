@@ -175,6 +175,12 @@ impl DiskEngine {
             }
             let space = partition.space_mut(database);
             gone += usize::from(self.evict_key(space, token, &victim.key));
+            debug_assert!(
+                !victim.is_stored
+                    || !(partition.complete || partition.cold.excludes(database, token))
+                    || is_planted(Wrong::FilterMissesEvictions),
+                "invariant 7: an evicted key does not look absent"
+            );
         }
         for (_, space) in partition.spaces_mut() {
             space.table.shrink();
@@ -221,6 +227,10 @@ impl DiskEngine {
         let Some(entry) = space.table.remove(token, key) else {
             return false;
         };
+        debug_assert!(
+            !entry.is(entry::DIRTY | entry::LOADING),
+            "invariant 5: only a clean record is evicted"
+        );
         self.remember_use(token, &entry);
         crate::node::keyspace::write::unindex(&mut space.expiring, &entry, token);
         if let Ok(Peek::Collection(number)) = record::peek(entry.record())

@@ -160,6 +160,21 @@ impl Comparer {
             Input::Looked { .. } | Input::Failed { .. } => {}
             Input::Ticked { rests } => self.tick(at, rests, effects),
         }
+        if let Some(round) = &self.round {
+            debug_assert!(
+                self.peers.contains_key(&round.with),
+                "a comparison ends when its peer is gone"
+            );
+            debug_assert_eq!(
+                round.asked.is_empty(),
+                round.recheck_at.is_some(),
+                "a comparison waits for either a reply or a timer"
+            );
+            debug_assert!(
+                round.looks < CHECKS_MAX,
+                "a hot key cannot prolong a comparison"
+            );
+        }
     }
 
     fn shared(&mut self, at: Moment, shared: BTreeMap<NodeId, Vec<Row>>) {

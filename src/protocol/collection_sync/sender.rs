@@ -301,6 +301,10 @@ impl Sender {
         for version in cells.iter().flat_map(|cell| &cell.versions) {
             history.insert_dot(version.dot);
         }
+        debug_assert!(
+            heard.includes(&self.receiver_history),
+            "the receiver's history only grows"
+        );
         self.pending_history = Some(heard);
         Step::Ask(Question::Take {
             base: self.receiver_history.clone(),

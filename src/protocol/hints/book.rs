@@ -236,6 +236,7 @@ impl HintBook {
         let name = Name::of_hint(&held.hint);
         self.names.remove(&name);
         self.changed.insert(name.place());
+        debug_assert!(self.bytes >= held.bytes(), "the total includes every hint");
         self.bytes = self.bytes.saturating_sub(held.bytes());
         for (node, _) in &held.recipients {
             if let Some(lane) = self.lanes.get_mut(node) {

@@ -53,6 +53,15 @@ impl HintBook {
             Input::Delivered { delivery, to } => self.delivered(delivery, to, effects),
             Input::Failed { delivery, to } => self.failed(delivery, to),
         }
+        debug_assert_eq!(
+            self.lanes.values().map(|lane| lane.sent).sum::<usize>(),
+            self.flights.len(),
+            "each delivery counts in one window"
+        );
+        debug_assert!(
+            !self.hints.is_empty() || self.bytes == 0,
+            "delivered hints free their space"
+        );
     }
 
     /// When [`Input::Ticked`] is next due, or `None` before the start.

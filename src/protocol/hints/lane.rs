@@ -69,6 +69,8 @@ impl Lane {
     }
 
     pub(super) fn mark_sent(&mut self, hint: HintId, bytes: u64) {
+        debug_assert!(self.pace != Pace::Held, "a paused queue sends nothing");
+        debug_assert!(self.waiting.contains(&hint), "only a waiting hint is sent");
         self.waiting.remove(&hint);
         self.last = hint;
         self.sent += 1;
@@ -76,6 +78,10 @@ impl Lane {
     }
 
     pub(super) fn complete(&mut self, bytes: u64) {
+        debug_assert!(
+            self.sent > 0 && self.sent_bytes >= bytes,
+            "a delivery ends once"
+        );
         self.sent = self.sent.saturating_sub(1);
         self.sent_bytes = self.sent_bytes.saturating_sub(bytes);
     }

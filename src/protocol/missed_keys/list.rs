@@ -84,6 +84,10 @@ impl MissedList {
         }
         let sequence = notes.allocate_sequence();
         notes.queue.push(sequence, place, key);
+        debug_assert!(
+            notes.queue.find(place, key).is_some(),
+            "a noted key is pending"
+        );
         smallvec![Entry::Noted {
             owner,
             sequence,

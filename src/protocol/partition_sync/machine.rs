@@ -206,6 +206,10 @@ impl Exchanges {
                 };
                 self.last += 1;
                 let id = JobId(self.last);
+                debug_assert!(
+                    !self.running.contains_key(&id),
+                    "a late answer cannot match a later sync"
+                );
                 job.began = now;
                 effects.push(job.begin(id));
                 self.running.insert(id, job);
@@ -303,6 +307,10 @@ impl Exchanges {
             return job.restart_at(MonoMs(now.0.saturating_add(PARTIAL_MS)));
         }
         if let Some(job) = self.running.remove(&id) {
+            debug_assert!(
+                job.is_active(),
+                "a sync that must repeat a page is not done"
+            );
             if job.is_optional_claim() {
                 self.done
                     .insert(job.partition, (job.purpose, job.with, now));

@@ -115,6 +115,21 @@ impl Transition {
             } => self.exchanged(ticket, (partition, with), done),
         }
         self.evaluate(world, effects);
+        debug_assert!(
+            self.live.is_sorted_by_key(|layout| layout.number()),
+            "the oldest layout is first"
+        );
+        debug_assert_eq!(
+            self.ahead.is_some(),
+            !self.newcomers.is_empty(),
+            "only newcomers hold a layout back"
+        );
+        debug_assert!(
+            self.sync
+                .as_ref()
+                .is_none_or(|sync| self.settling != Some(sync.ticket)),
+            "a ticket names one request"
+        );
     }
 
     /// Takes every step that the members' announcements allow: updates the live layouts, switches reads, requests syncs

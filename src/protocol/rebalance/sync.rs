@@ -81,5 +81,9 @@ impl Sync {
             }
             had + under_way < count || verifies
         });
+        debug_assert!(
+            asked.len() <= REQUESTED_MAX || !verifies,
+            "transfers leave room for the syncs of claims"
+        );
     }
 }

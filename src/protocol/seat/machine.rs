@@ -11,7 +11,7 @@ use super::map::Entry;
 use super::partitions::{MAX_PARTITIONS, Partitions};
 use super::state::{Claim, SeatState, partition_ids};
 use super::{Effect, Epoch, Input, SeatMap, Standing};
-use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
+use crate::types::{Hlc, MonoMs, NodeId, PartitionId, planted};
 
 /// The delay before an unanswered claim is resent to a reachable owner. It exceeds a slow
 /// intercontinental round trip, but is too short for a user to notice.
@@ -328,6 +328,39 @@ impl Seats {
         !matches!(self.map.standing(partition), Standing::Elsewhere { .. })
     }
 
+    /// Checks a partition after a step, before the snapshot is replaced.
+    fn assert_invariants(&self, partition: PartitionId, state: &SeatState, standing: Standing) {
+        let published = self.map.entries.get(usize::from(partition.0));
+        debug_assert!(
+            published.is_none_or(|it| it.promise <= state.promise),
+            "a promise is never withdrawn"
+        );
+        let Some(claim) = &state.claim else {
+            debug_assert!(
+                !matches!(standing, Standing::Seated { .. })
+                    || planted::is_planted(planted::Wrong::FirstOwnerIsSeat),
+                "invariant 10: only a claim makes a seat"
+            );
+            return;
+        };
+        let is_promised = state.promise.node == self.me && state.promise.hlc == claim.hlc;
+        debug_assert!(
+            is_promised || is_planted!(self, ServeAfterYield),
+            "invariant 10: a node that has yielded keeps no claim"
+        );
+        debug_assert!(state.bit(self.me) != 0, "only an owner claims a seat");
+        debug_assert!(
+            state.can_write(state.up(&self.down)),
+            "a node that is cut off drops its claim"
+        );
+        let counted = claim.yielded | claim.exchanging | claim.exchanged | claim.stale;
+        debug_assert_eq!(
+            state.nodes(counted).count(),
+            counted.count_ones() as usize,
+            "a claim counts only owners"
+        );
+    }
+
     /// Rebuilds the snapshot, adds its changes to `batch` and updates the resend timer.
     fn refresh(&mut self, now: MonoMs, batch: &mut Batch) {
         let mut waiting = false;
@@ -335,6 +368,9 @@ impl Seats {
         for (partition, state) in partition_ids(self.states.len()).zip(&self.states) {
             let up = state.up(&self.down);
             let standing = state.standing(self.me, up, now);
+            if cfg!(debug_assertions) {
+                self.assert_invariants(partition, state, standing);
+            }
             waiting |= state.resends_to(self.me, up).next().is_some();
             let seated = matches!(standing, Standing::Seated { .. });
             let before = matches!(self.map.standing(partition), Standing::Seated { .. });

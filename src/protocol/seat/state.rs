@@ -32,6 +32,7 @@ pub(super) struct LayoutQuorum {
 impl LayoutQuorum {
     /// The number of owners, the seat included, that overlaps every write quorum: N − W + 1.
     fn read_quorum(self) -> u32 {
+        debug_assert!((1..=self.n).contains(&self.w), "W is between 1 and N");
         self.n - self.w + 1
     }
 

@@ -138,6 +138,10 @@ impl Admission {
     pub fn turn(&mut self, work: Work, now_us: u64) -> u64 {
         self.worked = true;
         let pace = self.pace;
+        debug_assert!(
+            (FLOOR..=FULL).contains(&pace),
+            "background work never stops"
+        );
         let schedule = self.schedule(work);
         if pace == FULL {
             schedule.next_us = now_us;

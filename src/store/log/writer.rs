@@ -159,6 +159,11 @@ impl<D: Disk> Log<D> {
         self.next_sequence += 1;
         self.current.groups += 1;
         self.current.entries += u64::from(count);
+        // A salvaged segment can skip numbers.
+        debug_assert!(
+            self.current.header.first_sequence + self.current.groups <= self.next_sequence,
+            "each group has its own number"
+        );
         if self.has_backlog() {
             return Err(LogError::Full(sequence));
         }
@@ -326,6 +331,10 @@ impl<D: Disk> Log<D> {
         let next = Current::new(&self.config, prepared.file, prepared.segment, first, now);
         self.extent.grow(1, next.length);
         let full = std::mem::replace(&mut self.current, next);
+        debug_assert!(
+            self.sealed.back().is_none_or(|(last, _)| *last < sealed),
+            "segments are sealed in order"
+        );
         self.sealed.push_back((sealed, full.length));
         self.write(0, [&self.current.header.encode(), &[]])?;
         Ok((sealed, self.sync_handle()))
@@ -352,6 +361,10 @@ impl<D: Disk> Log<D> {
     /// [`Spent::unlink`] without the lock, then [`Log::unlinked`] with it.
     pub fn spent(&self, through: u64) -> Option<Spent<D>> {
         let (number, _) = *self.sealed.front()?;
+        debug_assert!(
+            number < self.current.header.segment,
+            "invariant 4: the segment in use is never deleted"
+        );
         let disk = self.disk.clone();
         (number <= through).then_some(Spent { disk, number })
     }

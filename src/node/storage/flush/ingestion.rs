@@ -115,6 +115,11 @@ impl DiskEngine {
         let sweep = applier.request_sweep_if(flush.sweep);
         self.put_meta(flush.sealed, flush.metadata, sweep)?;
         self.keyspace.floors.set_flushed(self.stored_floors());
+        debug_assert_eq!(
+            applier.epoch.load(Ordering::Acquire),
+            flush.epoch,
+            "invariant 5: collected records stay pinned until their flush ends"
+        );
         applier.epoch.store(0, Ordering::Release);
         // The syncer records the fsynced position itself, every second.
         loop {

@@ -127,6 +127,10 @@ impl DiskEngine {
         if self.keyspace.floors.lost() != lost {
             return false;
         }
+        debug_assert!(
+            moment.is_logged(),
+            "invariant 13: a floor follows the writes that it covers"
+        );
         let Ok(sequence) = self.log_floors(floors) else {
             return false;
         };

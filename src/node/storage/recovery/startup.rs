@@ -330,6 +330,10 @@ impl Begun {
                 break index;
             }
         };
+        debug_assert!(
+            actor.0 as usize + 1 == actors.len() || is_reused,
+            "invariant 6: each run has a new actor"
+        );
         let minted = actors.actor(actor).unwrap_or(Actor(0));
         let clock_from = ceiling.max(Hlc::from_wall(self.now));
         let next_ceiling = crate::version::lease_above(clock_from);

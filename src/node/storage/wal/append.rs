@@ -42,6 +42,10 @@ impl DiskEngine {
             return Committed::Yes;
         }
         if self.sync_through(sequence).await {
+            debug_assert!(
+                *self.synced.borrow() >= sequence,
+                "invariant 2: the fsync precedes the acknowledgement"
+            );
             Committed::Yes
         } else {
             Committed::No
@@ -92,9 +96,11 @@ impl DiskEngine {
     ) -> Result<(u64, bool), LogError> {
         let now = self.clock.wall();
         let mut writer = self.writer.lock();
+        let had_failed = cfg!(debug_assertions) && writer.log.failed().is_some();
         let appended = writer.log.append_group(now, entries, payload);
         let is_written = appended.is_ok();
         let sequence = appended.or_else(LogError::queued)?;
+        debug_assert!(!had_failed, "invariant 3: a failed log accepts no group");
         if !is_written {
             self.begin_stall();
         }

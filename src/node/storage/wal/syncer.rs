@@ -169,6 +169,8 @@ impl DiskEngine {
 
     /// Wakes all waiters, even without progress: a worker with a later group must learn that the lock is free.
     pub(in crate::node::storage) fn publish_synced(&self, sequence: u64) {
+        // Invariant 3: no later fsync replaces the mark of a failure.
+        const { assert!(FAILED == u64::MAX) };
         self.synced.send_modify(|at| *at = (*at).max(sequence));
     }
 
@@ -244,6 +246,13 @@ impl DiskEngine {
 
     /// Deletes the flushed segments up to `segment`, without blocking appends.
     pub(in crate::node::storage) fn unlink_through(&self, segment: u64) -> Result<(), LogError> {
+        debug_assert!(
+            self.tree
+                .get_meta(meta::APPLIED)
+                .ok()
+                .is_none_or(|it| it.as_deref().and_then(meta::decode_u64) >= Some(segment)),
+            "invariant 4: the tree covers a segment before it is deleted"
+        );
         loop {
             let Some(spent) = self.writer.lock().log.spent(segment) else {
                 return Ok(());
