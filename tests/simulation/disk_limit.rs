@@ -26,6 +26,7 @@ async fn stored(cluster: &Cluster, node: u8) -> u64 {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn seats_evict_idle_keys_whole_on_all_owners_for_the_fullest_node() {
     for (policy, limits) in [
         ("allkeys-lru", [LIMIT; 3]),

@@ -129,6 +129,7 @@ fn check(nodes: u8, fault: Fault, witness: Case) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_step_that_reaches_a_replaced_seat_undoes_nothing() {
     check(3, Fault::SeatIsCutOff, REMOVALS[0]);
 }

@@ -95,6 +95,7 @@ impl Case {
 
 /// The write waits in the seat's socket. A node that has not forwarded anything yet does not know the seat's clock.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_write_that_waits_at_a_paused_seat() {
     // The last number is the longest pause that causes no error.
     let all = CASES.iter().map(|case| (case, 600, 2, 430));

@@ -476,6 +476,7 @@ fn local_and_ordinary_keys_of_one_partition_do_not_disturb_each_other() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_silent_link_takes_a_bounded_backlog_and_blocks_no_write() {
     sites(PAIR, async |cluster| {
         cluster.cut(0, 1);

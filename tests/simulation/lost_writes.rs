@@ -364,6 +364,7 @@ fn increments_on_the_majority_do_not_notice_a_heal() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn with_repeats_clients_of_four_nodes_rarely_notice_that_a_fifth_flaps() {
     deployment(5, 1, |cluster| async move {
         // By default, the SETs in flight at the first two cuts fail.

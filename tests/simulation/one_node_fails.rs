@@ -224,6 +224,7 @@ async fn plain_writes(run: &Rc<Run>, case: (Outage, u64), setting: &str, are_con
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn safe_writes_run_once_without_an_error() {
     check(
         &[Outage::Kill, Outage::Mute],
@@ -232,6 +233,7 @@ fn safe_writes_run_once_without_an_error() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn only_the_writes_of_consumers_are_safe_by_default() {
     check(
         &[Outage::Pause, Outage::Mute],
@@ -279,6 +281,7 @@ async fn pop(run: &Run, client: u64) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn blocking_pops_deliver_each_job_once() {
     check(&[Outage::Kill, Outage::Pause, Outage::Cut], pops);
 }
@@ -364,6 +367,7 @@ async fn transfer(run: &Run, client: u64) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn transactions_succeed_and_count_once() {
     check(&[Outage::Kill, Outage::Pause, Outage::Cut], transfers);
 }
@@ -395,6 +399,7 @@ async fn move_job(run: &Run, client: u64) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn scripts_that_move_jobs_double_none() {
     check(&[Outage::Kill, Outage::Pause, Outage::Cut], moves);
 }
@@ -461,12 +466,14 @@ async fn library_job(run: &Run, client: u64) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_job_queue_with_waiting_consumers_runs_each_job_once() {
     check(&[Outage::Kill, Outage::Pause, Outage::Cut], library_jobs);
 }
 
 /// The peers wait longer after each outage before they consider the node up, but it claims its seats at once.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_node_that_returns_again_and_again_delays_no_write() {
     deployment(3, 1, |cluster| async move {
         let run = Run::new(cluster).await;

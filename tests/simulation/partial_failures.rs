@@ -54,6 +54,7 @@ fn long_links_cause_no_errors() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_node_with_a_slow_disk_yields_its_seats_until_it_recovers() {
     deployment(3, 1, |cluster| async move {
         (0..3).for_each(|node| cluster.set_fsync(node, 5));
@@ -171,11 +172,13 @@ fn partial_partition(name: &'static str, is_cut: fn(u8, u8) -> bool) {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_ring_of_majorities_is_routed_around() {
     partial_partition("ring", |one, other| matches!(one.abs_diff(other), 2 | 3));
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn two_halves_talk_through_their_bridge() {
     partial_partition("bridge", |one, other| {
         one.min(other) < 2 && one.max(other) > 2
@@ -183,6 +186,7 @@ fn two_halves_talk_through_their_bridge() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_node_that_resumes_during_the_search_for_a_relay_is_not_relayed() {
     // After a sudden delay of 80 ms, a direct handshake outlasts a test, as it does with a busy node.
     let cases = (500..800)
@@ -209,6 +213,7 @@ fn a_node_that_resumes_during_the_search_for_a_relay_is_not_relayed() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_node_whose_links_flap_keeps_no_seats() {
     for (down_ms, up_ms) in [(1_000, 1_000), (600, 3_000)] {
         deployment(3, 1, move |cluster| async move {

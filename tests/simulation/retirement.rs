@@ -75,6 +75,7 @@ async fn residue(cluster: &Cluster, crashes: usize) -> [u64; 5] {
 
 /// `SIM_RESTARTS` sets their number.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn after_many_restarts_counters_and_traffic_are_within_twice_their_size_after_10() {
     let restarts = super::number("SIM_RESTARTS").unwrap_or(50) as usize;
     script(3, move |cluster| async move {

@@ -130,6 +130,7 @@ fn a_read_leaves_an_owner_that_reaches_no_other() {
 
 /// The row `flap` of `benches/faults.py`, with default settings.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_flapping_node_fails_nothing_but_writes_in_flight_to_it() {
     deployment(5, 1, |cluster| async move {
         cluster.wait_ms(3_000).await;

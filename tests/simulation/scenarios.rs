@@ -439,6 +439,7 @@ fn an_acknowledged_write_survives_power_loss_on_all_nodes() {
 
 /// A node that crashes at any point of its join completes the join after a restart.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_join_completes_after_a_crash() {
     for moment in [0, 2, 4, 6, 8, 12, 20, 300, 1_100, 1_300] {
         script(3, move |cluster| async move {

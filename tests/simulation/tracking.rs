@@ -173,6 +173,7 @@ fn a_lost_notice_invalidates_everything() {
 
 /// Clients read and write all the time while one fault follows another. After each, every cache must catch up.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn caches_converge_after_every_fault() {
     let faults: [fn(&Cluster); 5] = [
         |cluster| cluster.slow(0, 1, 150),

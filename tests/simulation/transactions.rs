@@ -323,6 +323,7 @@ fn concurrent_transactions_are_strictly_serializable() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn a_crash_at_any_step_leaves_all_writes_or_none() {
     for (victim, returns) in [(0, false), (0, true), (1, false), (1, true), (2, false)] {
         let [failed, committed] = crashes(3, victim, returns, (0..PROTOCOL_MS).collect()).unwrap();
@@ -335,6 +336,7 @@ fn a_crash_at_any_step_leaves_all_writes_or_none() {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn transactions_stay_serializable_while_nodes_crash() {
     for (nodes, victim) in [(3, 0), (3, 1), (5, 2)] {
         script(nodes, move |cluster| async move {
@@ -376,6 +378,7 @@ fn transactions_stay_serializable_while_the_layout_changes() {
 
 /// Each side has two nodes of four, so both reach W with a fallback. The cut also falls into a running transfer.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn transfers_on_both_sides_of_a_network_partition_add_up() {
     for cut_after_ms in (0..PROTOCOL_MS).step_by(3) {
         script(4, move |cluster| async move {
@@ -411,6 +414,7 @@ fn transfers_on_both_sides_of_a_network_partition_add_up() {
 
 /// While a partition heals, a transaction may begin at fallback coordinators and end at the seats.
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn transfers_add_up_while_a_network_partition_begins_and_heals() {
     for cut_ms in [1_500, 1_730, 2_110, 2_450] {
         script(5, move |cluster| async move {
@@ -505,6 +509,7 @@ fn repeated_partitions(seed: u64) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "second tier: a long fault test"]
 fn transfers_keep_the_total_through_repeated_network_partitions() {
     let seeds = crate::number("SIM_TRANSFER_SEEDS").unwrap_or(2);
     let failed = (0..seeds).filter_map(|seed| repeated_partitions(seed).err());
