@@ -262,3 +262,32 @@ fn concurrent_transactions_catch_their_injected_bugs() {
         })
     }));
 }
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
+fn long_outages_catch_early_collection_and_lost_ttls() {
+    let bugs = [
+        (Wrong::GcIgnoresAbsentWriters, "a logout ends a session"),
+        (
+            Wrong::GcIgnoresAbsentWriters,
+            "an expired counter stays gone",
+        ),
+        (
+            Wrong::GcIgnoresAbsentWriters,
+            "an extended counter keeps its value",
+        ),
+        (
+            Wrong::ExpiryIgnoresAbsentWriters,
+            "a refreshed session in a hash stays",
+        ),
+        (
+            Wrong::SurvivorsLoseTtl,
+            "a rate limiter keeps its TTL through a reset",
+        ),
+        (
+            Wrong::SurvivorsLoseTtl,
+            "a sliding window keeps its TTL through a reset",
+        ),
+    ];
+    assert_all_caught(bugs.map(|(bug, case)| control(Kind::LongOutage, Variant::With(bug), case)));
+}
