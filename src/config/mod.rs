@@ -2,6 +2,7 @@
 
 mod addresses;
 mod client;
+mod disk;
 pub mod document;
 pub(crate) mod encoding;
 mod environment;
@@ -157,7 +158,7 @@ pub struct StorageConfig {
     pub reserve_bytes: u64,
     /// Logical bytes of the memory engine; 0: no bound.
     pub max_memory: u64,
-    /// Disk space of the disk engine; 0: no bound.
+    /// Disk space of the disk engine; 0: no bound; 1 to 100: a percentage of the disk.
     pub max_disk: u64,
     /// Redis's name of the eviction policy.
     pub eviction: String,

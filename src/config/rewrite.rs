@@ -115,7 +115,7 @@ pub(super) fn literal(setting: &Setting, value: &str) -> String {
             format!("[{}]", items.join(", "))
         }
         "true" | "false" => (value == "yes").to_string(),
-        text if text.starts_with('"') => quoted(value),
+        text if text.starts_with('"') || value.ends_with('%') => quoted(value),
         _ => value.to_owned(),
     }
 }

@@ -346,7 +346,7 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "log_failed" => report.failed.as_deref().unwrap_or("no"),
         "disk_full" => i32::from(report.disk_full),
         "stored_bytes" => node.durable.as_ref().map_or(0, |it| it.stored_bytes()),
-        "max_disk" => node.config.load().storage.max_disk,
+        "max_disk" => node.durable.as_ref().and_then(|it| it.max_disk()).map_or(0, |it| it.bytes),
         "tree_bytes" => report.tree_bytes,
         "tree_entries" => report.tree_entries,
         "tree_unmerged" => report.tree_unmerged,

@@ -238,14 +238,20 @@ pub(super) const ROWS: &[Setting] = &[
     Setting {
         name: "storage.max_disk",
         default: "0",
-        allowed: "0, or a size of at least 1mb",
+        allowed: "0, a size of at least 1mb, or from 1% to 100% of the disk",
         unit: "bytes",
         doc: "Disk space for the disk engine's keys. 0 means no limit. At the limit the node evicts by \
               `storage.eviction`, or refuses writes that add data.",
         mutable: true,
-        get: |c| c.storage.max_disk.to_string(),
+        get: |c| match c.storage.max_disk_percent() {
+            Some(percent) => format!("{percent}%"),
+            None => c.storage.max_disk.to_string(),
+        },
         put: |c, text| {
-            let size = bytes(text).filter(|n| *n == 0 || *n >= 1 << 20);
+            let size = match text.trim().strip_suffix('%') {
+                Some(percent) => number(percent.trim_end(), 1..=100),
+                None => bytes(text).filter(|n| *n == 0 || *n >= 1 << 20),
+            };
             size.map(|n| c.storage.max_disk = n)
         },
         ..PLAIN

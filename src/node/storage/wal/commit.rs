@@ -50,7 +50,12 @@ impl Node {
             eviction.set_policy(policy);
         }
         if let Some(durable) = &self.durable {
-            durable.set_max_disk(config.storage.max_disk);
+            match config.max_disk_bytes() {
+                Ok(bytes) => durable.set_max_disk(bytes),
+                Err(error) => {
+                    tracing::error!(%error, "storage.max_disk is not applied: the disk's size is unknown")
+                }
+            }
         }
         if config.log.level != self.config.load().log.level {
             log::set_level(&config.log.level);

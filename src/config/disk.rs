@@ -1,0 +1,22 @@
+//! `storage.max_disk` as a percentage. It is resolved on use, because a later source of settings can move the data
+//! directory to another disk.
+
+use super::{Config, StorageConfig};
+
+impl StorageConfig {
+    /// The limit, if it was given as a percentage. Sizes start at 1 MiB, so the two cannot be confused.
+    pub(super) fn max_disk_percent(&self) -> Option<u64> {
+        Some(self.max_disk).filter(|it| (1..=100).contains(it))
+    }
+}
+
+impl Config {
+    /// `storage.max_disk` in bytes. 0 means no limit.
+    pub(crate) fn max_disk_bytes(&self) -> std::io::Result<u64> {
+        let Some(percent) = self.storage.max_disk_percent() else {
+            return Ok(self.storage.max_disk);
+        };
+        let disk = rustix::fs::statvfs(self.node.data_dir.as_str())?;
+        Ok(disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * percent)
+    }
+}
