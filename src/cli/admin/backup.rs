@@ -4,6 +4,7 @@
 mod copied;
 mod owners;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -16,7 +17,7 @@ use super::archive::{
     BEGINS, Chain, ENDS, FILE_NAME, FINISHED, INCOMPLETE, INSTANT, Keys, SINCE, Writer, is_stream,
 };
 use super::progress::{Progress, note, size};
-use super::{Access, functions, users};
+use super::{Access, functions, present, users};
 use crate::cli::client::Client;
 use crate::env::directory::create_durably;
 use crate::env::{Clock, rng};
@@ -132,13 +133,23 @@ impl Backup<'_> {
             cluster.as_bytes(),
             only.as_deref().unwrap_or("cluster").as_bytes(),
         ])?;
-        self.definitions(out)?;
+        let policies = self.client.ask(&["POLICY", "LIST"])?;
+        self.definitions(out, &policies)?;
         let mut copied = self.take_snapshot()?;
+        // The node may have noticed a cut only while it tried to take the snapshot.
+        let cut_off = match only {
+            None => cut_off_writers(&self.client.ask(&["RING", "STATUS"])?, &policies)?,
+            Some(_) => BTreeSet::new(),
+        };
         if let Some(time) = copied.instant {
             let id = format!("{:016x}", rng::random_u64());
             out.about(&[INSTANT, id.as_bytes(), time.0.to_string().as_bytes()])?;
             if let (Some(base), Some(path)) = (base, &self.args.since) {
-                let path = std::path::absolute(path)?;
+                let path = if is_stream(path) {
+                    path.clone()
+                } else {
+                    std::path::absolute(path)?
+                };
                 out.about(&[
                     SINCE,
                     base.newest.found.id.as_bytes(),
@@ -147,12 +158,23 @@ impl Backup<'_> {
                 copied.since = Some(path);
             }
             copied.partitions = map.len() as u64;
+            let missed = map.iter().filter(|row| {
+                let owners = row
+                    .field("owners")
+                    .and_then(Value::as_array)
+                    .unwrap_or_default();
+                owners.iter().any(|it| cut_off.contains(&it.plain()))
+            });
+            copied.incomplete = missed.map(|row| row.count("partition") as u64).collect();
+            let problem = |name| format!("{name} is unreachable, and may have local writes");
+            copied.problems = cut_off.iter().map(problem).collect();
             self.read_snapshot(base_keys, out, &mut progress)?;
         } else {
             owners::copy(
                 (self.access, self.address),
                 (&status, map.as_slice()),
                 only.as_deref(),
+                cut_off,
                 out,
                 &mut copied,
             )?;
@@ -187,12 +209,12 @@ impl Backup<'_> {
     }
 
     /// Saves the libraries, policies and users as commands.
-    fn definitions(&mut self, out: &mut Writer<'_>) -> anyhow::Result<()> {
+    fn definitions(&mut self, out: &mut Writer<'_>, policy_list: &Value) -> anyhow::Result<()> {
         for code in functions::codes(&mut self.client)? {
             out.about(&[&functions::BEGINS[..], &[&code]].concat())?;
         }
         // After the libraries, because POLICY SET checks its merge function.
-        policies(out, &self.client.ask(&["POLICY", "LIST"])?)?;
+        policies(out, policy_list)?;
         for user in users::entries(&self.client.ask(&["ACL", "LIST"])?) {
             out.about(&user)?;
         }
@@ -234,6 +256,26 @@ impl Backup<'_> {
         }
         base.map_or(Ok(()), |mut base| write_changes(&mut base, None, out))
     }
+}
+
+/// The unreachable members that can acknowledge writes without a reachable one. That takes W of them, or a whole zone
+/// if a policy has local writes.
+fn cut_off_writers(status: &Value, policies: &Value) -> anyhow::Result<BTreeSet<String>> {
+    let nodes = present(status)?.into_iter();
+    let (mut down, up): (Vec<_>, Vec<_>) =
+        nodes.partition(|it| word(it, "status").contains("unreachable"));
+    if down.len() < quorum(status, "w") {
+        let has_local = matches!(policies, Value::Map(all) if all.iter().any(|it| word(&it.1, "writes") == "local"));
+        down.retain(|node| has_local && up.iter().all(|it| it.field("zone") != node.field("zone")));
+    }
+    Ok(down.into_iter().map(|it| word(it, "name")).collect())
+}
+
+/// N, R or W in the reply to RING STATUS.
+fn quorum(status: &Value, name: &str) -> usize {
+    let text = word(status, name);
+    let first = text.split(' ').next().and_then(|text| text.parse().ok());
+    first.unwrap_or(1)
 }
 
 /// Writes the deletes of the base's keys before `next`, and then `next` if it has changed. `None` stands for the end.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail};
 
-use super::{Copied, word};
+use super::{Copied, quorum, word};
 use crate::cli::admin::archive::{Writer, piece_of};
 use crate::cli::admin::progress::{Progress, size};
 use crate::cli::admin::{Access, present};
@@ -34,6 +34,8 @@ struct Backup<'a, 'w> {
     access: &'a Access,
     /// The claims collected from hints, for partitions that have not been read yet.
     hinted: BTreeMap<PartitionId, Claims>,
+    /// The members that may have writes which no seat on this side of a cut has. Their copies must be read too.
+    cut_off: BTreeSet<String>,
     copied: &'a mut Copied,
     progress: Progress,
     partition_count: usize,
@@ -44,6 +46,7 @@ pub(super) fn copy(
     (access, address): (&Access, &str),
     (status, map): (&Value, &[Value]),
     only: Option<&str>,
+    cut_off: BTreeSet<String>,
     out: &mut Writer<'_>,
     copied: &mut Copied,
 ) -> anyhow::Result<()> {
@@ -65,18 +68,14 @@ pub(super) fn copy(
         nodes: known.iter().enumerate().map(place).collect(),
         access,
         hinted: BTreeMap::new(),
+        cut_off,
         copied,
         progress: Progress::start(),
         partition_count: map.len(),
     };
     // Each write reached W owners, so any N − W + 1 owners include one that has it.
-    let number = |field: &str| {
-        let text = word(status, field);
-        let first = text.split(' ').next().and_then(|text| text.parse().ok());
-        first.unwrap_or(1_usize)
-    };
-    let w = number("w");
-    let enough = number("n").saturating_sub(w) + 1;
+    let w = quorum(status, "w");
+    let enough = quorum(status, "n").saturating_sub(w) + 1;
     let partitions = map.len().clamp(1, usize::from(SLOTS)) as u16;
     // Read hints first. Otherwise a hint could be delivered and deleted after its owner was read.
     backup.hints(&known, only.is_some(), w, partitions)?;
@@ -102,11 +101,16 @@ impl Backup<'_, '_> {
         self.copied.partitions += 1;
         let mut claims = self.hinted.remove(&id).unwrap_or_default();
         let mut copies = 0;
+        let mut unread_writers = owners
+            .iter()
+            .filter(|it| self.cut_off.contains(*it))
+            .count();
+        let is_split = unread_writers > 0;
         for owner in owners {
             claims.begin();
             // A backup of one node treats that node as authoritative.
             let see = |saved: &SavedRef<'_>, vouches: bool| {
-                claims.see(saved, vouches || only.is_some());
+                claims.see(saved, vouches && !is_split || only.is_some());
             };
             let Some(page) = self.copy(&owner, &id.0.to_string(), see)? else {
                 continue;
@@ -119,12 +123,13 @@ impl Backup<'_, '_> {
                 claims.know(floor);
             }
             copies += stands;
-            if copies >= enough {
+            unread_writers -= usize::from(self.cut_off.contains(&owner));
+            if copies >= enough && unread_writers == 0 {
                 break;
             }
         }
         self.append(&claims.dead().0, |_| {})?;
-        if copies < enough && (only.is_none() || copies == 0) {
+        if unread_writers > 0 || copies < enough && (only.is_none() || copies == 0) {
             self.copied.incomplete.push(u64::from(id.0));
         }
         Ok(())
