@@ -60,6 +60,8 @@ pub(crate) enum Capability {
     DeltaIntents = 31,
     /// Snapshots of the cluster at one instant, and the options REPLACE, APPEND and DRYRUN of RING RESTORE.
     Snapshots = 29,
+    /// Seats that replay RING RESTORE for a transaction.
+    StrongRestores = 30,
     /// The policy `STRONG`.
     Strong = 32,
     /// `WRITES LOCAL` in policies and forwarded commands.
@@ -89,6 +91,7 @@ impl Capability {
         Self::RevocablePops,
         Self::DeltaIntents,
         Self::Snapshots,
+        Self::StrongRestores,
         Self::Strong,
         Self::LocalWrites,
     ];
@@ -116,6 +119,7 @@ impl Capability {
             Self::RevocablePops => "revocable-pops",
             Self::DeltaIntents => "delta-intents",
             Self::Snapshots => "snapshots",
+            Self::StrongRestores => "strong-restores",
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",
         }

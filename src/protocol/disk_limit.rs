@@ -22,6 +22,13 @@ const SHED_PERCENT: u64 = 80;
 /// A node that does not evict starts to reclaim garbage at this percentage.
 const COMPACT_PERCENT: u64 = 90;
 
+/// With the old files that backups keep open, a node that evicts may take this percentage. It is below the peak of a
+/// compaction, because deleting the files takes a moment.
+const BACKUP_PERCENT: u64 = 105;
+
+/// The same for a node that does not evict. It leaves room for one compaction of a full node.
+const BACKUP_NO_EVICTION_PERCENT: u64 = 210;
+
 /// The most buckets in the histogram of eviction ranks. Keys in one bucket count as equally ranked.
 const BUCKETS_MAX: usize = 4_096;
 
@@ -59,6 +66,17 @@ impl Limit {
         } else {
             Admission::Shed
         }
+    }
+
+    /// Whether backups may keep `old` bytes of replaced files beside data of this size.
+    pub(crate) fn can_keep(self, old: u64, size: u64) -> bool {
+        let most = if self.evicts {
+            BACKUP_PERCENT
+        } else {
+            BACKUP_NO_EVICTION_PERCENT
+        };
+        // Indexes and filters count as old bytes, and cancelling a backup would not free them.
+        old <= size / 8 || old + size <= self.percent(most)
     }
 
     pub(crate) fn must_reclaim(self, size: u64) -> bool {

@@ -141,7 +141,11 @@ impl Reclaimer<'_> {
         // A ratio that is too low hides an excess, but it also makes the tree seem to hold garbage.
         let has_garbage = left + limit.percent(1) < before.max(durable.tree_data_bytes());
         if ratio.is_some() && !has_garbage
-            || !durable.rewrite_for_limit(limit, left.min(before)).await
+            || !durable
+                .rewrite_for_limit(limit, left.min(before), |needed| {
+                    node.fit_snapshots_to_disk(needed)
+                })
+                .await
         {
             return (usage, false);
         }

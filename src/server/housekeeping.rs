@@ -254,6 +254,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             .store(seconds as u32, Ordering::Relaxed);
         node.lease_in_memory(now);
         node.snapshots.expire(node.mono_ms());
+        node.fit_snapshots_to_disk(0);
         node.keyspace.drop_idle_sieves(now);
         node.keyspace.tracking.publish_due(now);
         remove_unreachable_waiters(&node, &mut down, now);

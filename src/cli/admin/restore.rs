@@ -15,6 +15,7 @@ use super::progress::{Progress, size};
 use super::{Access, functions, users};
 use crate::cli::client::Client;
 use crate::glob;
+use crate::membership::Capability;
 use crate::node::backup::{Position, SavedKey};
 use crate::resp::Value;
 use crate::store::log::SavedRef;
@@ -83,6 +84,9 @@ pub(super) fn restore(
     let chain = Chain::open(&args.dir, &args.base)?;
     let (client, found) = (&mut access.connect_first(address)?, &chain.newest.found);
     let bulk_bytes = check_bulk_limit(client, &chain)?;
+    if args.mode() == Mode::Merge {
+        check_strong_keys(client, &chain, args)?;
+    }
     let (mut saved_users, mut strong) = (Vec::new(), Vec::new());
     for command in found
         .commands
@@ -100,7 +104,7 @@ pub(super) fn restore(
             policy(client, &words)?;
         }
     }
-    let mut sender = Sender::new(client, args, bulk_bytes)?;
+    let mut sender = Sender::new(client, args, bulk_bytes, chain.period())?;
     send_keys(&chain, args, &mut sender, &mut progress)?;
     let mut outcome = sender.finish()?;
     outcome.incomplete = (found.incomplete.len() + found.unread_hints.len()) as u64;
@@ -159,11 +163,12 @@ fn send_keys(
             }
             let (record, at) = (key.take_record()?, &key.position);
             let Some(copies) = &mut copies else {
-                return sender.put(at.database.0, &at.key, vec![record], key.is_deleted);
+                return sender.put(at.database.0, &at.key, vec![record], key.is_changed);
             };
             let mut complete = copies.take(&saved(at, &record)).into_iter();
             complete.try_for_each(|it| sender.put(it.database, &it.key, it.records, false))
         })?;
+        sender.outcome.has_no_match = !args.patterns.is_empty() && sender.outcome.unmatched == read;
         if !copies.as_mut().is_some_and(Copies::again) {
             return Ok(());
         }
@@ -188,6 +193,38 @@ fn check_bulk_limit(client: &mut Client, chain: &Chain) -> anyhow::Result<usize>
         );
     }
     Ok(bound)
+}
+
+/// Refuses to merge strong keys into a cluster with a member of release 0.3.0, which would drop them without an error.
+fn check_strong_keys(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> anyhow::Result<()> {
+    // A user who may not run these commands relies on the node's own check.
+    let (status, policies) = (
+        client.call(&["RING", "STATUS"])?,
+        client.call(&["POLICY", "LIST"])?,
+    );
+    let (Some(capabilities), Value::Map(policies)) = (status.field("capabilities"), policies)
+    else {
+        return Ok(());
+    };
+    if status.count("members") <= 1
+        || capabilities
+            .plain()
+            .contains(Capability::StrongRestores.name())
+    {
+        return Ok(());
+    }
+    chain.for_each_key(|key| {
+        let name = &key.position.key;
+        let all = policies.iter().filter_map(|(prefix, it)| Some((prefix.as_bulk()?, it.field("conflict")?)));
+        let longest = all.filter(|it| name.starts_with(it.0)).max_by_key(|it| it.0.len());
+        ensure!(
+            !args.selects(&key) || longest.is_none_or(|it| it.1.plain() != "strong"),
+            "nothing was restored: merging the strong key {} needs release 0.4.0 or later on every member; upgrade \
+             them, or add --anew or --replace",
+            Printable::new(name)
+        );
+        Ok(())
+    })
 }
 
 /// Restores a policy, unless the cluster has one for that prefix.

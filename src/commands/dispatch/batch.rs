@@ -4,7 +4,9 @@
 //! Any other request ends the batch, and dispatch handles it as usual.
 
 use super::{guard, lookup};
-use crate::commands::{Command, Group, Placement, Plan, is_script, placement, resolve, scripting};
+use crate::commands::{
+    Command, Group, Placement, Plan, Trait, is_script, placement, resolve, ring, scripting,
+};
 use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ReplyMode, Session};
@@ -42,7 +44,10 @@ pub(crate) fn admit_to_batch(
     };
     // An ordinary key must not come to depend on a majority.
     let fits = if names_strong(leader, first) {
+        // The merge of a backup's record changes no copy, so another command would not see it.
         is_strong(node, command, argv)
+            && ring::merged_key(command, argv).is_some()
+                == ring::merged_key(leader, first).is_some()
     } else {
         is_script(command)
             && is_script(leader)
@@ -89,6 +94,6 @@ pub(crate) fn has_only_strong_keys(node: &Node, command: &Command, argv: Argv<'_
 fn is_strong(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     matches!(command.spec.plan, Plan::Keyed | Plan::PerKey(_))
         && !command.waits
-        && command.spec.group != Group::Dynamo
+        && (command.spec.group != Group::Dynamo || command.is(Trait::Restores))
         && has_only_strong_keys(node, command, argv)
 }

@@ -3,10 +3,10 @@
 use super::number;
 use super::repair::known_partition;
 use crate::commands::args::Args;
-use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
+use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait, Wait};
 use crate::membership::Capability;
 use crate::node::Locked;
-use crate::node::backup::{Ask, Page, Restored};
+use crate::node::backup::{Ask, Page, RestoreTarget, Restored};
 use crate::resp::{Argv, Reply};
 
 pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -45,12 +45,21 @@ pub fn write_page(reply: &mut Reply<'_>, page: &Page) {
     reply.bulk(&page.entries);
 }
 
+/// The key of a RING RESTORE that merges its record, or previews that. Only the key's seat can run it.
+pub(in crate::commands) fn merged_key<'a>(command: &Command, argv: Argv<'a>) -> Option<&'a [u8]> {
+    let merges = command.is(Trait::Restores)
+        && argv
+            .get(4)
+            .is_none_or(|it| it.eq_ignore_ascii_case(b"DRYRUN"));
+    argv.get(2).filter(|_| merges)
+}
+
 /// The key, if RING RESTORE must load more of it.
 pub(super) fn cold_key<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a [u8]> {
     let (key, saved, option) = (argv.get(2)?, argv.get(3)?, argv.get(4));
     if option.is_none_or(|it| it.eq_ignore_ascii_case(b"APPEND")) {
-        return keys
-            .lacks_for_restore(key, saved, option.is_some())
+        return RestoreTarget::new(keys, key)
+            .must_load(saved, option.is_some())
             .then_some(key);
     }
     keys.first_cold(std::iter::once(key))
@@ -72,7 +81,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         [key, copies @ .., _] if ends_with(b"ANEW") => node.write_anew(keys, key, copies),
         [key, copies @ .., _] if ends_with(b"REPLACE") => node.restore_over(keys, key, copies),
         [key, saved, _] if ends_with(b"APPEND") => node.restore_elements(keys, key, saved),
-        [key, saved, _] if ends_with(b"DRYRUN") => keys.preview_restore(key, saved),
+        [key, saved, _] if ends_with(b"DRYRUN") => RestoreTarget::new(keys, key).preview(saved),
         _ => return Err(CommandError::Syntax),
     };
     let said = match restored.map_err(CommandError::from)? {

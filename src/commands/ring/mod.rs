@@ -13,6 +13,7 @@ pub(crate) mod report;
 mod status;
 mod table;
 
+pub(in crate::commands) use backup::merged_key;
 pub use backup::write_page;
 pub(crate) use others::check_report;
 pub use plan::write_plan;

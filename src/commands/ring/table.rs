@@ -310,6 +310,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                 )
                 .maybe(),
             ],
+            traits: &[Trait::Restores],
             cells: Cells::Own(backup::cold_key),
             run: backup::restore,
             ..RING

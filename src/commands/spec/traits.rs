@@ -78,4 +78,6 @@ pub enum Trait {
     WritesGroups,
     /// Is a read whose reply depends on a stream's consumer groups.
     ShowsGroups,
+    /// Writes a record of a backup.
+    Restores,
 }

@@ -71,7 +71,7 @@ fn replay(context: &mut Context<'_>, protocol: u8, words: &[Text]) -> Text {
     };
     (context.session.protocol, context.session.database) = (protocol, context.keys.database);
     context.reply.set_protocol(protocol);
-    let command = resolve(words.argv()).filter(|command| command.only_key == Some(1));
+    let command = resolve(words.argv()).filter(|command| command.only_key.is_some());
     if let Some(Err(error)) = command.map(|command| (command.spec.run)(context, words.argv())) {
         context.reply.truncate(0);
         error.write(&mut context.reply);

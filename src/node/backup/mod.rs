@@ -5,7 +5,7 @@
 //! - `reading`: reads a partition or the hints apart from such a snapshot.
 //! - `saved_key`: joins, compares and cuts the keys of a backup.
 //! - `portable`: a record format that any cluster can restore.
-//! - `restore`: merges such a record like any other remote write.
+//! - `restore`, `merge`: write such a record as a new version, or merge it like any other remote write.
 //! - `claims`: finds the deleted versions among several copies of a partition.
 //!
 //! One connection reads a snapshot page by page. The snapshot is released when the connection closes or goes idle.
@@ -13,6 +13,7 @@
 mod claims;
 mod elements;
 mod frozen;
+mod merge;
 pub(super) mod portable;
 mod preimages;
 mod reading;
@@ -30,6 +31,7 @@ use self::reading::Reading;
 pub(crate) use crate::protocol::snapshot::{Answer, Step};
 pub(crate) use crate::protocol::snapshot::{Frame, Piece, Position};
 pub use claims::Claims;
+pub(crate) use merge::{FOLDED, FOLDED_IN_BACKUP, RestoreTarget};
 pub(in crate::node) use preimages::Snapshots;
 pub use restore::Restored;
 pub(crate) use restore::with_scratch;
@@ -53,6 +55,10 @@ pub(crate) const NO_INSTANT: &str = "TRYAGAIN cannot take a snapshot of one inst
 /// The error of RING BACKUP PAGE without an open snapshot. `dynamo admin` matches this text to detect that a cluster
 /// supports snapshots.
 pub(crate) const NO_SNAPSHOT: &str = "this connection has no open snapshot, or it has timed out";
+
+/// Why a node has cancelled its snapshots.
+const OVER_DISK_LIMIT: &str = "the old files that the backup keeps open no longer fit in storage.max_disk; use a faster \
+     destination, back up when clients write less, or raise the limit";
 
 /// What a connection asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +94,8 @@ pub struct Backups(Mutex<BTreeMap<u64, Open>>);
 
 #[derive(Debug)]
 struct Open {
-    reading: Reading,
+    /// `None` once the disk limit has cancelled the snapshot.
+    reading: Option<Reading>,
     vouches: bool,
     lacks: bool,
     /// When the client last requested a page.
@@ -109,6 +116,33 @@ impl Node {
         let node = Arc::clone(self);
         self.on_reader_thread(move || node.backup_now(client, ask))
             .await
+    }
+
+    /// Cancels this node's snapshots if their files leave no room for `needed` more bytes under the disk limit. An open
+    /// snapshot keeps every file that the LSM tree has replaced since. Returns whether a snapshot stays open.
+    pub(crate) fn fit_snapshots_to_disk(&self, needed: u64) -> bool {
+        let is_reading = self
+            .backups
+            .0
+            .lock()
+            .values()
+            .any(|it| it.reading.is_some());
+        if !is_reading && self.snapshots.count() == 0 {
+            return false;
+        }
+        if self
+            .durable
+            .as_ref()
+            .is_none_or(|it| it.can_keep_old_files(needed))
+        {
+            return true;
+        }
+        tracing::warn!("cancelled a backup or an export: {OVER_DISK_LIMIT}");
+        self.snapshots.cancel_all();
+        for open in self.backups.0.lock().values_mut() {
+            open.reading = None;
+        }
+        false
     }
 
     /// Runs a job that may read the disk.
@@ -138,7 +172,10 @@ impl Node {
             }
             Ask::Hints => self.begin(|| Reading::of_hints(self), (true, false))?,
         };
-        let page = open.reading.page(&self.keyspace);
+        let page = match &mut open.reading {
+            Some(reading) => reading.page(&self.keyspace),
+            None => Err(OVER_DISK_LIMIT.to_owned()),
+        };
         let mut page = page.map_err(|reason| format!("ERR {reason}"))?;
         (page.vouches, page.lacks) = (open.vouches, open.lacks);
         if page.more {
@@ -157,7 +194,7 @@ impl Node {
             return Err("TRYAGAIN too many backups are in progress".to_owned());
         }
         Ok(Open {
-            reading: begin(),
+            reading: Some(begin()),
             vouches,
             lacks,
             asked: self.clock.wall(),

@@ -3,21 +3,18 @@
 //! A restore runs at the key's seat, like any write. By default the record is merged, so later writes and deletes
 //! prevail. With ANEW or REPLACE it is written as a new version, which brings back a deleted key.
 
-use super::Position;
 use super::portable::Portable;
+use super::{Position, RestoreTarget};
 use crate::membership::Capability;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::write::Deadline;
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::{Incoming, Node, WriteBatch};
-use crate::record::collection::delta::Delta;
-use crate::record::{Collection, Kind, Record, Version};
+use crate::record::{Collection, Kind, Version};
 use crate::types::{ActorIndex, Database, Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History, lww_order};
 
 const FUTURE_TIMESTAMP: &str = "ERR record timestamp is in the future; check this node's clock, or restore with ANEW to assign a new timestamp";
-
-const FOLDED: &str = "ERR the backup has increments that are older than the counter's folded ones and cannot be merged; restore with REPLACE";
 
 /// The outcome of restoring a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,32 +42,7 @@ impl Node {
         let kept = portable.actors.iter();
         let kept = kept.map(|actor| self.intern_actor(*actor));
         let actors: Vec<ActorIndex> = kept.collect::<Result<_, _>>()?;
-        let place = keys.place(key);
-        let incoming = Incoming {
-            place,
-            key,
-            record: portable.record,
-            actors: &actors,
-        };
-        if portable.decoded.is_counted() {
-            let theirs = keys.localized(&portable)?;
-            if would_hide_runs(keys, key, &theirs) {
-                return Err(FOLDED.to_owned());
-            }
-        }
-        let before = keys.stage.writes;
-        // Restored versions keep their dots, even if a sibling shadows them.
-        keys.stage.exact(true);
-        let absorbed = match keys.as_addition(key, &portable) {
-            Some(delta) => keys.take_delta((place, key), delta),
-            None => keys.absorb_at_once(&incoming),
-        };
-        keys.stage.exact(false);
-        absorbed.map_err(|error| format!("ERR {error}"))?;
-        if keys.stage.writes != before {
-            return Ok(Restored::Taken);
-        }
-        Ok(keys.why_unchanged(key, &keys.localized(&portable)?))
+        RestoreTarget::new(keys, key).merge(&portable, &actors)
     }
 
     /// Adds the elements of a record to a key, as new writes.
@@ -170,95 +142,7 @@ impl Node {
     }
 }
 
-impl Locked<'_> {
-    /// The record with this node's actor indexes. Unknown actors get unused ones.
-    fn localized(&self, portable: &Portable<'_>) -> Result<Record, String> {
-        let mut actors = self.keyspace.actors.lock().clone();
-        portable
-            .in_table(&mut actors)
-            .map_err(|error| format!("ERR {error}"))
-    }
-
-    /// The record as a delta, if the key is a large collection that has seen none of its history. The record then
-    /// removes nothing, so no replica needs to load or visit the other elements.
-    fn as_addition(&mut self, key: &[u8], portable: &Portable<'_>) -> Option<Delta> {
-        let place = self.place(key);
-        let partition = self.partition(place.partition);
-        let space = partition.space(self.database)?;
-        let ours = space.collections.get(space.number_of(place.token, key)?)?;
-        let mut seen = ours.clock().clone();
-        seen.join_floor(&partition.floor);
-        let (history, cells) = self.localized(portable).ok()?.into_parts();
-        let is_new = !cells.is_empty() && seen.common(&history).is_empty();
-        is_new.then_some(Delta { history, cells })
-    }
-
-    /// Whether more of a key must be loaded before a record is merged into it or, if `appends`, added to it.
-    pub(crate) fn lacks_for_restore(&mut self, key: &[u8], saved: &[u8], appends: bool) -> bool {
-        if self.lacks_cells(key, std::iter::empty()) {
-            return true;
-        }
-        if self.partly(key).is_some()
-            && let Ok(portable) = Portable::parse(saved)
-            && (appends || self.as_addition(key, &portable).is_some())
-        {
-            let cells = portable.decoded.cells().iter();
-            return self.lacks_cells(key, cells.map(|cell| (cell.kind, &*cell.element)));
-        }
-        self.first_cold(std::iter::once(key)).is_some()
-    }
-
-    /// Why merging `theirs` leaves the key as it is.
-    fn why_unchanged(&self, key: &[u8], theirs: &Record) -> Restored {
-        let covers = |marker: &Floor| theirs.dots().any(|dot| marker.covers(dot));
-        // If a FLUSHDB has deleted the record, a later write of the key does not count as superseding it.
-        let is_superseded = self
-            .record_bytes_at(self.keyspace.place(key), key)
-            .is_some()
-            && !self.keyspace.flushed_by(self.database, covers);
-        if is_superseded || theirs.is_dead(self.now) {
-            Restored::Known
-        } else {
-            Restored::Forgotten
-        }
-    }
-
-    /// The result that [`Node::restore`] would have if it accepted the record. Nothing is written. Future timestamps,
-    /// capabilities and folded counters are not checked.
-    pub(crate) fn preview_restore(&mut self, key: &[u8], saved: &[u8]) -> Result<Restored, String> {
-        let theirs = self.localized(&parsed(saved)?)?;
-        let mut ours = self.record(key).map_err(|refusal| refusal.to_string())?;
-        let floor = &self.partition(self.keyspace.partition_of(key)).floor;
-        let left = self
-            .keyspace
-            .flushed_by(self.database, |marker| theirs.clone().unflushed(marker));
-        if left.is_some_and(|left| ours.absorb(floor, left, Floor::NONE, self.now)) {
-            return Ok(Restored::Taken);
-        }
-        Ok(self.why_unchanged(key, &theirs))
-    }
-}
-
-/// Whether merging `theirs` would lose increments. That happens if the local counter has folded later runs of
-/// increments into one sum, without the runs in `theirs`.
-fn would_hide_runs(keys: &mut Locked<'_>, key: &[u8], theirs: &Record) -> bool {
-    let (place, floor) = (keys.place(key), keys.floor_of(key));
-    let mut cells = theirs.cells().iter().filter(|cell| cell.is_counted());
-    if let Some(ours) = keys.collection_at(place, key) {
-        return cells.any(|it| {
-            it.has_run_hidden_by(
-                &ours.cell(it.kind, &it.element).versions,
-                (ours.clock(), &*floor),
-            )
-        });
-    }
-    let ours = keys.record(key).unwrap_or_default();
-    cells.any(|it| {
-        it.kind == Kind::String && it.has_run_hidden_by(ours.siblings(), (ours.history(), &*floor))
-    })
-}
-
-fn parsed(saved: &[u8]) -> Result<Portable<'_>, String> {
+pub(super) fn parsed(saved: &[u8]) -> Result<Portable<'_>, String> {
     Portable::parse(saved).map_err(|error| format!("ERR {error}"))
 }
 
@@ -348,6 +232,12 @@ fn put_shown(
         keys.put_all(key, whole)?;
     } else if let Some(shown) = apart.get(key)? {
         keys.set(key, shown.value, deadline(shown.expiry))?;
+        // A policy may have given the key a TTL.
+        if shown.expiry.is_none() && keys.expiry_of(key)?.flatten().is_some() {
+            keys.set_expiry(key, None)?;
+        }
+    } else {
+        return Ok(Restored::Known);
     }
     Ok(Restored::Taken)
 }

@@ -19,6 +19,8 @@ pub(crate) struct SavedKey {
     pub(crate) records: Vec<Box<[u8]>>,
     /// In an incremental backup: the key has been deleted since the base.
     pub(crate) is_deleted: bool,
+    /// The key was read from an increment, so it has changed since the full backup.
+    pub(crate) is_changed: bool,
 }
 
 /// Collects consecutive pieces into keys.
@@ -36,6 +38,7 @@ impl Collector {
             position: piece.position,
             records: std::mem::take(&mut self.0),
             is_deleted: piece.is_deleted,
+            is_changed: false,
         })
     }
 }
@@ -46,6 +49,7 @@ impl SavedKey {
             position,
             records,
             is_deleted,
+            ..
         } = self;
         let count = records.len();
         records
@@ -100,6 +104,7 @@ impl SavedKey {
             position: self.position,
             records: Vec::new(),
             is_deleted: true,
+            is_changed: true,
         });
         let (digest, history, has_value) = now.summary(&mut actors)?;
         if digest == old_digest || !(had_value || has_value) {
@@ -119,6 +124,15 @@ fn encode(record: &Record, actors: &ActorTable) -> Result<Vec<u8>, NotPortable> 
     record::encode(record, &mut bytes);
     portable::encode(&bytes, actors, &mut out).ok_or(NotPortable::Damaged)?;
     Ok(out)
+}
+
+/// Whether a record is neither deleted nor expired.
+pub(super) fn is_live(record: &Record, now: WallMs, actors: &ActorTable) -> bool {
+    if Collection::is_needed_for(record) {
+        record.shown_kind(now, actors).is_some()
+    } else {
+        !record.is_dead(now)
+    }
 }
 
 /// A decoded key.
@@ -151,10 +165,14 @@ impl SavedValue {
 
     /// Whether the key is neither deleted nor expired.
     pub(crate) fn is_live(&self, now: WallMs) -> bool {
-        if Collection::is_needed_for(&self.record) {
-            self.record.shown_kind(now, &self.actors).is_some()
-        } else {
-            !self.record.is_dead(now)
+        is_live(&self.record, now, &self.actors)
+    }
+
+    /// The value and the expiry time of a string without siblings or increments.
+    pub(crate) fn plain_string(&self) -> Option<(&[u8], Option<WallMs>)> {
+        match self.record.siblings() {
+            [only] if !self.record.is_counted() => Some((only.value.as_deref()?, only.expiry)),
+            _ => None,
         }
     }
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::READINGS_MAX;
 use super::frozen::{Context, Frozen};
+use super::{OVER_DISK_LIMIT, READINGS_MAX};
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::keyspace::lazy_free::free;
@@ -54,6 +54,8 @@ pub(crate) struct Cursor {
 struct Open {
     partitions: BTreeMap<PartitionId, Frozen>,
     renewed_ms: u64,
+    /// The disk limit has ended the snapshot.
+    is_cancelled: bool,
 }
 
 /// The snapshots in which this node takes part.
@@ -93,6 +95,15 @@ impl ClusterSnapshots {
             .values()
             .filter(|open| !open.partitions.is_empty())
             .count()
+    }
+
+    /// Drops all frozen partitions. Their readers get an error.
+    pub(super) fn cancel_all(&self) {
+        for open in self.open.lock().values_mut() {
+            open.is_cancelled = true;
+            // The background thread has a low priority, and writes may be waiting for the space.
+            open.partitions.clear();
+        }
     }
 
     fn end_pause(&self, id: u64) {
@@ -269,6 +280,7 @@ impl Node {
             Open {
                 partitions,
                 renewed_ms,
+                is_cancelled: false,
             },
         );
         let flushes = markers
@@ -280,10 +292,10 @@ impl Node {
 
     fn read_frozen(&self, id: u64, partition: PartitionId) -> Result<Answer, String> {
         let all = &self.snapshots.open;
-        let frozen = all
-            .lock()
-            .get_mut(&id)
-            .and_then(|open| open.partitions.remove(&partition));
+        let frozen = match all.lock().get_mut(&id) {
+            Some(open) if open.is_cancelled => return Err(OVER_DISK_LIMIT.to_owned()),
+            open => open.and_then(|open| open.partitions.remove(&partition)),
+        };
         let (mut frozen, mut pieces, mut bytes) = (frozen.ok_or(GONE)?, Vec::new(), 0);
         while bytes < PAGE_BYTES
             && let Some(piece) = frozen.next(&self.keyspace, PAGE_BYTES)?
@@ -292,7 +304,10 @@ impl Node {
             pieces.push(piece);
         }
         let has_more = bytes >= PAGE_BYTES;
-        if has_more && let Some(open) = all.lock().get_mut(&id) {
+        if has_more
+            && let Some(open) = all.lock().get_mut(&id)
+            && !open.is_cancelled
+        {
             open.partitions.insert(partition, frozen);
         }
         let frame = Frame::Pieces { pieces }.encode().into();

@@ -6,15 +6,15 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::portable::{self, Portable};
-use super::{Ask, Restored};
+use super::{Ask, FOLDED_IN_BACKUP, Restored};
 use crate::config::{Config, Engine};
 use crate::env::Clock;
 use crate::node::keyspace::partition::Known;
-use crate::node::{Committed, Locked, Node, WriteBatch};
+use crate::node::{Committed, Locked, Node, Refusal, WriteBatch};
 use crate::record::{self, Kind, Payload, Record, Simple};
 use crate::store::log::{Body, Entries, SavedRef};
 use crate::types::{Actor, ActorIndex, Database, Hlc, WallMs};
-use crate::version::{ActorTable, Dot, History, Mint};
+use crate::version::{ActorTable, Dot, Floor, History, Mint};
 
 fn table() -> ActorTable {
     ActorTable::from_entries((100..110).map(Actor)).expect("each once")
@@ -166,5 +166,37 @@ proptest! {
     #[test]
     fn parsing_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
         let _ = Portable::parse(&bytes);
+    }
+}
+
+/// The backup comes from another cluster, whose sum cannot include this node's earlier increment.
+#[test]
+fn a_folded_counter_is_not_merged_over_increments_that_it_would_hide() {
+    let mut config = Config::default();
+    config.storage.engine = Engine::Memory;
+    let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
+    let mut stage = WriteBatch::unlogged();
+    let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), &mut stage);
+    keys.lock_all();
+    keys.increment(b"used", |_: &[u8]| Ok::<_, Refusal>(100))
+        .expect("a counter");
+    let (mut counter, mut retired) = (Record::default(), Floor::default());
+    for actor in 1..=8 {
+        let mint = mint(actor, node.keyspace.clock.last().0 + u64::from(actor));
+        counter.increment(mint, actor.into(), actor == 1, Floor::NONE, &table());
+        retired.raise(mint.dot.actor, mint.dot.hlc);
+    }
+    counter.fold_runs(&retired);
+    let (mut record, mut saved) = (Vec::new(), Vec::new());
+    record::encode(&counter, &mut record);
+    portable::encode(&record, &table(), &mut saved).expect("a record");
+    for (key, result, value) in [
+        (b"used", Err(FOLDED_IN_BACKUP.to_owned()), "100"),
+        (b"free", Ok(Restored::Taken), "8"),
+        (b"free", Ok(Restored::Known), "8"),
+    ] {
+        assert_eq!(node.restore(&mut keys, key, &saved), result);
+        let shown = keys.get(key).expect("readable");
+        assert_eq!(shown.map(|it| it.value), Some(value.as_bytes()));
     }
 }

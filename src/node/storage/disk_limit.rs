@@ -25,7 +25,7 @@ const CHECK_SHARE: u64 = 256;
 
 const POLL: Duration = Duration::from_millis(10);
 
-/// The most polls while waiting for a flush or for the deletion of files. A backup can keep old files open.
+/// The most polls while waiting for a flush or for the deletion of files.
 const POLLS_MAX: usize = 3_000;
 
 #[derive(Default)]
@@ -100,6 +100,13 @@ impl DiskEngine {
         self.tree_data_bytes() + self.extent.bytes()
     }
 
+    /// Whether the limit has room for the LSM tree's replaced files and `needed` more bytes.
+    pub(in crate::node) fn can_keep_old_files(&self, needed: u64) -> bool {
+        self.max_disk().is_none_or(|limit| {
+            limit.can_keep(self.tree.old_file_bytes(), self.stored_bytes() + needed)
+        })
+    }
+
     /// Decides which writes the limit admits.
     pub(crate) fn check_limit(&self) {
         let is_stuck = self.disk_limit.is_stuck.load(Relaxed);
@@ -130,20 +137,35 @@ impl DiskEngine {
 
     /// Compacts the whole LSM tree, and waits until the old files are deleted. `left` is the expected size of the
     /// result. Returns false if the disk has no room for that.
-    pub(crate) async fn rewrite_for_limit(self: &Arc<Self>, limit: Limit, left: u64) -> bool {
+    ///
+    /// `fit_snapshots` cancels the backups that leave no room for so many more bytes, and says whether any remain.
+    pub(crate) async fn rewrite_for_limit(
+        self: &Arc<Self>,
+        limit: Limit,
+        left: u64,
+        fit_snapshots: impl Fn(u64) -> bool,
+    ) -> bool {
         if self.tree.sizes().is_ok_and(|sizes| sizes.merge_bytes == 0) {
             // The tree has no files.
             return true;
         }
-        let is_quiet = || !self.compactor.is_running() && self.tree.is_quiet(limit.percent(2));
+        let is_quiet = |needed| {
+            // Waiting does not free the files that a backup keeps open.
+            let old_bytes = if fit_snapshots(needed) {
+                u64::MAX
+            } else {
+                limit.percent(2)
+            };
+            !self.compactor.is_running() && self.tree.is_quiet(old_bytes)
+        };
         self.disk_limit.is_rewriting.store(true, Relaxed);
-        self.poll_until(is_quiet).await;
+        self.poll_until(|| is_quiet(left)).await;
         let has_room = self.has_room_for(left);
         self.compact_if(|| has_room);
         while self.compactor.is_running() {
             sleep(POLL).await;
         }
-        self.poll_until(is_quiet).await;
+        self.poll_until(|| is_quiet(0)).await;
         self.disk_limit.is_rewriting.store(false, Relaxed);
         has_room
     }

@@ -320,6 +320,10 @@ fn effect_of(keys: &mut Locked<'_>, key: &Key, tracked: &mut Tracked) -> Option<
     if state.fingerprint == before.fingerprint || !state.exists && !before.exists {
         return None;
     }
+    debug_assert!(
+        before.exists || marks.is_replaced || !marks.elements.is_empty(),
+        "a command has created a copy without marking it, so the seat would lose the key"
+    );
     let string: Option<Text> = keys
         .peek(name)
         .ok()

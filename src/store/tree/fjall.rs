@@ -219,9 +219,9 @@ impl Tree for FjallTree {
             Err(error) => return Box::new(std::iter::once(Err(error))),
         };
         let pairs = open.data.range::<&[u8], _>(range);
+        let reader = keyspaces::Reader::new(open);
         Box::new(pairs.map(move |pair| {
-            // Keeps the tree from being reopened while this iterator exists.
-            let _in_use = &open;
+            let _in_use = &reader;
             let (key, value) = pair.into_inner().map_err(unreadable)?;
             Ok((key.to_vec(), value.to_vec()))
         }))
@@ -328,17 +328,15 @@ impl Tree for FjallTree {
         let Ok(open) = self.writable() else {
             return true;
         };
-        let files = std::fs::read_dir(open.data.path().join("tables"))
-            .into_iter()
-            .flatten();
-        let on_disk: u64 = files
-            .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
-            .sum();
         // A table's size leaves out its index and filter.
         let current = open.data.disk_space();
         open.database.active_compactions() == 0
             && open.data.l0_table_count() < usize::from(self.config.unmerged_threshold)
-            && on_disk <= current + current / 8 + bytes
+            && open.old_file_bytes() <= bytes.saturating_add(current / 8)
+    }
+
+    fn old_file_bytes(&self) -> u64 {
+        self.readable().map_or(0, |open| open.old_file_bytes())
     }
 
     /// Reopens fjall, as a restart would. That also deletes the unfinished tables.

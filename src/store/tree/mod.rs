@@ -82,6 +82,11 @@ pub trait Tree: Send + Sync + 'static {
         true
     }
 
+    /// The bytes on disk beyond [`TreeSizes::data_bytes`]. Most are in replaced or unfinished files.
+    fn old_file_bytes(&self) -> u64 {
+        0
+    }
+
     /// Reports the disk's free space, so that the tree can attribute a later error to a disk that was full.
     fn note_free_space(&self, _bytes: u64) {}
 

@@ -161,6 +161,10 @@ fn a_flush_is_undone_although_clients_have_written_since() {
         &restore(&["--replace", "--dry-run"], 0),
         "Would restore 3 keys. That overwrites 2 keys",
     );
+    has(
+        &restore(&["--replace", "--match", "cart"], 2),
+        "No key of the backup matches",
+    );
     has(&restore(&["--replace", "--anew"], 1), "cannot be used with");
     assert_eq!(run(wire, "HLEN cart:1; GET other"), "1 nil");
     has(
@@ -209,6 +213,7 @@ fn increments_hold_changes_and_deletes_and_travel_through_pipes() {
     run(wire, "SET back 2");
     let second = piped(source.port, &["backup", "-", "--since", &first], b"");
     has(&String::from_utf8_lossy(&second.stderr), "Saved 1 record ");
+    says(source.port, &["backup", &path("unrelated")], 0);
     let moved = path("moved");
     fs::rename(&full, &moved).unwrap();
     for (name, flags) in [
@@ -220,6 +225,14 @@ fn increments_hold_changes_and_deletes_and_travel_through_pipes() {
         let words = [&["restore", "-", "--base", moved.as_str()], flags].concat();
         if name == "empty" {
             has(&says(target.port, &["restore", &first], 1), "--base PATH");
+            has(
+                &says(
+                    target.port,
+                    &["restore", &first, "--base", &path("unrelated")],
+                    1,
+                ),
+                "is not the base of",
+            );
             has(
                 &says(target.port, &["backup", &path("no"), "--since", &moved], 1),
                 "another cluster",
@@ -255,6 +268,15 @@ fn increments_hold_changes_and_deletes_and_travel_through_pipes() {
 
 #[test]
 fn collections_larger_than_a_request_are_restored() {
+    restore_large_collections("LWW");
+}
+
+#[test]
+fn strong_collections_larger_than_a_request_are_restored() {
+    restore_large_collections("STRONG");
+}
+
+fn restore_large_collections(policy: &str) {
     const READ: &str = "LRANGE list 0 -1; SORT set ALPHA; ZRANGE zset 0 -1 WITHSCORES; HLEN hash; HMGET hash 1 600 n; \
                         HPEXPIRETIME hash FIELDS 2 1 2; PEXPIRETIME list; XRANGE stream - +; XLEN stream; XPENDING stream g";
     let directory = tempfile::tempdir().unwrap();
@@ -282,7 +304,11 @@ fn collections_larger_than_a_request_are_restored() {
     let cluster = Cluster::start_with(&directory.path().join("cluster"), 3, FEW_PARTITIONS);
     run(&mut cluster.wire(0), "CONFIG SET client.max_bulk_bytes 1mb");
     let (expected, target) = (run(wire, READ), &mut cluster.wire(1));
-    run(target, "QUORUM TIMEOUT 20000");
+    // The two spaces enclose the empty prefix.
+    run(
+        target,
+        &format!("QUORUM TIMEOUT 20000; POLICY SET  {policy}"),
+    );
     for (before, flags, result) in [
         ("PING", &[][..], "Restored 5 records."),
         ("PING", &[], "Restored 0 records."),
@@ -349,5 +375,40 @@ fn a_backup_of_format_2_is_restored() {
     assert_eq!(
         run(&mut server.connect(), read),
         "1 2 nil a b conflict siblings g 2"
+    );
+}
+
+#[test]
+fn a_policy_gives_no_ttl_to_a_restored_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup").display().to_string();
+    let server = Launch::memory(&directory.path().join("data")).start();
+    let wire = &mut server.connect();
+    run(
+        wire,
+        "SET k1 v; SADD k2 m; INCR k3; POLICY SET k LWW TTL 9000",
+    );
+    says(server.port, &["backup", &backup], 0);
+    says(server.port, &["restore", &backup, "--replace"], 0);
+    assert_eq!(run(wire, "TTL k1; TTL k2; TTL k3"), "-1 -1 -1");
+}
+
+/// The other zone acknowledges local writes alone, although it has fewer than W nodes.
+#[test]
+fn a_backup_without_a_zone_that_writes_is_incomplete() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let cluster = &mut Cluster::start_with(&directory.path().join("cluster"), 3, FEW_PARTITIONS);
+    let port = cluster.address(0).1;
+    says(port, &["stage", "zone", "n3", "west", "now"], 0);
+    super::growth::until_changed(cluster, 3);
+    run(
+        &mut cluster.wire(0),
+        "POLICY SET l: LWW R 1 W 1 WRITES LOCAL",
+    );
+    cluster.separate(&[0, 1], &[2]);
+    has(
+        &says(port, &["backup", &path("cut")], 2),
+        "\"incomplete\":[0,1,2,",
     );
 }

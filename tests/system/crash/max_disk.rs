@@ -97,3 +97,38 @@ fn without_a_policy_deletes_make_room_again() {
         until("there is room", || set(&mut wire, number) == Reply::ok());
     }
 }
+
+/// An open snapshot keeps the LSM tree's replaced files. The node must neither wait for them nor exceed its limit.
+#[test]
+fn a_stalled_backup_of_a_cache_fails_and_writes_go_on() {
+    let directory = tempfile::tempdir().unwrap();
+    let launch = Launch::fjall(directory.path(), "os").set("storage.eviction=allkeys-lru");
+    let server = launch
+        .set("storage.max_disk=16mb")
+        .set("cluster.partitions=64")
+        .start();
+    let (mut wire, mut backup) = (server.connect(), server.connect());
+    (0..300).for_each(|number| assert_eq!(set(&mut wire, number), Reply::ok()));
+    assert!(!backup.ask("RING BACKUP SNAPSHOT").unwrap().is_error());
+    assert!(!backup.ask("RING BACKUP PAGE").unwrap().is_error());
+    wire.timeout(Duration::from_mins(2)).unwrap();
+    for number in 300..2 * LIMIT / VALUE_BYTES {
+        assert_eq!(set(&mut wire, number), Reply::ok());
+        let used = disk_use(directory.path());
+        assert!(used <= LIMIT * 3 / 2, "{used} bytes after write {number}");
+    }
+    let page = backup.ask("RING BACKUP PAGE").unwrap();
+    assert!(matches!(page, Reply::Error(text) if text.contains("storage.max_disk")));
+}
+
+#[test]
+fn a_percentage_is_of_the_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::fjall(directory.path(), "os")
+        .set("storage.max_disk=40%")
+        .start();
+    let disk = rustix::fs::statvfs(directory.path()).unwrap();
+    let info = server.connect().ask("INFO").unwrap().bytes().unwrap();
+    let line = format!("max_disk:{}\r\n", disk.f_blocks * disk.f_frsize / 100 * 40);
+    assert!(String::from_utf8(info).unwrap().contains(&line));
+}

@@ -1,5 +1,6 @@
 //! Reads an incremental backup and its bases as one backup. All have the same key order, so reading needs no index.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
@@ -7,6 +8,7 @@ use anyhow::bail;
 use super::file::Reader;
 use super::{Archive, Source};
 use crate::node::backup::{Collector, Frame, Piece, Position, SavedKey};
+use crate::types::WallMs;
 
 /// A verified backup and its bases, newest first. Each backup is an increment on the next one.
 pub(in crate::cli::admin) struct Chain {
@@ -49,6 +51,15 @@ impl Chain {
                 }
             }
             let Some(base) = base else {
+                if let Some(wrong) = given.first() {
+                    bail!(
+                        "{} is not the base of {}; that is the backup which was in {}{}",
+                        wrong.path.display(),
+                        last.path.display(),
+                        original.display(),
+                        failures.concat()
+                    );
+                }
                 bail!(
                     "{} is incremental, and its base is no longer in {}; put the base beside it, or restore with \
                      --base PATH{}",
@@ -66,6 +77,11 @@ impl Chain {
         std::iter::once(&self.newest).chain(&self.bases)
     }
 
+    /// For an incremental backup: its full backup's instant, and its own.
+    pub(in crate::cli::admin) fn period(&self) -> Option<Range<WallMs>> {
+        Some(self.bases.last()?.found.instant?..self.newest.found.instant?)
+    }
+
     /// The keys in order, each from the newest backup that has it.
     pub(in crate::cli::admin) fn keys(&self) -> anyhow::Result<Keys<'_>> {
         let mut layers = Vec::new();
@@ -79,6 +95,7 @@ impl Chain {
             layers.push(Layer {
                 reader: Reader::new(file)?,
                 pieces: Vec::new().into_iter(),
+                is_increment: archive.found.base.is_some(),
             });
         }
         Ok(Keys(layers))
@@ -111,6 +128,7 @@ impl Chain {
 struct Layer<'a> {
     reader: Reader<'a>,
     pieces: std::vec::IntoIter<Piece>,
+    is_increment: bool,
 }
 
 impl Layer<'_> {
@@ -145,7 +163,12 @@ impl Keys<'_> {
         for layer in &mut self.0 {
             while layer.peek()? == Some(&first) {
                 let piece = layer.pieces.next();
-                key = key.or_else(|| collector.add(piece?));
+                key = key.or_else(|| {
+                    Some(SavedKey {
+                        is_changed: layer.is_increment,
+                        ..collector.add(piece?)?
+                    })
+                });
             }
         }
         Ok(key)

@@ -9,6 +9,8 @@ pub(in crate::cli::admin) struct Outcome {
     pub(super) mode: Mode,
     pub(super) is_dry_run: bool,
     pub(super) taken: u64,
+    /// Deleted or expired records that a merge has stored.
+    pub(super) tombstones: u64,
     /// Records that a merge did not need, or keys that exist and were left alone.
     pub(super) known: u64,
     pub(super) forgotten: u64,
@@ -27,20 +29,27 @@ pub(in crate::cli::admin) struct Outcome {
     pub(super) incomplete: u64,
     /// Keys that were skipped because they exceed the largest possible request.
     pub(super) too_long: Vec<Vec<u8>>,
+    /// Counters that were skipped because a merge would lose increments.
+    pub(super) unmerged: Vec<Vec<u8>>,
+    /// `--match` has selected no key.
+    pub(super) has_no_match: bool,
 }
 
 impl Outcome {
-    /// Whether the cluster may lack data that it had at the time of the backup.
+    /// Whether the cluster may lack data that it had at the time of the backup, or that was asked for.
     pub(in crate::cli::admin) fn is_incomplete(&self) -> bool {
-        self.forgotten + self.incomplete > 0 || !self.too_long.is_empty()
+        self.forgotten + self.incomplete > 0
+            || !self.too_long.is_empty()
+            || !self.unmerged.is_empty()
+            || self.has_no_match
     }
 
     /// Says what was restored and what was skipped.
     pub(in crate::cli::admin) fn summary(&self) -> String {
-        let (restored, deleted, skipped) = if self.is_dry_run {
-            ("Would restore", "Would delete", "Would skip")
+        let (restored, merged, deleted, skipped) = if self.is_dry_run {
+            ("Would restore", "Would merge", "Would delete", "Would skip")
         } else {
-            ("Restored", "Deleted", "Skipped")
+            ("Restored", "Merged", "Deleted", "Skipped")
         };
         let (noun, known) = match self.mode {
             Mode::Merge => (
@@ -58,8 +67,9 @@ impl Outcome {
             (
                 deleted,
                 self.deleted,
-                "that the incremental backup lists as deleted",
+                "that the incremental backup shows as deleted or expired",
             ),
+            (merged, self.tombstones, "of deleted or expired keys"),
             (skipped, self.known, known),
             (
                 skipped,
@@ -69,10 +79,18 @@ impl Outcome {
             (skipped, self.dead, "that had been deleted or had expired"),
             (skipped, self.unmatched, "that --match excludes"),
             (skipped, self.too_long.len() as u64, "above the size limit"),
+            (
+                skipped,
+                self.unmerged.len() as u64,
+                "whose increments cannot be merged; --replace overwrites the counters",
+            ),
         ] {
             if count > 0 {
                 sentences.push(format!("{verb} {} {what}.", counted(count, noun)));
             }
+        }
+        if self.has_no_match {
+            sentences.push("No key of the backup matches.".to_owned());
         }
         if self.incomplete > 0 {
             sentences.push("The backup itself is incomplete.".to_owned());
@@ -83,7 +101,7 @@ impl Outcome {
     /// The figures, to be printed as text or JSON.
     pub(in crate::cli::admin) fn answer(&self) -> Value {
         let fields = [
-            ("taken", self.taken),
+            ("taken", self.taken + self.tombstones),
             ("known", self.known + self.dead),
             ("forgotten", self.forgotten),
             ("deleted", self.deleted),
@@ -95,8 +113,12 @@ impl Outcome {
         ];
         let fields = fields.into_iter();
         let counts = fields.map(|(name, count)| (name, Value::Integer(count as i64)));
-        let too_long = self.too_long.iter().cloned().map(Value::Bulk).collect();
-        let fields = counts.chain([("too_long", Value::Array(too_long))]);
+        let names =
+            |keys: &[Vec<u8>]| Value::Array(keys.iter().cloned().map(Value::Bulk).collect());
+        let fields = counts.chain([
+            ("too_long", names(&self.too_long)),
+            ("unmerged", names(&self.unmerged)),
+        ]);
         let fields = fields.map(|(name, value)| (Value::Simple(name.to_owned()), value));
         Value::Map(fields.collect())
     }

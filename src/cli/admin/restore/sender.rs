@@ -1,5 +1,6 @@
 //! Turns the keys of a backup into requests, and counts their results. Every request can safely be sent again.
 
+use std::ops::Range;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use super::{Mode, RestoreArgs};
 use crate::cli::admin::archive::SMALL_BYTES;
 use crate::cli::client::{Client, request};
 use crate::env::Clock;
-use crate::node::backup::{NO_SNAPSHOT, SavedValue};
+use crate::node::backup::{FOLDED, FOLDED_IN_BACKUP, NO_SNAPSHOT, SavedValue};
 use crate::resp::{ErrorCode, MAX_REQUEST_BYTES, Value};
-use crate::types::{MAX_BULK_BYTES, Printable};
+use crate::types::{MAX_BULK_BYTES, Printable, WallMs};
 
 /// The most commands in one pipelined batch.
 const BATCH: usize = 512;
@@ -30,16 +31,25 @@ const TRIES: usize = 300;
 
 const INTERRUPTED: &str = "the restore was interrupted, and it is safe to run it again";
 
-/// Adds a reply to the outcome.
-type Count = fn(&mut Outcome, &Value);
+/// Adds the reply for a key to the outcome.
+type Count = fn(&mut Outcome, &[u8], &Value);
+
+struct Queued {
+    request: Vec<u8>,
+    key: Vec<u8>,
+    count: Count,
+}
 
 pub(super) struct Sender<'c> {
     client: &'c mut Client,
+    bulk_bytes: usize,
     slice_bytes: usize,
+    /// The time that an incremental backup covers.
+    period: Option<Range<WallMs>>,
     /// The selected database.
     database: Option<u8>,
     /// The requests of the next batch, and their size.
-    waiting: Vec<(Vec<u8>, Count)>,
+    waiting: Vec<Queued>,
     bytes: usize,
     pub(super) outcome: Outcome,
 }
@@ -49,6 +59,7 @@ impl<'c> Sender<'c> {
         client: &'c mut Client,
         args: &RestoreArgs,
         bulk_bytes: usize,
+        period: Option<Range<WallMs>>,
     ) -> anyhow::Result<Self> {
         // A user who may not run this gets the default timeout.
         client.call(&["QUORUM", "TIMEOUT", TIMEOUT_MS])?;
@@ -62,6 +73,8 @@ impl<'c> Sender<'c> {
         let can_slice = is_current || args.mode() == Mode::Merge;
         Ok(Self {
             client,
+            bulk_bytes,
+            period,
             slice_bytes: if can_slice {
                 SLICE_BYTES.min(bulk_bytes / 2)
             } else {
@@ -83,33 +96,41 @@ impl<'c> Sender<'c> {
         Ok(self.outcome)
     }
 
-    /// Restores a key from its records. In merge mode, the caller passes one record at a time.
+    /// Restores a key from its records. In merge mode, the caller passes one record at a time. `is_changed` says that
+    /// an increment lists the key.
     pub(super) fn put(
         &mut self,
         database: u8,
         key: &[u8],
         records: Vec<Vec<u8>>,
-        is_deleted: bool,
+        is_changed: bool,
     ) -> anyhow::Result<()> {
         if self.database.replace(database) != Some(database) {
             self.call(&[b"SELECT", database.to_string().as_bytes()])?;
         }
         let (mode, is_dry_run) = (self.outcome.mode, self.outcome.is_dry_run);
-        if is_deleted && mode == Mode::Replace {
-            let command: &[u8] = if is_dry_run { b"EXISTS" } else { b"DEL" };
-            return self.queue(&[command, key], count_deleted);
-        }
         let (value, now) = (SavedValue::of(&records)?, Clock::System.wall());
-        if mode != Mode::Merge && !value.is_live(now) {
+        let is_live = value.is_live(now);
+        if mode == Mode::Replace && !is_live && (is_changed || self.has_expired_since_base(&value))
+        {
+            let command: &[u8] = if is_dry_run { b"EXISTS" } else { b"DEL" };
+            return self.queue(key, &[command, key], count_deleted);
+        }
+        if mode != Mode::Merge && !is_live {
             self.outcome.dead += 1;
             return Ok(());
         }
+        let count: Count = if is_live {
+            count_restored
+        } else {
+            count_tombstone
+        };
         let option: &[&[u8]] = match (mode, is_dry_run) {
             (Mode::Merge, false) => &[],
             (Mode::Merge, true) => &[b"DRYRUN"],
             (Mode::Anew, false) => &[b"ANEW"],
             (Mode::Replace, false) => &[b"REPLACE"],
-            (_, true) => return self.queue(&[b"EXISTS", key], count_existing),
+            (_, true) => return self.queue(key, &[b"EXISTS", key], count_existing),
         };
         let is_large =
             records.iter().map(Vec::len).sum::<usize>() > self.slice_bytes.max(SMALL_BYTES);
@@ -127,15 +148,47 @@ impl<'c> Sender<'c> {
                 self.write_slices(key, value)
             };
             let partly = || format!("{} may be restored only in part", Printable::new(key));
-            count_restored(&mut self.outcome, &reply.with_context(partly)?);
+            count(&mut self.outcome, key, &reply.with_context(partly)?);
             return Ok(());
         }
         let words = restore_words(key, &records, option);
-        if !fits_hard_limits(words.iter().map(|word| word.len())) {
+        if fits_hard_limits(words.iter().map(|word| word.len())) {
+            return self.queue(key, &words, count);
+        }
+        self.set_without_metadata(key, &value)
+    }
+
+    /// Whether a key has expired between the full backup and the increment. The increment lists it only if the cluster
+    /// had removed it by then.
+    fn has_expired_since_base(&self, value: &SavedValue) -> bool {
+        let period = self.period.as_ref();
+        period.is_some_and(|it| value.is_live(it.start) && !value.is_live(it.end))
+    }
+
+    /// Restores a string whose record is too long for a request. A merge cannot do without the metadata.
+    fn set_without_metadata(&mut self, key: &[u8], value: &SavedValue) -> anyhow::Result<()> {
+        let mode = self.outcome.mode;
+        let string = value
+            .plain_string()
+            .filter(|it| mode != Mode::Merge && it.0.len() <= self.bulk_bytes);
+        let Some((string, expiry)) = string else {
             self.outcome.too_long.push(key.to_vec());
             return Ok(());
+        };
+        let at = expiry.map(|at| at.0.to_string());
+        let mut words: Vec<&[u8]> = vec![b"SET", key, string];
+        words.extend(at.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
+        words.extend((mode == Mode::Anew).then_some(&b"NX"[..]));
+        if self.call(&words)? == Value::Null {
+            self.outcome.known += 1;
+            return Ok(());
         }
-        self.queue(&words, count_restored)
+        self.outcome.taken += 1;
+        if at.is_none() {
+            // A policy may have given the key a TTL.
+            self.call(&[b"PERSIST", key])?;
+        }
+        Ok(())
     }
 
     /// Merges a large collection slice by slice, and returns one reply for all slices.
@@ -147,11 +200,14 @@ impl<'c> Sender<'c> {
     ) -> anyhow::Result<Value> {
         let mut replies = Vec::new();
         for slice in value.merge_slices(self.slice_bytes)? {
-            replies.push(self.call(&restore_words(key, &[slice], option))?.plain());
+            replies.push(self.call(&restore_words(key, &[slice], option))?);
+        }
+        if let Some(refusal) = replies.iter().find(|it| it.code().is_some()) {
+            return Ok(refusal.clone());
         }
         let result = ["forgotten", "taken"]
             .into_iter()
-            .find(|it| replies.iter().any(|reply| reply == it));
+            .find(|it| replies.iter().any(|reply| reply.plain() == *it));
         Ok(Value::Simple(result.unwrap_or("known").to_owned()))
     }
 
@@ -162,7 +218,8 @@ impl<'c> Sender<'c> {
         }
         let deadline = value.deadline();
         let slices = value.element_slices(Clock::System.wall(), self.slice_bytes)?;
-        self.call(&[b"DEL", key])?;
+        // A full node accepts a DEL and would then refuse the slices. It refuses this delete too.
+        self.call(&[b"SET", key, b"", b"PXAT", b"1"])?;
         for (index, slice) in slices.into_iter().enumerate() {
             self.call(&restore_words(key, &[slice], &[b"APPEND"]))?;
             if index == 0 {
@@ -176,20 +233,24 @@ impl<'c> Sender<'c> {
         Ok(Value::Simple("taken".to_owned()))
     }
 
-    fn queue(&mut self, words: &[&[u8]], count: Count) -> anyhow::Result<()> {
+    fn queue(&mut self, key: &[u8], words: &[&[u8]], count: Count) -> anyhow::Result<()> {
         if self.waiting.len() >= BATCH || self.bytes >= BATCH_BYTES {
             self.flush()?;
         }
         let request = request(words);
         self.bytes += request.len();
-        self.waiting.push((request, count));
+        self.waiting.push(Queued {
+            request,
+            key: key.to_vec(),
+            count,
+        });
         Ok(())
     }
 
     /// Runs one command, after all that are queued.
     fn call(&mut self, words: &[&[u8]]) -> anyhow::Result<Value> {
         self.flush()?;
-        self.queue(words, |_, _| {})?;
+        self.queue(b"", words, |_, _, _| {})?;
         self.flush()
     }
 
@@ -199,17 +260,19 @@ impl<'c> Sender<'c> {
         let (mut why, mut last) = (String::new(), Value::Null);
         for _ in 0..TRIES {
             let sent = std::mem::take(&mut self.waiting);
-            let requests: Vec<&[u8]> = sent.iter().map(|it| it.0.as_slice()).collect();
+            let requests: Vec<&[u8]> = sent.iter().map(|it| it.request.as_slice()).collect();
             self.client.send(&requests.concat()).context(INTERRUPTED)?;
-            for (request, count) in sent {
+            for queued in sent {
                 match self.client.receive().context(INTERRUPTED)? {
                     Value::Error(text) if ErrorCode::of(text.as_str()).is_transient() => {
-                        self.waiting.push((request, count));
+                        self.waiting.push(queued);
                         why = text;
                     }
-                    Value::Error(text) => bail!("{text}"),
+                    Value::Error(text) if text != FOLDED && text != FOLDED_IN_BACKUP => {
+                        bail!("{text} ({INTERRUPTED})");
+                    }
                     reply => {
-                        count(&mut self.outcome, &reply);
+                        (queued.count)(&mut self.outcome, &queued.key, &reply);
                         last = reply;
                     }
                 }
@@ -234,22 +297,31 @@ fn restore_words<'a>(key: &'a [u8], records: &'a [Vec<u8>], option: &[&'a [u8]])
     words
 }
 
-fn count_restored(outcome: &mut Outcome, reply: &Value) {
+fn count_restored(outcome: &mut Outcome, key: &[u8], reply: &Value) {
     match reply.plain().as_str() {
         "taken" => outcome.taken += 1,
         "forgotten" => outcome.forgotten += 1,
-        _ => outcome.known += 1,
+        "known" => outcome.known += 1,
+        _ => outcome.unmerged.push(key.to_vec()),
     }
 }
 
-fn count_deleted(outcome: &mut Outcome, reply: &Value) {
+/// Counts the merge of a deleted or expired record, which brings no key back.
+fn count_tombstone(outcome: &mut Outcome, _: &[u8], reply: &Value) {
+    match reply.plain().as_str() {
+        "taken" => outcome.tombstones += 1,
+        _ => outcome.dead += 1,
+    }
+}
+
+fn count_deleted(outcome: &mut Outcome, _: &[u8], reply: &Value) {
     match reply {
         Value::Integer(0) => outcome.dead += 1,
         _ => outcome.deleted += 1,
     }
 }
 
-fn count_existing(outcome: &mut Outcome, reply: &Value) {
+fn count_existing(outcome: &mut Outcome, _: &[u8], reply: &Value) {
     let exists = *reply == Value::Integer(1);
     if exists && outcome.mode == Mode::Anew {
         outcome.known += 1;

@@ -6,7 +6,8 @@
 use super::queries;
 use crate::commands::dispatch::{self, Ended, named, next_cold};
 use crate::commands::redact::redacted;
-use crate::commands::{Command, Context, Flag, Group, Trait, is_script, sort};
+use crate::commands::{Command, Context, Flag, Group, Trait, is_script, ring, sort};
+use crate::membership::Capability;
 use crate::node::transaction::{Call, Copies, Key, Text, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, split_line};
 use crate::types::Database;
@@ -31,6 +32,10 @@ pub(in crate::commands) fn call(
 ) -> Result<(Ended, Option<u64>), Interrupt> {
     let (node, database) = (context.node, context.session.database);
     context.keys.database = database;
+    if let Some(name) = ring::merged_key(command, argv) {
+        let replay = restore_at_seat(context, &Key::new(database, name), argv);
+        return Ok((Ended::Replied, replay));
+    }
     // A script needs only the keys that its commands use.
     if !is_script(command) {
         supply(context, (command, argv), is_from_script)?;
@@ -74,6 +79,23 @@ pub(in crate::commands) fn call(
         call.error = error;
     }
     Ok((ended, replay))
+}
+
+/// Leaves the merge of a backup's record to the seat, because no effect can carry its versions. The copy stays as it
+/// is, so only other such merges may follow in the same job.
+fn restore_at_seat(context: &mut Context<'_>, key: &Key, argv: Argv<'_>) -> Option<u64> {
+    if let Err(error) = context.node.view.load().require(Capability::StrongRestores) {
+        context.reply.error(&error);
+        return None;
+    }
+    // The client gets this if a failover loses the seat's reply.
+    context
+        .reply
+        .error("NOQUORUM W=1 not met (acked 0); the write may still become visible");
+    context.keys.stage.draft().denyoom = true;
+    let mut copies = Copies(&mut context.keys);
+    copies.uses(key.clone());
+    Some(copies.replay(key, 2, argv.iter().map(Text::from).collect()))
 }
 
 fn no_key(database: Database) -> Interrupt {

@@ -2,6 +2,7 @@
 //! database permanently, so `FjallTree` then opens a new one.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use ::fjall::compaction::Leveled;
@@ -35,6 +36,30 @@ pub(super) struct Keyspaces {
     /// The error of the write that found the disk full.
     pub(super) full: OnceLock<String>,
     pub(super) pace: Mutex<Pace>,
+    /// A [`Reader`] that kept replaced files has ended since the last tick.
+    has_released_files: AtomicBool,
+}
+
+/// Accompanies a long-lived iterator. It keeps the database from being reopened. When it ends, the next ticks delete the
+/// files that were replaced meanwhile.
+pub(super) struct Reader {
+    open: Arc<Keyspaces>,
+    tables: (usize, usize, u64),
+}
+
+impl Reader {
+    pub(super) fn new(open: Arc<Keyspaces>) -> Self {
+        let tables = open.tables();
+        Self { open, tables }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        if self.open.tables() != self.tables {
+            self.open.has_released_files.store(true, Relaxed);
+        }
+    }
 }
 
 /// The table statistics at the last tick, and the number of ticks that must still rotate.
@@ -85,6 +110,7 @@ impl Keyspaces {
             unmerged_threshold: config.unmerged_threshold.into(),
             full: OnceLock::new(),
             pace: Mutex::new(pace),
+            has_released_files: AtomicBool::new(false),
         })
     }
 
@@ -107,6 +133,15 @@ impl Keyspaces {
         )
     }
 
+    /// The size of all table files, less the data of the current ones.
+    pub(super) fn old_file_bytes(&self) -> u64 {
+        let files = std::fs::read_dir(self.data.path().join("tables"))
+            .into_iter()
+            .flatten();
+        let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
+        sizes.sum::<u64>().saturating_sub(self.data.disk_space())
+    }
+
     /// Merges all tables into one run.
     pub(super) fn compact(&self) -> ::fjall::Result<()> {
         self.data.major_compact()?;
@@ -118,7 +153,7 @@ impl Keyspaces {
         self.check_worker()?;
         let mut pace = self.pace.lock();
         let tables = self.tables();
-        if tables == pace.tables {
+        if !self.has_released_files.swap(false, Relaxed) && tables == pace.tables {
             self.request_merge(&mut pace)?;
         } else {
             pace.tables = tables;

@@ -1,0 +1,219 @@
+//! Merges a record of a backup into a key.
+//!
+//! The merge needs the key's real versions, its floor and the FLUSHDB markers. So it runs only at the seat, and never on
+//! a transaction's copy.
+
+use super::portable::Portable;
+use super::restore::{Restored, parsed};
+use super::saved_key::is_live;
+use crate::node::{Absorbed, Incoming, Locked, Place};
+use crate::record::collection::delta::Delta;
+use crate::record::{Cell, Kind, Record};
+use crate::types::ActorIndex;
+use crate::version::{Dot, Floor, History};
+
+/// `dynamo admin restore` matches this error, and goes on with the next key.
+pub(crate) const FOLDED: &str = "ERR the backup has increments that are older than the counter's folded ones and cannot be merged; restore with REPLACE";
+
+/// The same, if the backup has the folded increments.
+pub(crate) const FOLDED_IN_BACKUP: &str = "ERR the counter has increments that are older than the backup's folded ones and cannot be merged; restore with REPLACE";
+
+/// A locked key that receives a record of a backup.
+pub(crate) struct RestoreTarget<'l, 'a> {
+    keys: &'l mut Locked<'a>,
+    key: &'l [u8],
+    place: Place,
+}
+
+/// A record of a backup, with this node's actor indexes.
+struct Saved {
+    record: Record,
+    /// The record is neither deleted nor expired.
+    is_live: bool,
+}
+
+impl<'l, 'a> RestoreTarget<'l, 'a> {
+    pub(crate) fn new(keys: &'l mut Locked<'a>, key: &'l [u8]) -> Self {
+        let place = keys.place(key);
+        Self { keys, key, place }
+    }
+
+    /// Merges a record. `actors` has the local index of each of its actors. The error is the reply.
+    pub(super) fn merge(
+        &mut self,
+        portable: &Portable<'_>,
+        actors: &[ActorIndex],
+    ) -> Result<Restored, String> {
+        debug_assert!(
+            self.keys.stage.draft.is_none(),
+            "a merge into a copy is lost"
+        );
+        let (place, key, saved) = (self.place, self.key, self.localized(portable)?);
+        if self.would_expire_later_writes(&saved)? {
+            return Ok(Restored::Known);
+        }
+        self.check_folds(&saved.record)?;
+        let (unchanged, before) = (self.why_unchanged(&saved), self.digest());
+        // Restored versions keep their dots, even if a sibling shadows them.
+        self.keys.stage.exact(true);
+        let absorbed = if self.is_addition(&saved.record) {
+            let (history, cells) = saved.record.into_parts();
+            self.keys.take_delta((place, key), Delta { history, cells })
+        } else {
+            let record = portable.record;
+            self.keys.absorb_at_once(&Incoming {
+                place,
+                key,
+                record,
+                actors,
+            })
+        };
+        self.keys.stage.exact(false);
+        match absorbed.map_err(|error| format!("ERR {error}"))? {
+            Absorbed::Cold => Err("TRYAGAIN the key is not loaded; nothing was written".to_owned()),
+            // A value that has only added to the key's history is not restored.
+            Absorbed::Changed { .. } if !saved.is_live || self.digest() != before => {
+                Ok(Restored::Taken)
+            }
+            Absorbed::Changed { .. } | Absorbed::Known => Ok(unchanged),
+        }
+    }
+
+    /// The result that a merge would have. Nothing is written. Future timestamps and capabilities are not checked.
+    pub(crate) fn preview(&mut self, saved: &[u8]) -> Result<Restored, String> {
+        let saved = self.localized(&parsed(saved)?)?;
+        if self.would_expire_later_writes(&saved)? {
+            return Ok(Restored::Known);
+        }
+        self.check_folds(&saved.record)?;
+        let (unchanged, mut ours) = (self.why_unchanged(&saved), self.record()?);
+        let (keys, before) = (&*self.keys, Vec::from_iter(ours.dots()));
+        let floor = keys.floor_at(self.place.partition);
+        let left = keys
+            .keyspace
+            .flushed_by(keys.database, |marker| saved.record.unflushed(marker));
+        let is_taken = left.is_some_and(|left| ours.absorb(&floor, left, Floor::NONE, keys.now))
+            && (!saved.is_live || ours.dots().ne(before));
+        Ok(if is_taken { Restored::Taken } else { unchanged })
+    }
+
+    /// Whether more of the key must be loaded before a record is merged into it or, if `appends`, added to it.
+    pub(crate) fn must_load(&mut self, saved: &[u8], appends: bool) -> bool {
+        let key = self.key;
+        if self.keys.lacks_cells(key, std::iter::empty()) {
+            return true;
+        }
+        if self.keys.partly(key).is_some()
+            && let Ok(portable) = Portable::parse(saved)
+            && (appends
+                || self
+                    .localized(&portable)
+                    .is_ok_and(|it| self.is_addition(&it.record)))
+        {
+            let cells = portable.decoded.cells().iter();
+            return self
+                .keys
+                .lacks_cells(key, cells.map(|cell| (cell.kind, &*cell.element)));
+        }
+        self.keys.first_cold(std::iter::once(key)).is_some()
+    }
+
+    /// Unknown actors get unused indexes.
+    fn localized(&self, portable: &Portable<'_>) -> Result<Saved, String> {
+        let mut actors = self.keys.keyspace.actors.lock().clone();
+        let record = portable
+            .in_table(&mut actors)
+            .map_err(|error| format!("ERR {error}"))?;
+        let is_live = is_live(&record, self.keys.now, &actors);
+        Ok(Saved { record, is_live })
+    }
+
+    fn record(&mut self) -> Result<Record, String> {
+        self.keys
+            .record(self.key)
+            .map_err(|refusal| refusal.to_string())
+    }
+
+    fn digest(&self) -> Option<u64> {
+        let actors = self.keys.keyspace.actors.lock();
+        self.keys.digest_at(self.place, self.key, actors.entries())
+    }
+
+    /// Whether the key is a large collection that has seen none of the record's history. The record then removes
+    /// nothing, so no replica needs to load or visit the other elements.
+    fn is_addition(&self, theirs: &Record) -> bool {
+        self.keys.tree_at(self.place, self.key).is_some_and(|ours| {
+            let mut seen = ours.clock().clone();
+            seen.join_floor(&self.keys.floor_at(self.place.partition));
+            !theirs.cells().is_empty() && seen.common(theirs.history()).is_empty()
+        })
+    }
+
+    /// Whether the record has expired, and clients have since created the key without seeing it. A merge would apply
+    /// the old TTL to their data.
+    fn would_expire_later_writes(&mut self, saved: &Saved) -> Result<bool, String> {
+        if saved.is_live || !saved.record.has_value() {
+            return Ok(false);
+        }
+        let theirs = saved.record.history();
+        let is_later =
+            |ours: &History| ours.last() > theirs.last() && ours.common(theirs).is_empty();
+        if let Some(ours) = self.keys.collection_at(self.place, self.key) {
+            return Ok(is_later(ours.clock()));
+        }
+        Ok(is_later(self.record()?.history()))
+    }
+
+    /// The result of a merge that leaves the key as it is.
+    fn why_unchanged(&self, saved: &Saved) -> Restored {
+        let keys = &*self.keys;
+        let covers = |marker: &Floor| saved.record.dots().any(|dot| marker.covers(dot));
+        // If a FLUSHDB has deleted the record, a later write of the key does not count as superseding it.
+        let is_superseded = keys.record_bytes_at(self.place, self.key).is_some()
+            && !keys.keyspace.flushed_by(keys.database, covers);
+        if is_superseded || !saved.is_live {
+            Restored::Known
+        } else {
+            Restored::Forgotten
+        }
+    }
+
+    /// Refuses a merge that would lose increments. That happens if one side has folded its runs of increments into one
+    /// sum, without the other side's earlier runs.
+    fn check_folds(&mut self, theirs: &Record) -> Result<(), String> {
+        if !theirs.is_counted() {
+            return Ok(());
+        }
+        let (floor, me) = (
+            self.keys.floor_at(self.place.partition),
+            self.keys.keyspace.actor(),
+        );
+        let is_native = |dot: Dot| dot.actor == me || floor.get(dot.actor).is_some();
+        let check = |saved: &Cell, mut ours: Cell, history: &History| {
+            if saved.has_run_hidden_by(&ours.versions, (history, &*floor)) {
+                return Err(FOLDED.to_owned());
+            }
+            // A cluster folds only the runs of its own actors, so another cluster's sum includes none of ours.
+            ours.versions.retain(|it| is_native(it.dot));
+            if !saved.versions.iter().any(|it| is_native(it.dot))
+                && ours.has_run_hidden_by(&saved.versions, (theirs.history(), Floor::NONE))
+            {
+                return Err(FOLDED_IN_BACKUP.to_owned());
+            }
+            Ok(())
+        };
+        let mut cells = theirs.cells().iter().filter(|cell| cell.is_counted());
+        if let Some(ours) = self.keys.collection_at(self.place, self.key) {
+            return cells
+                .try_for_each(|it| check(it, ours.cell(it.kind, &it.element), ours.clock()));
+        }
+        let ours = self.record()?;
+        match (
+            cells.find(|it| it.kind == Kind::String),
+            ours.cell(Kind::String, b""),
+        ) {
+            (Some(saved), Some(cell)) => check(saved, cell.clone(), ours.history()),
+            _ => Ok(()),
+        }
+    }
+}
