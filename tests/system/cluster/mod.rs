@@ -27,6 +27,7 @@ mod losses;
 mod narrow;
 mod nodes;
 mod operations;
+mod pairs;
 mod planted;
 mod quorums;
 mod repair;

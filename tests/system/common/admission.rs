@@ -35,6 +35,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::long_scripts::", BUSY),
     ("cluster::narrow::", BUSY),
     ("cluster::operations::", BUSY),
+    ("cluster::pairs::", BUSY),
     ("cluster::repair::", BUSY),
     ("cluster::tls_peers::", BUSY),
     ("cluster::waiting::", BUSY),
