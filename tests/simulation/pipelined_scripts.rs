@@ -96,6 +96,22 @@ fn an_error_or_a_session_command_affects_only_its_own_script() {
 }
 
 #[test]
+fn a_script_at_its_memory_limit_writes_nothing_in_a_pipeline_or_an_exec() {
+    script(3, |cluster| async move {
+        let [a, b] = [0, 1].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+        let good = &*both(&a, &b);
+        let stopped = &*format!("EVAL redis.call('INCR',KEYS[1])string.rep('x',2^29) 2 {a} {b}");
+        let replies = cluster.ask_all(0, &[good, stopped, stopped, good]).await;
+        assert_eq!(first_words(&replies), ["1", "-ERR", "-ERR", "2"]);
+        let replies = cluster
+            .ask_all(0, &["MULTI", good, stopped, good, "EXEC"])
+            .await;
+        assert!(replies[4].contains("not enough memory"), "{replies:?}");
+        assert_eq!(cluster.ask(1, &format!("MGET {a} {b}")).await, "[4, 4]");
+    });
+}
+
+#[test]
 fn a_refused_batch_is_retried_one_script_at_a_time() {
     script(3, |cluster| async move {
         let [a, b] = [0, 1].map(|seat| key_of(&cluster, |owners| owners[0] == seat));

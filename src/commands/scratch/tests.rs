@@ -208,3 +208,15 @@ fn collections_are_copied_too() {
     let wrong = ran("GET a", &keys);
     assert!(wrong.reply.starts_with(b"-WRONGTYPE") && wrong.touched.is_empty());
 }
+
+#[test]
+fn a_script_that_the_server_stops_changes_no_key() {
+    for (end, touched) in [("error('own')", 1), ("string.rep('x',2^27)", 0)] {
+        let made = ran(
+            &format!("EVAL redis.call('SET',KEYS[1],1){end} 1 a"),
+            &[held("a", None, 0)],
+        );
+        assert!(made.reply.starts_with(b"-ERR"));
+        assert_eq!(made.touched.len(), touched, "{end}");
+    }
+}

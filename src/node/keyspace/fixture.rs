@@ -30,10 +30,9 @@ impl Keyspace {
         let fill = |to: &mut [u8]| to.copy_from_slice(record);
         let entry = Entry::new(key, 0, record.len(), fill);
         let mut partition = self.lock(place.partition);
-        partition
-            .space_mut(database)
-            .table
-            .insert(place.token, entry);
+        let table = &mut partition.space_mut(database).table;
+        drop(table.remove(place.token, key));
+        table.insert(place.token, entry);
     }
 }
 

@@ -150,6 +150,7 @@ fn an_unreadable_key_is_refused_until_the_disk_recovers() {
     });
     let taken = store.on("bad", |l| {
         assert!(l.is_unreadable(place, b"bad"));
+        assert!(l.heard(place, b"bad").is_empty(), "it claims no removal");
         assert!(
             l.encoded_at(place, b"bad").is_none(),
             "nobody could read it"

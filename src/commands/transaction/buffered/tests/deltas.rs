@@ -4,6 +4,7 @@ use super::*;
 use crate::commands::testing::intents::Intents;
 use crate::node::keyspace::expiry::forget;
 use crate::node::transaction::{Ledger, Unmerged};
+use crate::protocol::gc::horizon::Time;
 use crate::protocol::transaction::Verdict;
 use crate::protocol::transaction::deltas::Deltas;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent};
@@ -69,6 +70,7 @@ fn collect_garbage(bench: &mut Bench) {
         let own = keyspace.begin_period(&keyspace.moment(), keyspace.partition_ids());
         keyspace.raise_floors(&own, keyspace.floors.lost());
     }
+    keyspace.floors.horizon.lock().advance(Time::END);
     forget(keyspace, &mut bench.stage, bench.node.clock.wall(), 100);
 }
 
