@@ -74,7 +74,7 @@ impl Tenure {
 
 /// What a step waits for before it is tried again.
 #[derive(Debug)]
-pub(crate) enum Pending {
+pub(crate) enum Wait {
     /// Replies from other replicas.
     Replicas,
     Load(ColdKeys),
@@ -118,7 +118,7 @@ pub(crate) struct StepContext<'a> {
     pub(crate) plane: &'a mut DataPlane,
     pub(crate) stage: &'a mut WriteBatch,
     pub(crate) stats: &'a WorkerStats,
-    pub(crate) pass: &'a mut PendingReplies,
+    pub(crate) pending: &'a mut PendingReplies,
 }
 
 impl Participant {
@@ -167,40 +167,40 @@ impl Participant {
         step_context: StepContext<'_>,
         terms: &Terms,
         index: usize,
-    ) -> Pending {
+    ) -> Wait {
         debug_assert!(!(terms.is_strong && terms.is_sloppy));
         let StepContext {
             plane,
             stage,
             stats,
-            pass,
+            pending,
         } = step_context;
         let (node, view) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
-        let mut hook = Router::new(plane, pass);
-        hook.set_deadline(self.deadline_us);
+        let mut router = Router::new(plane, pending);
+        router.set_deadline(self.deadline_us);
         self.confirmation.is_pending = false;
         stage.fan_out(true);
-        let refusal = self.admit((&node, &view), &hook, stage, terms);
+        let refusal = self.admit((&node, &view), &router, stage, terms);
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
             if matches!(self.step, Step::Lock { .. }) {
                 keys.lock_unless_stuck(self.partition)
-                    .map_err(|_| Pending::Hold)?;
+                    .map_err(|_| Wait::Hold)?;
             } else {
                 // A later step must not time out, because its transaction holds locks.
                 keys.lock_at(self.partition);
             }
             // Checked under the lock, so that a snapshot finds every decision that precedes its pause.
             if matches!(self.step, Step::Decide { .. }) && node.is_paused_for_snapshot() {
-                return Err(Pending::Hold);
+                return Err(Wait::Hold);
             }
             let intent = match self.intent_to_apply(&mut keys, terms) {
                 Ok(intent) => intent,
                 Err(error) => return Ok(Answer::refused(&Refusal::from(error))),
             };
-            self.prepare_keys(&mut keys, &mut hook, terms, intent.as_ref())?;
-            if !hook.unread().is_empty()
+            self.prepare_keys(&mut keys, &mut router, terms, intent.as_ref())?;
+            if !router.unread().is_empty()
                 && matches!(self.step, Step::Lock { .. })
                 && terms.r != R_NONE
             {
@@ -212,19 +212,19 @@ impl Participant {
                 stats,
                 terms,
             };
-            seat.carry_out(self, (keys, &mut room), &mut hook, intent)
+            seat.carry_out(self, (keys, &mut room), &mut router, intent)
         });
         stage.fan_out(false);
-        hook.place(Span {
+        router.place(Span {
             asked_from: index,
             ..Span::default()
         });
         match tried {
             Ok(answer) => {
                 (self.answer, self.ticket) = (Some(answer), None);
-                Pending::Replicas
+                Wait::Replicas
             }
-            Err(pending) => pending,
+            Err(wait) => wait,
         }
     }
 
@@ -232,10 +232,10 @@ impl Participant {
     fn admit(
         &mut self,
         (node, view): (&Node, &RoutingTable),
-        hook: &Router<'_>,
+        router: &Router<'_>,
         stage: &mut WriteBatch,
         terms: &Terms,
-    ) -> Option<Result<Answer, Pending>> {
+    ) -> Option<Result<Answer, Wait>> {
         if self.step == Step::Release {
             self.releases = true;
             return Some(Ok(Answer::DONE));
@@ -261,11 +261,11 @@ impl Participant {
             Step::Commit { .. } | Step::Pop { .. } | Step::Prepare { .. }
                 if node.holds(true, false) =>
             {
-                return Some(Err(Pending::Hold));
+                return Some(Err(Wait::Hold));
             }
             Step::Commit { writes } | Step::Pop { writes, .. } | Step::Prepare { writes, .. } => {
                 let length = writes.effects.iter().map(Effect::bytes).sum();
-                let refused = hook
+                let refused = router
                     .refusal(self.partition, terms.w)
                     .map(|error| Answer::refused(&error));
                 refused.or_else(|| {
@@ -274,7 +274,7 @@ impl Participant {
                         .map(Answer::refused)
                 })
             }
-            Step::Decide { .. } | Step::Revoke { .. } => hook
+            Step::Decide { .. } | Step::Revoke { .. } => router
                 .refusal(self.partition, terms.w)
                 .map(|error| Answer::refused(&error)),
             Step::Resolve { .. } | Step::Forget | Step::Conclude { .. } | Step::Seal => None,
@@ -306,10 +306,10 @@ impl Participant {
     fn prepare_keys(
         &mut self,
         keys: &mut Locked<'_>,
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         terms: &Terms,
         intent: Option<&Intent>,
-    ) -> Result<(), Pending> {
+    ) -> Result<(), Wait> {
         let mut cold = ColdKeys::new();
         if Ledger::new(keys, self.partition).is_cold() {
             cold.insert((
@@ -337,33 +337,33 @@ impl Participant {
             }
         }
         if !cold.is_empty() {
-            return Err(Pending::Load(cold));
+            return Err(Wait::Load(cold));
         }
         // Reading other replicas may have fetched the intent. Its keys then need a read too.
         if std::mem::replace(&mut self.consulted_keys, named.len()) < named.len() {
             self.consulted = Consulted::default();
         }
-        hook.set_consulted(self.consulted.clone());
+        router.set_consulted(self.consulted.clone());
         let mut named = named.iter().map(|key| (key.database, &*key.name));
         if terms.is_strong && is_planted(Wrong::StrongRunsUnseated) {
             return Ok(());
         }
-        if hook.may_run(keys, &mut named) == Before::Again {
-            self.consulted = hook.take_consulted();
-            return Err(Pending::Replicas);
+        if router.may_run(keys, &mut named) == Before::Again {
+            self.consulted = router.take_consulted();
+            return Err(Wait::Replicas);
         }
         Ok(())
     }
 
-    /// Updates the steps' answers once the requests in `pass` have ended, and releases the locks of finished steps.
+    /// Updates the steps' answers once the requests in `pending` have ended, and releases the locks of finished steps.
     /// `is_logged` says whether this node's commit log has their writes.
     pub(crate) fn settle(
         all: &mut [Self],
-        pass: &mut PendingReplies,
+        pending: &mut PendingReplies,
         plane: &DataPlane,
         (terms, is_logged): (&Terms, bool),
     ) {
-        for (index, settled) in pass.take_settled() {
+        for (index, settled) in pending.take_settled() {
             let Some(one) = all.get_mut(index) else {
                 continue;
             };

@@ -74,7 +74,7 @@ impl RunningStep {
             plane: &mut peer.plane,
             stage: &mut peer.stage,
             stats: &peer.stats,
-            pass: &mut pass,
+            pending: &mut pass,
         };
         self.participant.attempt(context, &self.terms, 0);
         pass

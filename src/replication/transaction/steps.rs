@@ -9,7 +9,7 @@ pub(super) mod legacy;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{ColdKeys, Participant, Pending, SEAT_MOVING, Tenure, is_seated};
+use super::{ColdKeys, Participant, SEAT_MOVING, Tenure, Wait, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::stats::WorkerStats;
@@ -27,7 +27,7 @@ use crate::replication::route::Router;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
 
-type Tried = Result<Answer, Pending>;
+type Tried = Result<Answer, Wait>;
 
 /// The node that carries a step out.
 pub(super) struct Seat<'a> {
@@ -44,11 +44,11 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
         if one.merged.is_none()
-            && let Some(tried) = self.check_strong(one, hook, intent.is_some())
+            && let Some(tried) = self.check_strong(one, router, intent.is_some())
         {
             return tried;
         }
@@ -73,19 +73,19 @@ impl<'a> Seat<'a> {
                     "a strong read waits for a majority to confirm the epoch"
                 );
                 if *confirms && !one.is_confirmed {
-                    hook.confirm(&mut keys, reads.iter().map(|(key, _)| key), self.terms.r);
+                    router.confirm(&mut keys, reads.iter().map(|(key, _)| key), self.terms.r);
                 }
                 return Ok(Answer::DONE);
             }
             Step::Commit { writes } => {
-                let answer = self.commit((keys, room), hook, (partition, &*writes), None)?;
+                let answer = self.commit((keys, room), router, (partition, &*writes), None)?;
                 one.releases = true;
                 return Ok(answer);
             }
             Step::Pop { writes, forgets } => {
                 let answer = self.commit(
                     (keys, room),
-                    hook,
+                    router,
                     (partition, &*writes),
                     Some(forgets.as_slice()),
                 )?;
@@ -99,7 +99,7 @@ impl<'a> Seat<'a> {
             }
             Step::Revoke { effects } => {
                 let effects = effects.clone();
-                return self.revoke(one, &mut keys, hook, &effects);
+                return self.revoke(one, &mut keys, router, &effects);
             }
             Step::Prepare { .. } if !is_seated && !self.terms.is_sloppy => {
                 return Ok(Answer::retry(UNSEATED));
@@ -112,7 +112,7 @@ impl<'a> Seat<'a> {
                     return Ok(Answer::retry(CONTENDED));
                 }
                 one.tenure = tenure;
-                return self.prepare((keys, room), hook, (partition, writes), participants);
+                return self.prepare((keys, room), router, (partition, writes), participants);
             }
             Step::Decide {
                 is_strict: true, ..
@@ -123,10 +123,10 @@ impl<'a> Seat<'a> {
             }
             Step::Resolve {
                 verdict: Verdict::Commit,
-            } => return self.apply(one, (keys, room), hook, intent),
+            } => return self.apply(one, (keys, room), router, intent),
             Step::Resolve {
                 verdict: Verdict::Abort,
-            } => return Ok(self.abort(one, &mut keys, hook)),
+            } => return Ok(self.abort(one, &mut keys, router)),
             Step::Forget => {
                 let fields = Ledger::new(&mut keys, partition)
                     .view()
@@ -139,7 +139,7 @@ impl<'a> Seat<'a> {
             Step::Conclude { decision } => self.conclude(&mut keys, partition, decision),
             Step::Seal => self.seal(&mut keys, partition),
         };
-        self.replicate(&mut keys, hook);
+        self.replicate(&mut keys, router);
         Ok(written.unwrap_or_else(|refusal| Answer::refused(&refusal)))
     }
 
@@ -160,11 +160,11 @@ impl<'a> Seat<'a> {
             .pin(self.terms.branch(partition), locks, until)
     }
 
-    fn replicate(&self, keys: &mut Locked<'_>, hook: &mut Router<'_>) {
+    fn replicate(&self, keys: &mut Locked<'_>, router: &mut Router<'_>) {
         if self.terms.is_strong && !self.view.alone {
-            return hook.wrote_strong(keys, self.terms.w, self.terms.dw);
+            return router.wrote_strong(keys, self.terms.w, self.terms.dw);
         }
-        hook.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
+        router.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
     }
 
     fn acquire<'k>(
@@ -172,14 +172,14 @@ impl<'a> Seat<'a> {
         keys: &Locked<'_>,
         (partition, ticket): (PartitionId, &mut Option<Ticket>),
         wanted: impl Iterator<Item = &'k Key>,
-    ) -> Result<(), Pending> {
+    ) -> Result<(), Wait> {
         let ticket = ticket.get_or_insert_with(|| {
             let scope = Scope::Keys(wanted.map(|key| self.lock_id(key)).collect());
             Ticket::new(self.node, self.terms.owner, vec![(partition, scope)])
         });
         ticket.is_strong = self.terms.is_strong;
         let is_granted = ticket.acquire(keys, self.terms.lease_ms);
-        is_granted.then_some(()).ok_or(Pending::Lock)
+        is_granted.then_some(()).ok_or(Wait::Lock)
     }
 
     /// Locks the wanted keys, and returns copies of them for the transaction to run on.
@@ -210,7 +210,7 @@ impl<'a> Seat<'a> {
         if cold.is_empty() {
             Ok(Answer::Locked { snapshots })
         } else {
-            Err(Pending::Load(cold))
+            Err(Wait::Load(cold))
         }
     }
 
@@ -229,7 +229,7 @@ impl<'a> Seat<'a> {
     fn commit(
         &self,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         (partition, writes): (PartitionId, &Writes),
         pop_forgets: Option<&[TransactionId]>,
     ) -> Tried {
@@ -257,7 +257,7 @@ impl<'a> Seat<'a> {
         }
         let effects = writes.effects.iter().map(|it| (it, Direct));
         let finish = |keys: &mut Locked<'_>, replies| {
-            self.replicate(keys, hook);
+            self.replicate(keys, router);
             replies
         };
         let replies = apply_effects(
@@ -275,7 +275,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         keys: &mut Locked<'_>,
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         effects: &[Effect],
     ) -> Tried {
         let (partition, view) = (one.partition, self.view);
@@ -291,9 +291,9 @@ impl<'a> Seat<'a> {
             // its decision.
             let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
             // The ledger is read last, so an owner that shows the removal shows its decision too.
-            hook.confirm(keys, popped(), reachable);
-            hook.confirm(keys, std::iter::once(&ledger), reachable);
-            return Err(Pending::Replicas);
+            router.confirm(keys, popped(), reachable);
+            router.confirm(keys, std::iter::once(&ledger), reachable);
+            return Err(Wait::Replicas);
         }
         load(keys, effects.iter().map(|effect| (effect, false)))?;
         self.pin(partition, std::iter::empty());
@@ -306,7 +306,7 @@ impl<'a> Seat<'a> {
             }
             Ok(answer)
         });
-        self.replicate(keys, hook);
+        self.replicate(keys, router);
         Ok(answer.unwrap_or_else(|refusal| Answer::refused(&refusal)))
     }
 
@@ -347,7 +347,7 @@ impl<'a> Seat<'a> {
 fn load<'e>(
     keys: &mut Locked<'_>,
     effects: impl Iterator<Item = (&'e Effect, bool)>,
-) -> Result<(), Pending> {
+) -> Result<(), Wait> {
     let mut cold = ColdKeys::new();
     for (effect, is_late) in effects {
         let name = select(keys, &effect.key);
@@ -368,6 +368,6 @@ fn load<'e>(
     if cold.is_empty() {
         Ok(())
     } else {
-        Err(Pending::Load(cold))
+        Err(Wait::Load(cold))
     }
 }

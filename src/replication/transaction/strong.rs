@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::steps::Seat;
-use super::{Participant, Pending, SEAT_MOVING};
+use super::{Participant, SEAT_MOVING, Wait};
 use crate::node::transaction::{Ledger, LedgerView};
 use crate::node::{Locked, Refusal};
 use crate::protocol::seat::Epoch;
@@ -32,9 +32,9 @@ impl Participant {
 }
 
 impl Confirmation {
-    fn ask(&mut self, hook: &mut Router<'_>, partition: PartitionId, epoch: Epoch) {
+    fn ask(&mut self, router: &mut Router<'_>, partition: PartitionId, epoch: Epoch) {
         (self.epoch, self.is_pending) = (Some(epoch), true);
-        hook.confirm_epoch(partition, epoch);
+        router.confirm_epoch(partition, epoch);
     }
 }
 
@@ -43,9 +43,9 @@ impl Seat<'_> {
     pub(super) fn check_strong(
         &self,
         one: &mut Participant,
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         has_intent: bool,
-    ) -> Option<Result<Answer, Pending>> {
+    ) -> Option<Result<Answer, Wait>> {
         let (partition, retry) = (one.partition, |error: &str| Some(Ok(Answer::retry(error))));
         if !self.terms.is_strong {
             return if self.uses_strong_key(&one.step) {
@@ -74,18 +74,18 @@ impl Seat<'_> {
                 .is_active(self.terms.branch(partition), MonoMs(self.node.mono_ms()));
         match one.step {
             Step::Validate { .. } if !is_planted(Wrong::StrongValidateIsUnconfirmed) => {
-                one.confirmation.ask(hook, partition, epoch);
+                one.confirmation.ask(router, partition, epoch);
             }
             Step::Resolve {
                 verdict: Verdict::Commit,
             } if !is_planted(Wrong::StrongApplyIsUnconfirmed) => {
                 if !has_intent {
                     // Only the current seat may conclude that a missing intent has been applied.
-                    one.confirmation.ask(hook, partition, epoch);
+                    one.confirmation.ask(router, partition, epoch);
                 } else if self.terms.is_recovery() && one.confirmation.epoch != Some(epoch) {
                     // The verdict may be presumed, and this intent long aborted at another seat.
-                    one.confirmation.ask(hook, partition, epoch);
-                    return Some(Err(Pending::Replicas));
+                    one.confirmation.ask(router, partition, epoch);
+                    return Some(Err(Wait::Replicas));
                 }
             }
             _ => {}

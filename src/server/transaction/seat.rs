@@ -10,7 +10,7 @@ use crate::env::task;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::PendingReplies;
-use crate::replication::transaction::{ColdKeys, Participant, Pending, StepContext};
+use crate::replication::transaction::{ColdKeys, Participant, StepContext, Wait};
 use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
@@ -25,13 +25,21 @@ pub(super) const LOAD_GRACE: Duration = Duration::from_secs(10);
 /// After this many rounds of loads the cache must be evicting the step's keys, so the driver pins it.
 const LOADS_UNHELD: usize = 20;
 
-/// Runs the steps until all have ended or `terms.wait_ms` has passed, and returns one answer for each. See
-/// `transport::relay` for `deadline_us` and `id`.
+/// What another node sends along with a one-phase commit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Relayed {
+    /// The commit must begin by this time.
+    pub(super) deadline_us: Option<u64>,
+    /// Identifies its receipt.
+    pub(super) id: Option<RequestId>,
+}
+
+/// Runs the steps until all have ended or `terms.wait_ms` has passed, and returns one answer for each.
 pub(super) async fn carry_out(
     worker: &Rc<Worker>,
     terms: &Terms,
     steps: Steps,
-    (deadline_us, id): (Option<u64>, Option<RequestId>),
+    Relayed { deadline_us, id }: Relayed,
 ) -> Answers {
     let node = &worker.node;
     let deadline = node.clock.now() + Duration::from_millis(terms.wait_ms);
@@ -41,7 +49,8 @@ pub(super) async fn carry_out(
         .collect();
     let (mut loads, mut hold) = (0, None);
     loop {
-        let (mut pass, mut cold, mut waits) = (PendingReplies::default(), ColdKeys::new(), false);
+        let (mut pending, mut cold, mut waits) =
+            (PendingReplies::default(), ColdKeys::new(), false);
         // A strong read cannot run at a replica that still has the intent.
         let only_removes =
             !terms.is_strong && !terms.is_recovery() && all.iter().all(Participant::has_result);
@@ -61,43 +70,43 @@ pub(super) async fn carry_out(
                     plane,
                     stage,
                     stats: &worker.stats,
-                    pass: &mut pass,
+                    pending: &mut pending,
                 };
                 match one.attempt(step_context, terms, index) {
-                    Pending::Replicas => {}
-                    Pending::Load(keys) => cold.extend(keys),
-                    Pending::Lock | Pending::Hold => waits = true,
+                    Wait::Replicas => {}
+                    Wait::Load(keys) => cold.extend(keys),
+                    Wait::Lock | Wait::Hold => waits = true,
                 }
                 if let Some(id) = id
                     && let Some(reply) = one.commit_reply()
                 {
-                    pass.issue_receipt(stage, index, id, &reply);
+                    pending.issue_receipt(stage, index, id, &reply);
                 }
             }
             worker.add_sums(stage);
             stage.writes != writes
         };
         let mut is_logged = true;
-        if wrote && only_removes && pass.is_empty() {
+        if wrote && only_removes && pending.is_empty() {
             task::local(
                 "intent removal",
                 commit_later(Rc::clone(worker), worker.group()),
             );
         } else if wrote && node.is_logged() {
             is_logged = worker.commit(worker.group()).await;
-        } else if wrote || !pass.is_empty() {
+        } else if wrote || !pending.is_empty() {
             worker.want_fan_out();
         }
-        if pass.wants_disk() && all.iter().any(Participant::may_merge_again) {
+        if pending.wants_disk() && all.iter().any(Participant::may_merge_again) {
             is_logged &= Box::pin(worker.persist_all()).await;
         }
-        if !pass.is_empty() {
-            worker.settle(&mut pass, deadline).await;
+        if !pending.is_empty() {
+            worker.settle(&mut pending, deadline).await;
         }
-        waits |= pass.retries();
+        waits |= pending.retries();
         Participant::settle(
             &mut all,
-            &mut pass,
+            &mut pending,
             &worker.plane.borrow(),
             (terms, is_logged),
         );

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::seat::{self, LOAD_GRACE};
+use super::seat::{self, LOAD_GRACE, Relayed};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answer, Answers, Parts, Step, Steps, Terms};
@@ -42,18 +42,17 @@ struct Request {
 
 /// Sends each step to its seat, and returns one answer per step, in any order.
 pub(super) async fn send(worker: &Rc<Worker>, terms: Terms, steps: Steps) -> Answers {
-    relay(worker, terms, steps, (None, None)).await
+    relay(worker, terms, steps, Relayed::default()).await
 }
 
-/// Runs the steps that this node coordinates, and sends the others to their seats. For steps from another node,
-/// `deadline_us` is the time by which a one-phase commit must begin, and `id` identifies its receipt.
+/// Runs the steps that this node coordinates, and sends the others to their seats.
 async fn relay(
     worker: &Rc<Worker>,
     terms: Terms,
     steps: Steps,
-    (deadline_us, id): (Option<u64>, Option<RequestId>),
+    Relayed { deadline_us, id }: Relayed,
 ) -> Answers {
-    let (mut answers, mut pass) = (
+    let (mut answers, mut pending) = (
         Answers::with_capacity(steps.len()),
         PendingReplies::default(),
     );
@@ -99,9 +98,9 @@ async fn relay(
             time_limit = time_limit.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
             let words = call.words().into_iter();
             let tracer = if commits {
-                plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pass)
+                plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pending)
             } else {
-                plane.inquire(to, words, &mut pass);
+                plane.inquire(to, words, &mut pending);
                 None
             };
             asked.push(Request {
@@ -120,16 +119,18 @@ async fn relay(
         worker.want_fan_out();
     }
     if !here.is_empty() {
-        answers.extend(seat::carry_out(worker, &terms, here, (deadline_us, id)).await);
+        answers.extend(seat::carry_out(worker, &terms, here, Relayed { deadline_us, id }).await);
     }
     if !asked.is_empty() {
         if terms.wait_ms > BRIEF_WAIT_MS {
-            pass.allow_overtime();
+            pending.allow_overtime();
         }
-        worker.settle(&mut pass, deadline).await;
+        worker.settle(&mut pending, deadline).await;
     }
-    let unsent = pass.unsent();
-    for (position, (request, mut reply)) in asked.into_iter().zip(pass.take_answers()).enumerate() {
+    let unsent = pending.unsent();
+    for (position, (request, mut reply)) in
+        asked.into_iter().zip(pending.take_answers()).enumerate()
+    {
         let mut otherwise = Answer::Lost;
         if request.may_reroute && unsent.contains(&position) {
             otherwise = Answer::retry(UNREACHABLE);
@@ -180,5 +181,6 @@ pub(in crate::server) async fn serve(
     const DAY_MS: u64 = 86_400_000;
     let wait_ms = terms.wait_ms.min(DAY_MS);
     let terms = Terms { wait_ms, ..terms };
-    relay(worker, terms, steps, (Some(deadline_us), id)).await
+    let deadline_us = Some(deadline_us);
+    relay(worker, terms, steps, Relayed { deadline_us, id }).await
 }

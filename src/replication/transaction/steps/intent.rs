@@ -16,7 +16,7 @@ use crate::node::{Locked, Node, Refusal};
 use crate::protocol::transaction::ledger::{Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Replies, Terms, UNANSWERED, Writes};
 use crate::replication::route::Router;
-use crate::replication::transaction::{Participant, Pending, SEAT_MOVING, Tenure};
+use crate::replication::transaction::{Participant, SEAT_MOVING, Tenure, Wait};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, PartitionId};
 
@@ -34,7 +34,7 @@ impl<'a> Seat<'a> {
     pub(super) fn prepare(
         &self,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         (partition, writes): (PartitionId, &mut Writes),
         participants: &Participants,
     ) -> Tried {
@@ -58,14 +58,14 @@ impl<'a> Seat<'a> {
                 Ok(effects) => intent.effects = effects,
                 Err(refusal) => return Ok(Answer::refused(&refusal)),
             }
-            return Ok(self.store_intent(&mut keys, hook, partition, &intent));
+            return Ok(self.store_intent(&mut keys, router, partition, &intent));
         }
         load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
         let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let epoch = tenure.is_seated.then_some(tenure.epoch);
             intent.deltas = Some(run.finish(keys, id, epoch, replies));
-            self.store_intent(keys, hook, partition, &intent)
+            self.store_intent(keys, router, partition, &intent)
         };
         let effects = writes.effects.iter().map(|it| (it, Direct));
         Ok(apply_effects(
@@ -90,7 +90,7 @@ impl<'a> Seat<'a> {
     fn store_intent(
         &self,
         keys: &mut Locked<'_>,
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         partition: PartitionId,
         intent: &Intent,
     ) -> Answer {
@@ -99,7 +99,7 @@ impl<'a> Seat<'a> {
             Reservations::cancel(keys, id.at(partition));
             return Answer::refused(&refusal);
         }
-        self.replicate(keys, hook);
+        self.replicate(keys, router);
         let is_seated = intent.needs_seat;
         Answer::Prepared { is_seated }
     }
@@ -109,7 +109,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
         let (partition, tenure) = (one.partition, Tenure::of(self.view, one.partition));
@@ -123,7 +123,7 @@ impl<'a> Seat<'a> {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");
             }
             // The answer waits for no replica. A seat that still finds the intent has its deltas, whatever verdict it gets.
-            hook.wrote(&mut keys, Some(1), Some(0));
+            router.wrote(&mut keys, Some(1), Some(0));
             locks.release(branch);
             return Ok(answer);
         }
@@ -138,13 +138,13 @@ impl<'a> Seat<'a> {
             _ => return Ok(Answer::retry(SEAT_MOVING)),
         };
         let Some(mut deltas) = intent.deltas.take() else {
-            return self.apply_legacy(one, (keys, room), hook, (&intent, has_lease));
+            return self.apply_legacy(one, (keys, room), router, (&intent, has_lease));
         };
         match merge_deltas(self.node, &mut keys, branch, &mut deltas, has_lease) {
             Ok(()) => {}
             Err(Unmerged::Cold(cold)) => {
                 let cold = cold.into_iter().map(|key| (key.database, key.name));
-                return Err(Pending::Load(cold.collect()));
+                return Err(Wait::Load(cold.collect()));
             }
             Err(error) => {
                 tracing::error!(%error, "failed to merge the intent of a transaction");
@@ -152,7 +152,7 @@ impl<'a> Seat<'a> {
             }
         }
         self.pin(partition, std::iter::empty());
-        self.replicate(&mut keys, hook);
+        self.replicate(&mut keys, router);
         (one.tenure, one.awaited, one.releases) = (Some(tenure), Some(Awaited::Merge), true);
         let replies = deltas.replies;
         Ok(Answer::Done { replies })
@@ -167,7 +167,7 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         keys: &mut Locked<'_>,
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
     ) -> Answer {
         let (partition, view) = (one.partition, self.view);
         let (branch, tenure) = (self.terms.branch(partition), Tenure::of(view, partition));
@@ -197,9 +197,9 @@ impl<'a> Seat<'a> {
             (one.tenure, one.awaited) = (Some(tenure), Some(Awaited::Abort));
         }
         if one.awaited.is_some() && !self.terms.is_strong {
-            hook.wrote(keys, Some(w), Some(self.terms.dw));
+            router.wrote(keys, Some(w), Some(self.terms.dw));
         } else {
-            self.replicate(keys, hook);
+            self.replicate(keys, router);
         }
         Answer::DONE
     }

@@ -15,7 +15,7 @@ use crate::protocol::transaction::ledger::{Intent, Prepared};
 use crate::protocol::transaction::message::Answer;
 use crate::record::counter::{IntentId, Receipt};
 use crate::replication::route::Router;
-use crate::replication::transaction::{Participant, Pending, Tenure, is_seated};
+use crate::replication::transaction::{Participant, Tenure, Wait, is_seated};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, PartitionId};
 
@@ -86,15 +86,15 @@ impl<'a> Seat<'a> {
         &self,
         one: &mut Participant,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         (intent, has_lease): (&Intent, bool),
     ) -> Tried {
         let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
         let is_unchecked = is_planted(Wrong::LateApplyIsANewWrite);
         if is_seated && !has_lease && !one.is_confirmed && !is_unchecked {
             one.is_confirmed = true;
-            self.read_replicas(&mut keys, hook, partition, intent);
-            return Err(Pending::Replicas);
+            self.read_replicas(&mut keys, router, partition, intent);
+            return Err(Wait::Replicas);
         }
         let late: Vec<bool> = intent
             .effects
@@ -142,7 +142,7 @@ impl<'a> Seat<'a> {
                 if let Err(refusal) = self.drop_intent(keys, partition) {
                     tracing::error!(%refusal, "failed to remove the intent of a transaction");
                 }
-                self.replicate(keys, hook);
+                self.replicate(keys, router);
                 replies
             },
         );
@@ -155,7 +155,7 @@ impl<'a> Seat<'a> {
     fn read_replicas(
         &self,
         keys: &mut Locked<'_>,
-        hook: &mut Router<'_>,
+        router: &mut Router<'_>,
         partition: PartitionId,
         intent: &Intent,
     ) {
@@ -164,7 +164,7 @@ impl<'a> Seat<'a> {
         // A seated node reaches W owners. So this lowers the quorum only if 2W ≤ N, where availability comes first.
         let reachable = self.view.owners_up(self.view.route(partition)) as u8;
         let quorum = (self.view.n.saturating_sub(self.view.w) + 1).min(reachable);
-        hook.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
+        router.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
     }
 
     /// Creates the receipt that keeps an intent's increments from counting twice. It is permanent if another node can
