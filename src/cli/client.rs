@@ -61,7 +61,7 @@ impl Value {
 }
 
 /// Errors quote what clients have sent, and end up on a terminal.
-fn escape_errors(value: &mut Value) {
+pub(super) fn escape_errors(value: &mut Value) {
     match value {
         Value::Error(text) => *text = Printable::new(&*text).to_string(),
         Value::Array(items) => items.iter_mut().for_each(escape_errors),

@@ -252,7 +252,9 @@ mod tests {
     use super::*;
 
     fn answer(wire: &str) -> Value {
-        Value::parse(wire.as_bytes()).expect("RESP").0
+        let mut value = Value::parse(wire.as_bytes()).expect("RESP").0;
+        crate::cli::client::escape_errors(&mut value);
+        value
     }
 
     #[test]
