@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import random
 import shutil
+import threading
 import time
 from pathlib import Path
 from typing import Any
@@ -194,6 +195,30 @@ def all_shards_of_a_cluster(bench: Bench) -> None:
     assert bench.client("DBSIZE") == b"2"
 
 
+def a_crashed_seat_brings_nothing_back(bench: Bench) -> None:
+    """The seat gets a set that it cannot replicate, and returns after the AOF has removed a member."""
+    cluster, proxy = bench.cluster, Proxy(bench.ports[0])
+    seat, (server, source) = cluster.nodes[0], bench.redis("redis-server-8", *APPEND_ONLY)
+    key = cluster.key_at("set", seat)
+    source("SADD", key, "kept", "removed")
+    rewrite(source)
+    source("SREM", key, "removed")
+    crash = threading.Timer(1, seat.kill)
+
+    def cut() -> None:
+        proxy.is_refusing = True
+        cluster.partition(1)
+        crash.start()
+
+    proxy.before[b"ABSTTL"] = cut
+    bench.admin("import", "--flush", Path(server.directory) / "appendonlydir", port=proxy.port)
+    crash.join()
+    seat.start()
+    cluster.heal()
+    cluster.settle()
+    assert [member.text for member in seat.call("SMEMBERS", key).items] == [b"kept"]
+
+
 def habits_from_redis(bench: Bench) -> None:
     assert bench.client("CONFIG", "SET", "save", "900 1 60 100") == b"OK"
     assert bench.client.call("CONFIG", "SET", "save", "900").startswith(b"-ERR")
@@ -221,6 +246,7 @@ def main() -> None:
             aof_of_each_server,
             idempotent_producers_arrive,
             local_and_strong_keys,
+            a_crashed_seat_brings_nothing_back,
             habits_from_redis,
         ):
             if options.only in case.__name__:

@@ -157,7 +157,7 @@ class Proxy:
 
     Each of `faults` strikes once, at the request that contains its word. `cut`: the request arrives in part. `lost`: it
     runs, and its reply is lost. `noquorum`: it runs, and its reply is that error. `late`: it is held back.
-    `refusals` maps a whole request to the error that answers it, and `before` to a function that runs first.
+    `refusals` maps a whole request to the error that answers it. `before` maps a word to a function that runs first.
     """
 
     def __init__(self, port):
@@ -187,8 +187,8 @@ class Proxy:
         with contextlib.suppress(OSError):
             seen = b""
             while data := client.recv(1 << 20):
-                if data in self.before:
-                    self.before[data]()
+                for word in [it for it in self.before if it in data]:
+                    self.before.pop(word)()
                 if data in self.refusals:
                     client.sendall(b"-%s\r\n" % self.refusals[data])
                     continue

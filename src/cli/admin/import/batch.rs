@@ -3,7 +3,7 @@
 use anyhow::bail;
 
 use super::Report;
-use crate::resp::{ErrorCode, Value, append_request};
+use crate::resp::{ErrorCode, Value, append_request, request};
 use crate::types::Printable;
 
 /// A batch is full with this many commands or bytes.
@@ -62,6 +62,19 @@ impl Batch {
     pub(super) fn push(&mut self, words: &[&[u8]]) {
         self.starts.push(self.bytes.len());
         append_request(&mut self.bytes, words.iter());
+    }
+
+    /// Inserts MULTI after the first SELECT, which a transaction on local keys must not include.
+    pub(super) fn insert_multi(&mut self) {
+        let Some(&at) = self.starts.get(1) else {
+            return;
+        };
+        let multi = request(&[b"MULTI"]);
+        for start in self.starts.iter_mut().skip(1) {
+            *start += multi.len();
+        }
+        self.starts.insert(1, at);
+        self.bytes.splice(at..at, multi);
     }
 
     pub(super) fn append(&mut self, other: &Self) {

@@ -13,8 +13,11 @@ use super::cluster::{Cluster, Link};
 use super::translate::Translator;
 use super::{Report, aof};
 use crate::cli::admin::progress::{Observed, Progress, note, size};
-use crate::rdb::file::{ERROR_FIELD, Item, read_file};
-use crate::types::Printable;
+use crate::rdb::file::{ERROR_FIELD, Item, Piece, read_file};
+use crate::types::{Printable, slot_of};
+
+/// Dummy keys that spread a transaction over two partitions. Their slots are in different halves of the slot range.
+pub(super) const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
 
 /// Sends the items of one or more snapshots to the cluster.
 pub(super) struct Loader<'a, 't> {
@@ -37,7 +40,7 @@ impl<'a, 't> Loader<'a, 't> {
         translator: &'t mut Translator,
         must_flush: bool,
     ) -> Self {
-        let lanes = (0..cluster.node_count()).map(|node| Lane::new(Link::new(cluster, node)));
+        let lanes = (0..cluster.node_count()).map(|node| Lane::new(cluster, node));
         Self {
             cluster,
             translator,
@@ -100,9 +103,13 @@ impl<'a, 't> Loader<'a, 't> {
                 let Some(lane) = lanes.get_mut(cluster.seat_of(piece.key)) else {
                     bail!("the seat of {} is not a known node", quoted(piece.key));
                 };
-                translator.piece(piece, &mut lane.next);
+                if translator.needs_two_phases(&piece) {
+                    lane.transaction.add(translator, piece);
+                } else {
+                    translator.piece(piece, &mut lane.next);
+                }
                 // Each piece of a large key must be applied before the next one is sent.
-                if !is_whole || lane.next.is_full() {
+                if !is_whole || lane.next.is_full() || lane.transaction.commands.is_full() {
                     lane.advance(&mut translator.report)?;
                 }
             }
@@ -161,20 +168,62 @@ impl Drop for Loader<'_, '_> {
     }
 }
 
+/// Pieces that are written with a two-phase commit, so a seat that crashes keeps nothing that its successor lacks.
+#[derive(Default)]
+pub(super) struct Transaction {
+    commands: Batch,
+    /// The halves of the slot range that it writes. Within one partition, it would commit in one phase.
+    halves: BTreeSet<u16>,
+}
+
+impl Transaction {
+    fn half(key: &[u8]) -> u16 {
+        slot_of(key).partition(2).0
+    }
+
+    pub(super) fn add(&mut self, translator: &mut Translator, piece: Piece<'_>) {
+        let (half, before) = (Self::half(piece.key), self.commands.len());
+        translator.piece(piece, &mut self.commands);
+        if self.commands.len() > before {
+            self.halves.insert(half);
+        }
+    }
+
+    pub(super) fn append_to(mut self, batch: &mut Batch, has_scratch_keys: bool) {
+        // An empty piece adds only a SELECT.
+        if self.commands.len() < 2 {
+            return;
+        }
+        self.commands.insert_multi();
+        batch.append(&self.commands);
+        for key in SCRATCH_KEYS {
+            if has_scratch_keys && !self.halves.contains(&Self::half(key)) {
+                batch.push(&[b"SET", key, b"", b"PX", b"1"]);
+            }
+        }
+        batch.push(&[b"EXEC"]);
+    }
+}
+
 /// The batches of one node.
 struct Lane<'a> {
     link: Link<'a>,
     /// The batch whose replies are outstanding, and whether it could be sent.
     sent: Option<(Batch, anyhow::Result<()>)>,
     next: Batch,
+    /// The end of the next batch.
+    transaction: Transaction,
+    has_scratch_keys: bool,
 }
 
 impl<'a> Lane<'a> {
-    fn new(link: Link<'a>) -> Self {
+    fn new(cluster: &'a Cluster<'a>, node: usize) -> Self {
         Self {
-            link,
+            link: Link::new(cluster, node),
             sent: None,
             next: Batch::default(),
+            transaction: Transaction::default(),
+            has_scratch_keys: cluster.abilities.has_scratch_keys,
         }
     }
 
@@ -191,6 +240,7 @@ impl<'a> Lane<'a> {
             batch.ensure_accepted(&replies)?;
             batch.report_failures(&replies, is_retry, report);
         }
+        std::mem::take(&mut self.transaction).append_to(&mut self.next, self.has_scratch_keys);
         if !self.next.is_empty() {
             let sent = self.link.send(&self.next);
             self.sent = Some((std::mem::take(&mut self.next), sent));

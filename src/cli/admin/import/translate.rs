@@ -18,11 +18,7 @@ use crate::rdb::file::Piece;
 use crate::rdb::stream::{self, Producers, Stream};
 use crate::rdb::{Restored, Texts, Value, dump_unpacked};
 use crate::resp::number::format_double;
-use crate::types::{WallMs, slot_of};
-
-/// The dummy keys of `in_two_phases`. Their slots are in different halves of the slot range, so one of them is outside
-/// any given partition.
-pub(super) const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
+use crate::types::WallMs;
 
 /// The commands, databases and permissions that the target cluster offers.
 #[derive(Clone, Debug)]
@@ -30,7 +26,7 @@ pub(super) struct Abilities {
     /// The command names, in lower case.
     pub(super) commands: BTreeSet<Vec<u8>>,
     pub(super) databases: u64,
-    /// The user may write [`SCRATCH_KEYS`]. A tenant may not.
+    /// The user may write the loader's scratch keys. A tenant may not.
     pub(super) has_scratch_keys: bool,
 }
 
@@ -148,11 +144,9 @@ impl Translator {
             _ if value.is_empty() => {}
             Value::Plain(Restored::List(elements)) => {
                 let last = (self.list_length + elements.len() - 1).to_string();
-                self.in_two_phases(key, batch, |batch| {
-                    push_all(&[b"RPUSH", key], elements, batch);
-                    // If an earlier attempt has taken effect, this trims the duplicates.
-                    batch.push(&[b"LTRIM", key, b"0", last.as_bytes()]);
-                });
+                push_all(&[b"RPUSH", key], elements, batch);
+                // If an earlier attempt has taken effect, this trims the duplicates.
+                batch.push(&[b"LTRIM", key, b"0", last.as_bytes()]);
             }
             Value::Plain(Restored::Set(members)) => push_all(&[b"SADD", key], members, batch),
             Value::Plain(Restored::Hash(fields)) | Value::ExpiringHash(fields, _) => {
@@ -167,38 +161,30 @@ impl Translator {
             Value::Plain(Restored::String(text)) => batch.push(&[b"SET", key, text]),
             Value::Stream(stream) => {
                 // IDs must ascend, so a second attempt adds nothing.
-                self.in_two_phases(key, batch, |batch| {
-                    for (id, words) in &stream.entries {
-                        push_all(&[b"XADD", key, &id.text()], words, batch);
+                for (id, words) in &stream.entries {
+                    push_all(&[b"XADD", key, &id.text()], words, batch);
+                }
+                if is_last {
+                    complete_stream(key, stream, batch);
+                    if let Some(producers) = &stream.producers
+                        && self.abilities.commands.contains(b"xidmprecord".as_slice())
+                    {
+                        record_producers(key, producers, batch);
                     }
-                    if is_last {
-                        complete_stream(key, stream, batch);
-                        if let Some(producers) = &stream.producers
-                            && self.abilities.commands.contains(b"xidmprecord".as_slice())
-                        {
-                            record_producers(key, producers, batch);
-                        }
-                    }
-                });
+                }
             }
         }
     }
 
-    /// Wraps appends to a key in a transaction that also writes in another partition, which makes it a two-phase
-    /// commit. A seat that crashes then cannot keep appended elements that its successor has not seen.
-    fn in_two_phases(&self, key: &[u8], batch: &mut Batch, append: impl FnOnce(&mut Batch)) {
-        let ([first, second], half) = (SCRATCH_KEYS, |key: &[u8]| slot_of(key).partition(2));
-        let scratch = if half(first) == half(key) {
-            second
-        } else {
-            first
-        };
-        batch.push(&[b"MULTI"]);
-        append(batch);
-        if self.abilities.has_scratch_keys {
-            batch.push(&[b"SET", scratch, b"", b"PX", b"1"]);
+    /// Whether a copy of this piece on a crashed seat would do harm when it merges with the retried one.
+    pub(super) fn needs_two_phases(&self, piece: &Piece<'_>) -> bool {
+        match piece.value {
+            Value::Plain(Restored::String(_)) => false,
+            // The appended elements would be doubled.
+            Value::Plain(Restored::List(_)) | Value::Stream(_) if !piece.is_first => true,
+            // Elements that the changes remove would return.
+            _ => self.is_following,
         }
-        batch.push(&[b"EXEC"]);
     }
 }
 

@@ -1,6 +1,8 @@
 //! What the cluster is sent for commands of old and new servers, and for keys that cannot be written as they are.
 
 use super::*;
+use crate::cli::admin::import::load::Transaction;
+use crate::types::slot_of;
 
 const COMMANDS: &str = "set setex expire pexpireat msetex hsetex hpexpireat xadd xtrim incr del";
 
@@ -145,47 +147,45 @@ fn field_deadlines_follow_their_hash() {
     assert_eq!(lines[1..], ["HPEXPIREAT k 7 FIELDS 1 b"]);
 }
 
+/// The commands for the second piece of a list.
+fn later_piece(key: &str, has_scratch_keys: bool) -> Vec<String> {
+    let (mut translator, mut batch) = (translator(false), Batch::default());
+    let [first, later] = [("u v w", true), ("x y", false)].map(|(elements, is_first)| {
+        let list = Value::Plain(Restored::List(words(elements).into_iter().collect()));
+        Piece {
+            key: key.as_bytes(),
+            is_first,
+            is_last: !is_first,
+            ..piece(list, None)
+        }
+    });
+    assert!(!translator.needs_two_phases(&first) && translator.needs_two_phases(&later));
+    translator.piece(first, &mut Batch::default());
+    let mut transaction = Transaction::default();
+    transaction.add(&mut translator, later);
+    transaction.append_to(&mut batch, has_scratch_keys);
+    lines(&batch)
+}
+
 #[test]
 fn a_later_piece_of_a_list_is_a_repeatable_transaction_over_two_partitions() {
     // One key in each half of the slots.
     for key in ["a", "b"] {
-        let (mut translator, mut batch) = (translator(false), Batch::default());
-        for (elements, is_first) in [("u v w", true), ("x y", false)] {
-            let list = Value::Plain(Restored::List(words(elements).into_iter().collect()));
-            let (key, is_last) = (key.as_bytes(), !is_first);
-            translator.piece(
-                Piece {
-                    key,
-                    is_first,
-                    is_last,
-                    ..piece(list, None)
-                },
-                &mut batch,
-            );
-        }
-        let lines = lines(&batch);
+        let lines = later_piece(key, true);
         assert_eq!(
-            lines[1..4].join("; "),
+            lines[..3].join("; "),
             format!("MULTI; RPUSH {key} x y; LTRIM {key} 0 4")
         );
         let half = |key: &[u8]| slot_of(key).partition(2);
-        assert_ne!(half(words(&lines[4])[1]), half(key.as_bytes()));
-        assert_eq!(lines[5..], ["EXEC"]);
+        assert_ne!(half(words(&lines[3])[1]), half(key.as_bytes()));
+        assert_eq!(lines[4..], ["EXEC"]);
     }
 }
 
 #[test]
 fn a_tenant_writes_only_its_own_keys() {
-    let (mut translator, mut batch) = (translator(false), Batch::default());
-    translator.abilities.has_scratch_keys = false;
-    for (elements, is_first) in [("u v w", true), ("x y", false)] {
-        let list = Value::Plain(Restored::List(words(elements).into_iter().collect()));
-        let mut next = piece(list, None);
-        (next.is_first, next.is_last) = (is_first, !is_first);
-        translator.piece(next, &mut batch);
-    }
     assert_eq!(
-        lines(&batch)[1..],
+        later_piece("k", false),
         ["MULTI", "RPUSH k x y", "LTRIM k 0 4", "EXEC"]
     );
 }
