@@ -96,6 +96,39 @@ pub(crate) mod node {
     pub use crate::node::{DiskEngine as Durable, WriteBatch as Stage};
 }
 
+/// Earlier methods of [`crate::node::Locked`], which are now those of `SyncView`.
+mod sync_view {
+    use std::borrow::Cow;
+
+    use crate::node::repair::collection_sync::SyncView;
+    use crate::node::{Locked, Place};
+    use crate::record::Collection;
+    use crate::version::{Floor, History};
+
+    #[doc(hidden)]
+    impl Locked<'_> {
+        pub fn heard(&self, place: Place, key: &[u8]) -> History {
+            SyncView(self).heard(place, key)
+        }
+
+        pub fn news(&self, place: Place, key: &[u8]) -> History {
+            SyncView(self).news(place, key)
+        }
+
+        pub fn is_told_by_cells(&self, place: Place, key: &[u8]) -> bool {
+            SyncView(self).is_large(place, key)
+        }
+
+        pub fn may_judge(&self, place: Place, key: &[u8], floor: &Floor) -> bool {
+            SyncView(self).may_judge(place, key, floor)
+        }
+
+        pub fn cells(&self, place: Place, key: &[u8]) -> Cow<'_, Collection> {
+            SyncView(self).cells(place, key)
+        }
+    }
+}
+
 /// Now [`crate::replication`].
 pub mod cluster {
     pub use crate::control::routing_table as view;

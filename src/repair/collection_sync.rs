@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::RepairError;
 use crate::env::clock::sleep;
+use crate::node::repair::collection_sync::SyncView;
 use crate::node::{Locked, Place};
 use crate::protocol::collection_sync::{Sender, Step, decode_answer, encode_question};
 use crate::protocol::missed_keys::MissedKey;
@@ -30,8 +31,8 @@ pub(super) async fn send_cells(
         token: key.token,
     };
     let known = with_loaded_key(worker, key, |locked| {
-        let heard = locked.heard(place, &key.key);
-        (heard, locked.news(place, &key.key))
+        let heard = SyncView(locked).heard(place, &key.key);
+        (heard, SyncView(locked).news(place, &key.key))
     });
     let (heard, news) = known.await?;
     let mut sender = Sender::new(heard, news);
@@ -41,8 +42,8 @@ pub(super) async fn send_cells(
         let actors = node.keyspace.actors.lock().entries().to_vec();
         let answered = answer.take();
         let step = with_loaded_key(worker, key, |locked| {
-            let heard = locked.heard(place, &key.key);
-            let ours = locked.cells(place, &key.key);
+            let heard = SyncView(locked).heard(place, &key.key);
+            let ours = SyncView(locked).cells(place, &key.key);
             sender.step((&heard, &ours), &actors, answered)
         });
         match step.await? {

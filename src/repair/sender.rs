@@ -11,6 +11,7 @@ use super::RepairError;
 use super::collection_sync::send_cells;
 use super::writers::Writers;
 use crate::env::clock::sleep;
+use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
@@ -133,7 +134,7 @@ impl<'w> Sending<'w> {
                 if locked.is_unreadable(place, &key.key) {
                     return Err(RepairError::Unreadable);
                 }
-                if locked.is_told_by_cells(place, &key.key) {
+                if SyncView(&locked).is_large(place, &key.key) {
                     break;
                 }
                 let long = locked.long_at(place, &key.key);

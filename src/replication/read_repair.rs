@@ -11,6 +11,7 @@ use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, take_floors};
 use super::codec::{self, DigestReply, Malformed};
 use super::data_plane::DataPlane;
 use super::link::{Compared, ReplicaAnswer};
+use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Absorbed, Incoming, Locked, WriteBatch, translated_clock};
 use crate::peer::Parsed;
@@ -202,7 +203,7 @@ impl DataPlane {
             Ok(Absorbed::Changed { .. }) => ours_before != Some(0) && !is_refuted,
             // The replica has no record, and its floor cannot prove any local version deleted.
             Ok(Absorbed::Cold)
-                if record.is_empty() && !locked.may_judge(place, named.key, floor) =>
+                if record.is_empty() && !SyncView(&locked).may_judge(place, named.key, floor) =>
             {
                 return Ok(Some(Compared::Behind));
             }

@@ -95,23 +95,61 @@ impl Keyspace {
     }
 }
 
-impl Locked<'_> {
+/// Reads locked keys as a sync compares them.
+pub(crate) struct SyncView<'l, 'a>(pub(crate) &'l Locked<'a>);
+
+impl<'l> SyncView<'l, '_> {
     /// The causal history of a resident key, joined with the floor. Its partition must be locked.
-    pub fn heard(&self, place: Place, key: &[u8]) -> History {
-        let partition = self.partition(place.partition);
-        let heard = partition.heard(self.database, (place, key), self.keyspace().element_key());
+    pub(crate) fn heard(&self, place: Place, key: &[u8]) -> History {
+        let partition = self.0.partition(place.partition);
+        let heard = partition.heard(
+            self.0.database,
+            (place, key),
+            self.0.keyspace().element_key(),
+        );
         heard.unwrap_or_default().0
     }
 
     /// The part of [`Self::heard`] that a sync must send: the key's own history, and the part of the floor that covers
     /// its versions and the time before them. Peers learn the rest of the floor much later.
-    pub fn news(&self, place: Place, key: &[u8]) -> History {
-        let (ours, floor) = (self.cells(place, key), self.floor_at(place.partition));
+    pub(crate) fn news(&self, place: Place, key: &[u8]) -> History {
+        let (ours, floor) = (self.cells(place, key), self.0.floor_at(place.partition));
         let mut news = ours.context(&floor);
         news.join_floor(&ours.before(&floor));
         news
     }
 
+    /// Whether the key is a large collection, which is synced cell by cell.
+    pub(crate) fn is_large(&self, place: Place, key: &[u8]) -> bool {
+        let large =
+            |collection: &Collection| collection.is_partial() || collection.len() >= LARGE_CELLS;
+        self.0
+            .collection_at(place, key)
+            .as_deref()
+            .is_some_and(large)
+    }
+
+    /// Whether `floor` may cover some version of the key, including versions that are not loaded.
+    pub(crate) fn may_judge(&self, place: Place, key: &[u8], floor: &Floor) -> bool {
+        let resident = self.0.collection_at(place, key);
+        !floor.is_empty() && resident.is_none_or(|collection| !collection.is_above(floor))
+    }
+
+    /// A resident key of any type, viewed as a collection.
+    pub(crate) fn cells(&self, place: Place, key: &[u8]) -> Cow<'l, Collection> {
+        if let Some(collection) = self.0.collection_at(place, key) {
+            return collection;
+        }
+        let bytes = self.0.record_bytes_at(place, key);
+        let record = bytes.and_then(|bytes| record::decode(bytes).ok());
+        let keyspace = self.0.keyspace();
+        let (element_key, actors) = (*keyspace.element_key(), keyspace.actors.lock());
+        let record = record.unwrap_or_default();
+        Cow::Owned(Collection::from_record(record, 0, element_key, &actors))
+    }
+}
+
+impl Locked<'_> {
     /// The string versions of a key, and a context that covers the whole key. Does not read a collection's elements.
     pub fn versions(&mut self, key: &[u8]) -> Result<(Record, History), Refusal> {
         let place = self.place(key);
@@ -141,32 +179,6 @@ impl Locked<'_> {
         (types.unwrap_or_default(), collection.divided().collect())
     }
 
-    /// Whether the key is a large collection, which is synced cell by cell.
-    pub fn is_told_by_cells(&self, place: Place, key: &[u8]) -> bool {
-        let large =
-            |collection: &Collection| collection.is_partial() || collection.len() >= LARGE_CELLS;
-        self.collection_at(place, key).as_deref().is_some_and(large)
-    }
-
-    /// Whether `floor` may cover some version of the key, including versions that are not loaded.
-    pub fn may_judge(&self, place: Place, key: &[u8], floor: &Floor) -> bool {
-        let resident = self.collection_at(place, key);
-        !floor.is_empty() && resident.is_none_or(|collection| !collection.is_above(floor))
-    }
-
-    /// A resident key of any type, viewed as a collection.
-    pub fn cells(&self, place: Place, key: &[u8]) -> Cow<'_, Collection> {
-        if let Some(collection) = self.collection_at(place, key) {
-            return collection;
-        }
-        let bytes = self.record_bytes_at(place, key);
-        let record = bytes.and_then(|bytes| record::decode(bytes).ok());
-        let keyspace = self.keyspace();
-        let (element_key, actors) = (*keyspace.element_key(), keyspace.actors.lock());
-        let record = record.unwrap_or_default();
-        Cow::Owned(Collection::from_record(record, 0, element_key, &actors))
-    }
-
     /// Merges a delta that depends on `base`. Returns `None` if this node has not seen all of `base`.
     pub fn take_cells(
         &mut self,
@@ -174,7 +186,7 @@ impl Locked<'_> {
         key: &[u8],
         (base, delta): (&History, Delta),
     ) -> Result<Option<Absorbed>, NotAbsorbed> {
-        if !self.heard(place, key).includes(base) {
+        if !SyncView(self).heard(place, key).includes(base) {
             return Ok(None);
         }
         self.take_delta((place, key), delta).map(Some)

@@ -8,7 +8,7 @@
 //! - `throttle`: the shared rate limit.
 
 pub mod anti_entropy;
-mod collection_sync;
+pub(crate) mod collection_sync;
 pub mod gc;
 pub mod hints;
 pub(super) mod rebuild;

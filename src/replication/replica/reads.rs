@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 
 use super::Served;
 use crate::membership::Capability;
+use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place, TOGETHER, WriteBatch, digest_of};
 use crate::peer::{FrameKind, Header, Parsed};
@@ -40,8 +41,8 @@ fn copy_of<'l>(
     item: &ReadItem<'_>,
 ) -> (DigestReply, Cow<'l, [u8]>, Arc<Floor>) {
     let floor = locked.floor_at(item.place.partition);
-    if locked.is_told_by_cells(item.place, item.key) {
-        let ours = locked.cells(item.place, item.key);
+    if SyncView(locked).is_large(item.place, item.key) {
+        let ours = SyncView(locked).cells(item.place, item.key);
         let clock = Record::from_parts(ours.context(&floor), Vec::new());
         let mut bytes = Vec::new();
         record::encode(&clock, &mut bytes);

@@ -1,6 +1,7 @@
 //! Serves collection sync requests. See [`crate::protocol::collection_sync`].
 
 use super::{Raw, SyncCells};
+use crate::node::repair::collection_sync::SyncView;
 use crate::node::{Absorbed, Locked, Node};
 use crate::protocol::collection_sync::{
     Answer, BadCells, Question, compare, decode_question, encode_answer, take_name,
@@ -54,10 +55,15 @@ fn answered(
 ) -> Result<Answer, BadCells> {
     let place = node.keyspace.place(key);
     Ok(match question {
-        Question::Look => Answer::Heard(locked.heard(place, key)),
+        Question::Look => Answer::Heard(SyncView(locked).heard(place, key)),
         Question::Compare { within, stretches } => {
             let actors = node.keyspace.actors.lock().entries().to_vec();
-            compare(&locked.cells(place, key), &within, &stretches, &actors)
+            compare(
+                &SyncView(locked).cells(place, key),
+                &within,
+                &stretches,
+                &actors,
+            )
         }
         Question::Take { base, delta } => {
             let taken = locked.take_cells(place, key, (&base, delta));
