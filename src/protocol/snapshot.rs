@@ -5,8 +5,8 @@
 //!
 //! [`Frame`] is also the content of a backup, frozen by `tests/fixtures/backup-v2`.
 
+use super::codec::{self, wire_enum, wire_struct};
 use super::transaction::TransactionId;
-use super::transaction::codec::{self, wire_enum, wire_struct};
 use crate::types::{Database, Hlc, PartitionId, Token};
 
 /// A request to one node. It travels with the snapshot's ID.

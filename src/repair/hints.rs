@@ -22,7 +22,7 @@ use crate::node::{Absorbed, Incoming, Locked, NotAbsorbed, Place};
 use crate::protocol::hints::{self, Hint};
 use crate::protocol::missed_keys::{self, Batch, MissedKey};
 use crate::protocol::partition_sync;
-use crate::replication::Fate;
+use crate::replication::DeliveryStatus;
 use crate::store::log::EntryKind;
 use crate::types::{ActorIndex, MonoMs, NodeId, PartitionId};
 use crate::worker::Worker;
@@ -223,8 +223,8 @@ impl HandoffDriver {
                 DeliveryState::Finished(done) => *done,
                 DeliveryState::Awaited(index, operations) => {
                     match operations.fate(&plane, *index) {
-                        Fate::OnTheirWay if view.is_reachable(*index) => return true,
-                        fate => fate == Fate::Committed,
+                        DeliveryStatus::OnTheirWay if view.is_reachable(*index) => return true,
+                        fate => fate == DeliveryStatus::Committed,
                     }
                 }
             };

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::env::task;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::Late;
+use crate::replication::DeferredAnswer;
 use crate::worker::Worker;
 
 /// Starts a task for each new reply from a peer that is waiting for a cold key.
@@ -16,7 +16,7 @@ pub(crate) fn spawn_cold_repairs(worker: &Rc<Worker>, from: NodeIndex) {
 }
 
 /// Loads the key and merges the reply, and repeats both until the key has stayed in memory for the merge.
-async fn read(worker: Rc<Worker>, from: NodeIndex, answer: Late) {
+async fn read(worker: Rc<Worker>, from: NodeIndex, answer: DeferredAnswer) {
     let mut hold = None;
     loop {
         let (database, key) = answer.key();
@@ -34,7 +34,7 @@ async fn read(worker: Rc<Worker>, from: NodeIndex, answer: Late) {
 }
 
 /// Tries to merge the reply. Returns false if the key must be loaded again.
-fn is_over(worker: &Worker, from: NodeIndex, answer: &Late) -> bool {
+fn is_over(worker: &Worker, from: NodeIndex, answer: &DeferredAnswer) -> bool {
     let mut plane = worker.plane.borrow_mut();
     let mut stage = worker.stage.borrow_mut();
     plane.refresh(&mut stage);

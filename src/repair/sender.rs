@@ -17,7 +17,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
 use crate::protocol::missed_keys::MissedKey;
 use crate::replication::rpc::RpcError;
-use crate::replication::{DataPlane, Fate};
+use crate::replication::{DataPlane, DeliveryStatus};
 use crate::types::NodeId;
 use crate::worker::Worker;
 use crate::worker::large_records::Long;
@@ -57,10 +57,17 @@ impl Operations {
 
     /// The combined outcome. It is pending until the last operation has ended, which implies that
     /// all have.
-    pub(super) fn fate(&self, plane: &DataPlane, to: NodeIndex) -> Fate {
+    pub(super) fn fate(&self, plane: &DataPlane, to: NodeIndex) -> DeliveryStatus {
         let fate = |run: &(u64, u64)| plane.fate(to, *run);
-        match self.0.last().map_or(Fate::Committed, fate) {
-            Fate::Committed if self.0.iter().any(|run| fate(run) != Fate::Committed) => Fate::Lost,
+        match self.0.last().map_or(DeliveryStatus::Committed, fate) {
+            DeliveryStatus::Committed
+                if self
+                    .0
+                    .iter()
+                    .any(|run| fate(run) != DeliveryStatus::Committed) =>
+            {
+                DeliveryStatus::Lost
+            }
             last => last,
         }
     }
@@ -185,9 +192,10 @@ impl<'w> Sending<'w> {
     pub(crate) async fn arrived(self) -> Result<(), RepairError> {
         // Check every operation, because a peer with a full disk accepts some and refuses others.
         let fate = |plane: &DataPlane| self.operations.fate(plane, self.to);
-        let is_known = |plane: &DataPlane| fate(plane) != Fate::OnTheirWay;
+        let is_known = |plane: &DataPlane| fate(plane) != DeliveryStatus::OnTheirWay;
         let ended = self.worker.wait_for_peer(self.to, self.bytes, is_known);
-        let is_committed = ended.await && fate(&self.worker.plane.borrow()) == Fate::Committed;
+        let is_committed =
+            ended.await && fate(&self.worker.plane.borrow()) == DeliveryStatus::Committed;
         is_committed
             .then_some(())
             .ok_or(RepairError::Unacknowledged)

@@ -3,7 +3,7 @@
 //! They run like a client's pipeline. Commands that arrive together share one batch, one commit group and one quorum
 //! wait.
 //!
-//! `peers/requests.rs` passes each request here as an `Ask`. An `inner` request is an internal RPC and not a Redis
+//! `peers/requests.rs` passes each request here as an `ForwardedRequest`. An `inner` request is an internal RPC and not a Redis
 //! command.
 
 mod await_quorum;
@@ -31,7 +31,7 @@ use crate::node::{Place, TOGETHER, WriteBatch};
 use crate::repair::Repair;
 use crate::replication::rpc::Lane;
 use crate::replication::{
-    Ask, Consulted, DataPlane, PendingReplies, Router, Span, TOO_LATE, put_answers,
+    Consulted, DataPlane, ForwardedRequest, PendingReplies, Router, Span, TOO_LATE, put_answers,
 };
 use crate::resp::{OwnedArgv, Reply};
 use crate::session::{ClientHandle, Session, Turn};
@@ -89,7 +89,7 @@ impl Forwarded {
     }
 
     /// Starts the commands in order. Their answers may be sent in any order.
-    pub(crate) fn run(self: &Rc<Self>, mut asks: Vec<Ask>) {
+    pub(crate) fn run(self: &Rc<Self>, mut asks: Vec<ForwardedRequest>) {
         let asked = self.worker.node.clock.now();
         for ask in asks.extract_if(.., |ask| ask.inner && self.lane(ask) == Lane::Urgent) {
             self.spawn_rpc(ask);
@@ -107,7 +107,7 @@ impl Forwarded {
         self.run_batch(asks, asked);
     }
 
-    fn run_batch(self: &Rc<Self>, asks: Vec<Ask>, asked: Instant) {
+    fn run_batch(self: &Rc<Self>, asks: Vec<ForwardedRequest>, asked: Instant) {
         if asks.is_empty() {
             return;
         }
@@ -118,7 +118,7 @@ impl Forwarded {
     }
 
     /// Spawns a task that settles and answers the batch, then runs the remaining commands.
-    fn begin(self: &Rc<Self>, batch: Batch, left: VecDeque<Ask>, asked: Instant) {
+    fn begin(self: &Rc<Self>, batch: Batch, left: VecDeque<ForwardedRequest>, asked: Instant) {
         let serving = Serving::begin(&self.worker.node);
         let finish = Rc::clone(self).finish(batch, left, asked);
         task::local("forwarded", async move {
@@ -129,7 +129,12 @@ impl Forwarded {
 
     /// Waits for the batch's quorums and answers it. Then runs the commands in `left` in further batches. `asked` is
     /// when they all arrived.
-    async fn finish(self: Rc<Self>, mut batch: Batch, mut left: VecDeque<Ask>, asked: Instant) {
+    async fn finish(
+        self: Rc<Self>,
+        mut batch: Batch,
+        mut left: VecDeque<ForwardedRequest>,
+        asked: Instant,
+    ) {
         let (count, mut searches) = (left.len(), Searches::default());
         loop {
             self.settle(&mut batch).await;
@@ -161,7 +166,7 @@ impl Forwarded {
     /// have left that queue so far.
     fn cold_keys(
         &self,
-        left: &VecDeque<Ask>,
+        left: &VecDeque<ForwardedRequest>,
         position: u64,
         searches: &mut Searches,
     ) -> LoadBatch<'_> {
@@ -182,7 +187,7 @@ impl Forwarded {
     }
 
     /// Runs commands until one must wait or the batch is full.
-    fn execute(self: &Rc<Self>, left: &mut VecDeque<Ask>, mut batch: Batch) -> Batch {
+    fn execute(self: &Rc<Self>, left: &mut VecDeque<ForwardedRequest>, mut batch: Batch) -> Batch {
         while self.with_tools(|tools| self.run_piece(left, &mut batch, tools)) {
             self.worker.send_piece(self.worker.node.clock.now());
         }
@@ -193,7 +198,7 @@ impl Forwarded {
     /// far of an unfinished commit group) to the replicas.
     fn run_piece(
         self: &Rc<Self>,
-        left: &mut VecDeque<Ask>,
+        left: &mut VecDeque<ForwardedRequest>,
         batch: &mut Batch,
         tools: &mut Tools<'_>,
     ) -> bool {
@@ -221,7 +226,7 @@ impl Forwarded {
                 (&ask, place),
                 false,
                 tools,
-                (&mut batch.pass, &mut batch.consulted),
+                (&mut batch.pending, &mut batch.consulted),
                 &mut batch.output,
                 (from, batch.asks.len()),
             );
@@ -249,7 +254,7 @@ impl Forwarded {
     }
 
     /// Prefetches the keys of the next commands.
-    fn foresee<'a>(&self, next: impl Iterator<Item = &'a Ask>) -> Foreseen {
+    fn foresee<'a>(&self, next: impl Iterator<Item = &'a ForwardedRequest>) -> Foreseen {
         let commands = next.map(|ask| (ask.database, ask.words.argv()));
         foresee(&self.worker.node.keyspace, commands, |_, _| true)
     }
@@ -277,10 +282,10 @@ impl Forwarded {
     /// index in its batch. `compared`: this is a retry whose reads have been compared with other owners.
     fn one(
         &self,
-        (ask, foreseen): (&Ask, Option<Place>),
+        (ask, foreseen): (&ForwardedRequest, Option<Place>),
         compared: bool,
         tools: &mut Tools<'_>,
-        (pass, consulted): (&mut PendingReplies, &mut Consulted),
+        (pending, consulted): (&mut PendingReplies, &mut Consulted),
         output: &mut Vec<u8>,
         (from, place): (usize, usize),
     ) -> Ran {
@@ -298,7 +303,7 @@ impl Forwarded {
             // The client's node sends the write again, so no later write may run before it.
             let refused = (ask.is_brief || ask.id.is_some() || ask.has_local_keys) && !ask.local;
             if refused {
-                pass.refuse_writes();
+                pending.refuse_writes();
             }
             return Ran {
                 ended: Ended::Replied,
@@ -315,15 +320,15 @@ impl Forwarded {
                 .fetch_max(now.0, Ordering::Relaxed);
         }
         stage.fan_out(true);
-        let mut hook = Router::forwarded(tools.plane, pass, ask).allow_postponing();
-        hook.set_consulted(std::mem::take(consulted));
-        hook.set_compared(compared);
+        let mut router = Router::forwarded(tools.plane, pending, ask).allow_postponing();
+        router.set_consulted(std::mem::take(consulted));
+        router.set_compared(compared);
         let writes = stage.writes;
         let mut dispatch = Dispatch {
             node: &worker.node,
             stage,
             stats: &worker.stats,
-            elsewhere: Some(&mut hook),
+            elsewhere: Some(&mut router),
             now: tools.now,
             instant: tools.instant,
         };
@@ -341,19 +346,19 @@ impl Forwarded {
         if !stage.invited.is_empty() {
             worker.invite(stage, &Turn::unawaited());
         }
-        *consulted = hook.take_consulted();
-        let refused = hook.refuses();
-        hook.place(Span {
+        *consulted = router.take_consulted();
+        let refused = router.refuses();
+        router.place(Span {
             from,
             to: output.len(),
             asked_from: place,
             asked_to: place,
         });
-        if hook.declines_repeat() {
+        if router.declines_repeat() {
             Reply::new(output, protocol_of(ask)).error(&tools.plane.unknown_outcome());
             ended = Ended::Replied;
         } else if let (Some(id), true, Ended::Replied) = (ask.id, wrote, &ended) {
-            pass.issue_receipt(stage, place, id, output.get(from..).unwrap_or_default());
+            pending.issue_receipt(stage, place, id, output.get(from..).unwrap_or_default());
         }
         Ran {
             ended,

@@ -247,18 +247,18 @@ impl Worker {
     }
 
     /// Waits until a pass is settled, or its time is up.
-    pub(super) async fn settle(&self, pass: &mut PendingReplies, deadline: Instant) {
-        if pass.wants_disk() {
+    pub(super) async fn settle(&self, pending: &mut PendingReplies, deadline: Instant) {
+        if pending.wants_disk() {
             // The peers fsync meanwhile.
             let left = deadline.saturating_duration_since(self.node.clock.now());
             if self.node.fsynced(Some(left)).await {
-                pass.own_synced();
+                pending.own_synced();
             }
         }
         std::future::poll_fn(|context| {
             let mut plane = self.plane.borrow_mut();
             let now = self.node.clock.now();
-            let polled = plane.poll(pass, (now, deadline), context);
+            let polled = plane.poll(pending, (now, deadline), context);
             if plane.take_asking() {
                 self.want_fan_out();
             }

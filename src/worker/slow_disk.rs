@@ -67,7 +67,7 @@ impl Worker {
     pub(crate) async fn commit_or_replicate(
         &self,
         group: u64,
-        pass: &PendingReplies,
+        pending: &PendingReplies,
         writes: usize,
     ) -> bool {
         if !self.disk_lags.get() {
@@ -75,7 +75,7 @@ impl Worker {
         }
         let replicated = std::future::poll_fn(|context| {
             let mut plane = self.plane.borrow_mut();
-            if self.runs_ahead() && pass.is_replicated(&plane, writes) {
+            if self.runs_ahead() && pending.is_replicated(&plane, writes) {
                 return Poll::Ready(());
             }
             plane.wake_on_any_frame(context.waker());

@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 
 use crate::node::keyspace::partition::{Known, Partition};
 use crate::node::{Keyspace, Locked, Refusal};
+use crate::protocol::codec::{self, Malformed, Wire};
 use crate::protocol::seat::Epoch;
-use crate::protocol::transaction::codec::{self, Malformed, Wire};
 use crate::protocol::transaction::ledger::{Decision, Field, Intent};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::{LockId, TransactionId, Verdict};

@@ -15,9 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::LedgerView;
 use crate::node::{Keyspace, Locked, Node, Place};
+use crate::protocol::codec;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Field, Intent};
-use crate::protocol::transaction::{Branch, LockId, TransactionId, codec};
+use crate::protocol::transaction::{Branch, LockId, TransactionId};
 use crate::record;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId};

@@ -24,8 +24,7 @@ pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use super::codec;
-use super::codec::{wire_enum, wire_struct};
+use super::codec::{self, wire_enum, wire_struct};
 use crate::types::{Actor, Database, Hlc, PartitionId, Token};
 
 /// Names one attempt of a transaction. A restart takes a new ID.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Forwarded;
 use super::batch::Batch;
 use crate::commands::dispatch::Ended;
-use crate::replication::{Anew, NOT_SEAT_REPLY, PendingReplies, Span, travel_ms};
+use crate::replication::{NOT_SEAT_REPLY, PendingReplies, RetryState, Span, travel_ms};
 use crate::resp::Protocol;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
 
@@ -21,7 +21,7 @@ impl Forwarded {
         let time_limit = asked.map(|ms| ms.unwrap_or(shipped)).max();
         // Finish before the sender's timeout, so that it learns the outcome.
         let mut time_limit = time_limit.unwrap_or(shipped) * 9 / 10;
-        time_limit += travel_ms(batch.output.len()) + work_ms(batch.pass.len());
+        time_limit += travel_ms(batch.output.len()) + work_ms(batch.pending.len());
         if worker.spread.is_large(worker.number) {
             let words = batch.asks.iter().map(|ask| ask.words.argv().span());
             time_limit += travel_ms(words.sum());
@@ -37,7 +37,7 @@ impl Forwarded {
             worker
                 .plane
                 .borrow()
-                .put_logged(self.peer, (&batch.pass, &batch.asks), &mut frame);
+                .put_logged(self.peer, (&batch.pending, &batch.asks), &mut frame);
             self.wire.send(&mut frame);
         }
         retry::settle(worker, &mut running, deadline).await;
@@ -52,7 +52,7 @@ struct Running<'a> {
 
 impl Retryable for Running<'_> {
     fn pending(&mut self) -> &mut PendingReplies {
-        &mut self.batch.pass
+        &mut self.batch.pending
     }
 
     fn output(&mut self) -> &mut Vec<u8> {
@@ -63,8 +63,8 @@ impl Retryable for Running<'_> {
         self.forwarded.session.borrow().protocol
     }
 
-    fn settled(&mut self, pass: &mut PendingReplies) {
-        self.batch.pass = pass.successor();
+    fn settled(&mut self, pending: &mut PendingReplies) {
+        self.batch.pending = pending.successor();
     }
 
     async fn commit(&mut self) {
@@ -73,17 +73,23 @@ impl Retryable for Running<'_> {
         let writes = std::mem::take(&mut batch.writes);
         if wrote && worker.node.is_logged() {
             if !worker
-                .commit_or_replicate(worker.group(), &batch.pass, writes)
+                .commit_or_replicate(worker.group(), &batch.pending, writes)
                 .await
             {
                 batch.log_failed(&mut worker.plane.borrow_mut());
             }
-        } else if wrote || !batch.pass.is_empty() {
+        } else if wrote || !batch.pending.is_empty() {
             worker.want_fan_out();
         }
     }
 
-    fn retry(&mut self, span: Span, how: Anew, _: Instant, out: &mut Vec<u8>) -> Option<ColdKey> {
+    fn retry(
+        &mut self,
+        span: Span,
+        how: RetryState,
+        _: Instant,
+        out: &mut Vec<u8>,
+    ) -> Option<ColdKey> {
         let (forwarded, batch) = (self.forwarded, &mut *self.batch);
         let ask = batch.asks.get(span.asked_from)?;
         let from = out.len();
@@ -99,7 +105,7 @@ impl Retryable for Running<'_> {
                 (ask, None),
                 how.compared,
                 tools,
-                (&mut batch.pass, &mut consulted),
+                (&mut batch.pending, &mut consulted),
                 out,
                 (from, span.asked_from),
             )
@@ -114,7 +120,7 @@ impl Retryable for Running<'_> {
             to: out.len(),
             ..span
         };
-        batch.pass.again(consulted, span);
+        batch.pending.again(consulted, span);
         cold
     }
 }

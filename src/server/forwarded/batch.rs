@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::session::protocol_of;
 use crate::commands::dispatch::Ended;
 use crate::node::{LOG_FAILED, WriteBatch};
-use crate::replication::{Ask, Consulted, DataPlane, PendingReplies};
+use crate::replication::{Consulted, DataPlane, ForwardedRequest, PendingReplies};
 use crate::resp::{Reply, reply_length};
 
 /// Replies beyond this size are sent before more commands run, because many clients share the buffer.
@@ -23,10 +23,10 @@ pub(super) struct Ran {
 /// Commands that are committed and answered together.
 #[derive(Default)]
 pub(super) struct Batch {
-    pub(super) asks: Vec<Ask>,
+    pub(super) asks: Vec<ForwardedRequest>,
     pub(super) output: Vec<u8>,
     /// The replies that wait for other nodes.
-    pub(super) pass: PendingReplies,
+    pub(super) pending: PendingReplies,
     pub(super) wrote: bool,
     /// The number of commands that have written since the last commit.
     pub(super) writes: usize,
@@ -59,7 +59,7 @@ impl Batch {
     pub(super) fn successor(&mut self, commands: usize) -> Self {
         Self {
             consulted: std::mem::take(&mut self.consulted),
-            pass: self.pass.successor(),
+            pending: self.pending.successor(),
             ..Self::of(commands)
         }
     }
@@ -82,11 +82,11 @@ impl Batch {
 
     /// If the last command published to other nodes, moves it to its own batch. Its reply starts at offset `from`.
     pub(super) fn part_told(&mut self, from: usize) -> Option<Self> {
-        let pass = self.pass.part_told(self.asks.len().checked_sub(1)?)?;
+        let pending = self.pending.part_told(self.asks.len().checked_sub(1)?)?;
         Some(Self {
             asks: self.asks.pop().into_iter().collect(),
             output: self.output.split_off(from),
-            pass,
+            pending,
             wrote: self.wrote,
             ..Self::default()
         })
@@ -118,7 +118,7 @@ impl Batch {
             Reply::new(&mut self.output, protocol_of(ask)).error(LOG_FAILED);
         }
         self.has_abandoned = self.has_sent;
-        self.pass.give_up(plane);
+        self.pending.give_up(plane);
     }
 }
 
@@ -130,8 +130,8 @@ mod tests {
     use crate::session::Quorum;
     use crate::types::Database;
 
-    fn ask(number: u64) -> Ask {
-        Ask {
+    fn ask(number: u64) -> ForwardedRequest {
+        ForwardedRequest {
             number,
             local: false,
             unit: false,

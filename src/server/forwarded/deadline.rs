@@ -5,10 +5,10 @@ use std::time::Duration;
 use crate::commands::registry::Registry;
 use crate::env::clock::sleep;
 use crate::node::Node;
-use crate::replication::Ask;
+use crate::replication::ForwardedRequest;
 
 /// Whether this is a write that may no longer begin. A late read does no harm.
-pub(super) fn is_too_late(ask: &Ask, now_us: u64, default_timeout_ms: u64) -> bool {
+pub(super) fn is_too_late(ask: &ForwardedRequest, now_us: u64, default_timeout_ms: u64) -> bool {
     if ask.inner || now_us <= ask.deadline_us(default_timeout_ms) {
         return false;
     }
@@ -24,7 +24,7 @@ pub(super) fn is_too_late(ask: &Ask, now_us: u64, default_timeout_ms: u64) -> bo
 }
 
 /// Waits until no node may begin any of these commands. An error for a write that was passed on must not come sooner.
-pub(super) async fn wait_out(node: &Node, asks: &[Ask]) {
+pub(super) async fn wait_out(node: &Node, asks: &[ForwardedRequest]) {
     let default_timeout_ms = node.view.load().request_timeout_ms;
     let deadlines = asks.iter().map(|ask| ask.deadline_us(default_timeout_ms));
     let left_us = deadlines.max().unwrap_or(0).saturating_sub(node.mono_us());

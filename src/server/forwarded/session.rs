@@ -1,11 +1,11 @@
 //! Prepares the session of a forwarded command to match its client's.
 
-use crate::replication::Ask;
+use crate::replication::ForwardedRequest;
 use crate::resp::{OwnedArgv, Protocol};
 use crate::session::{Queue, ReplyMode, Session, Watched};
 use crate::types::Database;
 
-pub(super) fn protocol_of(ask: &Ask) -> Protocol {
+pub(super) fn protocol_of(ask: &ForwardedRequest) -> Protocol {
     if ask.protocol == 3 {
         Protocol::Resp3
     } else {
@@ -14,7 +14,7 @@ pub(super) fn protocol_of(ask: &Ask) -> Protocol {
 }
 
 /// Resets the session to the state that the command came with.
-pub(super) fn prepare(session: &mut Session, ask: &Ask) {
+pub(super) fn prepare(session: &mut Session, ask: &ForwardedRequest) {
     session.protocol = protocol_of(ask);
     session.database = ask.database;
     session.quorum = ask.quorum;

@@ -11,8 +11,8 @@ use crate::session::Quorum;
 use crate::types::Database;
 
 /// A command that arrived when this node started.
-fn ask(words: &[&str]) -> Ask {
-    Ask {
+fn ask(words: &[&str]) -> ForwardedRequest {
+    ForwardedRequest {
         number: 1,
         local: false,
         unit: false,
@@ -57,7 +57,7 @@ fn commands_pause_while_the_peer_does_not_read_its_replies() {
             Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::clone(&wire), NodeId(2));
         let serving = || worker.node.stats.peers.serving.load(Ordering::Relaxed);
         wire.mute(true);
-        let set = Ask {
+        let set = ForwardedRequest {
             // Never past its deadline, however slow the test machine is.
             since_us: u64::MAX,
             ..ask(&["SET", "k", &"x".repeat(MIB)])
@@ -84,7 +84,7 @@ fn a_batch_sent_in_pieces_runs_completely() {
     let long = async {
         let (worker, (wire, _far)) = (Worker::alone(), Wire::alone().await);
         let forwarded = Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::new(wire), NodeId(2));
-        let set = |number: u32| Ask {
+        let set = |number: u32| ForwardedRequest {
             since_us: u64::MAX,
             ..ask(&["SET", &number.to_string(), "v"])
         };
@@ -108,7 +108,7 @@ fn no_command_begins_after_its_connection_ends() {
                 Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::new(wire), NodeId(2));
             let node = &worker.node;
             node.paused_until.store(u64::MAX, Ordering::Relaxed);
-            let set = Ask {
+            let set = ForwardedRequest {
                 // Never past its deadline, however slow the test machine is.
                 since_us: u64::MAX,
                 ..ask(&["SET", "k", "v"])
@@ -164,7 +164,7 @@ fn a_transaction_step_delays_the_farewell_from_its_arrival() {
     LocalSet::new().block_on(&runtime.expect("a runtime"), async {
         let (worker, (wire, _far)) = (Worker::alone(), Wire::alone().await);
         let forwarded = Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::new(wire), NodeId(2));
-        forwarded.run(vec![Ask {
+        forwarded.run(vec![ForwardedRequest {
             inner: true,
             words: OwnedArgv::from_words([b"txn".as_slice()]),
             ..ask(&["PING"])

@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::node::keyspace::long_scripts::Busy;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::transaction::LedgerView;
-use crate::protocol::transaction::codec;
+use crate::protocol::codec;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Step, Terms};
 use crate::protocol::transaction::recovery::{Action, Entry, Recovery};
