@@ -86,3 +86,18 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "the job {{ $labels.name }} keeps failing on {{ $labels.instance }}; the doctor says why"}
+      - alert: DynamoRequestsBlocked
+        expr: dynamo_requests_blocked{reason!~"log_failed|disk_full"} == 1
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} refuses or stalls requests ({{ $labels.reason }})"}
+      - alert: DynamoNearStorageLimit
+        expr: dynamo_storage_limit_used_ratio > 0.9
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} is near its memory or disk limit, and will reject writes"}
+      - alert: DynamoNearClientLimit
+        expr: dynamo_connected_clients > 0.9 * dynamo_max_clients
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} will soon refuse connections"}

@@ -10,6 +10,7 @@ use crate::node::replication::zone_lag::Lag;
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::jobs::JobReport;
 use crate::node::status::memory;
+use crate::node::status::obstacles::OBSTACLES;
 use crate::node::status::stats::CommandStats;
 use crate::node::storage::DiskEngine;
 use crate::node::{Node, REDIS_VERSION};
@@ -51,6 +52,12 @@ fn process(node: &Node, page: &mut Page) {
     page.sample(catalog::CPU, &["system"], system);
     page.sample(catalog::CPU, &["user"], user);
     page.put(catalog::READY, u8::from(node.readiness().is_ok()));
+    page.head(catalog::BLOCKED);
+    for it in OBSTACLES {
+        page.sample(catalog::BLOCKED, &[it.name], u8::from(it.is_present(node)));
+    }
+    let (used, limit) = node.storage_use().unwrap_or((0, 1));
+    page.put(catalog::STORAGE_USED, used as f64 / limit as f64);
     let figures = memory::figures(node);
     let config = node.config.load();
     let dirty = node.keyspace.sums.dirty_bytes.load(Relaxed).max(0) as u64;

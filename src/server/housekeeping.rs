@@ -246,6 +246,8 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         node.record_traffic();
         node.clients.follow_lines();
         node.watch_isolation();
+        node.watch_obstacles();
+        node.watch_policies();
         announce_sentinel_clients(&worker);
         let now = node.clock.wall();
         let seconds = node.mono_ms() / 1_000;
@@ -296,9 +298,11 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
                 forgets = looked >= BUDGET;
             }
             // Enforce a lowered memory limit even if no client writes.
-            let grows = node.make_room(stage) == Room::Growing;
+            let room = node.make_room(stage);
+            let is_full = &node.stats.obstacles.is_memory_full;
+            is_full.store(room == Room::Full, Ordering::Relaxed);
             worker.add_sums(stage);
-            grows
+            room == Room::Growing
         };
         if worker.plane.borrow_mut().publish_events() {
             worker.want_fan_out();

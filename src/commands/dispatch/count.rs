@@ -13,7 +13,7 @@ use crate::commands::error::CommandError;
 use crate::commands::redact::redacted;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::Flag;
-use crate::commands::{Trait, latency_totals, transaction};
+use crate::commands::{Group, Trait, latency_totals, transaction};
 use crate::metrics::Histogram;
 use crate::node::Node;
 use crate::node::status::stats::WorkerStats;
@@ -70,8 +70,22 @@ pub(crate) fn show(node: &Node, session: &Session, command: &Command, argv: Argv
     }
 }
 
+/// Whether a command looks as if it takes a lock (SET NX) or a job (a blocking pop, a move between lists, XREADGROUP).
+fn is_claim(command: &Command, argv: Argv<'_>) -> bool {
+    let has_nx = || argv.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"NX"));
+    command.write
+        && match command.spec.group {
+            Group::String => command.only_key.is_some() && has_nx(),
+            Group::List => command.waits || command.only_key.is_none(),
+            _ => command.waits,
+        }
+}
+
 #[cold]
 fn observe(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) {
+    if node.monitors.is_sampling() {
+        node.sample_key(command.keys(argv).next(), is_claim(command, argv));
+    }
     // A script counts once for each declared key, because its calls may run on another node.
     if node.monitors.is_counting() && session.script_since_us.is_none() {
         let (now, client) = (

@@ -13,6 +13,8 @@ pub(super) fn doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     // unknown here, so it counts as restricted.
     if context.session.login.is_forwarded || key_filter(context.node, context.session).is_some() {
         facts.untagged.clear();
+        facts.policy_mistakes.clear();
+        facts.unprotected_claims.clear();
     }
     let found = findings(&facts);
     let rows = found.into_iter().map(|finding| Finding {

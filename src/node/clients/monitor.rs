@@ -11,10 +11,11 @@ use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ClientHandle, Session};
 
-/// Bits for the two features that observe every command: MONITOR and the counting of hot keys. They share a byte, so
-/// that dispatch tests both at once.
+/// Bits for the features that observe commands: MONITOR, the counting of hot keys, and the samples for advice on
+/// policies. They share a byte, so that dispatch tests all at once.
 const MONITORING: u8 = 1;
 const COUNTING: u8 = 2;
+const SAMPLING: u8 = 4;
 
 /// The connections in MONITOR mode.
 #[derive(Debug, Default)]
@@ -24,7 +25,7 @@ pub struct Monitors {
 }
 
 impl Monitors {
-    /// Whether a connection is in MONITOR mode, or hot keys are being counted.
+    /// Whether any of these features is on.
     #[inline]
     pub(crate) fn is_any_on(&self) -> bool {
         self.reasons.load(Ordering::Relaxed) != 0
@@ -36,6 +37,14 @@ impl Monitors {
 
     pub(crate) fn set_counting(&self, is_on: bool) {
         self.set(COUNTING, is_on);
+    }
+
+    pub(crate) fn is_sampling(&self) -> bool {
+        self.reasons.load(Ordering::Relaxed) & SAMPLING != 0
+    }
+
+    pub(crate) fn set_sampling(&self, is_on: bool) {
+        self.set(SAMPLING, is_on);
     }
 
     fn set(&self, reason: u8, is_on: bool) {

@@ -16,7 +16,7 @@ const SAMPLE_EVERY: u64 = 61;
 const PREFIXES_MAX: usize = 16;
 
 /// Only this much of a key can be its prefix.
-const PREFIX_BYTES_MAX: usize = 100;
+pub(super) const PREFIX_BYTES_MAX: usize = 100;
 
 /// About a thousand transactions. Fewer are not worth renaming keys for.
 const SAMPLES_MIN: u64 = 17;
@@ -30,11 +30,40 @@ struct Count {
     last_ms: u64,
 }
 
+/// A bounded count of sampled prefixes.
+#[derive(Debug, Default)]
+pub(super) struct FrequentPrefixes(Mutex<BTreeMap<Box<[u8]>, Count>>);
+
+impl FrequentPrefixes {
+    pub(super) fn add(&self, prefix: &[u8], now_ms: u64) {
+        let mut counts = self.0.lock();
+        counts.retain(|_, count| count.samples > 0 && now_ms < count.last_ms + QUIET_MS);
+        if counts.len() < PREFIXES_MAX || counts.contains_key(prefix) {
+            let count = counts.entry(prefix.into()).or_default();
+            (count.samples, count.last_ms) = (count.samples + 1, now_ms);
+        } else {
+            counts.values_mut().for_each(|count| count.samples -= 1);
+        }
+    }
+
+    /// The prefixes with this many recent samples, each with their number. The busiest is first.
+    pub(super) fn at_least(&self, samples: u64, now_ms: u64) -> Vec<(u64, Box<[u8]>)> {
+        let mut found = Vec::new();
+        for (prefix, count) in &*self.0.lock() {
+            if count.samples >= samples && now_ms < count.last_ms + QUIET_MS {
+                found.push((count.samples, prefix.clone()));
+            }
+        }
+        found.sort_by(|a, b| b.cmp(a));
+        found
+    }
+}
+
 /// The frequent prefixes of the transactions that this node's clients run.
 #[derive(Debug, Default)]
 pub(crate) struct UntaggedPrefixes {
     transactions: AtomicU64,
-    counts: Mutex<BTreeMap<Box<[u8]>, Count>>,
+    counts: FrequentPrefixes,
 }
 
 impl UntaggedPrefixes {
@@ -51,28 +80,15 @@ impl UntaggedPrefixes {
         {
             return;
         }
-        let Some(prefix) = shared_prefix(keys) else {
-            return;
-        };
-        let (mut counts, now_ms) = (self.counts.lock(), now_ms());
-        counts.retain(|_, count| count.samples > 0 && now_ms < count.last_ms + QUIET_MS);
-        if counts.len() < PREFIXES_MAX || counts.contains_key(prefix) {
-            let count = counts.entry(prefix.into()).or_default();
-            (count.samples, count.last_ms) = (count.samples + 1, now_ms);
-        } else {
-            counts.values_mut().for_each(|count| count.samples -= 1);
+        if let Some(prefix) = shared_prefix(keys) {
+            self.counts.add(prefix, now_ms());
         }
     }
 
     /// The prefixes that are worth a hash tag, each with an estimate of its transactions. The busiest is first.
     pub(crate) fn frequent(&self, now_ms: u64) -> Vec<(u64, Box<[u8]>)> {
-        let mut found = Vec::new();
-        for (prefix, count) in &*self.counts.lock() {
-            if count.samples >= SAMPLES_MIN && now_ms < count.last_ms + QUIET_MS {
-                found.push((count.samples * SAMPLE_EVERY, prefix.clone()));
-            }
-        }
-        found.sort_by(|a, b| b.cmp(a));
+        let mut found = self.counts.at_least(SAMPLES_MIN, now_ms);
+        found.iter_mut().for_each(|it| it.0 *= SAMPLE_EVERY);
         found
     }
 }
@@ -127,7 +143,7 @@ mod tests {
             let rare = format!("order:{number}:a order:{number}:b");
             prefixes.note(keys(if number % 4 == 3 { "q:a q:b" } else { &rare }), || 5);
         }
-        assert!(prefixes.counts.lock().len() <= PREFIXES_MAX);
+        assert!(prefixes.counts.0.lock().len() <= PREFIXES_MAX);
         let found = prefixes.frequent(5);
         assert!(
             matches!(&found[..], [(4_000..=5_100, prefix)] if **prefix == *b"q"),

@@ -5,6 +5,8 @@
 //! - `history`, `hot_keys`: RING TRAFFIC and RING HOTKEYS.
 //! - `jobs`: the results of background jobs.
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
+//! - `obstacles`: why the node refuses or stalls requests.
+//! - `hash_tags`, `policy_advice`: what the doctor learns from sampled keys.
 //! - `readiness`: `/readyz`.
 
 pub mod cluster_stats;
@@ -16,7 +18,9 @@ mod hot_keys;
 pub(crate) mod jobs;
 pub mod latency;
 pub mod memory;
+pub(crate) mod obstacles;
 pub(super) mod peers;
+mod policy_advice;
 mod readiness;
 pub(crate) mod second_cluster;
 pub mod slowlog;

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
+use crate::node::status::obstacles::Effect;
 use crate::node::status::peers::STEADY_MS;
 use crate::node::storage::DiskEngine;
 use crate::types::MonoMs;
@@ -34,7 +35,11 @@ impl Node {
     /// Describes how this node handles writes: `taken`, or why it does not store them.
     pub fn takes_writes(&self) -> String {
         match self.refusal() {
-            None => "taken".to_owned(),
+            None => match self.obstacles().next().map(|it| (it.effect, it.cause)) {
+                Some((Effect::Fails | Effect::RefusesWrites, cause)) => format!("refused: {cause}"),
+                Some((Effect::StallsWrites, cause)) => format!("stalled: {cause}"),
+                Some((Effect::RefusesClients, _)) | None => "taken".to_owned(),
+            },
             Some(why) if has_seats(&self.view.load()) => format!("refused: {why}"),
             Some(why) => format!("taken by other nodes only: {why}"),
         }

@@ -405,3 +405,28 @@ fn the_doctor_names_untagged_prefixes_only_to_users_who_see_all_keys() {
         assert!(!found.contains("jobs"), "{call}: {found}");
     }
 }
+
+#[test]
+fn the_doctor_names_locks_and_queues_if_both_sides_of_a_split_can_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_with(directory.path(), 4, &SETTINGS);
+    change(&cluster, "ACL SETUSER u on >pw ~own:* +@all");
+    let doctor = |wire: &mut Wire| flattened(wire.ask("RING DOCTOR").unwrap());
+    let wire = &mut cluster.wire(0);
+    until("both are named", || {
+        for command in [
+            "SET page:1 nx",
+            "SET lock:1 me NX PX 9",
+            "RPUSH jobs:a x",
+            "BRPOP jobs:a 1",
+        ] {
+            wire.ask(command).unwrap();
+        }
+        let found = doctor(wire);
+        assert!(!found.contains("page:"), "{found}");
+        found.contains("'lock:'") && found.contains("'jobs:'")
+    });
+    assert!(!doctor(&mut login(&cluster, 0, "u")).contains("lock:"));
+    ok(wire, "CONFIG SET cluster.w 3");
+    cluster.until("one side writes", |it| !doctor(it).contains("needs-strong"));
+}

@@ -4,6 +4,7 @@
 //! These tests run the real program on a real directory.
 
 mod faults;
+mod health;
 mod max_disk;
 mod max_memory;
 mod model;

@@ -35,6 +35,10 @@ catalog! {
         --data-dir` reports the state of its data.";
     DISK_FULL: Critical "disk-full", "Free disk space on {}, or move its data directory to a larger disk. Writes \
         resume automatically.";
+    LIMIT_REACHED: Critical "limit-reached", "Raise that limit on {} with CONFIG SET, choose a storage.eviction \
+        policy that covers more keys, or delete keys.";
+    WRITES_STALLED: Critical "writes-stalled", "Check the disk of {} (iostat, the kernel log), or write less. CLIENT \
+        UNPAUSE ends a pause of writes.";
     NO_OWNER: Critical "no-owner", "Start the unreachable nodes. Data that only they hold is unavailable until then.";
     BELOW_QUORUM: Critical "below-quorum", "Start the unreachable nodes. Until then, READONLY or QUORUM R 1 \
         reads from the remaining owners.";
@@ -49,6 +53,10 @@ catalog! {
         are refused at the limit.";
     DISK_NEARLY_FULL: Warning "disk-nearly-full", "Free disk space on {} soon. Rewriting the LSM tree needs as \
         much free space as the tree takes.";
+    NEAR_MAX_DISK: Warning "disk-near-limit", "Raise storage.max_disk on {}, set storage.eviction, or delete keys. \
+        Writes are refused at the limit.";
+    POLICY_MISSES: Warning "policy-misses", "Run that command. A policy covers the keys that begin with exactly its \
+        prefix.";
     SILENT: Warning "node-silent", "Restart {}. If it will never return, start a new node and run `dynamo admin \
         stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
     REFUSES: Warning "node-refuses", "Check peer.secret, peer.tls, the version and the address of {} against this node's. \
@@ -113,6 +121,8 @@ catalog! {
     UNTAGGED: Note "untagged-keys", "Give these keys a hash tag in the application, so that their commands need no \
         two-phase commit. One node then coordinates them all: tag a queue or a customer, not a whole data set. If \
         the keys have a policy such as STRONG, first set it on the new prefix, braces included.";
+    NEEDS_STRONG: Note "needs-strong", "Both sides of a network partition can write in this cluster. Without STRONG, \
+        two clients can then hold one lock, and jobs can run twice or be lost.";
     TWO_SITES: Note "two-sites", "Use WRITES LOCAL for keys that each site must serve alone. Strong keys need a \
         third zone to survive the loss of one.";
     WEAK_QUORUM: Note "weak-quorum", "Unless you have chosen this for latency, raise cluster.r or cluster.w with \

@@ -297,13 +297,7 @@ pub(super) fn versions(facts: &Facts, found: &mut Findings) {
 
 /// Seeds and callers that belong to another cluster.
 pub(super) fn second_clusters(facts: &Facts, found: &mut Findings) {
-    if !facts.second_clusters.is_empty() {
-        found.add(
-            catalog::SECOND_CLUSTER,
-            &facts.node,
-            facts.second_clusters.join(" "),
-        );
-    }
+    found.add_all(catalog::SECOND_CLUSTER, &facts.node, &facts.second_clusters);
 }
 
 /// Prepared transactions whose decision this node cannot reach.
@@ -321,6 +315,12 @@ pub(super) fn intents(facts: &Facts, found: &mut Findings) {
 
 /// Strong policies whose guarantee does not hold.
 pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
+    found.add_all(catalog::POLICY_MISSES, &facts.node, &facts.policy_mistakes);
+    found.add_all(
+        catalog::NEEDS_STRONG,
+        &facts.node,
+        &facts.unprotected_claims,
+    );
     for prefix in &facts.pending_strong {
         let prefix = Printable::new(prefix);
         let what = format!(
@@ -345,7 +345,5 @@ pub(super) fn hash_tags(facts: &Facts, found: &mut Findings) {
         )
     };
     let sentences: Vec<String> = facts.untagged.iter().map(describe).collect();
-    if !sentences.is_empty() {
-        found.add(catalog::UNTAGGED, &facts.node, sentences.join(" "));
-    }
+    found.add_all(catalog::UNTAGGED, &facts.node, &sentences);
 }

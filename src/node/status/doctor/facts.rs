@@ -14,6 +14,7 @@ use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::jobs::JobReport;
+use crate::node::status::obstacles::Effect;
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -49,6 +50,14 @@ pub struct Facts {
     pub second_clusters: Vec<String>,
     /// Intents that have lost their executor, and how long the oldest has waited, in milliseconds.
     pub orphaned_intents: (u64, u64),
+    /// The effect and the cause of each present obstacle.
+    pub(crate) obstacles: Vec<(Effect, &'static str)>,
+    /// The bytes stored and their limit, if the node does not evict.
+    pub(crate) storage_use: Option<(u64, u64)>,
+    /// Policies that miss their keys, one description each.
+    pub(crate) policy_mistakes: Vec<String>,
+    /// Ordinary prefixes of locks and queues, one description each.
+    pub(crate) unprotected_claims: Vec<String>,
     /// Background jobs that keep failing, one description each.
     pub(crate) failing_jobs: Vec<String>,
     /// Strong prefixes that are not active yet.
@@ -219,6 +228,10 @@ impl Facts {
                 node.transactions.stats.orphans.load(Relaxed),
                 node.transactions.stats.oldest_orphan_ms.load(Relaxed),
             ),
+            obstacles: node.obstacles().map(|it| (it.effect, it.cause)).collect(),
+            storage_use: node.storage_use(),
+            policy_mistakes: node.policy_mistakes(),
+            unprotected_claims: node.unprotected_claims(),
             failing_jobs: failing_jobs(node, &view, now),
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.ignored_strong_prefixes(),

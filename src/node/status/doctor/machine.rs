@@ -2,6 +2,7 @@
 
 use super::words::{size, span};
 use super::{Facts, Findings, catalog};
+use crate::node::status::obstacles::Effect;
 use crate::tls::date;
 
 /// This much unflushed log, eight ingestions' worth, is more than a burst.
@@ -71,12 +72,26 @@ pub(super) fn reads(facts: &Facts, found: &mut Findings) {
 }
 
 pub(super) fn jobs(facts: &Facts, found: &mut Findings) {
-    if !facts.failing_jobs.is_empty() {
-        found.add(
-            catalog::JOB_FAILING,
-            &facts.node,
-            facts.failing_jobs.join(" "),
-        );
+    found.add_all(catalog::JOB_FAILING, &facts.node, &facts.failing_jobs);
+}
+
+pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
+    /// Garbage can fill 90 % of `storage.max_disk` before a compaction starts.
+    const NEAR_MAX_DISK_PERCENT: u64 = 95;
+    for (effect, cause) in &facts.obstacles {
+        let (ailment, symptom) = match effect {
+            Effect::RefusesWrites => (catalog::LIMIT_REACHED, "Writes get OOM"),
+            Effect::StallsWrites => (catalog::WRITES_STALLED, "Writes have waited for seconds"),
+            // Other checks report these, with their figures.
+            Effect::Fails | Effect::RefusesClients => continue,
+        };
+        found.add(ailment, &facts.node, format!("{symptom}: {cause}."));
+    }
+    if let Some((used, limit)) = facts.storage_use.filter(|_| facts.storage.is_some())
+        && (limit / 100 * NEAR_MAX_DISK_PERCENT..limit).contains(&used)
+    {
+        let what = format!("{} of {} are in use.", size(used), size(limit));
+        found.add(catalog::NEAR_MAX_DISK, &facts.node, what);
     }
 }
 

@@ -61,6 +61,13 @@ impl Finding {
 struct Findings(Vec<Finding>);
 
 impl Findings {
+    /// Adds one finding with all these sentences, if there are any.
+    fn add_all(&mut self, ailment: Ailment, about: &str, sentences: &[String]) {
+        if !sentences.is_empty() {
+            self.add(ailment, about, sentences.join(" "));
+        }
+    }
+
     fn add(&mut self, ailment: Ailment, about: &str, what: String) {
         self.0.push(Finding {
             ailment,
@@ -75,6 +82,7 @@ type Check = fn(&Facts, &mut Findings);
 const CHECKS: &[Check] = &[
     machine::log,
     machine::disk,
+    machine::obstacles,
     machine::applier,
     machine::reads,
     machine::jobs,

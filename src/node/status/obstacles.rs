@@ -1,0 +1,171 @@
+//! The lasting reasons for which a node refuses or stalls requests, although its peers are well.
+//!
+//! RING STATUS, the doctor, the console, the metrics and the server log all report from this one list.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+use crate::node::Node;
+use crate::protocol::disk_limit::Admission;
+
+/// A shorter wait is ordinary back-pressure.
+const STALL_MS: u64 = 5_000;
+
+/// The least time between two log lines on one obstacle. A node at a limit can cross it many times a second.
+const LOG_INTERVAL_MS: u64 = 60_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// The node stores no writes, and hands over its seats.
+    Fails,
+    /// Writes that add data get OOM.
+    RefusesWrites,
+    StallsWrites,
+    RefusesClients,
+}
+
+pub(crate) struct Obstacle {
+    /// The label in the metrics.
+    pub(crate) name: &'static str,
+    pub(crate) effect: Effect,
+    pub(crate) cause: &'static str,
+    /// It counts once it has held for this long.
+    after_ms: u64,
+    holds: fn(&Node) -> bool,
+}
+
+pub(crate) const OBSTACLES: &[Obstacle] = &[
+    Obstacle {
+        name: "log_failed",
+        effect: Effect::Fails,
+        cause: "the commit log or the LSM tree has failed",
+        after_ms: 0,
+        holds: has_failed,
+    },
+    Obstacle {
+        name: "disk_full",
+        effect: Effect::Fails,
+        cause: "the disk is nearly full",
+        after_ms: 0,
+        holds: |node| node.refuses_writes() && !has_failed(node),
+    },
+    Obstacle {
+        name: "max_disk",
+        effect: Effect::RefusesWrites,
+        cause: "the node is at storage.max_disk, and can evict nothing",
+        after_ms: 0,
+        holds: |node| admits(node, Admission::Refuse),
+    },
+    Obstacle {
+        name: "max_memory",
+        effect: Effect::RefusesWrites,
+        cause: "the node is at storage.max_memory, and can evict nothing",
+        after_ms: 0,
+        holds: |node| node.stats.obstacles.is_memory_full.load(Relaxed),
+    },
+    Obstacle {
+        name: "disk_stalled",
+        effect: Effect::StallsWrites,
+        cause: "the disk has not finished a commit",
+        after_ms: 0,
+        holds: |node| node.stats.waits_for_disk(node.mono_us()),
+    },
+    Obstacle {
+        name: "evicting",
+        effect: Effect::StallsWrites,
+        cause: "eviction has not made room below storage.max_disk",
+        after_ms: STALL_MS,
+        holds: |node| admits(node, Admission::Hold) || admits(node, Admission::Shed),
+    },
+    Obstacle {
+        name: "flush_behind",
+        effect: Effect::StallsWrites,
+        cause: "more than storage.dirty_bytes wait for a flush",
+        after_ms: STALL_MS,
+        holds: |node| {
+            node.durable.as_ref().is_some_and(|it| it.is_behind()) && !node.refuses_writes()
+        },
+    },
+    Obstacle {
+        name: "paused",
+        effect: Effect::StallsWrites,
+        cause: "CLIENT PAUSE is in effect",
+        after_ms: STALL_MS,
+        holds: Node::is_paused,
+    },
+    Obstacle {
+        name: "max_clients",
+        effect: Effect::RefusesClients,
+        cause: "client.max_clients connections are open",
+        after_ms: 0,
+        holds: |node| node.clients.len() >= node.config.load().client.max_clients as usize,
+    },
+];
+
+fn has_failed(node: &Node) -> bool {
+    let engine = node.durable.as_ref();
+    engine.is_some_and(|it| it.failure().is_some())
+}
+
+fn admits(node: &Node, admission: Admission) -> bool {
+    let engine = node.durable.as_ref();
+    engine.is_some_and(|it| it.disk_limit.is(admission))
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Obstacles {
+    /// The memory engine's last periodic eviction could not make room.
+    pub(crate) is_memory_full: AtomicBool,
+    /// When each obstacle that holds began.
+    since_ms: Mutex<BTreeMap<&'static str, u64>>,
+    logged_ms: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+impl Obstacle {
+    pub(crate) fn is_present(&self, node: &Node) -> bool {
+        let since_ms = node.stats.obstacles.since_ms.lock().get(self.name).copied();
+        let lasted_ms = since_ms.map_or(0, |it| node.mono_ms().saturating_sub(it));
+        lasted_ms >= self.after_ms && (self.holds)(node)
+    }
+}
+
+impl Node {
+    /// The present obstacles, the worst first.
+    pub(crate) fn obstacles(&self) -> impl Iterator<Item = &'static Obstacle> {
+        OBSTACLES.iter().filter(|it| it.is_present(self))
+    }
+
+    /// Times and logs the obstacles. Runs periodically.
+    pub(crate) fn watch_obstacles(&self) {
+        let (state, now_ms) = (&self.stats.obstacles, self.mono_ms());
+        for obstacle in OBSTACLES {
+            let reason = obstacle.name;
+            if !(obstacle.holds)(self) {
+                state.since_ms.lock().remove(reason);
+                continue;
+            }
+            state.since_ms.lock().entry(reason).or_insert(now_ms);
+            let mut logged = state.logged_ms.lock();
+            let is_due = logged
+                .get(reason)
+                .is_none_or(|at| now_ms >= at + LOG_INTERVAL_MS);
+            if is_due && obstacle.is_present(self) {
+                logged.insert(reason, now_ms);
+                tracing::warn!(reason, "requests are blocked: {}", obstacle.cause);
+            }
+        }
+    }
+
+    /// The bytes stored, and the limit at which writes are refused. `None` without a limit, or with an eviction policy.
+    pub(crate) fn storage_use(&self) -> Option<(u64, u64)> {
+        let (used, limit) = if let Some(engine) = &self.durable {
+            (engine.stored_bytes(), engine.max_disk()?.bytes)
+        } else {
+            let used = self.keyspace.sums.table_bytes.load(Relaxed).max(0) as u64;
+            (used, self.config.load().storage.max_memory)
+        };
+        (limit > 0 && !self.keyspace.eviction.has_policy()).then_some((used, limit))
+    }
+}

@@ -1,0 +1,123 @@
+//! Finds policies that miss their keys, and locks and queues that need a strong policy, for the doctor and the log.
+//!
+//! Dispatch samples a few commands after each periodic step. It does so under the flag that it already tests for
+//! MONITOR, so the other commands pay nothing.
+
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+use super::hash_tags::{FrequentPrefixes, PREFIX_BYTES_MAX};
+use crate::node::Node;
+use crate::node::keyspace::policy::Policies;
+use crate::types::Printable;
+
+/// The commands sampled after each step, which take a few microseconds together.
+const SAMPLES_PER_STEP: i64 = 32;
+
+/// Fewer samples may come from somebody who tries a command by hand.
+const CLAIMS_MIN: u64 = 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct PolicyAdvice {
+    samples_left: AtomicI64,
+    /// Prefixes that would be strong without their hash tag.
+    missed: FrequentPrefixes,
+    /// Ordinary prefixes of locks and queues.
+    claimed: FrequentPrefixes,
+    logged: Mutex<Vec<String>>,
+}
+
+/// The start of `key` that would match a strong policy without its braces.
+fn missed_prefix<'k>(policies: &Policies, key: &'k [u8]) -> Option<&'k [u8]> {
+    let kept = || key.iter().enumerate().filter(|(_, it)| !b"{}".contains(it));
+    let plain: Vec<u8> = kept().map(|(_, byte)| *byte).collect();
+    let (prefix, _) = policies.longest_match(&plain).filter(|(_, it)| it.strong)?;
+    let (last, _) = kept().nth(prefix.len().checked_sub(1)?)?;
+    // A policy whose prefix has the brace was chosen for these keys.
+    let own = policies.longest_match(key);
+    key.get(..=last)
+        .filter(|_| own.is_none_or(|(it, _)| !it.contains(&b'{')))
+}
+
+impl Node {
+    /// Starts the next samples, and logs new mistakes in the policies. Runs periodically.
+    pub(crate) fn watch_policies(&self) {
+        let advice = &self.stats.policy_advice;
+        if self.keyspace.policies.load().has_strong() || self.can_split() {
+            advice.samples_left.store(SAMPLES_PER_STEP, Relaxed);
+            self.monitors.set_sampling(true);
+        }
+        let (mistakes, mut logged) = (self.policy_mistakes(), advice.logged.lock());
+        for mistake in mistakes.iter().filter(|it| !logged.contains(it)) {
+            tracing::warn!("{mistake}");
+        }
+        *logged = mistakes;
+    }
+
+    /// Whether both sides of a network partition can have a write quorum.
+    fn can_split(&self) -> bool {
+        let view = self.view.load();
+        let mut writers = view.nodes.iter().filter(|it| it.member).count();
+        if !self.config.load().cluster.sloppy {
+            writers = writers.min(view.n.into());
+        }
+        writers >= 2 * usize::from(view.w.max(1))
+    }
+
+    /// Samples a command by its first key. `is_claim`: the command takes a lock or a job.
+    pub(crate) fn sample_key(&self, key: Option<&[u8]>, is_claim: bool) {
+        let (advice, policies) = (&self.stats.policy_advice, self.keyspace.policies.load());
+        if advice.samples_left.fetch_sub(1, Relaxed) <= 1 {
+            self.monitors.set_sampling(false);
+        }
+        let Some(key) = key.filter(|it| !policies.is_strong(it) && !policies.is_local(it, None))
+        else {
+            return;
+        };
+        let key = key.get(..PREFIX_BYTES_MAX).unwrap_or(key);
+        if key.contains(&b'{')
+            && let Some(prefix) = missed_prefix(&policies, key)
+        {
+            advice.missed.add(prefix, self.mono_ms());
+        } else if is_claim && let Some(prefix) = key.split_inclusive(|it| *it == b':').next() {
+            advice.claimed.add(prefix, self.mono_ms());
+        }
+    }
+
+    /// Describes each policy that misses its keys, with the remedy.
+    pub(super) fn policy_mistakes(&self) -> Vec<String> {
+        let (policies, mut found) = (self.keyspace.policies.load(), Vec::new());
+        for (prefix, policy) in policies.iter() {
+            if let Some(meant) = prefix.strip_suffix(b"*")
+                && policies
+                    .get(meant)
+                    .is_none_or(|it| policy.strong && !it.strong)
+            {
+                let (meant, options) = (
+                    Printable::new(meant),
+                    if policy.strong { "STRONG" } else { "..." },
+                );
+                found.push(format!("The policy on '{meant}*' takes its * literally. Run `POLICY SET \"{meant}\" {options}`."));
+            }
+        }
+        for (_, prefix) in self.stats.policy_advice.missed.at_least(1, self.mono_ms()) {
+            if !policies.is_strong(&prefix) && policies.get(&prefix).is_none() {
+                let prefix = Printable::new(&prefix);
+                found.push(format!("The hash tag in '{prefix}' makes a strong policy miss. Run `POLICY SET \"{prefix}\" STRONG`."));
+            }
+        }
+        found
+    }
+
+    /// Describes each prefix whose locks or jobs a network partition could hand out twice, with the remedy.
+    pub(super) fn unprotected_claims(&self) -> Vec<String> {
+        let (advice, policies) = (&self.stats.policy_advice, self.keyspace.policies.load());
+        let mut found = advice.claimed.at_least(CLAIMS_MIN, self.mono_ms());
+        found.retain(|(_, prefix)| self.can_split() && !policies.is_strong(prefix));
+        let prefixes = found.iter().map(|(_, prefix)| Printable::new(prefix));
+        let describe =
+            |it| format!("'{it}' holds locks or queues. Run `POLICY SET \"{it}\" STRONG`.");
+        prefixes.map(describe).collect()
+    }
+}

@@ -1,0 +1,128 @@
+//! A node that refuses or stalls requests says so in every place where an operator looks.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use super::faults::compile_shim;
+use crate::common::server::{Launch, page};
+use crate::common::wire::{Reply, Wire, encode};
+use crate::common::writers::until;
+
+fn text(reply: Reply) -> String {
+    match reply {
+        Reply::Array(items) => items.into_iter().map(text).collect(),
+        Reply::Bulk(Some(bytes)) => String::from_utf8(bytes).unwrap() + " ",
+        other => format!("{other:?} "),
+    }
+}
+
+fn ask(wire: &mut Wire, command: &str) -> String {
+    text(wire.ask(command).unwrap())
+}
+
+/// Sends 10 MB that do not compress, and does not wait for the replies.
+fn flood(port: u16) {
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    std::thread::spawn(move || {
+        let mut random = dynamo::env::rng::Sampler::seeded(1);
+        for _ in 0..2_500 {
+            let value: Vec<u8> = (0..512).flat_map(|_| random.bits().to_le_bytes()).collect();
+            socket.write_all(&encode(&[b"SET", &value[..8], &value]))?;
+        }
+        std::io::copy(&mut socket, &mut std::io::sink())
+    });
+}
+
+#[test]
+fn each_obstacle_shows_in_status_doctor_console_metrics_and_log() {
+    let (fsync, merges) = (Some("fsync_eio"), Some("stall_merges"));
+    let cases = [
+        ("max_disk", "max_disk=4mb", None, "limit-reached"),
+        ("max_memory", "max_memory=2mb", None, "limit-reached"),
+        ("disk_full", "reserve_bytes=1000000gb", None, "disk-full"),
+        ("log_failed", "durability=always", fsync, "log-failed"),
+        ("flush_behind", "dirty_bytes=32kb", merges, "writes-stalled"),
+        ("evicting", "max_disk=8mb", merges, "writes-stalled"),
+        ("paused", "durability=os", None, "writes-stalled"),
+    ];
+    std::thread::scope(|scope| {
+        for (reason, setting, shim, finding) in cases {
+            scope.spawn(move || provoke(reason, setting, shim, finding));
+        }
+    });
+}
+
+fn provoke(reason: &str, setting: &str, shim: Option<&str>, finding: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let [data, flag] = ["data", "flag"].map(|name| directory.path().join(name));
+    let mut launch = match reason {
+        "max_memory" => Launch::memory(&data),
+        "evicting" => Launch::fjall(&data, "os").set("storage.eviction=allkeys-lru"),
+        _ => Launch::fjall(&data, "os"),
+    };
+    if let Some(name) = shim {
+        launch = launch
+            .environment("LD_PRELOAD", compile_shim(directory.path(), name))
+            .environment(&format!("{}_WHEN", name.to_uppercase()), &flag);
+    }
+    let launch = launch.set(&format!("storage.{setting}"));
+    let server = launch.set("http.enabled=true").start();
+    let (wire, get) = (&mut server.connect(), |path| {
+        page(server.port + 2_000, path).1
+    });
+    let metric = format!("requests_blocked{{reason=\"{reason}\"}} 1");
+    assert!(reason == "disk_full" || !get("/metrics").contains(&metric));
+    std::fs::write(&flag, b"").unwrap();
+    if reason == "paused" {
+        ask(wire, "CLIENT PAUSE 600000 WRITE");
+    }
+    flood(server.port);
+    until(reason, || {
+        if reason.starts_with("max_") {
+            // A flush can free a little space.
+            wire.call(&[b"RPUSH", b"more", &[7; 16_000]]).unwrap();
+        }
+        let status = ask(wire, "RING STATUS");
+        (status.contains("refused: ") || status.contains("stalled: "))
+            && get("/metrics").contains(&metric)
+            && ask(wire, "RING DOCTOR").contains(finding)
+            && get("/api/v1/overview").contains(r#""verdict":"critical""#)
+            && server.output().contains(&format!("reason=\"{reason}\""))
+    });
+}
+
+#[test]
+fn a_node_at_its_client_limit_says_so() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(directory.path())
+        .set("http.enabled=true")
+        .start();
+    let wire = &mut server.connect();
+    ask(wire, "CONFIG SET maxclients 1");
+    server.expect_output("client.max_clients connections are open");
+    assert!(ask(wire, "RING DOCTOR").contains("clients-near-limit"));
+    let (_, metrics) = page(server.port + 2_000, "/metrics");
+    assert!(metrics.contains("requests_blocked{reason=\"max_clients\"} 1"));
+}
+
+#[test]
+fn a_policy_that_misses_its_keys_is_reported_until_the_advice_is_followed() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::fjall(directory.path(), "os").start();
+    let wire = &mut server.connect();
+    for (wrong, key, right) in [
+        ("job:*", "job:1", "job:"),
+        ("bull:", "{bull}:mail:id", "{bull}:"),
+        ("q:", "{q:mail}:id", "{q:"),
+    ] {
+        ask(wire, &format!("POLICY SET {wrong} STRONG"));
+        let advice = format!("POLICY SET \"{right}\" STRONG");
+        until(&advice, || {
+            ask(wire, &format!("INCR {key}"));
+            ask(wire, "RING DOCTOR").contains(&advice)
+        });
+        server.expect_output(&advice);
+        ask(wire, &advice.replace('"', ""));
+        assert!(!ask(wire, "RING DOCTOR").contains("policy-misses"));
+    }
+}
