@@ -37,11 +37,7 @@ impl DataPlane {
         let now = node.clock.wall();
         let (mut ended, mut fields) = (0, 0);
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
-        // A cache may lose any key, and needs the memory.
-        let (grace_for_split_ms, keeps_fields) = if self.view.alone && self.view.number > 0
-            || node.keyspace.grace_ms() == 0
-            || node.keyspace.eviction.is_on()
-        {
+        let (grace_for_split_ms, keeps_fields) = if self.ignores_splits() {
             (0, false)
         } else {
             let horizon = node.keyspace.floors.horizon.lock();
@@ -88,6 +84,16 @@ impl DataPlane {
         let expired = &node.keyspace.sums.expired_keys;
         expired.fetch_add(ended, Ordering::Relaxed);
         ended + fields
+    }
+
+    /// Whether expiry need not wait for unreachable members. A single node has none. A cache may lose any key, and needs
+    /// the memory.
+    fn ignores_splits(&self) -> bool {
+        let keyspace = &self.node.keyspace;
+        self.view.alone && (self.view.number > 0 || keyspace.grace_ms() == 0)
+            || keyspace.eviction.is_on()
+            || is_planted(Wrong::CopiesEndThemselves)
+            || is_planted(Wrong::StrongExpiresInPlace)
     }
 
     /// The time after its expiry at which a collection is deleted. Another zone may have extended the TTL of a local

@@ -334,7 +334,11 @@ fn reap(worker: &Worker, stage: &mut WriteBatch, now: WallMs) -> usize {
         let view = worker.node.view.load();
         let all_there =
             view.alone && view.number > 0 || keyspace.floors.all_there.load(Ordering::Relaxed);
-        let grace = if all_there { 0 } else { keyspace.grace_ms() };
+        let grace = if all_there {
+            0
+        } else {
+            keyspace.grace_ms().min(keyspace.floors.horizon_lag_ms(now))
+        };
         ended = worker.plane.borrow_mut().end(stage, &overdue, grace);
         let strong = overdue
             .iter()

@@ -371,6 +371,10 @@ fn forget_one(
     let Some(gone) = space.table.remove(token, key) else {
         return Fate::Alive;
     };
+    debug_assert!(
+        !gone.is(entry::COLLECTION),
+        "GC has dropped a collection with elements"
+    );
     space.hashes.toggle(token, gone.record());
     stage.table_bytes -= gone.bytes() as isize;
     if stage.logged {

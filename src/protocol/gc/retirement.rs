@@ -141,6 +141,10 @@ impl Round {
             self.dead.remove(actor);
         }
         if self.passes == PASSES {
+            debug_assert!(
+                first.values().all(|it| !self.dead.contains(&it.actor)),
+                "a running actor is retired"
+            );
             let until = first.values().map(|it| it.clock).min();
             return Next::Retire(std::mem::take(&mut self.dead), until.unwrap_or_default());
         }

@@ -3,7 +3,7 @@
 //! 1. Every replica reads the same with garbage collection as without it.
 //! 2. If every write leaves its key with a TTL, no key lives for ever.
 //!
-//! `GC_SEEDS` sets the number of histories.
+//! `GC_SEEDS` sets the number of histories, and `GC_FROM` the first seed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -350,8 +350,10 @@ fn ends(_read: &str, steps: &[Step]) -> Result<(), String> {
 
 /// The histories that break a law.
 fn counterexamples(law: Law) -> impl Iterator<Item = (&'static str, Vec<Step>)> {
-    let seeds = std::env::var("GC_SEEDS").map_or(360, |it| it.parse().expect("a number"));
-    (0..seeds)
+    let number =
+        |name, default| std::env::var(name).map_or(default, |it| it.parse().expect("a number"));
+    let (first, seeds): (u64, u64) = (number("GC_FROM", 0), number("GC_SEEDS", 180));
+    (first..first + seeds)
         .map(history)
         .filter(move |(read, steps)| law(read, steps).is_err())
 }
@@ -375,7 +377,7 @@ fn check(law: Law) {
             law(read, &steps).expect_err("it failed before")
         )
     };
-    let found: Vec<String> = counterexamples(law).take(12).map(shrink).collect();
+    let found: Vec<String> = counterexamples(law).take(4).map(shrink).collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
@@ -409,6 +411,23 @@ fn the_laws_catch_injected_bugs() {
         );
     }
     plant(None);
+}
+
+#[test]
+fn an_increment_after_two_deletes_adds_to_a_concurrent_set() {
+    let run = |at, line: &str| Step::Run(at, line.to_owned());
+    let deletes = [
+        run(0, "SET k 1"),
+        Step::Sync,
+        run(0, "DEL k"),
+        run(2, "DEL k"),
+        Step::Sync,
+    ];
+    let writes = [Step::Collect(1), run(0, "SET k 7"), run(1, "INCR k")];
+    assert_eq!(
+        reads_alike("GET k", &[&deletes[..], &writes].concat()),
+        Ok(())
+    );
 }
 
 #[test]

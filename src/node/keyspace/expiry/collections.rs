@@ -16,7 +16,7 @@ use crate::record::collection::packed_deadline;
 use crate::types::{Database, PartitionId, Token, WallMs};
 
 /// The delay before an expired collection is deleted in an unsettled cluster, where a TTL extension may not have
-/// arrived yet.
+/// arrived yet. The GC horizon can end it early, and extends it during a split.
 const GRACE_MS: u64 = 60_000;
 
 /// When to recheck an expired collection that another node coordinates, or that is in its grace period.

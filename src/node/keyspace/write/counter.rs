@@ -196,7 +196,8 @@ impl Locked<'_> {
             draft.replaced(self.database, key);
         }
         // A TTL needs a base value to attach to. A value also replaces siblings whose winner is not what readers see.
-        if (begins || folds) && expiry.is_some() || siblings > 1 && (begins || is_merged) {
+        // Dead siblings get none: it would outrank a concurrent SET, but only until they are collected.
+        if (begins || folds) && expiry.is_some() || siblings > 1 && is_merged {
             let mint = self.mint_for(place, key, record.history());
             let value = Payload::value(before.to_vec()).expiring(expiry);
             record.overwrite(mint, Kind::String, Bytes::new(), value);

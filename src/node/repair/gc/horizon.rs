@@ -24,6 +24,12 @@ impl Floors {
         }
     }
 
+    /// How long ago a TTL must have ended for all its extensions to be here. Asks the driver to move the horizon.
+    pub(crate) fn horizon_lag_ms(&self, now: WallMs) -> u64 {
+        self.awaits_horizon.store(true, Relaxed);
+        now.0.saturating_sub(self.stable_until(now).wall.0)
+    }
+
     /// Whether a dead record has met all concurrent writes. If not, asks the driver to move the horizon.
     pub(crate) fn is_stable(&self, record: &Record, now: WallMs) -> bool {
         let Time { hlc, wall } = self.stable_until(now);

@@ -40,6 +40,7 @@ fn replicas(lines: &[&str]) -> [Bench; 2] {
     let mut pair = Bench::apart();
     for bench in &pair {
         bench.node.keyspace.floors.have_company();
+        bench.node.keyspace.floors.horizon.lock().advance(Time::END);
     }
     run_all(&mut pair[0], lines);
     Bench::meet(&mut pair);
