@@ -20,9 +20,9 @@
 //! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
 mod fold;
+mod intent_tag;
 mod number;
 mod rebase;
-mod receipt;
 mod strings;
 mod ttl;
 
@@ -36,8 +36,8 @@ use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Mint, lww_order};
 pub(super) use fold::fold_runs;
+pub(crate) use intent_tag::{IntentId, IntentTag, IntentTags};
 use number::Number;
-pub(crate) use receipt::{IntentId, Receipt, Receipts};
 
 /// The versions of one cell, by dot.
 pub type Versions = SmallVec<[Version; 1]>;
@@ -48,8 +48,8 @@ pub struct Counts {
     /// Set if the version is a run. Its value is then the run's starting number plus the run's increments. That is the
     /// counter's value if no other actor has incremented it.
     pub run: Option<Run>,
-    /// Notes on the runs that the writer replaced and that may continue concurrently, and the receipts of transactions
-    /// (`receipt.rs`). Sorted by dot.
+    /// Notes on the runs that the writer replaced and that may continue concurrently, and intent tags
+    /// (`intent_tag.rs`). Sorted by dot.
     pub seen: Box<[Seen]>,
 }
 
@@ -75,9 +75,9 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Entries are stored in this order. A receipt may have the dot of a note.
+    /// Entries are stored in this order. A tag may have the dot of a note.
     pub(crate) fn order(&self) -> (Dot, bool) {
-        (self.dot, self.receipt().is_some())
+        (self.dot, self.tag().is_some())
     }
 }
 
@@ -130,7 +130,7 @@ fn active_runs(versions: &[Version]) -> SmallVec<[ActiveRun<'_>; 2]> {
         versions
             .iter()
             .flat_map(|version| version.counts.seen.iter())
-            .filter(|seen| seen.receipt().is_none())
+            .filter(|seen| seen.tag().is_none())
     };
     let mut found = SmallVec::new();
     let folded_until = fold::last_mark(versions).map(|mark| mark.hlc);
@@ -167,7 +167,7 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
         // from.
         runs.sort_by_key(|one| (actors.actor(one.version.dot.actor), one.run.began));
     }
-    let duplicates = receipt::duplicates(kind, &runs, versions);
+    let duplicates = intent_tag::duplicates(kind, &runs, versions);
     let sum = |start: Number| {
         if is_planted(Wrong::CountersAreTheGreatest) {
             let amounts = runs.iter().map(|one| one.amount(kind));
@@ -234,13 +234,11 @@ fn without_hidden_sums(kind: Kind, versions: &[Version], actors: &ActorTable) ->
     Some(counting.cloned().collect())
 }
 
-/// The notes for a value that holds the sum of `versions`, while the runs and their receipts stay in the cell.
+/// The notes for a value that holds the sum of `versions`, while the runs and their tags stay in the cell.
 pub(super) fn included(kind: Kind, versions: &[Version], by: Dot) -> Box<[Seen]> {
     let values = || versions.iter().filter(|it| it.counts.run.is_none());
     let mut notes = noted(kind, versions, &History::default(), by, Floor::NONE).into_vec();
-    notes.retain(|seen| {
-        seen.receipt().is_none() || values().any(|it| it.counts.seen.contains(seen))
-    });
+    notes.retain(|seen| seen.tag().is_none() || values().any(|it| it.counts.seen.contains(seen)));
     notes.into()
 }
 
@@ -248,7 +246,7 @@ pub(super) fn included(kind: Kind, versions: &[Version], by: Dot) -> Box<[Seen]>
 /// concurrently.
 ///
 /// A run cannot continue if it is the writer's own, if its actor is known to have started a later run, or if `settled`
-/// covers it (no other node can still change anything below that floor). Receipts follow the same rules, except that
+/// covers it (no other node can still change anything below that floor). Intent tags follow the same rules, except that
 /// permanent ones stay until they are settled.
 pub(super) fn noted(
     kind: Kind,
@@ -275,7 +273,7 @@ pub(super) fn noted(
     };
     let before = gone.iter().flat_map(|version| version.counts.seen.iter());
     let mut all: Vec<Seen> = before.copied().chain(gone.iter().filter_map(of)).collect();
-    let is_permanent = |seen: &Seen| seen.receipt().is_some_and(|it| it.is_permanent);
+    let is_permanent = |seen: &Seen| seen.tag().is_some_and(|it| it.is_permanent);
     all.retain(|seen| {
         !seen.is_mark()
             && (is_permanent(seen) || !clock.spans(seen.dot, by))
@@ -287,7 +285,7 @@ pub(super) fn noted(
     while let Some(seen) = all.pop() {
         let is_over = |later: &Seen| {
             let same = later.dot.actor == seen.dot.actor && later.began == seen.began;
-            later.receipt().is_none() && (same || clock.spans(seen.dot, later.dot))
+            later.tag().is_none() && (same || clock.spans(seen.dot, later.dot))
         };
         if is_permanent(&seen) || !last.iter().any(is_over) {
             last.push(seen);
@@ -312,7 +310,7 @@ pub(super) struct Increment<'a> {
     pub(super) begins: bool,
     /// No other node can still change the versions below this floor, so they can be folded into one run.
     pub(super) settled: &'a Floor,
-    pub(super) receipts: Receipts<'a>,
+    pub(super) tags: IntentTags<'a>,
 }
 
 impl Increment<'_> {
@@ -353,13 +351,13 @@ impl Increment<'_> {
             let old = versions.remove(place);
             let began = old.dot.hlc;
             let run = old.counts.run.unwrap_or(Run { began, from: 0 });
-            let seen = self.receipts.kept(&old, versions);
+            let seen = self.tags.kept(&old, versions);
             (self.continued(&old, shown), run, seen)
         } else {
             let (began, from) = (dot.hlc, shown.bits());
             (self.to, Run { began, from }, Vec::new())
         };
-        self.receipts.add_to(&mut seen, dot, amount);
+        self.tags.add_to(&mut seen, dot, amount);
         let place = versions.partition_point(|version| version.dot < dot);
         let version = Version {
             dot,

@@ -8,7 +8,7 @@ use crate::node::{Change, Deadline, Locked, Refusal};
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
 use crate::record::Kind;
 use crate::record::collection::{Element, Value};
-use crate::record::counter::Receipt;
+use crate::record::counter::IntentTag;
 use crate::types::Hlc;
 
 /// Applies the operations of one effect.
@@ -44,12 +44,12 @@ impl Applier for Direct {
     }
 }
 
-/// See [`Applier::apply`]. Only the increments of a legacy intent have a receipt.
+/// See [`Applier::apply`]. Only the increments of a legacy intent have a tag.
 pub(super) fn apply(
     keys: &mut Locked<'_>,
     key: &[u8],
     operation: &Operation,
-    receipt: Option<Receipt>,
+    tag: Option<IntentTag>,
 ) -> Result<(), Refusal> {
     match operation {
         Operation::Delete => drop(keys.delete(key)?),
@@ -76,7 +76,7 @@ pub(super) fn apply(
         } => {
             // The executor has run the merge function, which could fail here.
             keys.resolve_counter(key, from)?;
-            add_to_string(keys, key, from, to, receipt)?;
+            add_to_string(keys, key, from, to, tag)?;
         }
         Operation::Increment {
             kind,
@@ -87,7 +87,7 @@ pub(super) fn apply(
             let mut change = keys.change(key, *kind)?;
             let now = change.collection().element(*kind, name).map(Element::value);
             let total = element_sum(*kind, now, from, to)?;
-            change.increment(name, &total, receipt);
+            change.increment(name, &total, tag);
         }
         Operation::Expire { at, .. } => {
             if keys.expiry_of(key)?.is_some_and(|now| now != *at) {
@@ -136,9 +136,9 @@ pub(super) fn add_to_string(
     key: &[u8],
     from: &[u8],
     to: &[u8],
-    receipt: Option<Receipt>,
+    tag: Option<IntentTag>,
 ) -> Result<(), Refusal> {
-    keys.increment_general(key, receipt, |now| sum(now, from, to))
+    keys.increment_general(key, tag, |now| sum(now, from, to))
         .map(drop)
 }
 

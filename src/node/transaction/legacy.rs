@@ -19,7 +19,7 @@ use crate::node::{Change, Locked, Node, Refusal};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Operation, Text};
 use crate::record::collection::{Brief, Element, Value};
-use crate::record::counter::Receipt;
+use crate::record::counter::IntentTag;
 use crate::record::{CodecError, Kind, Version, stream};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
@@ -28,8 +28,8 @@ use crate::version::History;
 /// One apply of a legacy intent, which another seat may have applied too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resolution {
-    /// Identifies the intent. Increments carry this receipt, so that two applies count only once.
-    pub(crate) receipt: Receipt,
+    /// Identifies the intent. Increments carry this tag, so that two applies count only once.
+    pub(crate) tag: IntentTag,
     /// The hybrid time of the prepare.
     pub(crate) prepared: Hlc,
     /// The hybrid time before the apply. This apply has written any version with a later dot.
@@ -66,7 +66,7 @@ impl Applier for LegacyApplier {
         keys.stage.exact(true);
         let applied = match &self.late {
             Some(history) => self.apply_late(keys, key, operation, history),
-            None => apply(keys, key, operation, Some(self.resolution.receipt)),
+            None => apply(keys, key, operation, Some(self.resolution.tag)),
         };
         keys.stage.exact(false);
         applied
@@ -106,7 +106,7 @@ impl LegacyApplier {
         operation: &Operation,
         history: &History,
     ) -> Result<(), Refusal> {
-        let receipt = Some(self.resolution.receipt);
+        let tag = Some(self.resolution.tag);
         match operation {
             Operation::Delete => self.replace(keys, key, history, None, None),
             Operation::Set { value, expiry } => {
@@ -136,7 +136,7 @@ impl LegacyApplier {
                 from,
                 to,
                 ..
-            } => add_to_string(keys, key, from, to, receipt),
+            } => add_to_string(keys, key, from, to, tag),
             Operation::Expire { is_changed, .. }
                 if !is_changed || self.has_later_expiry(keys, key)? =>
             {
@@ -147,7 +147,7 @@ impl LegacyApplier {
             {
                 Ok(())
             }
-            _ => apply(keys, key, operation, receipt),
+            _ => apply(keys, key, operation, tag),
         }
     }
 
@@ -265,7 +265,7 @@ mod tests {
         let prepared = fixture.keyspace.clock.last();
         write(fixture);
         let resolution = Resolution {
-            receipt: Receipt {
+            tag: IntentTag {
                 intent: IntentId::new(Actor(1), prepared),
                 is_permanent: true,
             },

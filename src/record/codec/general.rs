@@ -16,7 +16,7 @@ use crate::version::{Dot, History};
 
 /// The version is a run of increments.
 const RUN: u8 = 0x10;
-/// The version has notes on other runs, or receipts.
+/// The version has notes on other runs, or intent tags.
 const SEEN: u8 = 0x20;
 
 pub(super) fn encode(record: &Record, out: &mut Vec<u8>) {
@@ -369,7 +369,7 @@ fn take_version<'a>(reader: &mut Reader<'a>) -> Result<(Simple<'a>, Counts), Cod
 
 /// Decodes a list of notes, which must be non-empty and [sorted](Seen::order).
 fn decode_seen(reader: &mut Reader<'_>) -> Result<Box<[Seen]>, CodecError> {
-    // Most lists are one receipt, and then become a box without a reallocation.
+    // Most lists are one tag, and then become a box without a reallocation.
     let mut all: Vec<Seen> = Vec::with_capacity(1);
     for _ in 0..reader.varint()? {
         let actor = decode_actor(reader)?;

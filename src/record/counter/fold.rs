@@ -11,7 +11,7 @@
 //! ```
 
 use super::number::Number;
-use super::{ActiveRun, Counts, Run, Seen, Versions, active_runs, receipt};
+use super::{ActiveRun, Counts, Run, Seen, Versions, active_runs, intent_tag};
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::Hlc;
 use crate::version::{Dot, Floor, History};
@@ -118,7 +118,7 @@ fn carrier_of(
 ) -> Option<Version> {
     let (last, carrier) = (folded.last()?.dot, *kept.first()?);
     let entries = || folded.iter().flat_map(|it| it.counts.seen.iter());
-    // Two receipts of one intent must stay together.
+    // Two tags of one intent must stay together.
     let is_repeated = |seen: &Seen| {
         kept.iter()
             .flat_map(|it| it.counts.seen.iter())
@@ -136,7 +136,7 @@ fn carrier_of(
         .fold(Number::from_bits(kind, first.run.from), |sum, it| {
             it.on(kind, sum)
         });
-    let sum = receipt::duplicates(kind, &active, versions)
+    let sum = intent_tag::duplicates(kind, &active, versions)
         .into_iter()
         .fold(sum, Number::minus);
     // A note on the carrier stays, and readers subtract it.
@@ -173,7 +173,7 @@ fn carrier_of(
     })
 }
 
-/// Replaces the notes and receipts of retired runs that are gone with a mark.
+/// Replaces the notes and intent tags of retired runs that are gone with a mark.
 fn fold_notes(versions: &mut Versions, retired: &Floor) {
     let entries = || versions.iter().flat_map(|it| it.counts.seen.iter());
     if entries().count() <= SPARED + 1 {

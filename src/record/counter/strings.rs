@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::number::Number;
-use super::{Counts, Increment, Receipts, Seen, Versions, added_up, noted, winner};
+use super::{Counts, Increment, IntentTags, Seen, Versions, added_up, noted, winner};
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Floor, History, Mint};
@@ -60,16 +60,16 @@ impl Record {
         settled: &Floor,
         actors: &ActorTable,
     ) {
-        self.increment_with(mint, to, begins, (settled, Receipts::NONE), actors);
+        self.increment_with(mint, to, begins, (settled, IntentTags::NONE), actors);
     }
 
-    /// Like [`Self::increment`], with transaction receipts.
+    /// Like [`Self::increment`], with intent tags.
     pub(crate) fn increment_with(
         &mut self,
         mint: Mint,
         to: i64,
         begins: bool,
-        (settled, receipts): (&Floor, Receipts<'_>),
+        (settled, tags): (&Floor, IntentTags<'_>),
         actors: &ActorTable,
     ) {
         self.cover(mint);
@@ -83,7 +83,7 @@ impl Record {
             clock: &self.history,
             begins,
             settled,
-            receipts,
+            tags,
         };
         increment.add_to(&mut versions, actors);
         self.cells.push(Cell {
@@ -100,7 +100,7 @@ impl Record {
         runs.any(|run| !context.covers(run.dot))
     }
 
-    /// Whether any version has notes on runs, or receipts.
+    /// Whether any version has notes on runs, or intent tags.
     pub(in crate::record) fn has_seen_runs(&self) -> bool {
         let mut versions = self.cells.iter().flat_map(|cell| &cell.versions);
         versions.any(|version| !version.counts.seen.is_empty())
@@ -181,7 +181,7 @@ impl Record {
             loser.stamp == shown.stamp && (has_expired || loser.value == shown.value)
         };
         let run_of = |seen: &Seen| {
-            (seen.receipt().is_none() && !seen.is_mark()).then_some((seen.dot.actor, seen.began))
+            (seen.tag().is_none() && !seen.is_mark()).then_some((seen.dot.actor, seen.began))
         };
         let is_redundant = |seen: &Seen| {
             shown.counts.seen.iter().any(|kept| {
@@ -216,7 +216,7 @@ impl Record {
             let here = |seen: &Seen| {
                 let is = |v: &Version| {
                     let run = v.counts.run.map(|run| run.began);
-                    if seen.receipt().is_some() || seen.is_mark() {
+                    if seen.tag().is_some() || seen.is_mark() {
                         run.is_some()
                     } else {
                         v.dot.actor == seen.dot.actor && run == Some(seen.began)

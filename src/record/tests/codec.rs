@@ -173,7 +173,7 @@ fn fixture_a_value_with_a_partly_seen_run_opens() {
 }
 
 #[test]
-fn fixture_two_runs_with_receipts_of_one_intent_open() {
+fn fixture_two_runs_with_tags_of_one_intent_open() {
     let versions = [(1, HLC - 2, 0b10), (2, HLC, 0b11)].map(|(actor, hlc, flags)| {
         let mut run = run(dot(actor, hlc), hlc, 0, "5");
         run.counts.seen = Box::new([Seen {

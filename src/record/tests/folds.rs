@@ -2,7 +2,7 @@
 
 use super::cluster::{RIGHT, Replica, exchange, replicas};
 use crate::record::codec;
-use crate::record::counter::{IntentId, Receipt, Receipts};
+use crate::record::counter::{IntentId, IntentTag, IntentTags};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::{ActorTable, Floor};
 
@@ -122,16 +122,16 @@ fn an_intent_that_two_seats_applied_counts_once_wherever_the_fold_ends() {
     for later in 0..8 {
         let mut cluster = Cluster::new();
         cluster.restart_and_add(10..15);
-        let new = Some(Receipt {
+        let new = Some(IntentTag {
             intent: IntentId::new(Actor(1), Hlc(1)),
             is_permanent: true,
         });
         for (node, hlc) in [(1, 16), (2, 17)] {
-            let (node, receipts) = (
+            let (node, tags) = (
                 &mut cluster.nodes[node],
-                Receipts {
+                IntentTags {
                     new,
-                    ..Receipts::NONE
+                    ..IntentTags::NONE
                 },
             );
             let mint = node.mint(hlc);
@@ -139,7 +139,7 @@ fn an_intent_that_two_seats_applied_counts_once_wherever_the_fold_ends() {
                 mint,
                 105,
                 false,
-                (Floor::NONE, receipts),
+                (Floor::NONE, tags),
                 &ActorTable::default(),
             );
             node.actor = ActorIndex(100);

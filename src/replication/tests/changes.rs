@@ -18,12 +18,12 @@ fn each_of_several_operations_of_a_command_needs_its_copies() {
     let two = keys.find(|key| place(key) == place(&one));
     let two = two.expect("one of ten thousand in the same partition");
     for refused in [None, Some(first), Some(first + 1), Some(first + 2)] {
-        let mut pass = PendingReplies::default();
+        let mut pending = PendingReplies::default();
         let words = ["MSET", &one, "1", &two, "2", "another", "3"];
         let peer = &mut world.peers[0];
         let last = peer.stage.fanout.as_mut().expect("three nodes");
         let last = last.batch(index(0, 1)).last;
-        peer.execute(&words, Some(&mut pass), &mut Vec::new());
+        peer.execute(&words, Some(&mut pending), &mut Vec::new());
         world.pump();
         let ack = Acknowledged {
             committed: last + 3,
@@ -35,15 +35,19 @@ fn each_of_several_operations_of_a_command_needs_its_copies() {
         };
         let plane = &mut world.peers[0].plane;
         plane.acknowledged(index(0, 1), ack);
-        assert!(!pass.is_empty());
-        assert_eq!(pass.advance(plane, false), refused.is_none(), "{refused:?}");
-        pass.advance(plane, true);
-        let short = matches!(pass.settled(), [Settled::Error(text)] if text.contains("acked 1"));
+        assert!(!pending.is_empty());
+        assert_eq!(
+            pending.advance(plane, false),
+            refused.is_none(),
+            "{refused:?}"
+        );
+        pending.advance(plane, true);
+        let short = matches!(pending.settled(), [Settled::Error(text)] if text.contains("acked 1"));
         assert_eq!(
             short,
             refused.is_some(),
             "{refused:?}: {:?}",
-            pass.settled()
+            pending.settled()
         );
     }
 }

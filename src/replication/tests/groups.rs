@@ -41,9 +41,9 @@ fn a_flush_visits_only_the_links_in_use() {
 #[test]
 fn writes_for_an_abandoned_peer_join_its_missed_list_with_the_next_group() {
     let mut world = World::of_three();
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[0];
-    peer.execute(&["SET", "k", "v"], Some(&mut pass), &mut output);
+    peer.execute(&["SET", "k", "v"], Some(&mut pending), &mut output);
     peer.plane.disconnected(index(0, 1));
     world.set_view(0, &[0, 2]);
     let peer = &mut world.peers[0];

@@ -32,7 +32,7 @@ fn ends(peer: &mut Peer, running: &mut Running, late: Duration) -> bool {
         &mut Context::from_waker(Waker::noop()),
     );
     peer.plane
-        .poll(&mut running.pass, (deadline + late, deadline), context)
+        .poll(&mut running.pending, (deadline + late, deadline), context)
         .is_ready()
 }
 

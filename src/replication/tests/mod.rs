@@ -73,9 +73,9 @@ struct Peer {
 /// A command on its way to its reply.
 struct Running {
     /// The forwarding node and its request.
-    ask: Option<(usize, Ask)>,
+    ask: Option<(usize, ForwardedRequest)>,
     words: Vec<String>,
-    pass: PendingReplies,
+    pending: PendingReplies,
     output: Vec<u8>,
     executed: bool,
     /// This node refused the command because it is not the seat.
@@ -569,11 +569,11 @@ impl World {
 const ROUNDS: usize = 60;
 
 impl Running {
-    fn new(ask: Option<(usize, Ask)>, words: &[&str]) -> Self {
+    fn new(ask: Option<(usize, ForwardedRequest)>, words: &[&str]) -> Self {
         Self {
             ask,
             words: words.iter().map(|word| (*word).to_owned()).collect(),
-            pass: PendingReplies::default(),
+            pending: PendingReplies::default(),
             output: Vec::new(),
             executed: false,
             refused: false,
@@ -582,7 +582,7 @@ impl Running {
     }
 
     fn is_settled(&self) -> bool {
-        self.executed && self.pass.is_empty()
+        self.executed && self.pending.is_empty()
     }
 }
 
@@ -625,17 +625,17 @@ impl Peer {
     fn execute(
         &mut self,
         words: &[&str],
-        pass: Option<&mut PendingReplies>,
+        pending: Option<&mut PendingReplies>,
         output: &mut Vec<u8>,
     ) -> Ended {
-        self.execute_for(None, words, pass, &mut Consulted::default(), output)
+        self.execute_for(None, words, pending, &mut Consulted::default(), output)
     }
 
     fn execute_for(
         &mut self,
-        ask: Option<&Ask>,
+        ask: Option<&ForwardedRequest>,
         words: &[&str],
-        pass: Option<&mut PendingReplies>,
+        pending: Option<&mut PendingReplies>,
         consulted: &mut Consulted,
         output: &mut Vec<u8>,
     ) -> Ended {
@@ -643,27 +643,27 @@ impl Peer {
         let argv = OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
         let start = output.len();
         let mut nothing = PendingReplies::default();
-        let routed = pass.is_some();
-        let pass = pass.unwrap_or(&mut nothing);
-        let mut hook = match ask {
-            Some(ask) => Router::forwarded(&mut self.plane, pass, ask),
-            None => Router::new(&mut self.plane, pass),
+        let routed = pending.is_some();
+        let pending = pending.unwrap_or(&mut nothing);
+        let mut router = match ask {
+            Some(ask) => Router::forwarded(&mut self.plane, pending, ask),
+            None => Router::new(&mut self.plane, pending),
         };
-        hook.set_consulted(std::mem::take(consulted));
-        hook.set_compared(std::mem::take(&mut self.compared));
+        router.set_consulted(std::mem::take(consulted));
+        router.set_compared(std::mem::take(&mut self.compared));
         self.stage.fanout.as_mut().expect("several nodes").on = true;
         let mut dispatch = Dispatch {
             node: &self.node,
             stage: &mut self.stage,
             stats: &self.stats,
-            elsewhere: routed.then_some(&mut hook),
+            elsewhere: routed.then_some(&mut router),
             now: self.node.clock.wall(),
             instant: self.node.clock.now(),
         };
         let ended = dispatch.execute(&mut self.session, argv.argv(), output);
-        *consulted = hook.take_consulted();
-        self.refuses = hook.refuses();
-        hook.place(Span {
+        *consulted = router.take_consulted();
+        self.refuses = router.refuses();
+        router.place(Span {
             from: start,
             to: output.len(),
             ..Span::default()
@@ -678,15 +678,15 @@ impl Peer {
         let forwarded = running.ask.is_some();
         loop {
             if !running.executed {
-                if !running.pass.is_empty() {
-                    if !running.pass.advance(&mut self.plane, last) {
+                if !running.pending.is_empty() {
+                    if !running.pending.advance(&mut self.plane, last) {
                         return;
                     }
-                    running.pass = PendingReplies::default();
+                    running.pending = PendingReplies::default();
                 }
                 let ask = running.ask.as_ref().map(|(_, ask)| ask);
                 // Rounds are not timed here, however busy the machine is.
-                let ask = ask.map(|ask| Ask {
+                let ask = ask.map(|ask| ForwardedRequest {
                     since_us: u64::MAX,
                     user: ask.user.clone(),
                     repeat: ask.repeat.clone(),
@@ -694,24 +694,24 @@ impl Peer {
                     ..*ask
                 });
                 let ask = ask.as_ref();
-                let pass = Some(&mut running.pass);
+                let pending = Some(&mut running.pending);
                 let consulted = &mut running.consulted;
-                let ended = self.execute_for(ask, &words, pass, consulted, &mut running.output);
+                let ended = self.execute_for(ask, &words, pending, consulted, &mut running.output);
                 if ended == Ended::Again {
-                    if running.pass.is_empty() {
+                    if running.pending.is_empty() {
                         continue;
                     }
                     return;
                 }
                 (running.executed, running.refused) = (true, self.refuses);
             }
-            if !running.pass.advance(&mut self.plane, last) {
+            if !running.pending.advance(&mut self.plane, last) {
                 return;
             }
             let protocol = self.session.protocol;
             let mut anew = None;
-            let mut pass = std::mem::take(&mut running.pass);
-            pass.assemble(
+            let mut pending = std::mem::take(&mut running.pending);
+            pending.assemble(
                 &mut running.output,
                 |text, out| Reply::new(out, protocol).error(text),
                 |_, how, _| anew = Some(how),

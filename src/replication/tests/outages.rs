@@ -39,8 +39,8 @@ fn the_first_view_of_a_worker_fans_out_too() {
 fn an_abandoned_operation_never_counts() {
     let mut world = World::of_three();
     world.cut.extend([(0, 1), (0, 2)]);
-    let mut pass = PendingReplies::default();
-    world.peers[0].execute(&["SET", "k", "v"], Some(&mut pass), &mut Vec::new());
+    let mut pending = PendingReplies::default();
+    world.peers[0].execute(&["SET", "k", "v"], Some(&mut pending), &mut Vec::new());
     world.pump();
     for other in [1, 2] {
         world.peers[0].plane.disconnected(index(0, other));
@@ -54,9 +54,12 @@ fn an_abandoned_operation_never_counts() {
     world.cut.clear();
     assert_eq!(world.run(0, &["SET", "k2", "v"]), "+OK\r\n");
     let peer = &mut world.peers[0];
-    assert!(!pass.advance(&mut peer.plane, false), "nobody else has it");
-    assert!(pass.advance(&mut peer.plane, true));
-    assert!(matches!(pass.settled(), [Settled::Error(text)] if text.contains("(acked 1)")));
+    assert!(
+        !pending.advance(&mut peer.plane, false),
+        "nobody else has it"
+    );
+    assert!(pending.advance(&mut peer.plane, true));
+    assert!(matches!(pending.settled(), [Settled::Error(text)] if text.contains("(acked 1)")));
 }
 
 /// A paused peer keeps its connections, but gets no requests while it is considered down.
@@ -76,7 +79,7 @@ fn a_peer_that_is_believed_down_is_not_asked() {
 fn a_lost_read_is_not_retried_after_a_later_write() {
     let mut world = World::of_three();
     let other = world.key_apart("k");
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["SET", "k", "v"][..],
@@ -86,14 +89,14 @@ fn a_lost_read_is_not_retried_after_a_later_write() {
         &["GET", &other],
         &["DEL", "k"],
     ] {
-        let ended = peer.execute(words, Some(&mut pass), &mut Vec::new());
+        let ended = peer.execute(words, Some(&mut pending), &mut Vec::new());
         assert_eq!(ended, Ended::Sent);
     }
     peer.plane.flush(&mut peer.stage);
     peer.plane.disconnected(index(1, 0));
     peer.pass_deadlines();
-    assert!(pass.advance(&mut peer.plane, false));
-    let settled = pass.settled().iter();
+    assert!(pending.advance(&mut peer.plane, false));
+    let settled = pending.settled().iter();
     let again: Vec<bool> = settled.map(|one| *one == Settled::Retry).collect();
     assert_eq!(again, [false, false, false, false, true, false]);
 }
@@ -102,7 +105,7 @@ fn a_lost_read_is_not_retried_after_a_later_write() {
 #[test]
 fn a_retried_exec_keeps_its_commands_and_database() {
     let mut world = World::of_three();
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["SELECT", "3"][..],
@@ -110,14 +113,14 @@ fn a_retried_exec_keeps_its_commands_and_database() {
         &["SET", "k", "v"],
         &["EXEC"],
     ] {
-        peer.execute(words, Some(&mut pass), &mut Vec::new());
+        peer.execute(words, Some(&mut pending), &mut Vec::new());
     }
     assert!(peer.session.queue.is_none());
-    peer.execute(&["SELECT", "4"], Some(&mut pass), &mut Vec::new());
+    peer.execute(&["SELECT", "4"], Some(&mut pending), &mut Vec::new());
     peer.plane.disconnected(index(1, 0));
-    assert!(pass.advance(&mut peer.plane, false) && pass.retries());
+    assert!(pending.advance(&mut peer.plane, false) && pending.retries());
     let mut anew = Vec::new();
-    pass.assemble(&mut Vec::new(), |_, _| {}, |_, how, _| anew.push(how));
+    pending.assemble(&mut Vec::new(), |_, _| {}, |_, how, _| anew.push(how));
     let asked = anew.pop().expect("the EXEC").asked;
     assert_eq!(asked.database.0, 3);
     let (queue, _) = *asked.unit.expect("what it ran");
@@ -128,19 +131,19 @@ fn a_retried_exec_keeps_its_commands_and_database() {
 #[test]
 fn a_retried_write_keeps_its_quorum() {
     let mut world = World::of_three();
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["QUORUM", "W", "3"][..],
         &["SET", "k", "v"],
         &["QUORUM", "DEFAULT"],
     ] {
-        peer.execute(words, Some(&mut pass), &mut Vec::new());
+        peer.execute(words, Some(&mut pending), &mut Vec::new());
     }
     peer.plane.disconnected(index(1, 0));
-    assert!(pass.advance(&mut peer.plane, false) && pass.retries());
+    assert!(pending.advance(&mut peer.plane, false) && pending.retries());
     let mut anew = Vec::new();
-    pass.assemble(&mut Vec::new(), |_, _| {}, |_, how, _| anew.push(how));
+    pending.assemble(&mut Vec::new(), |_, _| {}, |_, how, _| anew.push(how));
     let asked = anew.pop().expect("the SET").asked;
     assert_eq!(asked.once.and_then(|once| once.w), Some(3));
 }
@@ -149,15 +152,15 @@ fn a_retried_write_keeps_its_quorum() {
 #[test]
 fn a_retried_exec_keeps_its_watched_keys() {
     let mut world = World::of_three();
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let peer = &mut world.peers[0];
     for words in [&["WATCH", "k"][..], &["MULTI"], &["GET", "k"], &["EXEC"]] {
-        peer.execute(words, Some(&mut pass), &mut Vec::new());
+        peer.execute(words, Some(&mut pending), &mut Vec::new());
     }
     peer.plane.disconnected(index(0, 1));
-    assert!(pass.advance(&mut peer.plane, false) && pass.retries());
+    assert!(pending.advance(&mut peer.plane, false) && pending.retries());
     let mut anew = Vec::new();
-    pass.assemble(&mut Vec::new(), |_, _| {}, |_, how, _| anew.push(how));
+    pending.assemble(&mut Vec::new(), |_, _| {}, |_, how, _| anew.push(how));
     let asked = anew.pop().expect("the EXEC").asked;
     let (queue, watched) = *asked.unit.expect("what it ran");
     assert_eq!(queue.expect("a queue").commands.len(), 1);
@@ -174,7 +177,7 @@ fn a_forwarded_exec_that_does_not_run_selects_no_database() {
         ("-OOM no room\r\n", Some(Database(0))),
     ] {
         let mut world = World::of_three();
-        let mut pass = PendingReplies::default();
+        let mut pending = PendingReplies::default();
         let peer = &mut world.peers[1];
         for words in [
             &["MULTI"][..],
@@ -182,14 +185,18 @@ fn a_forwarded_exec_that_does_not_run_selects_no_database() {
             &["SET", "k", "v"],
             &["EXEC"],
         ] {
-            peer.execute(words, Some(&mut pass), &mut Vec::new());
+            peer.execute(words, Some(&mut pending), &mut Vec::new());
         }
         assert_eq!(peer.session.database, Database(5));
         let answer = Answered::Reply(ReplyBytes::from(reply.as_bytes()));
         peer.plane.link(index(1, 0)).answered(1, answer);
-        assert!(pass.advance(&mut peer.plane, false));
-        assert_eq!(pass.not_chosen(0), left, "{reply}");
-        assert_eq!(pass.not_chosen(1), None, "another request came behind it");
+        assert!(pending.advance(&mut peer.plane, false));
+        assert_eq!(pending.not_chosen(0), left, "{reply}");
+        assert_eq!(
+            pending.not_chosen(1),
+            None,
+            "another request came behind it"
+        );
     }
 }
 

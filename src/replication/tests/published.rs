@@ -105,11 +105,15 @@ fn messages_skip_a_node_that_is_far_behind() {
 fn a_request_that_published_is_settled_by_itself() {
     let mut world = without_transactions();
     let script = format!("redis.call('set', KEYS[1], 'v') {PUBLISHES}");
-    let (mut pass, mut output) = (PendingReplies::default(), b"+OK\r\n".to_vec());
-    world.peers[0].execute(&["EVAL", &script, "1", "k"], Some(&mut pass), &mut output);
+    let (mut pending, mut output) = (PendingReplies::default(), b"+OK\r\n".to_vec());
+    world.peers[0].execute(
+        &["EVAL", &script, "1", "k"],
+        Some(&mut pending),
+        &mut output,
+    );
     assert_eq!(output, b"+OK\r\n:0\r\n");
-    let mut apart = pass.part_told(0).expect("others are told");
-    assert!(pass.is_empty() && pass.part_told(0).is_none());
+    let mut apart = pending.part_told(0).expect("others are told");
+    assert!(pending.is_empty() && pending.part_told(0).is_none());
     let spans: Vec<_> = apart.items.iter().map(|item| item.span).collect();
     let reply = Span {
         to: 4,

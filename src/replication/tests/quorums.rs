@@ -320,9 +320,9 @@ fn a_refused_operation_does_not_count() {
     let header = world.peers[0].plane.header();
     let mut ack = Vec::new();
     world.cut.extend([(0, 1), (0, 2)]);
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let mut output = Vec::new();
-    world.peers[0].execute(&["SET", "k", "v"], Some(&mut pass), &mut output);
+    world.peers[0].execute(&["SET", "k", "v"], Some(&mut pending), &mut output);
     let peer = &mut world.peers[0];
     peer.plane.flush(&mut peer.stage);
     let refusing = operations::Acknowledged {
@@ -336,7 +336,7 @@ fn a_refused_operation_does_not_count() {
     let received = peer.plane.received(index(0, 1), &frame, &mut peer.stage);
     received.expect("parses");
     assert!(
-        !pass.advance(&mut peer.plane, false),
+        !pending.advance(&mut peer.plane, false),
         "refused is not acknowledged"
     );
     // The refused write is added to that owner's missed list.
@@ -354,7 +354,7 @@ fn a_refused_operation_does_not_count() {
     let received = peer.plane.received(index(0, 2), &frame, &mut peer.stage);
     received.expect("parses");
     assert!(
-        pass.advance(&mut peer.plane, false),
+        pending.advance(&mut peer.plane, false),
         "the third node's counts"
     );
 }
@@ -363,39 +363,39 @@ fn a_refused_operation_does_not_count() {
 #[test]
 fn a_forwarded_write_is_not_sent_twice() {
     let mut world = World::of_three();
-    let mut pass = PendingReplies::default();
-    world.peers[1].execute(&["SET", "k", "v"], Some(&mut pass), &mut Vec::new());
+    let mut pending = PendingReplies::default();
+    world.peers[1].execute(&["SET", "k", "v"], Some(&mut pending), &mut Vec::new());
     let peer = &mut world.peers[1];
     peer.plane.disconnected(index(1, 0));
-    assert!(pass.advance(&mut peer.plane, false));
-    assert!(pass.retries(), "it never left");
+    assert!(pending.advance(&mut peer.plane, false));
+    assert!(pending.retries(), "it never left");
 
     let mut world = World::of_three();
-    let mut pass = PendingReplies::default();
-    world.peers[1].execute(&["SET", "k", "v"], Some(&mut pass), &mut Vec::new());
+    let mut pending = PendingReplies::default();
+    world.peers[1].execute(&["SET", "k", "v"], Some(&mut pending), &mut Vec::new());
     let peer = &mut world.peers[1];
     peer.plane.flush(&mut peer.stage);
     peer.plane.disconnected(index(1, 0));
     peer.pass_deadlines();
-    assert!(pass.advance(&mut peer.plane, false));
-    assert!(!pass.retries(), "it may have arrived");
-    assert!(matches!(pass.settled(), [Settled::Error(text)] if text.starts_with("NOQUORUM")));
+    assert!(pending.advance(&mut peer.plane, false));
+    assert!(!pending.retries(), "it may have arrived");
+    assert!(matches!(pending.settled(), [Settled::Error(text)] if text.starts_with("NOQUORUM")));
 }
 
 /// Regression: a commit that a stopping seat had declined counted as lost, and its client got `NOQUORUM`.
 #[test]
 fn an_internal_request_is_unsent_after_a_farewell_but_not_after_a_crash() {
-    let (mut world, mut pass) = (World::of_three(), PendingReplies::default());
+    let (mut world, mut pending) = (World::of_three(), PendingReplies::default());
     let (peer, crashes, stops) = (&mut world.peers[0], index(0, 1), index(0, 2));
     for to in [crashes, stops] {
         peer.plane
-            .inquire(to, [b"txn".as_slice()].into_iter(), &mut pass);
+            .inquire(to, [b"txn".as_slice()].into_iter(), &mut pending);
     }
     peer.plane.flush(&mut peer.stage);
     peer.plane.disconnected(crashes);
     peer.plane.link(stops).handle_farewell();
-    assert!(pass.advance(&mut peer.plane, false));
-    assert_eq!(pass.unsent(), [1]);
+    assert!(pending.advance(&mut peer.plane, false));
+    assert_eq!(pending.unsent(), [1]);
 }
 
 /// Counterexample F6: the third node's clock is behind, and it has missed an acknowledged write.
@@ -519,16 +519,16 @@ fn restamping_keeps_siblings_and_skips_writes_with_a_context() {
 fn a_slow_local_batch_does_not_trigger_a_hedge() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
-    world.peers[0].execute(&["GET", "k"], Some(&mut pass), &mut output);
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
+    world.peers[0].execute(&["GET", "k"], Some(&mut pending), &mut output);
     std::thread::sleep(std::time::Duration::from_millis(110));
     assert!(
-        !pass.advance(&mut world.peers[0].plane, false),
+        !pending.advance(&mut world.peers[0].plane, false),
         "not asked yet"
     );
     world.pump();
-    assert!(pass.advance(&mut world.peers[0].plane, false));
-    assert_eq!(pass.settled(), [Settled::Stands]);
+    assert!(pending.advance(&mut world.peers[0].plane, false));
+    assert_eq!(pending.settled(), [Settled::Stands]);
 }
 
 /// Regression: a 30 MB reply timed out while it was arriving.
@@ -536,15 +536,15 @@ fn a_slow_local_batch_does_not_trigger_a_hedge() {
 fn a_request_does_not_time_out_while_its_reply_is_arriving() {
     let mut world = World::of_three();
     world.cut.insert((0, 1));
-    let mut pass = PendingReplies::default();
-    world.peers[1].execute(&["INCR", "n"], Some(&mut pass), &mut Vec::new());
+    let mut pending = PendingReplies::default();
+    world.peers[1].execute(&["INCR", "n"], Some(&mut pending), &mut Vec::new());
     world.pump();
     world.peers[1].pass_deadlines();
     let plane = &mut world.peers[1].plane;
     plane.grew(index(1, 0), true);
-    assert!(!pass.advance(plane, true), "there is more to come");
+    assert!(!pending.advance(plane, true), "there is more to come");
     plane.grew(index(1, 0), false);
-    assert!(pass.advance(plane, true), "its time is up");
+    assert!(pending.advance(plane, true), "its time is up");
 }
 
 /// The commit log fails while some replies of a pipeline are pending. All replies stay in order.
@@ -558,15 +558,15 @@ fn log_failure_errors_keep_their_order_among_pending_replies() {
         asked_from: from,
         asked_to: from + 1,
     };
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let sent = |number| Waits::answer(index(0, 1), number);
-    pass.push(sent(8), span(4, 4));
-    pass.push(sent(9), span(13, 13));
+    pending.push(sent(8), span(4, 4));
+    pending.push(sent(9), span(13, 13));
     let plane = &mut world.peers[0].plane;
-    pass.unlogged(plane, &[span(4, 9), span(13, 18)]);
-    assert!(pass.advance(plane, true));
+    pending.unlogged(plane, &[span(4, 9), span(13, 18)]);
+    assert!(pending.advance(plane, true));
     let error = |text: &str, out: &mut Vec<u8>| out.extend_from_slice(&text.as_bytes()[..12]);
-    pass.assemble(&mut output, error, |_, _, _| {});
+    pending.assemble(&mut output, error, |_, _, _| {});
     let text = String::from_utf8(output).expect("text");
     assert_eq!(
         text,
@@ -580,13 +580,13 @@ fn a_silent_request_stays_silent_across_retries() {
     let mut world = World::of_three();
     let plane = &mut world.peers[0].plane;
     for silent in [true, false] {
-        let mut pass = PendingReplies::default();
-        let mut hook = Router::new(plane, &mut pass);
-        hook.try_again(silent);
-        hook.place(Span::default());
-        assert!(pass.advance(plane, false));
+        let mut pending = PendingReplies::default();
+        let mut router = Router::new(plane, &mut pending);
+        router.try_again(silent);
+        router.place(Span::default());
+        assert!(pending.advance(plane, false));
         let mut made = Vec::new();
-        pass.assemble(
+        pending.assemble(
             &mut Vec::new(),
             |_, _| {},
             |_, how, _| made.push(how.silent),
@@ -605,15 +605,15 @@ fn a_log_failure_replaces_many_replies_at_once() {
         asked_from: at,
         asked_to: at + 1,
     };
-    let mut pass = PendingReplies::default();
-    (0..MANY).for_each(|at| pass.again(Consulted::default(), span(at)));
+    let mut pending = PendingReplies::default();
+    (0..MANY).for_each(|at| pending.again(Consulted::default(), span(at)));
     let unlogged: Vec<Span> = (0..MANY).step_by(2).map(span).collect();
     let mut world = World::of_three();
     let plane = &mut world.peers[0].plane;
-    pass.unlogged(plane, &unlogged);
-    assert!(pass.advance(plane, true));
-    assert_eq!(pass.settled().len(), MANY);
-    for (at, settled) in pass.settled().iter().enumerate() {
+    pending.unlogged(plane, &unlogged);
+    assert!(pending.advance(plane, true));
+    assert_eq!(pending.settled().len(), MANY);
+    for (at, settled) in pending.settled().iter().enumerate() {
         let is_unlogged = matches!(settled, Settled::Error(text) if text == LOG_FAILED);
         assert_eq!(is_unlogged, at.is_multiple_of(2), "{at}: {settled:?}");
     }
@@ -654,9 +654,9 @@ fn a_slow_owner_is_hedged() {
 fn a_write_waits_for_the_reads_before_it() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[0];
-    let mut run = |words: &[&str]| peer.execute(words, Some(&mut pass), &mut output);
+    let mut run = |words: &[&str]| peer.execute(words, Some(&mut pending), &mut output);
     assert_eq!(run(&["GET", "k"]), Ended::Replied);
     assert_eq!(run(&["SET", "k", "v2"]), Ended::Again);
     assert_eq!(run(&["SET", "other", "v"]), Ended::Replied);
@@ -668,9 +668,9 @@ fn a_write_waits_for_the_reads_before_it() {
 fn a_write_that_goes_elsewhere_waits_for_the_reads_before_it() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[1];
-    let mut run = |words: &[&str]| peer.execute(words, Some(&mut pass), &mut output);
+    let mut run = |words: &[&str]| peer.execute(words, Some(&mut pending), &mut output);
     assert_eq!(run(&["GET", "k"]), Ended::Replied);
     assert_eq!(run(&["SET", "k", "v2"]), Ended::Again);
     assert_eq!(run(&["SET", "other", "v"]), Ended::Sent);
@@ -684,11 +684,11 @@ fn a_write_that_goes_elsewhere_waits_for_the_reads_before_it() {
 fn an_abandoned_read_discards_all_its_requests() {
     let mut world = World::of_three();
     world.peers[0].session.quorum.r = Some(3);
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
-    world.peers[0].execute(&["GET", "k"], Some(&mut pass), &mut output);
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
+    world.peers[0].execute(&["GET", "k"], Some(&mut pending), &mut output);
     world.peers[0].plane.disconnected(index(0, 2));
-    assert!(pass.advance(&mut world.peers[0].plane, false));
-    assert_eq!(pass.settled(), [Settled::Retry], "one of two is lost");
+    assert!(pending.advance(&mut world.peers[0].plane, false));
+    assert_eq!(pending.settled(), [Settled::Retry], "one of two is lost");
     for _ in 0..100 {
         let reply = world.run(0, &["GET", "k"]);
         assert_eq!(reply, "-NOQUORUM R=3 not met (answered 2)\r\n");
@@ -707,10 +707,10 @@ fn a_local_read_delays_no_write() {
     let peer = &mut world.peers[0];
     peer.node.wholeness.lose().expect("no file");
     peer.session.quorum.r = Some(1);
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
-    peer.execute(&["GET", "k"], Some(&mut pass), &mut output);
-    assert!(pass.is_empty(), "it has the key");
-    let ended = peer.execute(&["SET", "k", "v2"], Some(&mut pass), &mut output);
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
+    peer.execute(&["GET", "k"], Some(&mut pending), &mut output);
+    assert!(pending.is_empty(), "it has the key");
+    let ended = peer.execute(&["SET", "k", "v2"], Some(&mut pending), &mut output);
     assert_eq!(ended, Ended::Replied);
 }
 
@@ -762,10 +762,10 @@ fn a_script_that_waits_for_a_cold_key_registers_no_quorum_read() {
     may_be_cold.store(true, std::sync::atomic::Ordering::Relaxed);
     let script = "redis.call('GET', '{q}:job') return redis.call('INCR', KEYS[1])";
     let words = ["EVAL", script, "1", "{q}:wait"];
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
-    let ended = peer.execute(&words, Some(&mut pass), &mut output);
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
+    let ended = peer.execute(&words, Some(&mut pending), &mut output);
     assert_eq!(ended, Ended::Load(Database(0), b"{q}:job"[..].into()));
-    assert!(pass.is_empty() && output.is_empty());
+    assert!(pending.is_empty() && output.is_empty());
 }
 
 /// Regression: a retried read replied in the protocol or subscriber mode that a later command had selected.
@@ -773,10 +773,11 @@ fn a_script_that_waits_for_a_cold_key_registers_no_quorum_read() {
 fn hello_and_subscribe_wait_for_earlier_replies() {
     let mut world = World::of_three();
     for words in [["HELLO", "3"], ["SUBSCRIBE", "news"]] {
-        let (peer, mut pass) = (&mut world.peers[0], PendingReplies::default());
-        peer.execute(&["GET", "k"], Some(&mut pass), &mut Vec::new());
-        let mut run = |pass: &mut PendingReplies| peer.execute(&words, Some(pass), &mut Vec::new());
-        assert_eq!(run(&mut pass), Ended::Again);
+        let (peer, mut pending) = (&mut world.peers[0], PendingReplies::default());
+        peer.execute(&["GET", "k"], Some(&mut pending), &mut Vec::new());
+        let mut run =
+            |pending: &mut PendingReplies| peer.execute(&words, Some(pending), &mut Vec::new());
+        assert_eq!(run(&mut pending), Ended::Again);
         assert_eq!(run(&mut PendingReplies::default()), Ended::Replied);
     }
 }

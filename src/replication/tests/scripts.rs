@@ -29,10 +29,10 @@ fn scripts_are_sent_ahead_of_a_forwarded_exec() {
     let mut world = World::seated();
     let [key, other] = [0, 1].map(|first| world.key_of(first));
     world.run(2, &["EVAL", "return 1", "1", &key]);
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let call = ["EVALSHA", RETURN_1, "1", &other];
     for words in [&["MULTI"][..], &call, &["EXEC"]] {
-        world.peers[2].execute(words, Some(&mut pass), &mut Vec::new());
+        world.peers[2].execute(words, Some(&mut pending), &mut Vec::new());
     }
     assert_eq!(world.peers[1].node.scripts.size().0, 0);
     world.pump();

@@ -194,9 +194,9 @@ fn a_new_seat_reads_in_each_database_that_it_writes_to() {
     world.detect(0, false);
     let peer = &mut world.peers[heir];
     let mut asked = |words: &[&str]| {
-        let mut pass = PendingReplies::default();
-        peer.execute(words, Some(&mut pass), &mut Vec::new());
-        pass.len()
+        let mut pending = PendingReplies::default();
+        peer.execute(words, Some(&mut pending), &mut Vec::new());
+        pending.len()
     };
     assert_eq!(asked(&["DEL", &key]), 1);
     assert_eq!(asked(&["MOVE", &key, "1"]), 2);
@@ -312,8 +312,8 @@ fn a_superseded_seat_is_unseated_before_its_write_is_acknowledged() {
 }
 
 /// The options of a forwarded command.
-pub(super) fn ask(passed_on: bool) -> Ask {
-    Ask {
+pub(super) fn ask(passed_on: bool) -> ForwardedRequest {
+    ForwardedRequest {
         number: 1,
         local: false,
         unit: false,
@@ -354,14 +354,14 @@ fn commands_after_a_passed_on_write_follow_it() {
     let key = world.key_of(0);
     let [_, second, third] = world.owners(&key);
     let other = world.key_of(third);
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[second];
     let mut run = |passed_on, words: &[&str]| {
         let (ask, mut consulted) = (ask(passed_on), Consulted::default());
         peer.execute_for(
             Some(&ask),
             words,
-            Some(&mut pass),
+            Some(&mut pending),
             &mut consulted,
             &mut output,
         )
@@ -380,17 +380,17 @@ fn commands_after_a_passed_on_write_follow_it() {
 #[test]
 fn a_read_after_a_refused_write_is_retried_with_it() {
     let mut world = World::of_three();
-    let (mut pass, mut output) = (PendingReplies::default(), Vec::new());
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
     let peer = &mut world.peers[1];
     for words in [&["SET", "k", "v"][..], &["GET", "k"]] {
-        let ended = peer.execute(words, Some(&mut pass), &mut output);
+        let ended = peer.execute(words, Some(&mut pending), &mut output);
         assert_eq!(ended, Ended::Sent);
     }
     let link = peer.plane.link(index(1, 0));
     link.answered(1, Answered::NotSeat);
     link.answered(2, Answered::Reply(b"$-1\r\n".as_slice().into()));
-    assert!(pass.advance(&mut peer.plane, false));
-    assert_eq!(pass.settled(), [Settled::Retry, Settled::Retry]);
+    assert!(pending.advance(&mut peer.plane, false));
+    assert_eq!(pending.settled(), [Settled::Retry, Settled::Retry]);
     // While the write waits for something, so does the read.
     let mut anew = PendingReplies::default();
     anew.again(Consulted::default(), Span::default());
@@ -403,7 +403,7 @@ fn a_read_after_a_refused_write_is_retried_with_it() {
 fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
     let mut world = World::of_three();
     let other = world.key_apart("k");
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [
         &["SET", &other, "v"][..],
@@ -411,7 +411,7 @@ fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
         &["GET", "k"],
         &["DEL", "k"],
     ] {
-        let ended = peer.execute(words, Some(&mut pass), &mut Vec::new());
+        let ended = peer.execute(words, Some(&mut pending), &mut Vec::new());
         assert_eq!(ended, Ended::Sent);
     }
     let reply = |text: &str| ReplyBytes::from(text.as_bytes());
@@ -420,26 +420,26 @@ fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
     for (number, text) in (2..).zip(["+OK\r\n", "$1\r\nv\r\n", ":1\r\n"]) {
         link.answered(number, Answered::Reply(reply(text)));
     }
-    assert!(pass.advance(&mut peer.plane, false));
+    assert!(pending.advance(&mut peer.plane, false));
     let read = Settled::Reply(reply("$1\r\nv\r\n"));
-    assert_eq!(pass.settled().first(), Some(&Settled::Retry));
-    assert_eq!(pass.settled().get(2), Some(&read));
+    assert_eq!(pending.settled().first(), Some(&Settled::Retry));
+    assert_eq!(pending.settled().get(2), Some(&read));
 }
 
 /// Regression: a read-only EXEC was resent to the same node until it timed out.
 #[test]
 fn an_exec_that_was_refused_is_sent_to_another_owner() {
     let mut world = World::of_three();
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let peer = &mut world.peers[1];
     for words in [&["MULTI"][..], &["GET", "k"], &["EXEC"]] {
-        peer.execute(words, Some(&mut pass), &mut Vec::new());
+        peer.execute(words, Some(&mut pending), &mut Vec::new());
     }
     let partition = peer.node.keyspace.place(b"k").partition;
     let (seat, other) = (index(1, 0), index(1, 2));
     assert_eq!(peer.plane.coordinator(partition), Some(seat));
     peer.plane.link(seat).answered(1, Answered::NotSeat);
-    assert!(pass.advance(&mut peer.plane, false) && pass.retries());
+    assert!(pending.advance(&mut peer.plane, false) && pending.retries());
     assert_eq!(peer.plane.coordinator(partition), Some(other));
 }
 
@@ -451,11 +451,11 @@ fn an_exec_goes_where_the_keys_of_its_subcommands_are() {
     let peer = &mut world.peers[2];
     let mut exec = |second: &[&str]| {
         peer.session.queue = None;
-        let mut pass = PendingReplies::default();
+        let mut pending = PendingReplies::default();
         for words in [&["MULTI"][..], &["SET", &key, "1"], second] {
-            peer.execute(words, Some(&mut pass), &mut Vec::new());
+            peer.execute(words, Some(&mut pending), &mut Vec::new());
         }
-        peer.execute(&["EXEC"], Some(&mut pass), &mut Vec::new())
+        peer.execute(&["EXEC"], Some(&mut pending), &mut Vec::new())
     };
     assert_eq!(exec(&["OBJECT", "ENCODING", &key]), Ended::Sent);
     assert_eq!(exec(&["OBJECT", "ENCODING", &other]), Ended::Split);
@@ -472,34 +472,40 @@ fn no_write_overtakes_a_refused_write_of_its_batch() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, _] = world.owners(&key);
-    let mut pass = PendingReplies::default();
-    let run = |world: &mut World, passed_on, pass: &mut PendingReplies| {
+    let mut pending = PendingReplies::default();
+    let run = |world: &mut World, passed_on, pending: &mut PendingReplies| {
         let (ask, mut consulted) = (ask(passed_on), Consulted::default());
         let (peer, words) = (&mut world.peers[heir], ["SET", &key, "v"]);
         let mut output = Vec::new();
-        peer.execute_for(Some(&ask), &words, Some(pass), &mut consulted, &mut output);
+        peer.execute_for(
+            Some(&ask),
+            &words,
+            Some(pending),
+            &mut consulted,
+            &mut output,
+        );
         peer.refuses
     };
-    assert!(run(&mut world, true, &mut pass));
+    assert!(run(&mut world, true, &mut pending));
     world.isolate(0);
     world.detect(0, false);
     world.pass_time(1_200);
-    assert!(run(&mut world, false, &mut pass.successor()));
+    assert!(run(&mut world, false, &mut pending.successor()));
     assert!(!run(&mut world, false, &mut PendingReplies::default()));
 }
 
-/// Returns a pass in which this local write is postponed for a retry.
+/// Returns a batch in which this local write is postponed for a retry.
 fn postponed(peer: &mut Peer, words: &[&str]) -> PendingReplies {
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let argv = OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
     let command = Registry::get().find(words[0].as_bytes());
     peer.plane.refresh(&mut peer.stage);
-    let mut hook = Router::new(&mut peer.plane, &mut pass);
-    let routed = hook.route(&peer.session, command.expect("a command"), argv.argv());
+    let mut router = Router::new(&mut peer.plane, &mut pending);
+    let routed = router.route(&peer.session, command.expect("a command"), argv.argv());
     assert_eq!(routed, Routed::Here);
-    hook.try_again(false);
-    hook.place(Span::default());
-    pass
+    router.try_again(false);
+    router.place(Span::default());
+    pending
 }
 
 /// Regression: SET k 1 and SET k 2 were rerouted from a stopped seat. The first had to wait, and the second overtook
@@ -509,15 +515,15 @@ fn no_write_overtakes_a_retry_in_its_partition() {
     let mut world = World::seated();
     let [key, other] = [0, 1].map(|first| world.key_of(first));
     let peer = &mut world.peers[0];
-    let mut pass = postponed(peer, &["SET", &key, "1"]);
-    let mut run = |words: &[&str]| peer.execute(words, Some(&mut pass), &mut Vec::new());
+    let mut pending = postponed(peer, &["SET", &key, "1"]);
+    let mut run = |words: &[&str]| peer.execute(words, Some(&mut pending), &mut Vec::new());
     assert_eq!(run(&["SET", &key, "2"]), Ended::Again);
     assert_eq!(run(&["SET", &other, "2"]), Ended::Sent);
     // Nor is it sent ahead to a node that has become the seat since.
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let partition = peer.node.keyspace.place(other.as_bytes()).partition;
-    pass.order.postpone(&[partition]);
-    let ended = peer.execute(&["SET", &other, "2"], Some(&mut pass), &mut Vec::new());
+    pending.order.postpone(&[partition]);
+    let ended = peer.execute(&["SET", &other, "2"], Some(&mut pending), &mut Vec::new());
     assert_eq!(ended, Ended::Again);
 }
 
@@ -530,13 +536,13 @@ fn a_postponed_write_starts_its_quorum_read_early() {
     world.isolate(0);
     world.detect(0, false);
     let peer = &mut world.peers[heir];
-    let mut pass = postponed(peer, &["SET", &key, "1"]);
+    let mut pending = postponed(peer, &["SET", &key, "1"]);
     let mut consulted = Consulted::default();
-    let mut run = |pass: &mut PendingReplies| {
+    let mut run = |pending: &mut PendingReplies| {
         let words = ["SET", &key, "2"];
-        peer.execute_for(None, &words, Some(pass), &mut consulted, &mut Vec::new())
+        peer.execute_for(None, &words, Some(pending), &mut consulted, &mut Vec::new())
     };
-    assert_eq!(run(&mut pass), Ended::Again);
+    assert_eq!(run(&mut pending), Ended::Again);
     assert_eq!(run(&mut PendingReplies::default()), Ended::Replied);
 }
 

@@ -65,17 +65,17 @@ fn bring_first_owner_back(world: &mut World) {
 #[test]
 fn the_executor_retries_if_the_seat_moves_before_the_deltas_have_their_quorum() {
     the_next_seat_finishes(|world, step| {
-        let pass = step.attempt(world);
+        let pending = step.attempt(world);
         bring_first_owner_back(world);
-        step.settle(world, pass);
+        step.settle(world, pending);
     });
 }
 
 #[test]
 fn the_executor_retries_if_the_seat_moves_before_the_intent_is_removed() {
     the_next_seat_finishes(|world, step| {
-        let pass = step.attempt(world);
-        step.settle(world, pass);
+        let pending = step.attempt(world);
+        step.settle(world, pending);
         bring_first_owner_back(world);
     });
 }

@@ -68,28 +68,28 @@ impl RunningStep {
 
     /// Tries the step, and returns its requests to the other replicas.
     pub(super) fn attempt(&mut self, world: &mut World) -> PendingReplies {
-        let (peer, mut pass) = (&mut world.peers[self.at], PendingReplies::default());
+        let (peer, mut pending) = (&mut world.peers[self.at], PendingReplies::default());
         peer.plane.refresh(&mut peer.stage);
         let context = StepContext {
             plane: &mut peer.plane,
             stage: &mut peer.stage,
             stats: &peer.stats,
-            pending: &mut pass,
+            pending: &mut pending,
         };
         self.participant.attempt(context, &self.terms, 0);
-        pass
+        pending
     }
 
     /// Delivers the requests and their replies.
-    pub(super) fn settle(&mut self, world: &mut World, mut pass: PendingReplies) {
+    pub(super) fn settle(&mut self, world: &mut World, mut pending: PendingReplies) {
         for last in [false, false, true] {
             world.pump();
-            pass.advance(&mut world.peers[self.at].plane, last);
+            pending.advance(&mut world.peers[self.at].plane, last);
         }
         let all = std::slice::from_mut(&mut self.participant);
         Participant::settle(
             all,
-            &mut pass,
+            &mut pending,
             &world.peers[self.at].plane,
             (&self.terms, true),
         );
@@ -98,8 +98,8 @@ impl RunningStep {
     pub(super) fn finish(mut self, world: &mut World) -> Answer {
         for _ in 0..4 {
             if !self.participant.is_answered() {
-                let pass = self.attempt(world);
-                self.settle(world, pass);
+                let pending = self.attempt(world);
+                self.settle(world, pending);
             }
         }
         self.participant.into_answer().1

@@ -27,21 +27,25 @@ impl Woken {
     }
 }
 
-/// Polls a pass once, and checks that it is pending. `times` holds the current time and the deadline.
-fn wait_until(peer: &mut Peer, pass: &mut PendingReplies, times: (Instant, Instant)) -> Arc<Woken> {
+/// Polls a batch once, and checks that it is pending. `times` holds the current time and the deadline.
+fn wait_until(
+    peer: &mut Peer,
+    pending: &mut PendingReplies,
+    times: (Instant, Instant),
+) -> Arc<Woken> {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
     let polled = peer
         .plane
-        .poll(pass, times, &mut Context::from_waker(&waker));
+        .poll(pending, times, &mut Context::from_waker(&waker));
     assert!(polled.is_pending());
     woken
 }
 
 /// Like `wait_until`, with a deadline that no test reaches.
-fn wait(peer: &mut Peer, pass: &mut PendingReplies) -> Arc<Woken> {
+fn wait(peer: &mut Peer, pending: &mut PendingReplies) -> Arc<Woken> {
     let now = peer.node.clock.now();
-    wait_until(peer, pass, (now, now + Duration::from_hours(1)))
+    wait_until(peer, pending, (now, now + Duration::from_hours(1)))
 }
 
 fn receive(peer: &mut Peer, from: NodeIndex, bytes: &[u8]) {
@@ -81,11 +85,11 @@ fn a_delayed_command_is_forwarded_with_its_remaining_timeout() {
     let peer = &mut world.peers[1];
     let argv = OwnedArgv::from_words([b"SET".as_slice(), b"k", b"v"]);
     let command = Registry::get().find(b"SET").expect("it is known");
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     for left_ms in [400, 5_000] {
-        let mut hook = Router::new(&mut peer.plane, &mut pass);
-        hook.set_left(Duration::from_millis(left_ms));
-        let routed = hook.route(&peer.session, command, argv.argv());
+        let mut router = Router::new(&mut peer.plane, &mut pending);
+        router.set_left(Duration::from_millis(left_ms));
+        let routed = router.route(&peer.session, command, argv.argv());
         assert_eq!(routed, Routed::Sent);
     }
     peer.plane.flush(&mut peer.stage);
@@ -163,10 +167,10 @@ fn a_read_answer_wakes_only_its_waiter() {
 #[test]
 fn any_frame_wakes_a_read_that_may_hedge() {
     let mut world = World::of_three();
-    let mut pass = PendingReplies::default();
+    let mut pending = PendingReplies::default();
     let peer = &mut world.peers[0];
-    peer.execute(&["GET", "k"], Some(&mut pass), &mut Vec::new());
-    let woken = wait(peer, &mut pass);
+    peer.execute(&["GET", "k"], Some(&mut pending), &mut Vec::new());
+    let woken = wait(peer, &mut pending);
     let began_us = peer.plane.batch_us;
     for (us, times) in [(HEDGE_MIN_US - 1, 0), (HEDGE_MIN_US, 1)] {
         peer.plane.batch_us = began_us + us;

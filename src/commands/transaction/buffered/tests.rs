@@ -13,7 +13,7 @@ use crate::commands::testing::{Bench, render};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::transaction::legacy::{LegacyApplier, Resolution, history_of};
 use crate::node::transaction::{Applier, Direct, own_actor, snapshot};
-use crate::record::counter::{IntentId, Receipt};
+use crate::record::counter::{IntentId, IntentTag};
 
 fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     let words = |words: &Vec<&str>| OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
@@ -103,13 +103,13 @@ fn apply<A: Applier>(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usi
     );
 }
 
-/// The apply of an intent that this node prepares now. One with a permanent receipt is not prompt.
+/// The apply of an intent that this node prepares now. One with a permanent tag is not prompt.
 fn resolution(bench: &Bench, is_permanent: bool) -> Resolution {
     let keyspace = &bench.node.keyspace;
     let prepared = keyspace.tick(bench.node.clock.wall());
     let intent = IntentId::new(own_actor(keyspace), prepared);
     Resolution {
-        receipt: Receipt {
+        tag: IntentTag {
             intent,
             is_permanent,
         },
@@ -346,7 +346,7 @@ fn increments_on_both_sides_of_a_partition_add_up() {
 #[test]
 fn confirmed_transactions_do_not_make_a_counter_grow() {
     let [mut bench, _] = pair();
-    let receipts = |bench: &mut Bench| {
+    let tags = |bench: &mut Bench| {
         let (keyspace, now) = (&bench.node.keyspace, bench.node.clock.wall());
         let record = lock(keyspace, now, &mut bench.stage).record(b"n").unwrap();
         let versions = record.siblings().iter();
@@ -355,9 +355,9 @@ fn confirmed_transactions_do_not_make_a_counter_grow() {
     for _ in 0..10 {
         transact(&mut bench, &split(&INCREMENTS), false);
     }
-    assert_eq!(receipts(&mut bench), 1);
+    assert_eq!(tags(&mut bench), 1);
     bench.run("INCR n");
-    assert_eq!(receipts(&mut bench), 0);
+    assert_eq!(tags(&mut bench), 0);
 }
 
 /// Prepares commands at this node. Returns what applies them there without reaching a replica, and what applies them
@@ -377,17 +377,17 @@ fn prepare(
     drop(keys);
     let (first, same) = (resolution(bench, false), effects.clone());
     let apply_first = move |bench: &mut Bench| {
-        bench.node.keyspace.unconfirmed.insert(first.receipt.intent);
+        bench.node.keyspace.unconfirmed.insert(first.tag.intent);
         apply(bench, &same, |_| LegacyApplier::unchanged(first));
     };
     (apply_first, move |bench: &mut Bench| {
         let node = Arc::clone(&bench.node);
-        let receipt = Receipt {
+        let tag = IntentTag {
             is_permanent: true,
-            ..first.receipt
+            ..first.tag
         };
         let late = Resolution {
-            receipt,
+            tag,
             began: node.keyspace.clock.last(),
             is_prompt: false,
             ..first
@@ -459,7 +459,7 @@ fn an_intent_that_two_seats_apply_counts_once() {
                 "{case:?}"
             );
             assert_eq!(pair[0].run("LRANGE l 0 -1"), "[x]");
-            // Later increments drop no receipt that is needed.
+            // Later increments drop no tag that is needed.
             for bench in &mut pair {
                 transact(bench, &split(&INCREMENTS), false);
             }

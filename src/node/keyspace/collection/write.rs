@@ -24,7 +24,7 @@ use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::{Brief, Element, Stood, Value};
-use crate::record::counter::{Receipt, Receipts};
+use crate::record::counter::{IntentTag, IntentTags};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
@@ -185,7 +185,7 @@ impl Change<'_, '_> {
         &mut self,
         element: &[u8],
         to: &Value,
-        receipt: Option<Receipt>,
+        tag: Option<IntentTag>,
     ) {
         if let Some(draft) = &mut self.locked.stage.draft {
             let collection = self.collection.as_deref().expect(OPENED_FOR_WRITE);
@@ -205,15 +205,15 @@ impl Change<'_, '_> {
         let (collection, history) = self.parts();
         let known = |dot: Dot| history.insert_dot(dot);
         let actors = keyspace.actors.lock();
-        let receipts = Receipts {
-            new: receipt,
+        let tags = IntentTags {
+            new: tag,
             is_unconfirmed: &|intent| keyspace.unconfirmed.contains(intent),
         };
         collection.increment_with(
             (kind, element),
             to,
             mint,
-            (settled, retired.as_deref().unwrap_or(Floor::NONE), receipts),
+            (settled, retired.as_deref().unwrap_or(Floor::NONE), tags),
             &actors,
             known,
         );

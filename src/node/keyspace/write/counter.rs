@@ -10,7 +10,7 @@ use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::collection::Value;
-use crate::record::counter::{Receipt, Receipts};
+use crate::record::counter::{IntentTag, IntentTags};
 use crate::record::{self, Below, Counted, Kind, Payload, Peek, Record, Simple};
 use crate::store::table::entry;
 use crate::types::{Hlc, WallMs};
@@ -152,12 +152,12 @@ impl Locked<'_> {
         })
     }
 
-    /// The general path of [`Self::increment`]. It decodes the record, and can store a transaction's receipt in it.
+    /// The general path of [`Self::increment`]. It decodes the record, and can store a transaction's tag in it.
     #[cold]
     pub(in crate::node) fn increment_general<E: From<Refusal>>(
         &mut self,
         key: &[u8],
-        receipt: Option<Receipt>,
+        tag: Option<IntentTag>,
         sum: impl FnOnce(&[u8]) -> Result<i64, E>,
     ) -> Result<i64, E> {
         let place = self.place(key);
@@ -208,11 +208,11 @@ impl Locked<'_> {
         }
         let mint = self.mint_for(place, key, record.history());
         let actors = self.keyspace.actors.lock();
-        let receipts = Receipts {
-            new: receipt,
+        let tags = IntentTags {
+            new: tag,
             is_unconfirmed: &|intent| self.keyspace.unconfirmed.contains(intent),
         };
-        record.increment_with(mint, total, begins, (settled, receipts), &actors);
+        record.increment_with(mint, total, begins, (settled, tags), &actors);
         if siblings > 1 {
             record.drop_shadowed(mint.dot, &actors);
         }

@@ -1,6 +1,6 @@
 //! The legacy intents that this node has applied, and that a later seat could apply again.
 //!
-//! While an intent is listed, later increments keep its receipt (`record/counter/receipt.rs`). It is listed from
+//! While an intent is listed, later increments keep its tag (`record/counter/intent_tag.rs`). It is listed from
 //! the apply until that write has W under the seat's epoch. If the write fails, it stays. It also stays if a
 //! fallback may have counted for an owner that has the intent: that owner can become the seat without the write.
 
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::record::counter::IntentId;
 use crate::types::Hlc;
 
-/// The limit on listed intents, above which the oldest are dropped. A counter that has both receipts of an intent keeps
+/// The limit on listed intents, above which the oldest are dropped. A counter that has both tags of an intent keeps
 /// them even if the intent is not listed.
 const CAPACITY: usize = 1024;
 

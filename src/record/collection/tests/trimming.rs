@@ -1,7 +1,7 @@
 //! Checks that trimming changes no result: two clusters take the same random steps, and only one of them trims.
 
 use super::*;
-use crate::record::counter::Receipts;
+use crate::record::counter::IntentTags;
 
 /// Where an injected bug leaves out the floor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Cluster {
                 Kind::SortedSet => Value::Score(f64::from(time)),
                 _ => Value::Bytes(time.to_string().as_bytes().into()),
             };
-            let floors = (Floor::NONE, &*floor, Receipts::NONE);
+            let floors = (Floor::NONE, &*floor, IntentTags::NONE);
             collection.increment_with((kind, name), &to, mint, floors, &self.actors, known);
         }
         let cells = vec![collection.cell(kind, name)];

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Value};
-use crate::record::counter::{Increment, Receipts, fold_runs, noted};
+use crate::record::counter::{Increment, IntentTags, fold_runs, noted};
 use crate::record::{Kind, Version};
 use crate::version::{ActorTable, Dot, Floor, Mint};
 
@@ -43,19 +43,19 @@ impl Collection {
             element,
             to,
             mint,
-            (settled, Floor::NONE, Receipts::NONE),
+            (settled, Floor::NONE, IntentTags::NONE),
             actors,
             known,
         );
     }
 
-    /// Like [`Self::increment`], with transaction receipts. It also folds the runs that `retired` covers.
+    /// Like [`Self::increment`], with intent tags. It also folds the runs that `retired` covers.
     pub(crate) fn increment_with(
         &mut self,
         (kind, name): (Kind, &[u8]),
         to: &Value,
         mint: Mint,
-        (settled, retired, receipts): (&Floor, &Floor, Receipts<'_>),
+        (settled, retired, tags): (&Floor, &Floor, IntentTags<'_>),
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
@@ -71,7 +71,7 @@ impl Collection {
             clock: &self.clock,
             begins: false,
             settled,
-            receipts,
+            tags,
         };
         increment.add_to(&mut versions, actors);
         // A run has the field's deadline, so that it does not live for ever if it outlives the value.

@@ -1,6 +1,6 @@
 //! Intents of version 1, which hold effects. A seat writes them while a member lacks the capability `delta-intents`.
 //!
-//! Each seat that applies such an intent assigns its own dots. Receipts keep an increment from counting twice. An
+//! Each seat that applies such an intent assigns its own dots. Intent tags keep an increment from counting twice. An
 //! effect is *late* if its key has changed between the prepare and the apply.
 
 use super::{Seat, Tried, load};
@@ -13,7 +13,7 @@ use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Effect, Text};
 use crate::protocol::transaction::ledger::{Intent, Prepared};
 use crate::protocol::transaction::message::Answer;
-use crate::record::counter::{IntentId, Receipt};
+use crate::record::counter::{IntentId, IntentTag};
 use crate::replication::route::Router;
 use crate::replication::transaction::{Participant, Tenure, Wait, is_seated};
 use crate::types::planted::{Wrong, is_planted};
@@ -106,15 +106,15 @@ impl<'a> Seat<'a> {
             &mut keys,
             effects().map(|(prepared, is_late)| (&prepared.effect, is_late)),
         )?;
-        let receipt = self.receipt(one, intent);
+        let tag = self.tag(one, intent);
         // A pause after this check must not give a prompt apply late timestamps.
         keys.pin_timestamps();
         let began = keys.tick();
         let age_ms = began.wall().0.saturating_sub(intent.hlc.wall().0);
         let is_recent = age_ms <= PROMPT_MS + 3 * self.view.round_trip_ms();
-        let is_first = is_seated && has_lease && !receipt.is_permanent;
+        let is_first = is_seated && has_lease && !tag.is_permanent;
         let resolution = Resolution {
-            receipt,
+            tag,
             prepared: intent.hlc,
             began,
             is_prompt: is_first && is_recent,
@@ -167,24 +167,24 @@ impl<'a> Seat<'a> {
         router.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
     }
 
-    /// Creates the receipt that keeps an intent's increments from counting twice. It is permanent if another node can
+    /// Creates the tag that keeps an intent's increments from counting twice. It is permanent if another node can
     /// have applied the intent: this process did not prepare it, or the seat has been claimed since. Otherwise it is
     /// needed only until this write is confirmed, after which no other node will apply the intent.
-    fn receipt(&self, one: &mut Participant, intent: &Intent) -> Receipt {
+    fn tag(&self, one: &mut Participant, intent: &Intent) -> IntentTag {
         let tenure = Tenure::of(self.view, one.partition);
-        let receipt = Receipt {
+        let tag = IntentTag {
             intent: IntentId::new(intent.actor, intent.hlc),
             is_permanent: intent.actor != own_actor(&self.node.keyspace)
                 || tenure.epoch.hlc > intent.hlc,
         };
-        if !receipt.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
-            self.node.keyspace.unconfirmed.insert(receipt.intent);
+        if !tag.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
+            self.node.keyspace.unconfirmed.insert(tag.intent);
             one.unconfirmed = Some(UnconfirmedApply {
-                intent: receipt.intent,
+                intent: tag.intent,
                 prepared: intent.hlc,
                 tenure,
             });
         }
-        receipt
+        tag
     }
 }

@@ -1,10 +1,10 @@
-//! Receipts let an increment count once although two nodes have made it. Only legacy intents need them.
+//! Intent tags let an increment count once although two nodes have made it. Only legacy intents need them.
 //!
 //! A transaction's seat can apply an intent and lose its seat before a replica has that write. Its successor then
-//! applies the intent too. Each adds the amount to its own run, and attaches a receipt that names the intent. A reader
-//! that finds two receipts of one intent subtracts the amount.
+//! applies the intent too. Each adds the amount to its own run, and attaches a tag that names the intent. A reader
+//! that finds two tags of one intent subtracts the amount.
 //!
-//! A receipt is stored as a [`Seen`] with the increment's dot and amount, and these bits in the place of `began`:
+//! A tag is stored as a [`Seen`] with the increment's dot and amount, and these bits in the place of `began`:
 //!
 //! ```text
 //!   63: always 1, which no hybrid time has | 62: permanent | 61 to 0: the intent's ID
@@ -22,7 +22,7 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, Hlc};
 use crate::version::Dot;
 
-const RECEIPT: u64 = 1 << 63;
+const TAG: u64 = 1 << 63;
 const PERMANENT: u64 = 1 << 62;
 
 /// Identifies an intent (the prepared writes of a transaction). It is the same on every node.
@@ -41,83 +41,83 @@ impl IntentId {
 
 /// Says which intent an increment comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Receipt {
+pub(crate) struct IntentTag {
     pub(crate) intent: IntentId,
-    /// Another node may have applied the intent already, so later writes keep the receipt. Otherwise the next write of
+    /// Another node may have applied the intent already, so later writes keep the tag. Otherwise the next write of
     /// the same node drops it.
     pub(crate) is_permanent: bool,
 }
 
 impl Seen {
-    /// Decodes this entry as a receipt. Returns `None` for a note or a mark.
-    pub(crate) fn receipt(&self) -> Option<Receipt> {
+    /// Decodes this entry as a tag. Returns `None` for a note or a mark.
+    pub(crate) fn tag(&self) -> Option<IntentTag> {
         let bits = self.began.0;
-        (bits & RECEIPT != 0).then_some(Receipt {
+        (bits & TAG != 0).then_some(IntentTag {
             intent: IntentId(bits & (PERMANENT - 1)),
             is_permanent: bits & PERMANENT != 0,
         })
     }
 
-    /// Is this a receipt for the same intent as `other`, but for another increment?
+    /// Is this a tag for the same intent as `other`, but for another increment?
     pub(super) fn repeats(&self, other: &Self) -> bool {
-        let both = self.receipt().zip(other.receipt());
+        let both = self.tag().zip(other.tag());
         self.dot != other.dot && both.is_some_and(|(one, other)| one.intent == other.intent)
     }
 
-    /// Is this a receipt for an increment of that run?
+    /// Is this a tag for an increment of that run?
     pub(super) fn is_of(&self, run: &Version) -> bool {
         let began = run.counts.run.map(|run| run.began);
-        self.receipt().is_some()
+        self.tag().is_some()
             && self.dot.actor == run.dot.actor
             && began.is_some_and(|began| self.dot.hlc >= began)
     }
 }
 
-/// The receipts that an increment adds and keeps.
+/// The tags that an increment adds and keeps.
 #[derive(Clone, Copy)]
-pub(crate) struct Receipts<'a> {
-    /// The receipt of this increment.
-    pub(crate) new: Option<Receipt>,
+pub(crate) struct IntentTags<'a> {
+    /// The tag of this increment.
+    pub(crate) new: Option<IntentTag>,
     /// Given an intent that this node has applied, returns whether a later seat could still apply it again.
     pub(crate) is_unconfirmed: &'a dyn Fn(IntentId) -> bool,
 }
 
-impl Receipts<'_> {
+impl IntentTags<'_> {
     /// For an increment outside transactions, on a node that has run none.
-    pub(crate) const NONE: Receipts<'static> = Receipts {
+    pub(crate) const NONE: IntentTags<'static> = IntentTags {
         new: None,
         is_unconfirmed: &|_| false,
     };
 
     /// The entries that a run keeps when its actor continues it. `others` are the cell's other versions.
     pub(super) fn kept(&self, run: &Version, others: &[Version]) -> Vec<Seen> {
-        let is_needed = |seen: &Seen, receipt: Receipt| {
-            receipt.is_permanent
+        let is_needed = |seen: &Seen, tag: IntentTag| {
+            tag.is_permanent
                 || !seen.is_of(run)
-                || (self.is_unconfirmed)(receipt.intent)
+                || (self.is_unconfirmed)(tag.intent)
                 || entries(others).any(|other| other.repeats(seen))
         };
         let all = run.counts.seen.iter().copied();
-        all.filter(|seen| seen.receipt().is_none_or(|it| is_needed(seen, it)))
+        all.filter(|seen| seen.tag().is_none_or(|it| is_needed(seen, it)))
             .collect()
     }
 
-    /// Adds the receipt of the increment with this dot, if it has one.
+    /// Adds the tag of the increment with this dot, if it has one.
     pub(super) fn add_to(&self, seen: &mut Vec<Seen>, dot: Dot, amount: Number) {
-        let Some(receipt) = self.new.filter(|_| amount.is_finite()) else {
+        let Some(tag) = self.new.filter(|_| amount.is_finite()) else {
             return;
         };
-        let permanent = if receipt.is_permanent { PERMANENT } else { 0 };
+        let permanent = if tag.is_permanent { PERMANENT } else { 0 };
         seen.push(Seen {
             dot,
-            began: Hlc(RECEIPT | permanent | receipt.intent.0),
+            began: Hlc(TAG | permanent | tag.intent.0),
             amount: amount.bits(),
         });
         seen.sort_by_key(Seen::order);
     }
 }
 
-/// The notes, marks and receipts of all versions.
+/// The notes, marks and intent tags of all versions.
 fn entries(versions: &[Version]) -> impl Iterator<Item = &Seen> {
     versions.iter().flat_map(|one| one.counts.seen.iter())
 }
@@ -130,13 +130,13 @@ pub(super) fn duplicates(
     versions: &[Version],
 ) -> SmallVec<[Number; 1]> {
     let counted = runs.iter().flat_map(|run| {
-        let is_unseen = |receipt: &Seen| run.seen.is_none_or(|seen| seen.dot < receipt.dot);
+        let is_unseen = |tag: &Seen| run.seen.is_none_or(|seen| seen.dot < tag.dot);
         let all = run.version.counts.seen.iter();
         all.filter(move |one| one.is_of(run.version) && is_unseen(one))
     });
     let counted: SmallVec<[&Seen; 2]> = counted.collect();
-    let is_duplicate = |place: usize, receipt: &Seen| {
-        let mut repeats = entries(versions).filter(|other| other.repeats(receipt));
+    let is_duplicate = |place: usize, tag: &Seen| {
+        let mut repeats = entries(versions).filter(|other| other.repeats(tag));
         repeats.any(|other| !counted.iter().skip(place).any(|one| one.dot == other.dot))
     };
     let all = counted.iter().enumerate();
