@@ -184,7 +184,9 @@ impl PendingReplies {
         for item in &mut given_up.items {
             item.waits.forget(plane);
         }
-        given_up.discard_publish_answers(plane);
+        for (to, number) in given_up.told {
+            plane.link(to).commands.forget(number);
+        }
     }
 
     /// Replaces `replies`, which must be sorted, with errors because the commit log has failed. Other replies stay

@@ -259,7 +259,17 @@ impl Elsewhere for Router<'_> {
         if self.command.places.is_in_zone() {
             return self.may_run_in_zone(keys, named, false);
         }
-        self.may_read(keys, named)
+        self.command.unread.clear();
+        if self.command.places.consistency == Consistency::OwnCopy || !self.may_be_locked(keys) {
+            return Before::Run;
+        }
+        let named: Vec<_> = named.collect();
+        // The key was unlocked when this read first ran. Its stored value was therefore current at some time during the
+        // read, even if the key is locked now.
+        if self.attempt.compared && named.len() == 1 && !self.command.places.covers_partition {
+            return Before::Run;
+        }
+        self.wait_for_locks(keys, &named)
     }
 
     fn unread(&self) -> &[(Database, Box<[u8]>)] {

@@ -9,6 +9,7 @@ use super::{PendingReplies, Waits};
 use crate::membership::DOWN_AFTER_MS;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
+use crate::replication::quorum::write::Copies;
 
 /// The longest wait beyond the timeout.
 pub(in crate::replication) const OVERTIME_MAX: Duration = Duration::from_secs(30);
@@ -86,26 +87,15 @@ impl Waits {
                 .link_of(to)
                 .filter(|_| plane.is_up(to) && is_meant(to))
         };
+        let owes_read = |(to, number)| live(to).is_some_and(|it| it.reads.is_waiting(number));
+        let owes_ack = |(to, number)| live(to).is_some_and(|it| !it.has_ended(number));
+        let owes_copy = |copies: &Copies| copies.sent.iter().copied().any(owes_ack);
         match self {
-            Self::Sent(super::Sent { to, number, .. }) => {
-                live(*to).is_some_and(|link| link.commands.is_waiting(*number))
-            }
-            Self::Read(read) => read
-                .open()
-                .any(|(to, number)| live(to).is_some_and(|link| link.reads.is_waiting(number))),
-            Self::Written { copies, .. } => {
-                let mut sent = copies.iter().flat_map(|one| &one.sent);
-                sent.any(|(to, number)| live(*to).is_some_and(|link| !link.has_ended(*number)))
-            }
-            Self::Votes(votes) => votes
-                .open
-                .iter()
-                .any(|(to, number)| live(*to).is_some_and(|link| link.reads.is_waiting(*number))),
-            Self::Majority(write) => write
-                .copies
-                .sent
-                .iter()
-                .any(|(to, number)| live(*to).is_some_and(|link| !link.has_ended(*number))),
+            Self::Sent(sent) => live(sent.to).is_some_and(|it| it.commands.is_waiting(sent.number)),
+            Self::Read(read) => read.open().any(owes_read),
+            Self::Votes(votes) => votes.open.iter().copied().any(owes_read),
+            Self::Written { copies, .. } => copies.iter().any(owes_copy),
+            Self::Majority(write) => owes_copy(&write.copies),
             Self::Before(_)
             | Self::Retry { .. }
             | Self::TooFewNodes { .. }

@@ -19,15 +19,8 @@ impl PendingReplies {
         true
     }
 
-    /// Discards the recipients' answers.
-    pub(super) fn discard_publish_answers(&mut self, plane: &mut DataPlane) {
-        for (to, number) in self.told.drain(..) {
-            plane.link(to).commands.forget(number);
-        }
-    }
-
-    /// If the last request, at `asked_from`, published to other nodes, moves it to its own batch. The other replies then
-    /// need not wait for delivery.
+    /// If the last request, at `asked_from`, published to other nodes, moves it to its own batch. The other replies
+    /// then need not wait for delivery.
     pub fn part_told(&mut self, asked_from: usize) -> Option<Self> {
         if self.told.is_empty() {
             return None;

@@ -16,7 +16,6 @@ use crate::replication::codec::transaction::quorum_of;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read::{Read, ReadQuorum};
 use crate::replication::quorum::write::{Copies, Wanted};
-use crate::resp::OwnedArgv;
 use crate::session::{Reads, Session};
 use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
@@ -111,17 +110,6 @@ impl Router<'_> {
         self.compare(keys, &mut asked);
     }
 
-    /// Relays the messages that an EXEC or a script published here. A plain PUBLISH already runs on every node.
-    fn pass_on(&mut self, published: &mut Vec<OwnedArgv>) {
-        if self.hop.origin == Origin::Direct {
-            return;
-        }
-        for words in published.drain(..) {
-            let (writes, told) = (self.command.places.writes(), &mut self.pending.told);
-            self.plane.publish_to_peers(words.argv(), writes, told);
-        }
-    }
-
     /// Relays a command's published messages, and registers the wait for W and DW copies of its writes. `None` selects
     /// the cluster's default.
     pub(in crate::replication) fn wrote(
@@ -130,7 +118,13 @@ impl Router<'_> {
         w: Option<u8>,
         dw: Option<u8>,
     ) {
-        self.pass_on(&mut keys.stage.published);
+        // A plain PUBLISH already runs on every node.
+        if self.hop.origin != Origin::Direct {
+            for words in keys.stage.published.drain(..) {
+                let (writes, told) = (self.command.places.writes(), &mut self.pending.told);
+                self.plane.publish_to_peers(words.argv(), writes, told);
+            }
+        }
         if let Some(deadline_us) = self.hop.deadline_us {
             self.plane.again.limit(deadline_us);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Consistency, Declined, Origin, Router};
+use super::{Declined, Origin, Router};
 use crate::commands::elsewhere::Before;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
@@ -58,29 +58,9 @@ impl Router<'_> {
         Before::Again
     }
 
-    /// May a read run now? It waits only for the locks.
-    #[inline]
-    pub(super) fn may_read(
-        &mut self,
-        keys: &mut Locked<'_>,
-        named: &mut dyn Iterator<Item = (Database, &[u8])>,
-    ) -> Before {
-        self.command.unread.clear();
-        if self.command.places.consistency == Consistency::OwnCopy || !self.may_be_locked(keys) {
-            return Before::Run;
-        }
-        let named: Vec<_> = named.collect();
-        // The key was unlocked when this read first ran. Its stored value was therefore current at some time during the
-        // read, even if the key is locked now.
-        if self.attempt.compared && named.len() == 1 && !self.command.places.covers_partition {
-            return Before::Run;
-        }
-        self.wait_for_locks(keys, &named)
-    }
-
     /// A quick test: may a transaction have locked a key in these partitions?
     #[inline]
-    fn may_be_locked(&self, keys: &Locked<'_>) -> bool {
+    pub(super) fn may_be_locked(&self, keys: &Locked<'_>) -> bool {
         self.hop.origin != Origin::Direct
             && self.plane.node.transactions.locks.may_block(keys)
             && !is_planted(Wrong::CommandsIgnoreLocks)

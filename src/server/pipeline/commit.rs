@@ -219,30 +219,21 @@ impl Pipeline {
             }
             ended = Ended::Replied;
         }
-        let mut cold = None;
-        match ended {
-            Ended::Load(database, key) => {
-                cold = Some((database, key));
-                router.try_again(how.silent);
-            }
-            Ended::Split if may_defer => {
-                router.try_again(how.silent);
-                self.deferred.push(Deferred {
-                    request,
-                    split: router.split(),
-                    asked: SavedSession {
-                        database,
-                        once: left.once,
-                        unit: left.unit.take(),
-                        repeat: None,
-                    },
-                    silent: how.silent,
-                });
-            }
-            Ended::Hold | Ended::Again | Ended::Split | Ended::Wait(_) => {
-                router.try_again(how.silent);
-            }
-            Ended::Replied | Ended::Sent | Ended::Close => {}
+        if !matches!(ended, Ended::Replied | Ended::Sent | Ended::Close) {
+            router.try_again(how.silent);
+        }
+        if ended == Ended::Split && may_defer {
+            self.deferred.push(Deferred {
+                request,
+                split: router.split(),
+                asked: SavedSession {
+                    database,
+                    once: left.once,
+                    unit: left.unit.take(),
+                    repeat: None,
+                },
+                silent: how.silent,
+            });
         }
         router.keep_asked(SavedSession {
             database,
@@ -260,7 +251,10 @@ impl Pipeline {
             self.group = worker.group();
         }
         self.pending = pending;
-        cold
+        match ended {
+            Ended::Load(database, key) => Some((database, key)),
+            _ => None,
+        }
     }
 }
 
