@@ -272,6 +272,7 @@ fn collections_larger_than_a_request_are_restored() {
 }
 
 #[test]
+#[ignore = "second tier: long"]
 fn strong_collections_larger_than_a_request_are_restored() {
     restore_large_collections("STRONG");
 }
