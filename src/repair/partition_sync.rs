@@ -244,6 +244,10 @@ impl RepairDriver {
                 partition,
                 purpose,
             } => {
+                let scope = Job::PartitionSync.with(with).on(partition);
+                self.worker
+                    .node
+                    .record_job(scope, &Ok::<(), RepairError>(()));
                 self.activation.sync_ended((with, partition), purpose, true);
                 if purpose == Purpose::Repair {
                     // A repair may cover only some ranges.

@@ -15,6 +15,9 @@ use crate::types::{NodeId, PartitionId, WallMs};
 const FAILURES_MIN: u64 = 3;
 const FAILING_MS: u64 = 60_000;
 
+/// Failures that are further apart are unrelated. Another job may have done the work in between.
+const GAP_MAX_MS: u64 = 2 * 3_600_000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Job {
     Activation,
@@ -130,7 +133,8 @@ impl Jobs {
         let history = all.entry(scope.job).or_default();
         history.failures += 1;
         let streak = history.streaks.entry(scope).or_default();
-        if streak.count == 0 {
+        if streak.count == 0 || now_ms > streak.last_ms + GAP_MAX_MS {
+            streak.count = 0;
             (streak.first_ms, streak.last_ms) = (now_ms, now_ms);
         }
         streak.count += 1;
@@ -209,6 +213,7 @@ mod tests {
         assert!(!fails(&after(&[0, 1, 2, 59]), 70), "too brief");
         assert!(!fails(&after(&[0, 70]), 70), "too few");
         assert!(fails(&after(&[0, 3_600, 7_200]), 10_800), "an hourly job");
+        assert!(!fails(&after(&[0, 1, 86_400]), 86_400), "unrelated");
         let jobs = after(&[0, 50, 60]);
         jobs.succeeded(sync(2, 1), WallMs(1));
         jobs.succeeded(sync(3, 0), WallMs(1));
