@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use dynamo::env::rng::Sampler;
+
 use super::faults::compile_shim;
 use crate::common::server::{Launch, page};
 use crate::common::wire::{Reply, Wire, encode};
@@ -20,13 +22,18 @@ fn ask(wire: &mut Wire, command: &str) -> String {
     text(wire.ask(command).unwrap())
 }
 
-/// Sends 10 MB that do not compress, and does not wait for the replies.
+/// 4 kB that do not compress.
+fn noise(random: &mut Sampler) -> Vec<u8> {
+    (0..512).flat_map(|_| random.bits().to_le_bytes()).collect()
+}
+
+/// Sends 10 MB, and does not wait for the replies.
 fn flood(port: u16) {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
     std::thread::spawn(move || {
-        let mut random = dynamo::env::rng::Sampler::seeded(1);
+        let mut random = Sampler::seeded(1);
         for _ in 0..2_500 {
-            let value: Vec<u8> = (0..512).flat_map(|_| random.bits().to_le_bytes()).collect();
+            let value = noise(&mut random);
             socket.write_all(&encode(&[b"SET", &value[..8], &value]))?;
         }
         std::io::copy(&mut socket, &mut std::io::sink())
@@ -77,10 +84,12 @@ fn provoke(reason: &str, setting: &str, shim: Option<&str>, finding: &str) {
         ask(wire, "CLIENT PAUSE 600000 WRITE");
     }
     flood(server.port);
+    let mut random = Sampler::seeded(2);
     until(reason, || {
         if reason.starts_with("max_") {
             // A flush can free a little space.
-            wire.call(&[b"RPUSH", b"more", &[7; 16_000]]).unwrap();
+            wire.call(&[b"RPUSH", b"more", &noise(&mut random)])
+                .unwrap();
         }
         let status = ask(wire, "RING STATUS");
         (status.contains("refused: ") || status.contains("stalled: "))
