@@ -61,8 +61,12 @@ struct State {
 
 impl State {
     fn of(keys: &mut Locked<'_>, name: &[u8]) -> Self {
-        // A command that changes merged siblings writes the whole key, so their function need not run.
-        let merged = keys.needs_merge(name).then_some(None);
+        // The expiry time of merged siblings does not depend on their function, which could fail.
+        let siblings = keys
+            .needs_merge(name)
+            .then(|| keys.record(name).ok())
+            .flatten();
+        let merged = siblings.map(|it| it.into_read().last_expiry_of_siblings(keys.now));
         let expiry = merged.or_else(|| keys.expiry_of(name).ok().flatten());
         Self {
             fingerprint: keys.fingerprint(name),

@@ -294,11 +294,24 @@ fn a_write_to_an_opened_key_is_concurrent_with_the_intent() {
     }
 }
 
+const MAX_LIBRARY: &str = "#!lua name=lib\nredis.register_function{function_name = 'max', flags = {'no-writes'}, \
+                callback = function(keys, v) return tostring(math.max(unpack(v))) end}";
+
+#[test]
+fn a_transaction_can_increment_merged_siblings_and_remove_their_ttl() {
+    let mut pair = replicas(&[]);
+    pair[0].run_words(&["FUNCTION", "LOAD", MAX_LIBRARY]);
+    run_all(&mut pair[0], &["POLICY SET k MERGE max", "SET k 3 EX 90"]);
+    pair[1].run("SET k 1 EX 90");
+    Bench::meet(&mut pair);
+    pair[0].pass(10);
+    commit(&mut pair[0], &split(&["INCR k", "PERSIST k"]));
+    pair[0].check(&[("GET k", "4"), ("TTL k", ":-1")]);
+}
+
 /// Each node has siblings, and increments that the other has not seen.
 #[test]
 fn concurrent_increments_of_merged_siblings_all_count() {
-    let code = "#!lua name=lib\nredis.register_function{function_name = 'max', flags = {'no-writes'}, \
-                callback = function(keys, v) return tostring(math.max(unpack(v))) end}";
     for (line, is_transaction, total) in [
         ("INCR k", false, "332"),
         ("INCR k", true, "332"),
@@ -306,7 +319,7 @@ fn concurrent_increments_of_merged_siblings_all_count() {
     ] {
         let mut pair = replicas(&[]);
         for (bench, set) in pair.iter_mut().zip(["SET k 300", "SET k 100"]) {
-            bench.run_words(&["FUNCTION", "LOAD", code]);
+            bench.run_words(&["FUNCTION", "LOAD", MAX_LIBRARY]);
             run_all(bench, &["POLICY SET k MERGE max", set]);
         }
         let sets = pair.each_ref().map(|it| it.stage.log.clone());
