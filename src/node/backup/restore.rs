@@ -232,10 +232,6 @@ fn put_shown(
         keys.put_all(key, whole)?;
     } else if let Some(shown) = apart.get(key)? {
         keys.set(key, shown.value, deadline(shown.expiry))?;
-        // A policy may have given the key a TTL.
-        if shown.expiry.is_none() && keys.expiry_of(key)?.flatten().is_some() {
-            keys.set_expiry(key, None)?;
-        }
     } else {
         return Ok(Restored::Known);
     }

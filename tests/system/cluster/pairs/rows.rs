@@ -53,6 +53,17 @@ pub(super) const TRANSFERS: &[Row] = &[
         it.admin(&["restore", &backup, "--replace"], 0);
         it.holds(&it.old);
     }),
+    ("restore of a flushed backup over newer keys", |it| {
+        // The new keys know nothing of the other cluster's writes. Only the seat's marker says that those are deleted.
+        if it.remembers_flushes() {
+            let backup = it.save(it.source().port, &["backup"]);
+            it.admin(&["restore", &backup], 0);
+            it.write(["FLUSHALL"]);
+            it.fill(New);
+            it.admin(&["restore", &backup], 2);
+            it.holds(&it.new);
+        }
+    }),
     ("flush and restore --anew", |it| {
         let backup = it.save(it.source().port, &["backup"]);
         it.admin(&["restore", &backup], 0);
