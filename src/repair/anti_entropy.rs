@@ -2,6 +2,9 @@
 //!
 //! It runs `protocol::anti_entropy`: it builds this node's trees, requests the other owners'
 //! hashes, and starts partition syncs for differences and for repairs that an operator requests.
+//!
+//! A *look* is one request for hashes. The results also go to `gc.rising`, which holds the floors that wait for a
+//! successful comparison. `is_early`, `turn` and `stepped` apply the throttle on background work.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -70,6 +73,7 @@ impl RepairDriver {
         }
         let deadline = self.anti_entropy.machine.borrow().deadline();
         if deadline.is_some_and(|at| at.0 <= node.mono_ms()) {
+            // No new comparison starts while this is set.
             let rests = repairing > 0 || !may_compare(node);
             self.compare(Input::Ticked { rests });
         }
@@ -101,6 +105,7 @@ impl RepairDriver {
                     self.tell_markers(with);
                     node.repairs
                         .partitions_compared(&[partition], node.clock.wall());
+                    // Only a sync of all differing leaves makes the replicas equal.
                     if all {
                         self.gc.rising.borrow_mut().repairs(with, partition);
                         self.note_progress(with, [partition], Progress::Syncing);
@@ -252,8 +257,8 @@ impl RepairDriver {
     }
 }
 
-/// Whether comparisons are enabled and the repair window is open. They never run with eviction,
-/// where replicas differ by design.
+/// Whether comparisons are enabled and the repair window is open. They never run on memory engines
+/// that evict, whose replicas differ by design.
 pub(super) fn may_compare(node: &Node) -> bool {
     let config = node.config.load();
     config.repair.enabled

@@ -81,6 +81,7 @@ fn sync_unverified(worker: &Worker, view: &RoutingTable) {
             .get(&peer)
             .map(|it| (peer, Backlog { bytes: 0, ..*it }));
         handoff.account(age.into_iter());
+        // The missed list accounts for the lag from now on, so the partition is no longer unverified.
         node.zone_lag.compared(peer, &[partition], Progress::Equal);
     }
     worker.want_fan_out();
