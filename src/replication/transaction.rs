@@ -97,7 +97,7 @@ pub(crate) struct Participant {
     consulted_keys: usize,
     /// The step has read the copies of other replicas, and need not do so again. `Resolve` and `Revoke` set this when
     /// they send the reads. If those fail, the step answers with a retry.
-    is_confirmed: bool,
+    has_asked_replicas: bool,
     /// If the node has lost this tenure when the replicas have replied, the answer becomes `Unreplicated`.
     tenure: Option<Tenure>,
     /// What a `Resolve` step has written, and continues with after the replies of the replicas.
@@ -130,7 +130,7 @@ impl Participant {
             answer: None,
             consulted: Consulted::default(),
             consulted_keys: 0,
-            is_confirmed: false,
+            has_asked_replicas: false,
             tenure: None,
             awaited: None,
             merged: None,
@@ -373,7 +373,7 @@ impl Participant {
                 }
                 continue;
             }
-            if one.is_confirmed
+            if one.has_asked_replicas
                 && !one.releases
                 && matches!(one.step, Step::Resolve { .. } | Step::Revoke { .. })
             {
@@ -390,7 +390,7 @@ impl Participant {
                 Settled::Stands | Settled::Reply(_) => {}
                 Settled::Error(error) if reads => one.answer = Some(Answer::Refused { error }),
                 Settled::Error(_) => one.answer = Some(Answer::Unreplicated),
-                Settled::Again => (one.answer, one.is_confirmed) = (None, true),
+                Settled::Again => (one.answer, one.has_asked_replicas) = (None, true),
                 Settled::Retry | Settled::Unsent => one.answer = None,
             }
         }

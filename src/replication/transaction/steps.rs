@@ -39,7 +39,7 @@ pub(super) struct Seat<'a> {
 
 impl<'a> Seat<'a> {
     /// Runs a step. The caller has loaded its keys and the ledger. `intent` is the intent to apply, if the step
-    /// resolves a committed transaction.
+    /// resolves a committed transaction. `room` holds the session of any command that the seat replays.
     pub(super) fn carry_out(
         &self,
         one: &mut Participant,
@@ -47,6 +47,7 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
+        // Once the deltas have W, only the removal of the intent is left, which needs no majority.
         if one.merged.is_none()
             && let Some(tried) = self.check_strong(one, router, intent.is_some())
         {
@@ -55,6 +56,7 @@ impl<'a> Seat<'a> {
         let partition = one.partition;
         // `check_strong` has applied a stricter test.
         let is_seated = self.terms.is_strong || is_seated(self.view, partition);
+        // A prepare or a decision counts only if this node still has this claim when the replicas have replied.
         let tenure = Some(Tenure::of(self.view, partition));
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
@@ -72,7 +74,7 @@ impl<'a> Seat<'a> {
                         || is_planted(Wrong::StrongValidateIsUnconfirmed),
                     "a strong read waits for a majority to confirm the epoch"
                 );
-                if *confirms && !one.is_confirmed {
+                if *confirms && !one.has_asked_replicas {
                     router.confirm(&mut keys, reads.iter().map(|(key, _)| key), self.terms.r);
                 }
                 return Ok(Answer::DONE);
@@ -151,7 +153,8 @@ impl<'a> Seat<'a> {
         lock_id(&self.node.keyspace, key.database, &key.name)
     }
 
-    /// Locks are pinned for as long as this step may wait for replicas, and for a lease beyond.
+    /// Locks are pinned for as long as this step may wait for replicas, and for a lease beyond. This pins all of the
+    /// transaction's locks, and returns whether they include `locks`.
     fn pin(&self, partition: PartitionId, locks: impl Iterator<Item = LockId>) -> bool {
         let until = MonoMs(self.node.mono_ms().saturating_add(self.terms.lease_ms));
         self.node
@@ -281,12 +284,13 @@ impl<'a> Seat<'a> {
         let (partition, view) = (one.partition, self.view);
         let popped = || effects.iter().map(|effect| &effect.key);
         let reachable = view.owners_up(view.route(partition)) as u8;
-        // Otherwise this node may lack the elements, or the pop may be on the other side of a network partition.
+        // It needs a write quorum, or the N − W + 1 owners that overlap one. With fewer, this node may lack the
+        // elements, or the pop may be on the other side of a network partition.
         if reachable < view.w.min(view.n.saturating_sub(view.w) + 1) {
             return Ok(Answer::retry(SEAT_MOVING));
         }
         self.acquire(keys, (partition, &mut one.ticket), popped())?;
-        if !std::mem::replace(&mut one.is_confirmed, true) {
+        if !std::mem::replace(&mut one.has_asked_replicas, true) {
             // Repair copies one key at a time. So this node may have the pop's removal, while only another owner has
             // its decision.
             let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));

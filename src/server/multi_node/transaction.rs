@@ -28,6 +28,9 @@ const STOPPING: &str = "NOQUORUM W=1 not met (acked 0); the write may still beco
 /// The pause before a refused job is queued again.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
+/// A job may spend this many request timeouts on its queries, each of which can scan the keyspace.
+const QUERY_TIMEOUTS_MAX: u32 = 30;
+
 /// What runs a command of an EXEC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
@@ -153,7 +156,7 @@ pub(super) async fn run_job(
     let worker = Rc::clone(&sub.worker);
     sub.session.consumer_writes = sub.session.consumer_writes.saturating_sub(1);
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
-    let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
+    let deadline = worker.node.clock.now() + QUERY_TIMEOUTS_MAX * sub.parent.timeout(sub.session);
     // A divisible job of one command was split from a batch of pipelined scripts. That batch has already waited for a
     // refusal to end, so this job does not wait again.
     let has_waited = job.is_divisible && job.commands.len() == 1;

@@ -36,7 +36,8 @@ struct Request {
     /// Set for a one-phase commit that gets a receipt.
     commit: Option<LostWrite>,
     /// The steps get a retry if the node has not run them. Only a `Resolve` and a one-phase commit need that, because
-    /// their loss can fail the client. A node too old for receipts can run a commit even after its farewell.
+    /// their loss can fail the client. A node too old for receipts can run a commit even after it has announced
+    /// its shutdown.
     may_reroute: bool,
 }
 
@@ -97,6 +98,7 @@ async fn relay(
             let slack_ms = hop_ms * u64::from(HOPS_MAX - terms.hops) + travel_ms(call.body_bytes());
             time_limit = time_limit.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
             let words = call.words().into_iter();
+            // With a tracer, the other owners can report the result of a commit whose seat fails.
             let tracer = if commits {
                 plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pending)
             } else {

@@ -91,8 +91,8 @@ impl<'a> Seat<'a> {
     ) -> Tried {
         let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
         let is_unchecked = is_planted(Wrong::LateApplyIsANewWrite);
-        if is_seated && !has_lease && !one.is_confirmed && !is_unchecked {
-            one.is_confirmed = true;
+        if is_seated && !has_lease && !one.has_asked_replicas && !is_unchecked {
+            one.has_asked_replicas = true;
             self.read_replicas(&mut keys, router, partition, intent);
             return Err(Wait::Replicas);
         }
