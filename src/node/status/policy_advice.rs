@@ -18,6 +18,9 @@ const SAMPLES_PER_STEP: i64 = 32;
 /// Fewer samples may come from somebody who tries a command by hand.
 const CLAIMS_MIN: u64 = 10;
 
+/// The server log names each mistake once, and at most this many. Sampled prefixes can come and go without end.
+const LOGGED_MAX: usize = 100;
+
 #[derive(Debug, Default)]
 pub(crate) struct PolicyAdvice {
     samples_left: AtomicI64,
@@ -44,19 +47,24 @@ impl Node {
     /// Starts the next samples, and logs new mistakes in the policies. Runs periodically.
     pub(crate) fn watch_policies(&self) {
         let advice = &self.stats.policy_advice;
-        if self.keyspace.policies.load().has_strong() || self.can_split() {
+        if self.keyspace.policies.load().has_strong() || self.needs_strong() {
             advice.samples_left.store(SAMPLES_PER_STEP, Relaxed);
             self.monitors.set_sampling(true);
         }
         let (mistakes, mut logged) = (self.policy_mistakes(), advice.logged.lock());
-        for mistake in mistakes.iter().filter(|it| !logged.contains(it)) {
-            tracing::warn!("{mistake}");
+        for mistake in mistakes {
+            if logged.len() < LOGGED_MAX && !logged.contains(&mistake) {
+                tracing::warn!("{mistake}");
+                logged.push(mistake);
+            }
         }
-        *logged = mistakes;
     }
 
-    /// Whether both sides of a network partition can have a write quorum.
-    fn can_split(&self) -> bool {
+    /// Whether both sides of a network partition can have a write quorum. False for a cache, which has no strong keys.
+    fn needs_strong(&self) -> bool {
+        if !self.is_logged() || self.keyspace.eviction.has_policy() {
+            return false;
+        }
         let view = self.view.load();
         let mut writers = view.nodes.iter().filter(|it| it.member).count();
         if !self.config.load().cluster.sloppy {
@@ -114,7 +122,7 @@ impl Node {
     pub(super) fn unprotected_claims(&self) -> Vec<String> {
         let (advice, policies) = (&self.stats.policy_advice, self.keyspace.policies.load());
         let mut found = advice.claimed.at_least(CLAIMS_MIN, self.mono_ms());
-        found.retain(|(_, prefix)| self.can_split() && !policies.is_strong(prefix));
+        found.retain(|(_, prefix)| self.needs_strong() && !policies.is_strong(prefix));
         let prefixes = found.iter().map(|(_, prefix)| Printable::new(prefix));
         let describe =
             |it| format!("'{it}' holds locks or queues. Run `POLICY SET \"{it}\" STRONG`.");
