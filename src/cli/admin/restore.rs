@@ -15,7 +15,6 @@ use super::progress::{Progress, size};
 use super::{Access, functions, users};
 use crate::cli::client::Client;
 use crate::glob;
-use crate::membership::Capability;
 use crate::node::backup::{Position, SavedKey};
 use crate::resp::Value;
 use crate::store::log::SavedRef;
@@ -206,11 +205,7 @@ fn check_strong_keys(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> 
     else {
         return Ok(());
     };
-    if status.count("members") <= 1
-        || capabilities
-            .plain()
-            .contains(Capability::StrongRestores.name())
-    {
+    if status.count("members") <= 1 || capabilities.plain().contains("strong-restores") {
         return Ok(());
     }
     chain.for_each_key(|key| {

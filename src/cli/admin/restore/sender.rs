@@ -307,10 +307,11 @@ fn count_restored(outcome: &mut Outcome, key: &[u8], reply: &Value) {
 }
 
 /// Counts the merge of a deleted or expired record, which brings no key back.
-fn count_tombstone(outcome: &mut Outcome, _: &[u8], reply: &Value) {
+fn count_tombstone(outcome: &mut Outcome, key: &[u8], reply: &Value) {
     match reply.plain().as_str() {
         "taken" => outcome.tombstones += 1,
-        _ => outcome.dead += 1,
+        "known" | "forgotten" => outcome.dead += 1,
+        _ => outcome.unmerged.push(key.to_vec()),
     }
 }
 
