@@ -33,7 +33,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 /// A transaction cannot combine local keys with others, so the import writes all keys at their partitions' seats.
 const GLOBAL_WRITES: [&str; 3] = ["QUORUM", "WRITES", "GLOBAL"];
 
-/// The R and W of RING STATUS, if one of the policies has a lower quorum.
+/// The highest R and W of RING STATUS and the policies, if a policy has a lower quorum than the cluster.
 fn raised_quorums(status: &Value, policies: &[Value]) -> Option<[u8; 2]> {
     // An explanation follows the number of a capped quorum.
     let quorum = |of: &Value, name: &str| {
@@ -48,7 +48,16 @@ fn raised_quorums(status: &Value, policies: &[Value]) -> Option<[u8; 2]> {
     let is_lower = |policy: &Value| {
         quorum(policy, "r").is_some_and(|it| it < r) || quorum(policy, "w").is_some_and(|it| it < w)
     };
-    policies.iter().any(is_lower).then_some([r, w])
+    let highest = |name: &str, least: u8| {
+        policies
+            .iter()
+            .filter_map(|it| quorum(it, name))
+            .fold(least, u8::max)
+    };
+    policies
+        .iter()
+        .any(is_lower)
+        .then(|| [highest("r", r), highest("w", w)])
 }
 
 /// The cluster's nodes and seats at the start of the import. A stale seat only costs an extra hop.
@@ -62,7 +71,7 @@ pub(super) struct Cluster<'a> {
     seats: Vec<usize>,
     /// The client name of this import's connections.
     name: String,
-    /// The cluster's R and W, if a policy has lower ones. With those, the import could miss its own writes.
+    /// The R and W to ask for, if a policy has low ones. With those, the import could miss its own writes.
     quorums: Option<[u8; 2]>,
     /// A policy has WRITES LOCAL, and the user may not override it.
     has_local_writes: bool,
@@ -370,5 +379,23 @@ impl<'a> Link<'a> {
     pub(super) fn flush(&mut self) -> anyhow::Result<()> {
         self.ask(0, &[b"FLUSHALL"])?;
         self.ask(0, &[b"FUNCTION", b"FLUSH"]).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn low_quorums_are_raised_and_none_is_lowered() {
+        let of = |r: i64, w: i64| {
+            let field = |name: &str, n: i64| (Value::Bulk(name.into()), Value::Integer(n));
+            Value::Map(vec![field("r", r), field("w", w)])
+        };
+        assert_eq!(raised_quorums(&of(2, 2), &[of(2, 3)]), None);
+        assert_eq!(
+            raised_quorums(&of(2, 2), &[of(1, 1), of(2, 3)]),
+            Some([2, 3])
+        );
     }
 }
