@@ -21,7 +21,7 @@ use crate::session::{Quorum, ReplyMode, Session, Watched};
 use crate::types::Database;
 use crate::worker::Worker;
 
-/// An override of the session's field of that name.
+/// An override of the state of the session or its pipeline.
 pub(super) enum With {
     Database(Database),
     Protocol(Protocol),
@@ -32,10 +32,10 @@ pub(super) enum With {
     /// If true, the requests skip ACL checks, MONITOR and call counts, which the client's command has covered.
     Reported(bool),
     /// If true, a blocking command makes one attempt and does not wait.
-    Again(bool),
+    NoBlock(bool),
     InExec(bool),
-    /// Overrides [`Pipeline::is_local`].
-    Local(bool),
+    /// If true, the requests run on this node, wherever their seats are.
+    Unrouted(bool),
 }
 
 /// The context of one multi-node command.
@@ -95,9 +95,9 @@ impl<'a> Subrequests<'a> {
                 With::ReplyMode(it) => swap(it, &mut self.session.reply_mode),
                 With::Authenticated(it) => swap(it, &mut self.session.authenticated),
                 With::Reported(it) => swap(it, &mut self.session.is_reported),
-                With::Again(it) => swap(it, &mut self.session.again),
+                With::NoBlock(it) => swap(it, &mut self.session.again),
                 With::InExec(it) => swap(it, &mut self.session.in_exec),
-                With::Local(it) => swap(it, &mut self.parent.is_local),
+                With::Unrouted(it) => swap(it, &mut self.parent.is_local),
             }
         }
     }
@@ -133,6 +133,7 @@ impl<'a> Subrequests<'a> {
         let (session, socket) = (&mut *self.session, &mut *self.socket);
         let mut pipeline = Pipeline::new(Rc::clone(&self.worker), first);
         pipeline.is_local = self.parent.is_local;
+        // The command keeps its pinned cache and its turn in a wait queue while its parts run.
         pipeline.held = std::mem::take(&mut self.parent.held);
         while !socket.is_gone {
             let mut step = pipeline.run(session);
@@ -240,7 +241,7 @@ impl<'a> Subrequests<'a> {
     async fn ask_locally(&mut self, NodeRequest { inner, words, .. }: &NodeRequest) -> Vec<u8> {
         if !inner {
             let request = request_of(words.iter());
-            return self.with([With::Local(true)]).run(request).await;
+            return self.with([With::Unrouted(true)]).run(request).await;
         }
         let (worker, mut cold) = (&self.worker, None);
         loop {
@@ -248,6 +249,7 @@ impl<'a> Subrequests<'a> {
                 .first()
                 .is_some_and(|name| rpc::Count::NAME == [&**name])
             {
+                // A count locks every partition, so a long script would stall this worker.
                 worker.node.keyspace.wait_while_any_stuck().await;
             }
             let reply = self.reply(|reply| {

@@ -133,7 +133,7 @@ async fn attempt(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
         return sub.reply(|reply| denied.write(reply));
     }
     let request = request_of(argv.iter());
-    sub.with([With::Again(true)]).run(request).await
+    sub.with([With::NoBlock(true)]).run(request).await
 }
 
 /// Waits in the queues until the command takes an element or the wait ends.

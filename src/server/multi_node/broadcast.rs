@@ -154,7 +154,7 @@ pub(super) async fn publish(
 /// reachable members. The others learn it when they reconnect.
 pub(super) async fn change_setting(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     let request = request_of(argv.iter());
-    let reply = sub.with([With::Local(true)]).run(request).await;
+    let reply = sub.with([With::Unrouted(true)]).run(request).await;
     let mut others = sub.worker.plane.borrow().members().up;
     others.retain(|to| *to != NodeIndex::ME);
     let deadline = sub.now() + GOSSIP_TIMEOUT;

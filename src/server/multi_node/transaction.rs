@@ -201,7 +201,7 @@ pub(super) async fn run_job(
             With::Database(database),
             resp2,
             With::Reported(true),
-            With::Again(true),
+            With::NoBlock(true),
         ]);
         let reply = scope.run(request_of(words.iter())).await;
         Arc::make_mut(&mut job.answers).insert((database, words), reply);

@@ -26,7 +26,7 @@ pub(super) async fn run(
     let ids = words.iter_mut().rev().zip(awaited.keys.iter().rev());
     for (id, key) in ids.filter(|(id, _)| is_plain && *id == b"$") {
         let last: [&[u8]; 6] = [b"XREVRANGE", key, b"+", b"-", b"COUNT", b"1"];
-        let entries = sub.with([With::Again(true)]).call(&last).await;
+        let entries = sub.with([With::NoBlock(true)]).call(&last).await;
         if entries.code().is_some() {
             return sub.reply(|reply| entries.write(reply));
         }

@@ -49,7 +49,7 @@ async fn one_by_one(
             return sub.reply(|reply| error.write(reply));
         }
         // A mere read of the source must not cost the client its place in the wait queue.
-        let sub = &mut sub.with([With::Again(false)]);
+        let sub = &mut sub.with([With::NoBlock(false)]);
         return moves::run(sub, at_once, argv).await.unwrap_or_default();
     }
     let mut reply = Vec::new();
