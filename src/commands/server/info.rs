@@ -150,6 +150,8 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
     let human = |bytes: u64| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
     let ratio = figures.rss as f64 / figures.allocated.max(1) as f64;
     let fragments = figures.active as f64 / figures.allocated.max(1) as f64;
+    let percent = |part: u64, of: u64| format!("{:.2}%", 100.0 * part as f64 / of.max(1) as f64);
+    let excess = |bytes: u64, over: u64| i128::from(bytes) - i128::from(over);
     let buffers = context.node.clients.all();
     let buffers: u64 = buffers
         .iter()
@@ -162,9 +164,11 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
         "used_memory_rss_human" => human(figures.rss),
         "used_memory_peak" => figures.peak,
         "used_memory_peak_human" => human(figures.peak),
+        "used_memory_peak_perc" => percent(figures.allocated, figures.peak),
         "used_memory_overhead" => figures.allocated.saturating_sub(figures.table),
         "used_memory_startup" => 0,
         "used_memory_dataset" => figures.table,
+        "used_memory_dataset_perc" => percent(figures.table, figures.allocated),
         "used_memory_lua" => 0,
         "number_of_cached_scripts" => context.node.scripts.size().0,
         "total_system_memory" => machine_memory(),
@@ -177,6 +181,11 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
         "allocator_resident" => figures.resident,
         "allocator_frag_ratio" => format!("{fragments:.2}"),
         "mem_fragmentation_ratio" => format!("{ratio:.2}"),
+        "allocator_frag_bytes" => excess(figures.active, figures.allocated),
+        "allocator_rss_bytes" => excess(figures.resident, figures.active),
+        "rss_overhead_bytes" => excess(figures.rss, figures.resident),
+        "mem_fragmentation_bytes" => excess(figures.rss, figures.allocated),
+        "active_defrag_running" => 0,
         "mem_allocator" => if cfg!(feature = "jemalloc") { "jemalloc" } else { "libc" },
         "mem_clients_normal" => buffers,
         "lazyfree_pending_objects" => 0,
@@ -238,6 +247,7 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "pubsub_patterns" => context.node.pubsub.patterns(),
         "pubsubshard_channels" => context.node.pubsub.shard_channels(None).len(),
         "latest_fork_usec" => 0,
+        "total_forks" => 0,
         "tracking_total_keys" => keys,
         "tracking_total_items" => items,
         "tracking_total_prefixes" => prefixes,

@@ -486,3 +486,20 @@ fn appendfsync_changes_on_a_running_node() {
     assert!(bench.node.fsyncs_each_group());
     bench.node.durable.as_ref().unwrap().stop();
 }
+
+#[test]
+fn derived_memory_fields_agree_with_their_sources() {
+    let info = Bench::new().run("INFO memory");
+    let field = |name: &str| -> f64 {
+        let value = info.lines().find_map(|line| line.strip_prefix(name));
+        value
+            .expect(name)
+            .trim_end_matches('%')
+            .parse()
+            .expect(name)
+    };
+    let (used, peak) = (field("used_memory:"), field("used_memory_peak:"));
+    let unused = field("used_memory_rss:") - used;
+    assert!((field("mem_fragmentation_bytes:") - unused).abs() < 0.5);
+    assert!((field("used_memory_peak_perc:") - 100.0 * used / peak.max(1.0)).abs() < 0.01);
+}
