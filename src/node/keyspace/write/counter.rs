@@ -111,7 +111,7 @@ impl Locked<'_> {
 
     /// Tells a transaction's draft what a counter holds before an increment.
     #[cold]
-    fn note_increment(&mut self, key: &[u8]) {
+    pub(super) fn note_increment(&mut self, key: &[u8]) {
         let before = match self.peek(key) {
             Ok(None) => None,
             Ok(Some(shown)) if parse_integer(shown.value).is_ok() => {

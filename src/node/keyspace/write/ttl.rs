@@ -38,7 +38,11 @@ impl Locked<'_> {
             let Some(merged) = self.peek(key)?.map(|shown| shown.value.to_vec()) else {
                 return Ok(false);
             };
-            if record.is_counted() && self.stage.draft.is_none() {
+            if record.is_counted() {
+                if self.stage.draft.is_some() {
+                    // An increment of 0 tells the seat the merged value, so that it resolves the siblings in the same way.
+                    self.note_increment(key);
+                }
                 self.resolve_counter(key, &merged)?;
                 if self.record(key)?.sibling_count() == 1 {
                     return self.set_expiry(key, expiry);

@@ -316,6 +316,7 @@ fn concurrent_increments_of_merged_siblings_all_count() {
         ("INCR k", false, "332"),
         ("INCR k", true, "332"),
         ("EXPIRE k 90", false, "330"),
+        ("EXPIRE k 90", true, "330"),
     ] {
         let mut pair = replicas(&[]);
         for (bench, set) in pair.iter_mut().zip(["SET k 300", "SET k 100"]) {
