@@ -196,12 +196,18 @@ def all_shards_of_a_cluster(bench: Bench) -> None:
 
 
 def a_crashed_seat_brings_nothing_back(bench: Bench) -> None:
-    """The seat gets a set that it cannot replicate, and returns after the AOF has removed a member."""
+    for is_aof in True, False:
+        crash_during_import(bench, is_aof)
+
+
+def crash_during_import(bench: Bench, is_aof: bool) -> None:
+    """The seat gets a set that it cannot replicate, and returns after the AOF or a client has removed a member."""
     cluster, proxy = bench.cluster, Proxy(bench.ports[0])
     seat, (server, source) = cluster.nodes[0], bench.redis("redis-server-8", *APPEND_ONLY)
     key = cluster.key_at("set", seat)
     source("SADD", key, "kept", "removed")
     rewrite(source)
+    source("SAVE")
     source("SREM", key, "removed")
     crash = threading.Timer(1, seat.kill)
 
@@ -211,8 +217,10 @@ def a_crashed_seat_brings_nothing_back(bench: Bench) -> None:
         crash.start()
 
     proxy.before[b"ABSTTL"] = cut
-    bench.admin("import", "--flush", Path(server.directory) / "appendonlydir", port=proxy.port)
+    path = Path(server.directory) / ("appendonlydir" if is_aof else "dump.rdb")
+    bench.admin("import", "--flush", path, port=proxy.port)
     crash.join()
+    assert is_aof or bench.client("SREM", key, "removed") == b"1"
     seat.start()
     cluster.heal()
     cluster.settle()

@@ -60,6 +60,19 @@ fn raised_quorums(status: &Value, policies: &[Value]) -> Option<[u8; 2]> {
         .then(|| [highest("r", r), highest("w", w)])
 }
 
+/// Whether the user may run MULTI, EXEC and DEL. It can leave the connection inside a transaction.
+fn may_run_transactions(mut client: Client) -> anyhow::Result<bool> {
+    let delete: [&[u8]; 2] = [b"DEL", SCRATCH_KEYS[0]];
+    let replies = [
+        client.call(&delete)?,
+        client.call(&["MULTI"])?,
+        client.call(&["EXEC"])?,
+    ];
+    Ok(replies
+        .iter()
+        .all(|it| it.code().is_none_or(ErrorCode::is_transient)))
+}
+
 /// The cluster's nodes and seats at the start of the import. A stale seat only costs an extra hop.
 pub(super) struct Cluster<'a> {
     access: &'a Access,
@@ -118,6 +131,8 @@ impl<'a> Cluster<'a> {
             Value::Array(rows) if !rows.is_empty() => rows.iter().map(seat).collect(),
             _ => vec![0],
         };
+        let guards_collections =
+            has_scratch_keys && nodes.len() != 1 && may_run_transactions(client)?;
         Ok(Self {
             access,
             address,
@@ -132,6 +147,7 @@ impl<'a> Cluster<'a> {
                 commands,
                 databases: databases.unwrap_or(16),
                 has_scratch_keys,
+                guards_collections,
             },
         })
     }

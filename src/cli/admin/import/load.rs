@@ -29,6 +29,8 @@ pub(super) struct Loader<'a, 't> {
     must_flush: bool,
     /// The libraries loaded so far. Every shard of a Redis Cluster sends the same ones.
     libraries: BTreeSet<Vec<u8>>,
+    /// The databases that may have scratch keys.
+    scratched: BTreeSet<u64>,
     progress: Progress,
     /// The bytes that will have been read after the current snapshot, if its length is known.
     total: Option<u64>,
@@ -48,6 +50,7 @@ impl<'a, 't> Loader<'a, 't> {
             link: Link::new(cluster, 0),
             must_flush,
             libraries: BTreeSet::new(),
+            scratched: BTreeSet::new(),
             progress: Progress::start(),
             total: None,
         }
@@ -104,6 +107,7 @@ impl<'a, 't> Loader<'a, 't> {
                     bail!("the seat of {} is not a known node", quoted(piece.key));
                 };
                 if translator.needs_two_phases(&piece) {
+                    self.scratched.insert(piece.database);
                     lane.transaction.add(translator, piece);
                 } else {
                     translator.piece(piece, &mut lane.next);
@@ -155,6 +159,14 @@ impl<'a, 't> Loader<'a, 't> {
         for _ in 0..2 {
             for lane in &mut self.lanes {
                 lane.advance(&mut self.translator.report)?;
+            }
+        }
+        let abilities = &self.cluster.abilities;
+        if abilities.guards_collections {
+            // DBSIZE would count them until the cluster notices their expiry.
+            for database in self.scratched.range(..abilities.databases) {
+                self.link
+                    .ask(*database, &[b"DEL", SCRATCH_KEYS[0], SCRATCH_KEYS[1]])?;
             }
         }
         Ok(())

@@ -28,6 +28,8 @@ pub(super) struct Abilities {
     pub(super) databases: u64,
     /// The user may write the loader's scratch keys. A tenant may not.
     pub(super) has_scratch_keys: bool,
+    /// A seat can fail over, and the user may run the transactions that guard against that.
+    pub(super) guards_collections: bool,
 }
 
 /// Whether an expiry time belongs to a key or to a hash field.
@@ -182,8 +184,8 @@ impl Translator {
             Value::Plain(Restored::String(_)) => false,
             // The appended elements would be doubled.
             Value::Plain(Restored::List(_)) | Value::Stream(_) if !piece.is_first => true,
-            // Elements that the changes remove would return.
-            _ => self.is_following,
+            // Elements that are removed meanwhile would return.
+            _ => self.is_following || self.abilities.guards_collections,
         }
     }
 }

@@ -14,6 +14,7 @@ fn translator(is_following: bool) -> Translator {
         commands: COMMANDS.split(' ').map(Vec::from).collect(),
         databases: 16,
         has_scratch_keys: true,
+        guards_collections: false,
     };
     Translator::new(abilities, is_following)
 }
