@@ -97,7 +97,7 @@ fn serve(
             Err(error) => out.error(error),
         },
         Request::Floors(it) => {
-            Floors::reply(&Raw(gc::known(node, &it.partitions, &it.summaries)), out)
+            Floors::reply(&Raw(gc::known(node, &it.partitions, &it.summaries)), out);
         }
         Request::Activate(task) => Activate::reply(&node.activation_report(task), out),
         Request::Census(()) => match node.presence() {

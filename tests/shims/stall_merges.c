@@ -1,4 +1,5 @@
 /* Stalls fjall's merges while the file named by STALL_MERGES_WHEN exists: large writes of its worker thread wait.
+ * STALL_MERGES_THREAD gives a part of the name of another thread to stall instead.
  *
  * Preloaded into the server by tests/system/crash/mod.rs. */
 #define _GNU_SOURCE
@@ -13,7 +14,8 @@ ssize_t write(int descriptor, const void *bytes, size_t count) {
     if (when && count >= 32768) {
         char thread[17] = {0};
         prctl(PR_GET_NAME, thread);
-        while (strncmp(thread, "fjall", 5) == 0 && access(when, F_OK) == 0) usleep(50000);
+        const char *name = getenv("STALL_MERGES_THREAD");
+        while (strstr(thread, name ? name : "fjall") && access(when, F_OK) == 0) usleep(50000);
     }
     return syscall(SYS_write, descriptor, bytes, count);
 }

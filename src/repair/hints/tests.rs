@@ -571,7 +571,7 @@ fn the_doctor_reports_a_job_that_keeps_failing_unless_its_peer_is_down() {
                 with: OTHER,
                 partition: PartitionId(3),
                 purpose,
-            })
+            });
         };
         sync();
         assert_eq!(finding_after(50).await, None);

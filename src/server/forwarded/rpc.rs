@@ -93,17 +93,17 @@ impl Forwarded {
                 rpc::Transaction::reply(&answers, out);
             }
             Request::Snapshot((id, step)) => {
-                rpc::Snapshot::reply(&node.snapshot_step(id, step).await, out)
+                rpc::Snapshot::reply(&node.snapshot_step(id, step).await, out);
             }
             Request::SyncPage(page) => {
                 let answer = Box::pin(self.repair.answer_offer(self.peer, page)).await?;
                 rpc::SyncPage::reply(&Raw(answer), out);
             }
             Request::Writers(keys) => {
-                rpc::Writers::reply(&writers::serve(worker, &keys).await?, out)
+                rpc::Writers::reply(&writers::serve(worker, &keys).await?, out);
             }
             Request::Evict(keys) => {
-                rpc::Evict::reply(&eviction::serve(worker, self.peer, &keys).await?, out)
+                rpc::Evict::reply(&eviction::serve(worker, self.peer, &keys).await?, out);
             }
             Request::Shrink(share) => {
                 Box::pin(disk_limit::serve(worker, share)).await;

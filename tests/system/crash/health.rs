@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use dynamo::env::rng::Sampler;
 
 use super::faults::compile_shim;
+use crate::common::admission::admit;
 use crate::common::server::{Launch, page};
 use crate::common::wire::{Reply, Wire, encode};
 use crate::common::writers::until;
@@ -52,6 +53,7 @@ fn each_obstacle_shows_in_status_doctor_console_metrics_and_log() {
         ("evicting", "max_disk=8mb", merges, "writes-stalled"),
         ("paused", "durability=os", None, "writes-stalled"),
     ];
+    admit();
     std::thread::scope(|scope| {
         for (reason, setting, shim, finding) in cases {
             scope.spawn(move || provoke(reason, setting, shim, finding));
@@ -64,7 +66,9 @@ fn provoke(reason: &str, setting: &str, shim: Option<&str>, finding: &str) {
     let [data, flag] = ["data", "flag"].map(|name| directory.path().join(name));
     let mut launch = match reason {
         "max_memory" => Launch::memory(&data),
-        "evicting" => Launch::fjall(&data, "os").set("storage.eviction=allkeys-lru"),
+        "evicting" => Launch::fjall(&data, "os")
+            .set("storage.eviction=allkeys-lru")
+            .environment("STALL_MERGES_THREAD", "compact"),
         _ => Launch::fjall(&data, "os"),
     };
     if let Some(name) = shim {
