@@ -87,7 +87,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         }
         self.check_folds(&saved.record)?;
         let (unchanged, mut ours) = (self.why_unchanged(&saved), self.record()?);
-        let (keys, before) = (&*self.keys, Vec::from_iter(ours.dots()));
+        let (keys, before) = (&*self.keys, ours.dots().collect::<Vec<_>>());
         let floor = keys.floor_at(self.place.partition);
         let left = keys
             .keyspace

@@ -53,7 +53,7 @@ impl Node {
             match config.max_disk_bytes() {
                 Ok(bytes) => durable.set_max_disk(bytes),
                 Err(error) => {
-                    tracing::error!(%error, "storage.max_disk is not applied: the disk's size is unknown")
+                    tracing::error!(%error, "storage.max_disk is not applied: the disk's size is unknown");
                 }
             }
         }
