@@ -162,11 +162,23 @@ def check_cron_job(job: Container, objects: dict, names: str) -> None:
     job.seal(job.volume, names)
     assert "a complete backup" in job.run(*pod["containers"][0]["command"], *job.arguments)
     assert len(list(job.path(job.volume).glob("dynamo-*/backup.dyn"))) == 1
+    restore = objects["CronJob", "shop-dynamo-restore"]["spec"]
+    pod = restore["jobTemplate"]["spec"]["template"]["spec"]
+    assert restore["suspend"] and pod["volumes"] == [claim, *secrets]
+    admin = ["dynamo", "admin", *job.arguments[2:]]
+    job.run(*admin, "DEL", "saved")
+    assert "Restored" in job.run(*pod["containers"][0]["command"], *pod["containers"][0]["args"])
+    assert "value" in job.run(*admin, "GET", "saved")
+    (binder,) = (it["spec"]["template"]["spec"] for (kind, _), it in objects.items() if kind == "Job")
+    assert claim in binder["volumes"]
+    job.run(*binder["containers"][0]["command"], *binder["containers"][0]["args"])
 
 
 def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     tls = ["--set", "tls.enabled=true,tls.existingSecret=certificate"] if uses_tls else []
     values = ["--set-json", 'settings={"storage.cache_bytes": 100000000}', "--set", "preStopSeconds=0"]
+    if uses_tls:
+        values += ["--set-string", r"settings.tls\.auth_clients=yes"]
     objects = render(directory, tools, [*values, *tls])
     stateful_set = objects["StatefulSet", "shop-dynamo"]["spec"]
     headless = objects["Service", stateful_set["serviceName"]]["spec"]
@@ -198,11 +210,19 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     for node in nodes[:2]:
         node.launch()
     address = ["--addr", f"rediss://shop-dynamo-0.{domain}:6379", "--cacert", "/etc/dynamo/tls/ca.crt"]
-    until_one_cluster(nodes, ["dynamo", "admin", *(address if uses_tls else [])])
+    address += ["--cert", "/etc/dynamo/tls/tls.crt", "--key", "/etc/dynamo/tls/tls.key"]
+    admin = ["dynamo", "admin", *(address if uses_tls else [])]
+    until_one_cluster(nodes, admin)
     until("the readiness probes", lambda: all(probe(node, "readinessProbe") == 200 for node in nodes))
-    objects = render(directory, tools, ["--set", "backup.enabled=true", *tls]) | objects
+    nodes[0].run(*admin, "SET", "saved", "value")
+    backup = "backup.enabled=true,backup.restoreOptions={--replace}"
+    if uses_tls:
+        nodes[0].run(*admin, "ACL", "SETUSER", "operator", "on", ">its-own", "~*", "+@all")
+        objects["Secret", "operator"] = {"data": {"password": base64.b64encode(b"its-own")}}
+        backup += ",backup.user=operator,backup.passwordSecret=operator,backup.certificateSecret=certificate"
+    objects = render(directory, tools, ["--set", backup, *tls]) | objects
     check_cron_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
-    status = json.loads(nodes[0].attempt("dynamo", "admin", *(address if uses_tls else []), "--json", "status").stdout)
+    status = json.loads(nodes[0].attempt(*admin, "--json", "status").stdout)
     assert sorted(node["zone"] for node in status["nodes"]) == ["default", "east", "west"], status
     nodes[0].run(*container["lifecycle"]["preStop"]["exec"]["command"])
     assert [node.stop() for node in nodes] == [0, 0, 0]

@@ -42,10 +42,20 @@ backup:
   enabled: false
   schedule: "0 3 * * *"
   keep: 14
-  # Room for one more backup than it keeps.
+  # Room for one more backup than it keeps. Degraded backups come on top.
   size: 150Gi
   storageClass: ""
   resources: {}
+  # A job that takes longer is stopped, so that it cannot block the next ones.
+  deadlineSeconds: 72000
+  # An administrator, and a Secret with its `password`. If empty, the jobs connect as the default user.
+  user: ""
+  passwordSecret: ""
+  # A Secret with a client's `tls.crt` and `tls.key`, for nodes with `tls.auth_clients`.
+  certificateSecret: ""
+  # The backup that the restore job reads, and its options, such as [--replace].
+  restoreFrom: newest
+  restoreOptions: []
 
 zone:
   # The field of a pod that becomes its `node.zone`. Kubernetes copies this label from the pod's machine since 1.35.

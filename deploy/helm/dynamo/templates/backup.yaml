@@ -1,5 +1,5 @@
 {{- if .Values.backup.enabled }}
-{{- $name := printf "%s-backup" (include "dynamo.name" . | trunc 45 | trimSuffix "-") -}}
+{{- $name := include "dynamo.backup" . -}}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -29,57 +29,46 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
-      # The pod lacks the nodes' labels, so that no Service selects it.
+      {{- with .Values.backup.deadlineSeconds }}
+      activeDeadlineSeconds: {{ int . }}
+      {{- end }}
+      # Exit code 2 has kept a degraded backup. A retry would only displace an older one.
+      podFailurePolicy:
+        rules:
+          - {action: FailJob, onExitCodes: {operator: In, values: [2]}}
       template:
-        spec:
-          restartPolicy: Never
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 12 }}
-          nodeSelector: {{- toYaml .Values.nodeSelector | nindent 12 }}
-          tolerations: {{- toYaml .Values.tolerations | nindent 12 }}
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile: {type: RuntimeDefault}
-          containers:
-            - name: backup
-              image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-              imagePullPolicy: {{ .Values.image.pullPolicy }}
-              command: [sh, -c, {{ .Files.Get "files/dynamo-backup" | quote }}, dynamo-backup]
-              args:
-                - /data
-                - {{ .Values.backup.keep | quote }}
-                - --host={{ include "dynamo.name" . }}.{{ .Release.Namespace }}.svc
-                {{- if .Values.tls.enabled }}
-                - --tls
-                - --cacert=/etc/dynamo/tls/ca.crt
-                {{- end }}
-              env:
-                - name: REDISCLI_AUTH
-                  valueFrom:
-                    secretKeyRef: {name: {{ include "dynamo.secret" . }}, key: password}
-              resources: {{- toYaml .Values.backup.resources | nindent 16 }}
-              securityContext:
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities: {drop: [ALL]}
-              volumeMounts:
-                - {name: data, mountPath: /data}
-                {{- if .Values.tls.enabled }}
-                - {name: tls, mountPath: /etc/dynamo/tls, readOnly: true}
-                {{- end }}
-          volumes:
-            - name: data
-              persistentVolumeClaim: {claimName: {{ $name }}}
-            {{- if .Values.tls.enabled }}
-            - name: tls
-              secret:
-                secretName: {{ .Values.tls.existingSecret }}
-                items: [{key: ca.crt, path: ca.crt}]
-                defaultMode: 0440
-            {{- end }}
+        {{- $script := .Files.Get "files/dynamo-backup" }}
+        {{- $args := list "/data" .Values.backup.keep }}
+        spec: {{- include "dynamo.backupPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
+---
+# This never runs by itself. It is the template for `kubectl create job --from`.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ include "dynamo.name" . | trunc 44 | trimSuffix "-" }}-restore
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "dynamo.labels" . | nindent 4 }}
+spec:
+  schedule: "@yearly"
+  suspend: true
+  jobTemplate:
+    spec:
+      backoffLimit: 0
+      template:
+        {{- $script = .Files.Get "files/dynamo-restore" }}
+        {{- $args = concat (list "/data" (.Values.backup.restoreFrom | default "newest")) (.Values.backup.restoreOptions | default list) }}
+        spec: {{- include "dynamo.backupPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
+---
+# Some storage binds a claim only when a pod uses it, and `helm --wait` waits for that.
+{{- $pod := include "dynamo.backupPod" (dict "chart" . "script" "true" "args" list) }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job's pod cannot be changed, so another pod needs another name.
+  name: {{ $name }}-{{ sha256sum $pod | trunc 8 }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "dynamo.labels" . | nindent 4 }}
+spec:
+  template:
+    spec: {{- $pod | nindent 6 }}
 {{- end }}
