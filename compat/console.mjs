@@ -203,6 +203,15 @@ async function aTenantBrowsesOnlyItsOwnKeys(operator, origin) {
   await page.close();
 }
 
+async function theOverviewRemembersThePartition(page, origin) {
+  await clients[0].call('POLICY', 'SET', '<i>draft:', 'SIBLINGS');
+  await page.goto(origin);
+  const events = await page.locator('#events').textContent();
+  [/node\d became unreachable/, /node\d became reachable/, /seats moved/].forEach((it) => assert.match(events, it));
+  assert.match(await page.locator('#policies').textContent(), /<i>draft:conflict siblings/);
+  await eventually('each node has its limits', async () => (await page.locator('#limits tbody tr').count()) === 5);
+}
+
 async function everyScreenFitsAPhone(page, origin) {
   await page.setViewportSize({ width: 360, height: 740 });
   const keys = ['/keys', `/key?key=${KEY}`, '/key?key=shop:user'];
@@ -217,6 +226,7 @@ const STEPS = [
   markupStaysTextAndBytesSurviveTheEditor,
   theActivityOfAnotherNodeShows,
   aTenantBrowsesOnlyItsOwnKeys,
+  theOverviewRemembersThePartition,
   everyScreenFitsAPhone,
 ];
 

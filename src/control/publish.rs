@@ -170,6 +170,8 @@ impl Control {
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));
         self.node.zone_lag.adopt(&next);
+        let (events, now_ms) = (&self.node.stats.events, self.node.mono_ms());
+        events.lock().note(before, &next, now_ms);
         self.node.handovers.note(before, &next, now.0);
         let has_other_seats = next.has_other_seats(before);
         if has_other_seats {

@@ -41,6 +41,7 @@ pub(super) fn traffic(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
             reads: trimmed(&counts.reads.buckets),
             writes: trimmed(&counts.writes.buckets),
             conflicts: trimmed(&counts.conflicts),
+            errors: counts.errors,
         });
     rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)

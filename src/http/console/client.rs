@@ -129,7 +129,7 @@ pub(super) fn encode(command: &str, args: &[&[u8]]) -> Vec<u8> {
     request(&[&name, args].concat())
 }
 
-fn unexpected(command: &str) -> Failure {
+pub(super) fn unexpected(command: &str) -> Failure {
     let error = format!("unexpected reply to {command}");
     Failure::new(StatusCode::BAD_GATEWAY, error)
 }

@@ -1,14 +1,19 @@
-//! The data of the overview: the doctor's verdict, the nodes and the traffic.
+//! The data of the overview: the doctor's verdict, the nodes, the traffic, recent events and the policies.
+
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::client::Client;
+use super::client::{Client, unexpected};
 use super::failure::{Failure, Part};
+use super::text::Text;
 use super::traffic::{self, History, Traffic};
+use crate::commands::ring::report::codec::{Field as _, pairs};
 use crate::commands::ring::report::{
     Diagnosis, Finding, Settings, Status, Unanswered, add_unanswered,
 };
+use crate::resp::Value;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Overview {
@@ -17,6 +22,22 @@ pub(super) struct Overview {
     pub(super) status: Status,
     pub(super) traffic: Part<Traffic>,
     pub(super) unanswered: Vec<Unanswered>,
+    /// What this node has seen, the newest first.
+    pub(super) events: Vec<Event>,
+    pub(super) policies: Part<Vec<Policy>>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Event {
+    pub(super) age_ms: u64,
+    pub(super) what: String,
+}
+
+/// A row of POLICY LIST.
+#[derive(Debug, Serialize)]
+pub(super) struct Policy {
+    pub(super) prefix: Text,
+    pub(super) settings: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -53,11 +74,39 @@ pub(super) async fn report(
     } else {
         Verdict::Healthy
     };
+    // Events tell no more than repeated calls of RING STATUS, which this user may run.
+    let events = client.node.stats.events.lock().list(client.node.mono_ms());
+    let events: Vec<Event> = events
+        .into_iter()
+        .map(|(age_ms, what)| Event { age_ms, what })
+        .collect();
+    let policies = Part::from(policies(client).await);
     Ok(Overview {
         verdict,
         doctor,
         status,
         traffic,
         unanswered,
+        events,
+        policies,
     })
+}
+
+async fn policies(client: &mut Client) -> Result<Vec<Policy>, Failure> {
+    let reply = client.call("POLICY LIST", &[]).await?;
+    read_policies(&reply).ok_or_else(|| unexpected("POLICY LIST"))
+}
+
+fn read_policies(reply: &Value) -> Option<Vec<Policy>> {
+    let mut policies = Vec::new();
+    for (prefix, policy) in pairs(reply)? {
+        let mut settings = BTreeMap::new();
+        for (name, value) in pairs(policy)? {
+            let number = i64::read(value).map(|it| it.to_string());
+            settings.insert(String::read(name)?, number.or_else(|| String::read(value))?);
+        }
+        let prefix = Text::of_key(prefix.as_bulk()?);
+        policies.push(Policy { prefix, settings });
+    }
+    Some(policies)
 }

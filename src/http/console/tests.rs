@@ -164,6 +164,8 @@ fn the_overview_of_a_large_cluster_puts_the_worst_finding_first() {
         doctor,
         status: status(),
         traffic: Part::Ready(traffic),
+        events: Vec::new(),
+        policies: Part::default(),
         unanswered: unanswered(),
     };
     let page = rendered(Screen::Overview, &html::overview::page(&overview), 100);

@@ -37,6 +37,7 @@ pub(super) struct Sample {
     pub(super) interval_ms: u64,
     pub(super) reads_per_second: f64,
     pub(super) writes_per_second: f64,
+    pub(super) errors_per_second: f64,
     pub(super) p50_us: Option<f64>,
     pub(super) p99_us: Option<f64>,
     pub(super) p999_us: Option<f64>,
@@ -56,6 +57,35 @@ pub(super) struct Load {
     pub(super) usage: Usage,
     pub(super) requests_per_second: Option<f64>,
     pub(super) p99_us: Option<f64>,
+    pub(super) limits: Limits,
+}
+
+/// A node's use against `storage.max_memory`, `storage.max_disk` and `client.max_clients`.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Limits {
+    pub(super) memory: Limited,
+    pub(super) disk: Limited,
+    pub(super) clients: Limited,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct Limited {
+    pub(super) used: u64,
+    pub(super) limit: Option<u64>,
+}
+
+impl Limits {
+    fn of_info(info: &str) -> Self {
+        let limited = |used: &str, limit: &str| Limited {
+            used: field(info, used).parse().unwrap_or(0),
+            limit: field(info, limit).parse::<u64>().ok().filter(|it| *it > 0),
+        };
+        Self {
+            memory: limited("table_bytes", "maxmemory"),
+            disk: limited("stored_bytes", "max_disk"),
+            clients: limited("connected_clients", "maxclients"),
+        }
+    }
 }
 
 impl Counters {
@@ -81,6 +111,7 @@ impl Counters {
         Self {
             reads: histogram("read_latency_buckets"),
             writes: histogram("write_latency_buckets"),
+            errors: field(info, "total_error_replies").parse().unwrap_or(0),
             conflicts: conflicts.map(|name| field(info, name).parse().unwrap_or(0)),
         }
     }
@@ -97,6 +128,7 @@ impl Counters {
             reads: histogram(&interval.reads),
             writes: histogram(&interval.writes),
             conflicts: padded(&interval.conflicts),
+            errors: interval.errors,
         }
     }
 
@@ -110,6 +142,7 @@ impl Counters {
             interval_ms,
             reads_per_second: rate(self.reads.count()),
             writes_per_second: rate(self.writes.count()),
+            errors_per_second: rate(self.errors),
             p50_us: requests.percentile_us(0.5),
             p99_us: requests.percentile_us(0.99),
             p999_us: requests.percentile_us(0.999),
@@ -171,6 +204,7 @@ impl History {
                 memory_bytes: field(info, "used_memory").parse().unwrap_or(0),
                 uptime_ms: field(info, "uptime_in_seconds").parse::<u64>().unwrap_or(0) * 1_000,
                 usage: Usage::of(info),
+                limits: Limits::of_info(info),
                 requests_per_second: last.map(|it| it.reads_per_second + it.writes_per_second),
                 p99_us: last.and_then(|it| it.p99_us),
             };
@@ -209,7 +243,7 @@ pub(super) async fn report(
     // Read the clock before the request. Live nodes answer at once, but the reply may wait for an unreachable one.
     let now_ms = client.node.mono_ms();
     let infos = client
-        .ask_all::<String>("INFO server memory keyspace dynamo", &[])
+        .ask_all::<String>("INFO server clients memory stats keyspace dynamo", &[])
         .await?;
     // A node of an older release has no history, and the user may lack the permission.
     let past = client.ask_all::<Vec<Interval>>("RING TRAFFIC", &[]).await;

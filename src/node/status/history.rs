@@ -19,6 +19,8 @@ pub(crate) struct Counters {
     pub(crate) writes: Histogram,
     /// Siblings created, received and resolved, and conflicts masked.
     pub(crate) conflicts: [u64; 4],
+    /// Error replies.
+    pub(crate) errors: u64,
 }
 
 impl Counters {
@@ -32,6 +34,7 @@ impl Counters {
         ];
         let mut counters = Self {
             conflicts: conflicts.map(|it| it.load(Relaxed)),
+            errors: node.stats.errors().iter().map(|(_, count)| count).sum(),
             ..Self::default()
         };
         for worker in node.stats.workers() {
@@ -50,6 +53,7 @@ impl Counters {
         each(&mut self.reads.buckets, &other.reads.buckets);
         each(&mut self.writes.buckets, &other.writes.buckets);
         each(&mut self.conflicts, &other.conflicts);
+        self.errors = with(self.errors, other.errors);
     }
 }
 

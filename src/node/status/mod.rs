@@ -2,6 +2,7 @@
 //!
 //! - `stats`, `cluster_stats`, `durations`, `memory`, `peers`: figures for INFO and /metrics.
 //! - `doctor`: RING DOCTOR.
+//! - `events`: recent joins and failovers.
 //! - `history`, `hot_keys`: RING TRAFFIC and RING HOTKEYS.
 //! - `jobs`: the results of background jobs.
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
@@ -12,6 +13,7 @@
 pub mod cluster_stats;
 pub mod doctor;
 pub(crate) mod durations;
+mod events;
 mod hash_tags;
 pub(crate) mod history;
 mod hot_keys;

@@ -158,6 +158,7 @@ pub struct Stats {
     pub(crate) obstacles: super::obstacles::Obstacles,
     pub(super) policy_advice: super::policy_advice::PolicyAdvice,
     pub(crate) hot_keys: super::hot_keys::HotKeys,
+    pub(crate) events: Mutex<super::events::Events>,
     pub(crate) history: Mutex<super::history::Readings>,
     /// Connections accepted.
     pub connections: AtomicU64,

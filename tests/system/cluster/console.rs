@@ -547,3 +547,30 @@ fn any_node_shows_a_cluster_with_tls_and_users_and_names_a_silent_node() {
     });
     assert_ne!(admin.data("overview")["verdict"], "healthy");
 }
+
+#[test]
+fn the_overview_has_errors_limits_and_policies() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    run(&mut wire, "CONFIG SET client.max_clients 77");
+    run(&mut wire, "POLICY SET cart: SIBLINGS TTL 60");
+    let overview = visitor.data("overview");
+    assert_eq!(overview["policies"][0]["prefix"]["text"], "cart:");
+    assert_eq!(
+        overview["policies"][0]["settings"],
+        json!({"conflict": "siblings", "ttl": "60"})
+    );
+    assert!(visitor.get("/").body.contains(" of 77<"));
+    let has_errors = |samples: &Value| {
+        samples
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["errors_per_second"].as_f64() > Some(0.0))
+    };
+    assert!(!has_errors(&overview["traffic"]["hour"]));
+    until("both charts have errors", || {
+        assert!(wire.ask("NOSUCHCOMMAND").unwrap().is_error());
+        let overview = visitor.data("overview");
+        has_errors(&overview["traffic"]["hour"]) && has_errors(&overview["traffic"]["samples"])
+    });
+}

@@ -219,6 +219,7 @@ reports! {
         reads: Vec<u64>,
         writes: Vec<u64>,
         conflicts: Vec<u64>,
+        errors: u64,
     }
 
     /// A row of RING DOCTOR.

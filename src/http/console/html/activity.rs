@@ -8,7 +8,7 @@ use super::{Page, ROWS_MAX, omitted, table, unanswered};
 use crate::http::console::activity::{Activity, Clients, HotKey, Slow};
 use crate::http::console::failure::Part;
 
-const SLOW_MAX: usize = 20;
+const SLOW_MAX: usize = 200;
 
 pub(in crate::http::console) fn page(report: &Activity) -> Page {
     let content = html! {

@@ -60,10 +60,15 @@ fn plot(
     series: &[Series],
     format: fn(f64) -> String,
 ) -> Markup {
-    let values = series
-        .iter()
-        .flat_map(|(_, of)| samples.iter().filter_map(*of));
-    let (top, minutes) = (round_up(values.fold(1.0, f64::max)), span_ms / 60_000);
+    let highest = |sample: &Sample| {
+        series
+            .iter()
+            .filter_map(|(_, of)| of(sample))
+            .fold(0.0, f64::max)
+    };
+    let values: Vec<f64> = samples.iter().map(highest).collect();
+    let peak = values.iter().copied().fold(0.0, f64::max);
+    let (top, minutes) = (top_of_scale(values), span_ms / 60_000);
     html! {
         div.scale aria-hidden="true" { span { (format(top)) } span { (format(top / 2.0)) } span { "0" } }
         svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
@@ -76,7 +81,18 @@ fn plot(
         div.times aria-hidden="true" {
             span { (minutes) " min ago" } span { (minutes / 2) " min ago" } span { "now" }
         }
+        @if peak > top { p.peak { "Peaks are cut off. The highest is " (format(peak)) "." } }
     }
+}
+
+/// The scale ends at the highest value, or at four times the 90th percentile, so that a rare peak flattens no line.
+fn top_of_scale(mut values: Vec<f64>) -> f64 {
+    values.retain(|it| *it > 0.0);
+    values.sort_by(f64::total_cmp);
+    let usual = values.get(values.len() * 9 / 10).copied().unwrap_or(0.0);
+    let peak = values.last().copied().unwrap_or(0.0);
+    let wanted = peak.min(4.0 * usual);
+    round_up(wanted.max(1.0))
 }
 
 /// The next of 1, 2, 5, 10, 20 and so on.
@@ -91,7 +107,7 @@ fn line(samples: &[Sample], span_ms: u64, of: fn(&Sample) -> Option<f64>, top: f
     let x = |age_ms: u64| WIDTH * (1.0 - age_ms.min(span_ms) as f64 / span_ms as f64);
     let (mut path, mut is_drawing) = (String::new(), false);
     for sample in samples {
-        let y = of(sample).map(|value| HEIGHT * (1.0 - value / top));
+        let y = of(sample).map(|value| HEIGHT * (1.0 - value.min(top) / top));
         // Writing to a string does not fail.
         if let Some(y) = y {
             if !is_drawing {
@@ -102,4 +118,17 @@ fn line(samples: &[Sample], span_ms: u64, of: fn(&Sample) -> Option<f64>, top: f
         is_drawing = y.is_some();
     }
     path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rare_peaks_are_cut_off() {
+        let top = |peaks: usize| {
+            top_of_scale([vec![100.0_f64; 50], vec![9_000.0; peaks]].concat()).round() as u64
+        };
+        assert_eq!([0, 1, 20].map(top), [100, 500, 10_000]);
+    }
 }

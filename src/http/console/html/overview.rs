@@ -7,11 +7,13 @@ use super::figures::{UNKNOWN, bytes, count, counted, decimal, micros, millis, or
 use super::{Page, Palette, ROWS_MAX, notice, omitted, pill, prose, table, unanswered};
 use crate::commands::ring::report::{Member, Reported};
 use crate::http::console::failure::Part;
-use crate::http::console::overview::{Overview, Verdict};
+use crate::http::console::overview::{Event, Overview, Policy, Verdict};
+use crate::http::console::traffic::{Limited, Traffic};
 
-const THROUGHPUT: [Series; 2] = [
+const THROUGHPUT: [Series; 3] = [
     ("Reads", |it| Some(it.reads_per_second)),
     ("Writes", |it| Some(it.writes_per_second)),
+    ("Errors", |it| Some(it.errors_per_second)),
 ];
 
 const LATENCY: [Series; 3] = [
@@ -38,6 +40,23 @@ pub(in crate::http::console) fn page(report: &Overview) -> Page {
             }
         }
         (nodes(report))
+        section.card #limits data-live {
+            h2 { "Limits" small { "a node that evicts normally runs near its limit" } }
+            @if let Some(traffic) = report.traffic.ready() { (limits(traffic)) }
+        }
+        div.columns {
+            section.card #events data-live {
+                h2 { "Recent events" small { "as this node saw them" } }
+                (events(&report.events))
+            }
+            section.card #policies data-live {
+                h2 { "Policies" }
+                @match &report.policies {
+                    Part::Ready(all) => { (policies(all)) }
+                    Part::Failed(failure) => { p.muted { (failure.error) } }
+                }
+            }
+        }
     };
     let refresh = Some("");
     Page { content, refresh }
@@ -149,4 +168,55 @@ fn nodes(report: &Overview) -> Markup {
         }
     };
     html! { section.card #nodes data-live { h2 { "Nodes" } (table(&headings, &rows)) } }
+}
+
+fn limits(traffic: &Traffic) -> Markup {
+    let rows = html! {
+        @for (name, load) in &traffic.nodes {
+            tr {
+                th scope="row" { (name) }
+                td { (gauge(load.limits.memory, bytes)) }
+                td { (gauge(load.limits.disk, bytes)) }
+                td { (gauge(load.limits.clients, count)) }
+            }
+        }
+    };
+    table(
+        &["Node", "Data in memory", "Data on disk", "Clients"],
+        &rows,
+    )
+}
+
+fn gauge(Limited { used, limit }: Limited, format: fn(u64) -> String) -> Markup {
+    html! {
+        @if let Some(limit) = limit {
+            progress max=(limit) value=(used) aria-hidden="true" {} " " (format(used)) " of " (format(limit))
+        } @else {
+            (format(used)) span.muted { ", no limit" }
+        }
+    }
+}
+
+fn events(all: &[Event]) -> Markup {
+    if all.is_empty() {
+        return html! { p.muted { "No member has joined, left or failed since this node started." } };
+    }
+    let rows =
+        html! { @for it in all { tr { td.num { (millis(it.age_ms)) } td.wide { (it.what) } } } };
+    table(&["#Age", "Event"], &rows)
+}
+
+fn policies(all: &[Policy]) -> Markup {
+    if all.is_empty() {
+        return html! { p.muted { "None. All keys use the cluster's defaults." } };
+    }
+    let rows = html! {
+        @for it in all.iter().take(ROWS_MAX) {
+            tr {
+                th scope="row" { @if it.prefix.text.is_empty() { "(all keys)" } @else { code { (it.prefix) } } }
+                td.wide { @for (name, value) in &it.settings { (pill("plain", &format!("{name} {value}"))) " " } }
+            }
+        }
+    };
+    html! { (table(&["Prefix", "Settings"], &rows)) (omitted(all.len(), ROWS_MAX)) }
 }
