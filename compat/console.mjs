@@ -212,9 +212,20 @@ async function theOverviewRemembersThePartition(page, origin) {
   await eventually('each node has its limits', async () => (await page.locator('#limits tbody tr').count()) === 5);
 }
 
+async function theTreeLeadsToAKey(page, origin) {
+  await eventually('one page covers the prefix', async () => {
+    await page.goto(`${origin}/keys`);
+    for (const name of ['Browse by prefix', 'shop:', 'shop:user']) {
+      await page.getByRole('link', { name, exact: true }).click({ timeout: 10_000 });
+    }
+    return true;
+  });
+  await page.locator('#contents').getByText('<b>Ada').waitFor();
+}
+
 async function everyScreenFitsAPhone(page, origin) {
   await page.setViewportSize({ width: 360, height: 740 });
-  const keys = ['/keys', `/key?key=${KEY}`, '/key?key=shop:user'];
+  const keys = ['/keys', '/keys?prefix=', `/key?key=${KEY}`, '/key?key=shop:user'];
   for (const path of ['/', '/ring', '/repair', ...keys, '/conflicts', '/activity']) {
     await page.goto(origin + path);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, path);
@@ -227,6 +238,7 @@ const STEPS = [
   theActivityOfAnotherNodeShows,
   aTenantBrowsesOnlyItsOwnKeys,
   theOverviewRemembersThePartition,
+  theTreeLeadsToAKey,
   everyScreenFitsAPhone,
 ];
 

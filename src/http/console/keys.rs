@@ -14,7 +14,7 @@ use crate::commands::ring::report::{Field as _, length_command};
 use crate::resp::Value;
 
 /// The page lists the keys of entire SCAN replies until it has at least this many.
-const LISTED: usize = 50;
+pub(super) const LISTED: usize = 50;
 
 /// The COUNT of SCAN grows to this while few keys match.
 const STEP_MAX: usize = 1_000;
@@ -103,9 +103,9 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Keys,
     let pattern = params.get("match").unwrap_or_default();
     client.select(db).await?;
     let (mut names, cursor) = if pattern.is_empty() {
-        scan(client, b"*", first).await?
+        scan(client, b"*", first, LISTED).await?
     } else if pattern.iter().any(|byte| br"*?[\".contains(byte)) {
-        scan(client, pattern, first).await?
+        scan(client, pattern, first, LISTED).await?
     } else if client.ask::<bool>("EXISTS", &[pattern]).await? {
         (vec![Bytes::copy_from_slice(pattern)], None)
     } else {
@@ -113,7 +113,23 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Keys,
     };
     names.sort();
     names.dedup();
-    let summaries = summaries(client, &names).await?;
+    let keys = listed(client, &names, db).await?;
+    Ok(Keys {
+        db,
+        pattern: Text::of_key(pattern),
+        keys,
+        cursor,
+        url: url("/keys?match=", pattern, db),
+        is_first: first == 0,
+    })
+}
+
+pub(super) async fn listed(
+    client: &mut Client,
+    names: &[Bytes],
+    db: u64,
+) -> Result<Vec<Listed>, Failure> {
+    let summaries = summaries(client, names).await?;
     let keys = names.iter().zip(summaries).map(|(name, summary)| {
         let is_large = summary.memory_bytes > Some(INSPECTED_BYTES_MAX);
         let start = if is_large {
@@ -126,23 +142,18 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Keys,
             summary,
         }
     });
-    Ok(Keys {
-        db,
-        pattern: Text::of_key(pattern),
-        keys: keys.collect(),
-        cursor,
-        url: url("/keys?match=", pattern, db),
-        is_first: first == 0,
-    })
+    Ok(keys.collect())
 }
 
-async fn scan(
+/// Scans from the cursor `first` until it has `wanted` keys or its time is up. Also returns the next cursor.
+pub(super) async fn scan(
     client: &mut Client,
     pattern: &[u8],
     first: u64,
+    wanted: usize,
 ) -> Result<(Vec<Bytes>, Option<String>), Failure> {
     let until_ms = client.node.mono_ms() + WALK_MS;
-    let (mut cursor, mut step, mut found) = (first.to_string(), LISTED, Vec::new());
+    let (mut cursor, mut step, mut found) = (first.to_string(), wanted.min(STEP_MAX), Vec::new());
     loop {
         let command = format!("SCAN {cursor} COUNT {step} MATCH");
         let (next, keys) = client
@@ -152,7 +163,7 @@ async fn scan(
             step = STEP_MAX.min(step * 2);
         }
         found.extend(keys);
-        if next == "0" || found.len() >= LISTED || client.node.mono_ms() >= until_ms {
+        if next == "0" || found.len() >= wanted || client.node.mono_ms() >= until_ms {
             return Ok((found, Some(next).filter(|it| it != "0")));
         }
         cursor = next;

@@ -26,6 +26,7 @@ mod ring;
 mod tests;
 mod text;
 mod traffic;
+mod tree;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -278,6 +279,10 @@ impl Console {
             Screen::Activity => {
                 let report = activity::report(client).await?;
                 output.of(&report, || html::activity::page(&report))
+            }
+            Screen::Keys if params.get("prefix").is_some() => {
+                let report = tree::report(client, params).await?;
+                output.of(&report, || html::keys::tree_page(&report))
             }
             Screen::Keys => {
                 let report = keys::report(client, params).await?;

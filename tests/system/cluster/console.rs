@@ -574,3 +574,22 @@ fn the_overview_has_errors_limits_and_policies() {
         has_errors(&overview["traffic"]["hour"]) && has_errors(&overview["traffic"]["samples"])
     });
 }
+
+#[test]
+fn keys_form_a_tree_and_a_partial_page_says_so() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    run(&mut wire, "MSET a*:x:1 v a*:x:2 v a*:y v ab:x:1 v top v");
+    let level = visitor.data("keys?prefix=a*:");
+    assert_eq!(level["counted"], 3, "the star is no wildcard");
+    assert_eq!(level["branches"][0]["text"], "a*:x:");
+    assert_eq!(level["branches"][0]["keys"], 2);
+    assert_eq!(level["keys"][0]["text"], "a*:y");
+    let are_partial =
+        || ["/keys", "/keys?prefix="].map(|it| visitor.get(it).body.contains("partial"));
+    assert_eq!(are_partial(), [false; 2]);
+    let script = b"for i = 1, 15000 do redis.call('SET', 'many:' .. i, 'v') end";
+    assert!(!wire.call(&[b"EVAL", script, b"0"]).unwrap().is_error());
+    assert_eq!(are_partial(), [true; 2]);
+    let many = visitor.data("keys?prefix=many:");
+    assert_eq!(many["counted"], many["omitted"].as_u64().unwrap() + 50);
+}

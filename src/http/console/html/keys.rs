@@ -3,20 +3,13 @@
 use maud::{Markup, html};
 
 use super::conflicts::link;
-use super::figures::{UNKNOWN, bytes, counted, millis, or_unknown};
-use super::{Page, pages, pill, table};
-use crate::http::console::keys::{Keys, Summary};
+use super::figures::{UNKNOWN, bytes, count, counted, millis, or_unknown};
+use super::{Page, notice, pages, pill, table};
+use crate::http::console::keys::{Keys, Listed, Summary};
+use crate::http::console::params::url;
+use crate::http::console::tree::Tree;
 
 pub(in crate::http::console) fn page(report: &Keys) -> Page {
-    let rows = html! {
-        @for it in &report.keys {
-            tr {
-                td.wide { (link(&it.key, "(the empty key)")) }
-                td { @if let Some(kind) = &it.summary.r#type { (pill("plain", kind)) } }
-                @for figure in figures(&it.summary) { td.num { (figure) } }
-            }
-        }
-    };
     let next = report
         .cursor
         .as_ref()
@@ -28,7 +21,7 @@ pub(in crate::http::console) fn page(report: &Keys) -> Page {
         .find_map(|it| it.summary.error.as_deref());
     let content = html! {
         div.heading {
-            h1 { "Keys" }
+            h1 { "Keys " small { a href=(url("/keys?prefix=", b"", report.db)) { "Browse by prefix" } } }
             form.search action="/keys" role="search" {
                 input name="match" value=[report.pattern.as_typed()] placeholder="Key, or pattern like user:*"
                     aria-label="Key or pattern" autocapitalize="off" spellcheck="false";
@@ -38,7 +31,10 @@ pub(in crate::http::console) fn page(report: &Keys) -> Page {
         }
         section.card #keys {
             @if !report.keys.is_empty() {
-                (table(&["Key", "Type", "#Length", "#Size", "#TTL"], &rows))
+                @if next.is_some() || !report.is_first {
+                    (notice("accent", "This is a partial list. Other pages may have keys that sort between these."))
+                }
+                (key_table(&report.keys))
             } @else if next.is_some() {
                 p { "No match yet. The next page goes on with the search." }
             } @else if report.is_first {
@@ -49,6 +45,55 @@ pub(in crate::http::console) fn page(report: &Keys) -> Page {
             }
             (missing(error))
             (pages(&counted(report.keys.len() as u64, "key"), first, next.as_deref()))
+        }
+    };
+    let refresh = None;
+    Page { content, refresh }
+}
+
+fn key_table(keys: &[Listed]) -> Markup {
+    let rows = html! {
+        @for it in keys {
+            tr {
+                td.wide { (link(&it.key, "(the empty key)")) }
+                td { @if let Some(kind) = &it.summary.r#type { (pill("plain", kind)) } }
+                @for figure in figures(&it.summary) { td.num { (figure) } }
+            }
+        }
+    };
+    table(&["Key", "Type", "#Length", "#Size", "#TTL"], &rows)
+}
+
+pub(in crate::http::console) fn tree_page(tree: &Tree) -> Page {
+    let next = tree
+        .cursor
+        .as_ref()
+        .map(|it| format!("{}&cursor={it}", tree.url));
+    let largest = tree.branches.first().map_or(1, |it| it.keys);
+    let found = counted(tree.counted, "key");
+    let content = html! {
+        h1 { "Keys " small { a href=(tree.list_url) { "Show as a list" } } }
+        section.card #keys {
+            h2 { @for level in &tree.path { (link(level, "All keys")) } small { (found) " in database " (tree.db) } }
+            @if !tree.complete {
+                (notice("accent", "These counts are partial. Other pages may have more keys and other prefixes."))
+            }
+            @if !tree.branches.is_empty() {
+                ul.bars {
+                    @for it in &tree.branches {
+                        li {
+                            div { (link(&it.prefix, "")) }
+                            progress max=(largest) value=(it.keys) aria-hidden="true" {}
+                            span { (count(it.keys)) }
+                        }
+                    }
+                }
+            }
+            @if !tree.keys.is_empty() { (key_table(&tree.keys)) }
+            @if tree.omitted > 0 {
+                p.muted { "Not shown: " (counted(tree.omitted, "key")) ". " a href=(tree.list_url) { "List all" } }
+            }
+            (pages(&found, None, next.as_deref()))
         }
     };
     let refresh = None;
