@@ -223,6 +223,14 @@ async function theTreeLeadsToAKey(page, origin) {
   await page.locator('#contents').getByText('<b>Ada').waitFor();
 }
 
+async function aStreamShowsItsLagAndIndentedJson(page, origin) {
+  await clients[0].xadd('orders', '*', 'order', '{"note":"<b>"}');
+  await clients[0].xgroup('CREATE', 'orders', 'mail', '0');
+  await page.goto(`${origin}/key?key=orders`);
+  assert.deepEqual(await page.locator('#groups td').allTextContents(), ['mail', '0', '0', '1']);
+  assert.equal(await page.locator('.element').textContent(), 'order {\n  "note": "<b>"\n}');
+}
+
 async function everyScreenFitsAPhone(page, origin) {
   await page.setViewportSize({ width: 360, height: 740 });
   const keys = ['/keys', '/keys?prefix=', `/key?key=${KEY}`, '/key?key=shop:user'];
@@ -239,6 +247,7 @@ const STEPS = [
   aTenantBrowsesOnlyItsOwnKeys,
   theOverviewRemembersThePartition,
   theTreeLeadsToAKey,
+  aStreamShowsItsLagAndIndentedJson,
   everyScreenFitsAPhone,
 ];
 

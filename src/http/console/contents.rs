@@ -4,11 +4,11 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::client::Client;
-use super::failure::Failure;
+use super::failure::{Failure, Part};
 use super::key::{SHOWN_BYTES, VALUE_BYTES_MAX, VALUE_BYTES_MIN};
 use super::params::Params;
 use super::text::{Text, cut};
-use crate::commands::ring::report::Field as _;
+use crate::commands::ring::report::{Field as _, reports};
 
 /// The elements of a page, unless the parameter `count` asks for another number.
 const COUNT: u64 = 50;
@@ -19,6 +19,19 @@ pub(super) struct Contents {
     pub(super) rows: Vec<Row>,
     /// The parameter `at` of the next page. `None`: this page is the last.
     pub(super) next: Option<String>,
+    /// The consumer groups of a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) groups: Option<Part<Vec<Group>>>,
+}
+
+reports! {
+    /// A row of XINFO GROUPS. Deleted entries can make the lag unknown.
+    struct Group {
+        name: String,
+        consumers: u64,
+        pending: u64,
+        lag: Option<i64>,
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -80,6 +93,7 @@ impl Contents {
         Self {
             rows: rows.collect(),
             next,
+            groups: None,
         }
     }
 }
@@ -190,5 +204,9 @@ async fn entries(client: &mut Client, key: &[u8], page: &Position) -> Result<Con
     let next = entries.get(page.count as usize);
     let next = next.map(|(id, _)| String::from_utf8_lossy(id).into_owned());
     entries.truncate(page.count as usize);
-    Ok(Contents::new(&entries, next))
+    let groups = client.ask::<Vec<Group>>("XINFO GROUPS", &[key]).await;
+    Ok(Contents {
+        groups: Some(Part::from(groups)),
+        ..Contents::new(&entries, next)
+    })
 }

@@ -46,10 +46,54 @@ impl Text {
         }
     }
 
+    /// The text for a reader: a JSON object or array is indented.
+    pub(super) fn formatted(&self) -> Self {
+        let text = self.as_typed().and_then(indent_json);
+        Self {
+            text: text.unwrap_or_else(|| self.text.clone()),
+            ..*self
+        }
+    }
+
     /// The text for an input field, if submitting it gives the same bytes.
     pub(super) fn as_typed(&self) -> Option<&str> {
         (!self.escaped && !self.truncated).then_some(self.text.as_str())
     }
+}
+
+/// Changes only white space. Parsing and printing would round numbers, reorder members and drop repeated ones.
+fn indent_json(text: &str) -> Option<String> {
+    /// Deep nesting would make the output grow with the square of the input.
+    const GROWTH_MAX: usize = 8;
+    if !text.trim_start().starts_with(['{', '[']) {
+        return None;
+    }
+    serde_json::from_str::<serde::de::IgnoredAny>(text).ok()?;
+    let (mut out, mut depth) = (String::new(), 0_usize);
+    let (mut in_string, mut is_escaped) = (false, false);
+    for character in text.chars() {
+        if in_string {
+            in_string = is_escaped || character != '"';
+            is_escaped = !is_escaped && character == '\\';
+        } else if character.is_ascii_whitespace() {
+            continue;
+        } else {
+            let (has_opened, closes) = (out.ends_with(['{', '[']), matches!(character, '}' | ']'));
+            depth = (depth + usize::from(has_opened)).checked_sub(usize::from(closes))?;
+            if has_opened != closes || out.ends_with(',') {
+                out.push('\n');
+                out.push_str(&"  ".repeat(depth));
+            } else if out.ends_with(':') {
+                out.push(' ');
+            }
+            in_string = character == '"';
+        }
+        out.push(character);
+        if out.len() > GROWTH_MAX * text.len() {
+            return None;
+        }
+    }
+    Some(out)
 }
 
 /// Truncates to at most `most` bytes, without splitting a UTF-8 character.
@@ -140,6 +184,28 @@ mod tests {
         }
         for typed in [&br"a\"[..], br"\q", br"\x4", br"\x+4"] {
             assert!(from_form(typed, true).is_err());
+        }
+    }
+
+    #[test]
+    fn formatting_json_changes_only_white_space() {
+        let shown = |text: &str| Text::of_value(text.as_bytes(), 10_000).formatted().text;
+        let lines = [
+            "{",
+            r#"  "z": "a\", {\\","#,
+            r#"  "a": ["#,
+            "    1.10,",
+            "    {}",
+            "  ]",
+            "}",
+        ];
+        assert_eq!(
+            shown(r#"{"z":"a\", {\\", "a":[1.10,{ }]}"#),
+            lines.join("\n")
+        );
+        let deep = ["[".repeat(100), "]".repeat(100)].concat();
+        for same in ["{a:1}", "[1,2] x", " 12 ", deep.as_str()] {
+            assert_eq!(shown(same), same);
         }
     }
 

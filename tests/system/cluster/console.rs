@@ -593,3 +593,26 @@ fn keys_form_a_tree_and_a_partial_page_says_so() {
     let many = visitor.data("keys?prefix=many:");
     assert_eq!(many["counted"], many["omitted"].as_u64().unwrap() + 50);
 }
+
+#[test]
+fn json_is_indented_and_a_stream_shows_its_groups() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    run(&mut wire, "SET text [1,2]");
+    for _ in 0..3 {
+        run(&mut wire, "XADD jobs * ids [1,2]");
+    }
+    run(&mut wire, "XGROUP CREATE jobs mail 0");
+    run(
+        &mut wire,
+        "XREADGROUP GROUP mail ada COUNT 1 STREAMS jobs >",
+    );
+    let contents = &visitor.data("key?key=jobs")["contents"];
+    assert_eq!(
+        contents["groups"],
+        json!([{"name": "mail", "consumers": 1, "pending": 1, "lag": 2}])
+    );
+    assert_eq!(contents["rows"][0]["values"][1]["text"], "[1,2]");
+    for path in ["/key?key=jobs", "/key?key=text"] {
+        assert!(visitor.get(path).body.contains("[\n  1,\n  2\n]"), "{path}");
+    }
+}

@@ -2,12 +2,13 @@
 
 use maud::{Markup, html};
 
-use super::figures::{counted, millis};
+use super::figures::{count, counted, millis, or_unknown};
 use super::keys::{figures, missing};
-use super::{notice, pages, table};
-use crate::http::console::contents::{Contents, Row};
+use super::{ROWS_MAX, notice, omitted, pages, table};
+use crate::http::console::contents::{Contents, Group, Row};
 use crate::http::console::failure::Part;
 use crate::http::console::key::Key;
+use crate::http::console::text::Text;
 
 pub(super) fn card(report: &Key) -> Markup {
     let Some(kind) = report.summary.r#type.as_deref() else {
@@ -72,6 +73,7 @@ fn page(report: &Key, kind: &str, contents: &Contents) -> Markup {
         _ => counted(contents.rows.len() as u64, "element"),
     };
     html! {
+        @if let Some(part) = &contents.groups { div #groups { (groups(part)) } }
         (table(headings, &rows))
         @if values().any(|it| it.escaped) { p.muted { "Binary values are shown with escapes." } }
         @if values().any(|it| it.truncated) { (one_at_a_time(report)) }
@@ -82,7 +84,26 @@ fn page(report: &Key, kind: &str, contents: &Contents) -> Markup {
 fn element(row: &Row) -> Markup {
     let (pairs, rest) = row.values.as_chunks::<2>();
     html! {
-        @for [field, value] in pairs { p { span.muted { (field) } " " (value) } }
-        @for value in rest { (value) }
+        @for [field, value] in pairs { p { span.muted { (field) } " " (value.formatted()) } }
+        @for value in rest { (value.formatted()) }
     }
+}
+
+fn groups(part: &Part<Vec<Group>>) -> Markup {
+    let all = match part {
+        Part::Ready(all) if all.is_empty() => return html! { p.muted { "No consumer groups." } },
+        Part::Ready(all) => all,
+        Part::Failed(failure) => return missing(Some(failure.error.as_str())),
+    };
+    let rows = html! {
+        @for it in all.iter().take(ROWS_MAX) {
+            tr {
+                td.wide { code { (Text::of_key(it.name.as_bytes())) } }
+                td.num { (count(it.consumers)) }
+                td.num { (count(it.pending)) }
+                td.num { (or_unknown(it.lag.and_then(|lag| u64::try_from(lag).ok()), count)) }
+            }
+        }
+    };
+    html! { (table(&["Group", "#Consumers", "#Pending", "#Lag"], &rows)) (omitted(all.len(), ROWS_MAX)) }
 }

@@ -112,7 +112,10 @@ fn card(index: usize, version: &Version, can_resolve: bool) -> Markup {
                 }
             }
             @if let Some(value) = &version.value {
-                div.value tabindex="0" data-escaped[value.escaped] { (value) }
+                // The editor copies a sibling from here, so its text must be exact.
+                div.value tabindex="0" data-escaped[value.escaped] {
+                    @if can_resolve { (value) } @else { (value.formatted()) }
+                }
                 @if value.escaped { p.muted { "Shown with escapes." } }
                 @if value.truncated { p.muted { "Only the beginning is shown." } }
             } @else {
