@@ -431,6 +431,35 @@ fn an_increment_after_two_deletes_adds_to_a_concurrent_set() {
 }
 
 #[test]
+fn a_ttl_that_one_owner_has_collected_does_not_reach_a_new_collection() {
+    let run = |at, line: &str| Step::Run(at, line.to_owned());
+    let steps = [
+        run(0, "HSET k f 1"),
+        Step::Sync,
+        run(0, "PEXPIRE k 3000"),
+        run(2, "DEL k"),
+        Step::Sync,
+        Step::Collect(0),
+        run(0, "HSET k f 2"),
+        Step::Send(0),
+    ];
+    assert_eq!(reads_alike("HGET k f", &steps), Ok(()));
+}
+
+#[test]
+fn an_expired_field_does_not_return_when_its_key_expires() {
+    let run = |at, line: &str| Step::Run(at, line.to_owned());
+    let steps = [
+        run(0, "HSETEX k PX 400 FIELDS 1 f 1"),
+        run(0, "HSET k g 1"),
+        Step::Wait(500),
+        run(0, "PEXPIRE k 400"),
+        run(2, "HINCRBY k f 1"),
+    ];
+    assert_eq!(reads_alike("HGET k f", &steps), Ok(()));
+}
+
+#[test]
 fn a_long_cut_gives_the_result_of_a_short_one() {
     let cases: [(&[&str], &str, &str, &str); 4] = [
         (&["SET k ann EX 9"], "EXPIRE k 9", "DEL k", "nil"),

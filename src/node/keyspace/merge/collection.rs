@@ -198,6 +198,7 @@ impl Locked<'_> {
             lent
         } else {
             let ours = present.map(record::decode).transpose()?.unwrap_or_default();
+            let ours = keyspace.floors.without_stale_ttl(ours, &floor, now);
             let made = Collection::from_record(ours, generation, element_key, &actors);
             (None, Box::new(made))
         };

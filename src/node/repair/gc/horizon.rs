@@ -6,8 +6,9 @@ use super::Floors;
 use crate::node::Node;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::protocol::gc::horizon::Time;
-use crate::record::Record;
+use crate::record::{Kind, Record};
 use crate::types::WallMs;
+use crate::version::Floor;
 
 impl Floors {
     /// How long the horizon has been unable to move.
@@ -39,6 +40,24 @@ impl Floors {
             self.awaits_horizon.store(true, Relaxed);
         }
         is_stable
+    }
+
+    /// Drops the TTL of a deleted collection, if another owner may have collected it. That owner's next write would not
+    /// supersede the TTL, which would then end the new collection.
+    pub(in crate::node) fn without_stale_ttl(
+        &self,
+        record: Record,
+        floor: &Floor,
+        now: WallMs,
+    ) -> Record {
+        let is_stale = matches!(record.cells(), [only] if only.kind == Kind::Deadline)
+            && record.is_forgettable(floor, false, now)
+            && self.is_stable(&record, now);
+        if is_stale {
+            Record::from_parts(record.into_parts().0, Vec::new())
+        } else {
+            record
+        }
     }
 }
 

@@ -164,6 +164,12 @@ impl Collection {
         };
         let (history, mut cells) = self.record().into_parts();
         cells.retain(|cell| cell.kind != Kind::Deadline);
+        if let Some(at) = self.deadline(|| actors.clone()) {
+            // A field that has expired before its key ends whole, as if the seat had removed it in time.
+            cells.retain(|cell| {
+                cell.kind != Kind::Hash || !self.is_field_expired(&cell.element, at)
+            });
+        }
         for cell in cells
             .iter_mut()
             .filter(|cell| !crate::record::collection::is_single(cell.kind))
