@@ -36,6 +36,17 @@ struct Book {
     prepared: BTreeMap<(Actor, u64), (PreparedWrite, Vec<Stretch>)>,
 }
 
+impl Book {
+    /// Keeps the earliest expiry time that each value has had in any copy. A counter's run can get one after its write.
+    fn note_deadlines(&mut self, copy: &KeyCopy) {
+        for (name, deadline) in &copy.live {
+            if let Some(known) = self.owed.get_mut(name) {
+                *known = [*known, *deadline].into_iter().flatten().min();
+            }
+        }
+    }
+}
+
 /// The state of the dot oracle.
 #[derive(Debug, Default)]
 pub(super) struct Dots {
@@ -211,6 +222,9 @@ impl Dots {
         keys.dedup();
         self.broken = keys.iter().find_map(|key| {
             let copy = node.keyspace.witnessed(key.0, &key.1)?;
+            if let Some(book) = self.books.get_mut(key) {
+                book.note_deadlines(&copy);
+            }
             // An expiry time that outlives the last element belongs to no key, and is collected like a tombstone.
             if let Some(book) = self.books.get_mut(key).filter(|_| !copy.has_value) {
                 book.owed

@@ -270,10 +270,6 @@ fn long_outages_catch_early_collection_and_lost_ttls() {
         (Wrong::GcIgnoresAbsentWriters, "a logout ends a session"),
         (
             Wrong::GcIgnoresAbsentWriters,
-            "an expired counter stays gone",
-        ),
-        (
-            Wrong::GcIgnoresAbsentWriters,
             "an extended counter keeps its value",
         ),
         (

@@ -242,13 +242,23 @@ impl Keyspace {
         let actors = self.actors.lock();
         let cells = record.cells().iter();
         let listed = cells.filter(|cell| !is_single(cell.kind)).count();
-        let versions = record.cells().iter().flat_map(|cell| &cell.versions);
-        let named = |version: &Version| {
-            let name = (actors.actor(version.dot.actor)?, version.dot.hlc);
-            version.value.is_some().then_some((name, version.expiry))
-        };
+        let mut live = Vec::new();
+        for cell in record.cells() {
+            let earliest = cell.versions.iter().filter_map(|it| it.expiry).min();
+            let named = |version: &Version| {
+                let name = (actors.actor(version.dot.actor)?, version.dot.hlc);
+                // A counter's runs end with its TTL, which another version can hold.
+                let deadline = if version.counts.run.is_some() {
+                    earliest
+                } else {
+                    version.expiry
+                };
+                version.value.is_some().then_some((name, deadline))
+            };
+            live.extend(cell.versions.iter().filter_map(named));
+        }
         KeyCopy {
-            live: versions.filter_map(named).collect(),
+            live,
             has_value: record.has_value(),
             covered: stretches(record.history(), floor, &actors),
             elements: (counted, listed),

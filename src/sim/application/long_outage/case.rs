@@ -70,7 +70,7 @@ impl Case {
                     phase,
                     side,
                     choices,
-                })
+                });
             };
             match verb {
                 "before" => write(Phase::Before, Side::Any, list(rest)),
