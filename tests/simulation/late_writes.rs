@@ -114,9 +114,12 @@ fn a_write_that_waits_at_a_paused_seat() {
             let writes = case.write_twice(&cluster, &key, (2, 1));
             let ((), reply) = tokio::join!(cluster.stand_still(SEAT, pause_ms), writes);
             let is_repeated = matches!(case.1, ["DEL K" | "SREM K m"]);
+            // The seat resumes just before the deadline, and begins the write. If node 1 has replaced it meanwhile, it
+            // does not answer in time. Background traffic decides whether node 1 has noticed the pause.
+            let is_unknown = pause_ms == 740 && reply.starts_with("-NOQUORUM W=");
             assert_eq!(
                 reply.starts_with('-'),
-                pause_ms > limit_ms && !is_repeated,
+                pause_ms > limit_ms && !is_repeated || is_unknown,
                 "{pause_ms} ms: {reply}"
             );
             case.check(
