@@ -18,6 +18,9 @@ use crate::store::log::{Body, Entries, EntryKind, SavedRef};
 /// Long enough for floors to rise and tombstones to be collected.
 const FORGOTTEN_MS: u64 = 15_000;
 
+/// Some rules of GC apply only after the routing table has been unchanged for this long.
+const STABLE_MS: u64 = 60_000;
+
 impl Drill<'_> {
     /// Two isolated nodes write, and stay cut off long enough for the others to collect their own tombstones (G2).
     pub(super) async fn long_cut(&mut self) {
@@ -53,7 +56,7 @@ impl Drill<'_> {
         self.strike(&Fault::OldCopy(self.first));
         let backup = self.back_up(&forgotten).await;
         self.burst(self.second, Each::Delete, &forgotten).await;
-        wait_ms(FORGOTTEN_MS).await;
+        wait_ms(STABLE_MS + FORGOTTEN_MS).await;
         self.burst(self.second, Each::Delete, &recent).await;
         let restored = Link::to(self.third())
             .ask(&backup)
