@@ -356,10 +356,24 @@ pub enum KeySpec {
 impl KeySpec {
     /// A single key at this position.
     pub(crate) const fn one(position: u8, usage: &'static [&'static str]) -> Self {
+        Self::range(position, position as i8, usage)
+    }
+
+    /// Every argument from `first` to `last`.
+    pub(crate) const fn range(first: u8, last: i8, usage: &'static [&'static str]) -> Self {
         Self::Range {
-            first: position,
-            last: position as i8,
+            first,
+            last,
             step: 1,
+            usage,
+        }
+    }
+
+    /// The keys that follow their number, which is at position `count`.
+    pub(crate) const fn counted(count: u8, usage: &'static [&'static str]) -> Self {
+        Self::Counted {
+            destination: 0,
+            count,
             usage,
         }
     }

@@ -4,6 +4,16 @@ use super::{bit, field};
 use crate::commands::args::has_word;
 use crate::commands::{Arg, CommandSpec, Flag, Group, KeySpec, Trait};
 
+const INDEX_UNIT: Arg = Arg::one_of(
+    "index_unit",
+    &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
+);
+
+const ENCODING_OFFSET: Arg = Arg::block(
+    "encoding_offset",
+    &[Arg::string("encoding"), Arg::integer("offset")],
+);
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "setbit",
@@ -44,12 +54,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 &[
                     Arg::integer("start"),
                     Arg::integer("end"),
-                    Arg::one_of(
-                        "index_unit",
-                        &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
-                    )
-                    .maybe()
-                    .since("7.0.0"),
+                    INDEX_UNIT.maybe().since("7.0.0"),
                 ],
             )
             .maybe(),
@@ -74,15 +79,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::integer("start"),
                     Arg::block(
                         "end_index",
-                        &[
-                            Arg::integer("end"),
-                            Arg::one_of(
-                                "index_unit",
-                                &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
-                            )
-                            .maybe()
-                            .since("7.0.0"),
-                        ],
+                        &[Arg::integer("end"), INDEX_UNIT.maybe().since("7.0.0")],
                     )
                     .maybe(),
                 ],
@@ -98,12 +95,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom],
         /* key 2: OW update; key 3: RO access */
-        keys: KeySpec::Range {
-            first: 2,
-            last: -1,
-            step: 1,
-            usage: &["OW", "update"],
-        },
+        keys: KeySpec::range(2, -1, &["OW", "update"]),
         others: &["RO", "access"],
         summary: "Combines strings bit by bit.",
         complexity: "O(N)",
@@ -140,11 +132,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::one_of(
                 "operation",
                 &[
-                    Arg::block(
-                        "encoding_offset",
-                        &[Arg::string("encoding"), Arg::integer("offset")],
-                    )
-                    .with("GET"),
+                    ENCODING_OFFSET.with("GET"),
                     Arg::block(
                         "write",
                         &[
@@ -202,16 +190,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: KeySpec::one(1, &["RO", "access"]),
         summary: "Reads integers of any width in a string.",
         complexity: "O(1) for each subcommand",
-        args: &[
-            Arg::key("key"),
-            Arg::block(
-                "encoding_offset",
-                &[Arg::string("encoding"), Arg::integer("offset")],
-            )
-            .with("GET")
-            .maybe()
-            .many(),
-        ],
+        args: &[Arg::key("key"), ENCODING_OFFSET.with("GET").maybe().many()],
         run: field::bitfield_ro,
         ..CommandSpec::read(Group::Bitmap, "6.0.0")
     },

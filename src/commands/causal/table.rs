@@ -73,12 +73,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "mgetversions",
         arity: -2,
-        keys: KeySpec::Range {
-            first: 1,
-            last: -1,
-            step: 1,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::range(1, -1, &["RO", "access"]),
         summary: "Returns the concurrent values and contexts of several keys.",
         complexity: "O(N), N keys",
         args: &[Arg::key("key").many()],

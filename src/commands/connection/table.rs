@@ -3,6 +3,19 @@
 use super::{basic, hello, identity, kill, list, tracking};
 use crate::commands::{Arg, CommandSpec, Flag, Group, Trait, redact};
 
+const BEFORE_LOGIN: &[Flag] = &[
+    Flag::Noscript,
+    Flag::Loading,
+    Flag::Stale,
+    Flag::Fast,
+    Flag::NoAuth,
+    Flag::AllowBusy,
+];
+
+const TYPE: Arg = Arg::one_of("type", CLIENT_TYPES);
+
+const ENABLED: Arg = Arg::one_of("enabled", &[Arg::word("on", "ON"), Arg::word("off", "OFF")]);
+
 const CLIENT_TYPES: &[Arg] = &[
     Arg::word("normal", "NORMAL"),
     Arg::word("master", "MASTER"),
@@ -17,8 +30,8 @@ const FILTERS: Arg = Arg::one_of(
     &[
         Arg::integer("client-id").many().with("ID"),
         Arg::integer("client-id").many().with("NOT-ID"),
-        Arg::one_of("type", CLIENT_TYPES).with("TYPE"),
-        Arg::one_of("type", CLIENT_TYPES).with("NOT-TYPE"),
+        TYPE.with("TYPE"),
+        TYPE.with("NOT-TYPE"),
         Arg::integer("db").with("DB"),
         Arg::integer("db").with("NOT-DB"),
         Arg::string("user").with("USER"),
@@ -50,14 +63,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hello",
         arity: -1,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::NoAuth,
-            Flag::AllowBusy,
-        ],
+        flags: BEFORE_LOGIN,
         summary: "Switches the protocol version; may authenticate and name the connection.",
         args: &[Arg::block(
             "arguments",
@@ -81,14 +87,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "auth",
         arity: -2,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::NoAuth,
-            Flag::AllowBusy,
-        ],
+        flags: BEFORE_LOGIN,
         summary: "Authenticates the connection.",
         complexity: "O(N), N the user's passwords",
         args: &[
@@ -133,14 +132,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "quit",
         arity: -1,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::NoAuth,
-            Flag::AllowBusy,
-        ],
+        flags: BEFORE_LOGIN,
         summary: "Closes the connection after an OK.",
         traits: &[Trait::WhileSubscribed, Trait::NotQueued],
         run: basic::quit,
@@ -149,14 +141,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "reset",
         arity: 1,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::NoAuth,
-            Flag::AllowBusy,
-        ],
+        flags: BEFORE_LOGIN,
         summary: "Resets the connection to its initial state.",
         traits: &[
             Trait::ChangesReplies,
@@ -312,10 +297,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Exempts the connection from eviction of clients.",
                 divergence: Some("It has no effect."),
-                args: &[Arg::one_of(
-                    "enabled",
-                    &[Arg::word("on", "ON"), Arg::word("off", "OFF")],
-                )],
+                args: &[ENABLED],
                 run: identity::client_no_evict,
                 ..CommandSpec::new(Group::Connection, "7.0.0")
             },
@@ -324,10 +306,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 arity: 3,
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Sets whether this connection's reads count as use of a key.",
-                args: &[Arg::one_of(
-                    "enabled",
-                    &[Arg::word("on", "ON"), Arg::word("off", "OFF")],
-                )],
+                args: &[ENABLED],
                 divergence: Some(
                     "Writes still count as use, and so does a read on any other node.",
                 ),

@@ -3,6 +3,16 @@
 use super::expiry;
 use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Trait};
 
+const CONDITION: Arg = Arg::one_of(
+    "condition",
+    &[
+        Arg::word("nx", "NX"),
+        Arg::word("xx", "XX"),
+        Arg::word("gt", "GT"),
+        Arg::word("lt", "LT"),
+    ],
+);
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "expire",
@@ -14,17 +24,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[
             Arg::key("key"),
             Arg::integer("seconds"),
-            Arg::one_of(
-                "condition",
-                &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
-                ],
-            )
-            .maybe()
-            .since("7.0.0"),
+            CONDITION.maybe().since("7.0.0"),
         ],
         traits: &[Trait::SetsExpiry],
         run: expiry::expire,
@@ -40,17 +40,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[
             Arg::key("key"),
             Arg::integer("milliseconds"),
-            Arg::one_of(
-                "condition",
-                &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
-                ],
-            )
-            .maybe()
-            .since("7.0.0"),
+            CONDITION.maybe().since("7.0.0"),
         ],
         traits: &[Trait::SetsExpiry],
         run: expiry::pexpire,
@@ -66,17 +56,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[
             Arg::key("key"),
             Arg::new("unix-time-seconds", ArgKind::UnixTime),
-            Arg::one_of(
-                "condition",
-                &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
-                ],
-            )
-            .maybe()
-            .since("7.0.0"),
+            CONDITION.maybe().since("7.0.0"),
         ],
         traits: &[Trait::SetsExpiry],
         run: expiry::expireat,
@@ -92,17 +72,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[
             Arg::key("key"),
             Arg::new("unix-time-milliseconds", ArgKind::UnixTime),
-            Arg::one_of(
-                "condition",
-                &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
-                ],
-            )
-            .maybe()
-            .since("7.0.0"),
+            CONDITION.maybe().since("7.0.0"),
         ],
         traits: &[Trait::SetsExpiry],
         run: expiry::pexpireat,

@@ -4,6 +4,57 @@ use super::{places, search};
 use crate::commands::{Arg, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Trait};
 use crate::record::Kind;
 
+const ORDER: Arg = Arg::one_of(
+    "order",
+    &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")],
+);
+
+const COUNT: Arg = Arg::block(
+    "count",
+    &[
+        Arg::integer("count").with("COUNT"),
+        Arg::word("any", "ANY").maybe(),
+    ],
+);
+
+pub(super) const UNIT: Arg = Arg::one_of(
+    "unit",
+    &[
+        Arg::word("m", "M"),
+        Arg::word("km", "KM"),
+        Arg::word("ft", "FT"),
+        Arg::word("mi", "MI"),
+    ],
+);
+
+const CENTER: Arg = Arg::one_of(
+    "from",
+    &[
+        Arg::string("member").with("FROMMEMBER"),
+        Arg::block(
+            "longitude_latitude",
+            &[Arg::double("longitude"), Arg::double("latitude")],
+        )
+        .with("FROMLONLAT"),
+    ],
+);
+
+const SHAPE: Arg = Arg::one_of(
+    "by",
+    &[
+        POLYGON,
+        Arg::block("circle", &[Arg::double("radius").with("BYRADIUS"), UNIT]),
+        Arg::block(
+            "box",
+            &[
+                Arg::double("width").with("BYBOX"),
+                Arg::double("height"),
+                UNIT,
+            ],
+        ),
+    ],
+);
+
 const VERTEX: &[Arg] = &[Arg::double("longitude"), Arg::double("latitude")];
 const POLYGON: Arg = Arg::block(
     "polygon",
@@ -68,16 +119,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("key"),
             Arg::string("member1"),
             Arg::string("member2"),
-            Arg::one_of(
-                "unit",
-                &[
-                    Arg::word("m", "M"),
-                    Arg::word("km", "KM"),
-                    Arg::word("ft", "FT"),
-                    Arg::word("mi", "MI"),
-                ],
-            )
-            .maybe(),
+            UNIT.maybe(),
         ],
 
         cells: Cells::at(Kind::SortedSet, 2, 3, 1),
@@ -106,68 +148,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         args: &[
             Arg::key("key"),
-            Arg::one_of(
-                "from",
-                &[
-                    Arg::string("member").with("FROMMEMBER"),
-                    Arg::block(
-                        "longitude_latitude",
-                        &[Arg::double("longitude"), Arg::double("latitude")],
-                    )
-                    .with("FROMLONLAT"),
-                ],
-            )
-            .maybe(),
-            Arg::one_of(
-                "by",
-                &[
-                    POLYGON,
-                    Arg::block(
-                        "circle",
-                        &[
-                            Arg::double("radius").with("BYRADIUS"),
-                            Arg::one_of(
-                                "unit",
-                                &[
-                                    Arg::word("m", "M"),
-                                    Arg::word("km", "KM"),
-                                    Arg::word("ft", "FT"),
-                                    Arg::word("mi", "MI"),
-                                ],
-                            ),
-                        ],
-                    ),
-                    Arg::block(
-                        "box",
-                        &[
-                            Arg::double("width").with("BYBOX"),
-                            Arg::double("height"),
-                            Arg::one_of(
-                                "unit",
-                                &[
-                                    Arg::word("m", "M"),
-                                    Arg::word("km", "KM"),
-                                    Arg::word("ft", "FT"),
-                                    Arg::word("mi", "MI"),
-                                ],
-                            ),
-                        ],
-                    ),
-                ],
-            ),
-            Arg::one_of(
-                "order",
-                &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")],
-            )
-            .maybe(),
-            Arg::block(
-                "count",
-                &[
-                    Arg::integer("count").with("COUNT"),
-                    Arg::word("any", "ANY").maybe(),
-                ],
-            )
-            .maybe(),
+            CENTER.maybe(),
+            SHAPE,
+            ORDER.maybe(),
+            COUNT.maybe(),
             Arg::word("withcoord", "WITHCOORD").maybe(),
             Arg::word("withdist", "WITHDIST").maybe(),
             Arg::word("withhash", "WITHHASH").maybe(),
@@ -182,80 +166,17 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -8,
         flags: &[Flag::Write, Flag::Denyoom],
         /* key 1: OW update; key 2: RO access */
-        keys: KeySpec::Range {
-            first: 1,
-            last: 2,
-            step: 1,
-            usage: &["OW", "update"],
-        },
+        keys: KeySpec::range(1, 2, &["OW", "update"]),
         others: &["RO", "access"],
         summary: "Stores the locations within a circle, a box or a polygon in another key.",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         args: &[
             Arg::key("destination"),
             Arg::key("source"),
-            Arg::one_of(
-                "from",
-                &[
-                    Arg::string("member").with("FROMMEMBER"),
-                    Arg::block(
-                        "longitude_latitude",
-                        &[Arg::double("longitude"), Arg::double("latitude")],
-                    )
-                    .with("FROMLONLAT"),
-                ],
-            )
-            .maybe(),
-            Arg::one_of(
-                "by",
-                &[
-                    POLYGON,
-                    Arg::block(
-                        "circle",
-                        &[
-                            Arg::double("radius").with("BYRADIUS"),
-                            Arg::one_of(
-                                "unit",
-                                &[
-                                    Arg::word("m", "M"),
-                                    Arg::word("km", "KM"),
-                                    Arg::word("ft", "FT"),
-                                    Arg::word("mi", "MI"),
-                                ],
-                            ),
-                        ],
-                    ),
-                    Arg::block(
-                        "box",
-                        &[
-                            Arg::double("width").with("BYBOX"),
-                            Arg::double("height"),
-                            Arg::one_of(
-                                "unit",
-                                &[
-                                    Arg::word("m", "M"),
-                                    Arg::word("km", "KM"),
-                                    Arg::word("ft", "FT"),
-                                    Arg::word("mi", "MI"),
-                                ],
-                            ),
-                        ],
-                    ),
-                ],
-            ),
-            Arg::one_of(
-                "order",
-                &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")],
-            )
-            .maybe(),
-            Arg::block(
-                "count",
-                &[
-                    Arg::integer("count").with("COUNT"),
-                    Arg::word("any", "ANY").maybe(),
-                ],
-            )
-            .maybe(),
+            CENTER.maybe(),
+            SHAPE,
+            ORDER.maybe(),
+            COUNT.maybe(),
             Arg::word("storedist", "STOREDIST").maybe(),
         ],
 

@@ -1,17 +1,8 @@
 //! Command table for GEORADIUS and its variants.
 
 use super::radius;
+use super::table::UNIT;
 use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
-
-const UNIT: Arg = Arg::one_of(
-    "unit",
-    &[
-        Arg::word("m", "M"),
-        Arg::word("km", "KM"),
-        Arg::word("ft", "FT"),
-        Arg::word("mi", "MI"),
-    ],
-);
 
 const COUNT: Arg = Arg::block(
     "count",

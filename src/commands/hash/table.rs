@@ -6,6 +6,8 @@ use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group,
 use crate::record::Kind;
 use crate::record::collection::Reach;
 
+const PAIR: Arg = Arg::block("data", &[Arg::string("field"), Arg::string("value")]);
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hset",
@@ -15,10 +17,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::at(Kind::Hash, 2, -1, 2),
         summary: "Sets fields of a hash.",
         complexity: "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called with multiple field/value pairs.",
-        args: &[
-            Arg::key("key"),
-            Arg::block("data", &[Arg::string("field"), Arg::string("value")]).many(),
-        ],
+        args: &[Arg::key("key"), PAIR.many()],
         dependence: |_| Dependence::Blind,
         traits: &[Trait::Overwrites],
         run: fields::hset,
@@ -44,10 +43,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::at(Kind::Hash, 2, -1, 2),
         summary: "Sets fields of a hash and returns OK.",
         complexity: "O(N) where N is the number of fields being set.",
-        args: &[
-            Arg::key("key"),
-            Arg::block("data", &[Arg::string("field"), Arg::string("value")]).many(),
-        ],
+        args: &[Arg::key("key"), PAIR.many()],
         dependence: |_| Dependence::Blind,
         traits: &[Trait::Overwrites],
         run: fields::hmset,

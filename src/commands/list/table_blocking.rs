@@ -13,12 +13,7 @@ const SIDES: &[Arg] = &[Arg::word("left", "LEFT"), Arg::word("right", "RIGHT")];
 const POP: CommandSpec = CommandSpec {
     arity: -3,
     flags: &[Flag::Write, Flag::Blocking],
-    keys: KeySpec::Range {
-        first: 1,
-        last: -2,
-        step: 1,
-        usage: &["RW", "access", "delete"],
-    },
+    keys: KeySpec::range(1, -2, &["RW", "access", "delete"]),
     cells: Cells::Reach(ends::reach_of_one),
     complexity: "O(N) where N is the number of provided keys.",
     args: &[Arg::key("key").many(), Arg::double("timeout")],
@@ -29,12 +24,7 @@ const POP: CommandSpec = CommandSpec {
 /// Fields shared by BLMOVE and BRPOPLPUSH.
 const MOVE: CommandSpec = CommandSpec {
     flags: &[Flag::Write, Flag::Denyoom, Flag::Blocking],
-    keys: KeySpec::Range {
-        first: 1,
-        last: 2,
-        step: 1,
-        usage: &["RW", "access", "delete"],
-    },
+    keys: KeySpec::range(1, 2, &["RW", "access", "delete"]),
     others: &["RW", "insert"],
     cells: Cells::Reach(ends::reach_of_one),
     divergence: Some(SEEN),
@@ -59,11 +49,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
         since: "7.0.0",
         arity: -5,
         flags: &[Flag::Write, Flag::Blocking, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 2,
-            usage: &["RW", "access", "delete"],
-        },
+        keys: KeySpec::counted(2, &["RW", "access", "delete"]),
         cells: Cells::Reach(ends::reach_of_count),
         summary: "Pops elements from the first non-empty list, or blocks until there is one.",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",

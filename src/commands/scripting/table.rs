@@ -7,6 +7,11 @@ use crate::commands::{
     Arg, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
 };
 
+const FLUSH_TYPE: Arg = Arg::one_of(
+    "flush-type",
+    &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")],
+);
+
 /// The arguments of a call. The first is the script or its hash.
 const fn called(first: &'static str) -> [Arg; 4] {
     [
@@ -43,11 +48,7 @@ const fn runs(
             Flag::Movablekeys,
             Flag::NoMandatoryKeys,
         ],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 2,
-            usage: &["RW", "access", "update"],
-        },
+        keys: KeySpec::counted(2, &["RW", "access", "update"]),
         summary,
         complexity: "Depends on the script",
         args,
@@ -72,11 +73,7 @@ const fn only_reads(spec: CommandSpec) -> CommandSpec {
             Flag::Movablekeys,
             Flag::NoMandatoryKeys,
         ],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 2,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::counted(2, &["RO", "access"]),
         semantics: Semantics::QuorumRead,
         ..spec
     }
@@ -144,11 +141,7 @@ const FUNCTION: &[CommandSpec] = &[
         ..changes_functions("delete", 3, "Deletes a library.", functions::delete)
     },
     CommandSpec {
-        args: &[Arg::one_of(
-            "flush-type",
-            &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")],
-        )
-        .maybe()],
+        args: &[FLUSH_TYPE.maybe()],
         ..changes_functions("flush", -2, "Deletes all libraries.", functions::flush)
     },
     CommandSpec {
@@ -266,11 +259,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             },
             CommandSpec {
                 complexity: "O(N), N scripts known",
-                args: &[Arg::one_of(
-                    "flush-type",
-                    &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")],
-                )
-                .maybe()],
+                args: &[FLUSH_TYPE.maybe()],
                 tips: EVERYWHERE,
                 semantics: Semantics::NodeWide,
                 plan: Plan::Broadcast(Broadcast::FlushScripts),

@@ -5,6 +5,26 @@ use crate::commands::{
     Acl, Arg, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
 };
 
+const NODE_REPORT: &[&str] = &[
+    "nondeterministic_output",
+    "request_policy:all_nodes",
+    "response_policy:special",
+];
+
+const SHARD_REPORT: &[&str] = &[
+    "nondeterministic_output",
+    "request_policy:all_shards",
+    "response_policy:special",
+];
+
+const ASYNC: Arg = Arg::one_of(
+    "async",
+    &[
+        Arg::word("async", "ASYNC").since("4.0.0"),
+        Arg::word("sync", "SYNC").since("6.2.0"),
+    ],
+);
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "save",
@@ -94,14 +114,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         acl: &[Acl::Keyspace, Acl::Dangerous],
         summary: "Empties the database.",
         complexity: "O(N), N keys in the database",
-        args: &[Arg::one_of(
-            "async",
-            &[
-                Arg::word("async", "ASYNC").since("4.0.0"),
-                Arg::word("sync", "SYNC").since("6.2.0"),
-            ],
-        )
-        .maybe()],
+        args: &[ASYNC.maybe()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         semantics: Semantics::NodeWide,
         divergence: Some(
@@ -119,14 +132,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         acl: &[Acl::Keyspace, Acl::Dangerous],
         summary: "Empties all databases.",
         complexity: "O(N), N keys in all databases",
-        args: &[Arg::one_of(
-            "async",
-            &[
-                Arg::word("async", "ASYNC").since("4.0.0"),
-                Arg::word("sync", "SYNC").since("6.2.0"),
-            ],
-        )
-        .maybe()],
+        args: &[ASYNC.maybe()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         semantics: Semantics::NodeWide,
         divergence: Some(
@@ -146,11 +152,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 name: "doctor",
                 arity: 2,
                 summary: "Reports problems with memory.",
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_shards",
-                    "response_policy:special",
-                ],
+                tips: SHARD_REPORT,
                 run: memory::memory_doctor,
                 ..CommandSpec::new(Group::Server, "4.0.0")
             },
@@ -167,11 +169,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 arity: 2,
                 summary: "Reports the allocator's statistics.",
                 complexity: "By allocator",
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_shards",
-                    "response_policy:special",
-                ],
+                tips: SHARD_REPORT,
                 run: memory::memory_malloc_stats,
                 ..CommandSpec::new(Group::Server, "4.0.0")
             },
@@ -191,11 +189,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 // It counts keys in every partition, inside EXEC too.
                 keys: KeySpec::All,
                 summary: "Breaks down the memory in use.",
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_shards",
-                    "response_policy:special",
-                ],
+                tips: SHARD_REPORT,
                 run: memory::memory_stats,
                 ..CommandSpec::new(Group::Server, "4.0.0")
             },
@@ -281,11 +275,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Reports on latency in sentences.",
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_nodes",
-                    "response_policy:special",
-                ],
+                tips: NODE_REPORT,
                 run: latency::latency_doctor,
                 ..CommandSpec::new(Group::Server, "2.8.13")
             },
@@ -295,11 +285,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Draws the latency of an event.",
                 args: &[Arg::string("event")],
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_nodes",
-                    "response_policy:special",
-                ],
+                tips: NODE_REPORT,
                 run: latency::latency_graph,
                 ..CommandSpec::new(Group::Server, "2.8.13")
             },
@@ -318,11 +304,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 summary: "Shows how the latencies of commands are distributed.",
                 complexity: "O(N), N commands shown",
                 args: &[Arg::string("command").maybe().many()],
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_nodes",
-                    "response_policy:special",
-                ],
+                tips: NODE_REPORT,
                 run: latency::latency_histogram,
                 ..CommandSpec::new(Group::Server, "7.0.0")
             },
@@ -332,11 +314,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Lists the latest latencies of an event.",
                 args: &[Arg::string("event")],
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_nodes",
-                    "response_policy:special",
-                ],
+                tips: NODE_REPORT,
                 run: latency::latency_history,
                 ..CommandSpec::new(Group::Server, "2.8.13")
             },
@@ -345,11 +323,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Lists the latest latency of each event.",
-                tips: &[
-                    "nondeterministic_output",
-                    "request_policy:all_nodes",
-                    "response_policy:special",
-                ],
+                tips: NODE_REPORT,
                 run: latency::latency_latest,
                 ..CommandSpec::new(Group::Server, "2.8.13")
             },

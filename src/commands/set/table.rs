@@ -83,12 +83,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "smove",
         arity: 4,
         flags: &[Flag::Write, Flag::Fast],
-        keys: KeySpec::Range {
-            first: 1,
-            last: 2,
-            step: 1,
-            usage: &["RW", "access", "delete"],
-        },
+        keys: KeySpec::range(1, 2, &["RW", "access", "delete"]),
         others: &["RW", "insert"],
         summary: "Moves a member from one set to another.",
         args: &[

@@ -6,6 +6,19 @@ use crate::commands::{
     Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, Join, KeySpec, Plan, Trait,
 };
 
+const KEY_VALUE: Arg = Arg::block("key_value", &[Arg::key("key"), Arg::string("value")]);
+
+const EXPIRATION: Arg = Arg::one_of(
+    "expiration",
+    &[
+        Arg::integer("seconds").with("EX"),
+        Arg::integer("milliseconds").with("PX"),
+        Arg::new("unix-time-seconds", ArgKind::UnixTime).with("EXAT"),
+        Arg::new("unix-time-milliseconds", ArgKind::UnixTime).with("PXAT"),
+        Arg::word("persist", "PERSIST"),
+    ],
+);
+
 const IFEQ: Arg = Arg::string("comparison-value").with("IFEQ");
 const IFNE: Arg = Arg::string("comparison-value").with("IFNE");
 const IFDEQ: Arg = Arg::string("comparison-digest").with("IFDEQ");
@@ -85,20 +98,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Write, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "access", "update"]),
         summary: "Reads a string and changes its expiry.",
-        args: &[
-            Arg::key("key"),
-            Arg::one_of(
-                "expiration",
-                &[
-                    Arg::integer("seconds").with("EX"),
-                    Arg::integer("milliseconds").with("PX"),
-                    Arg::new("unix-time-seconds", ArgKind::UnixTime).with("EXAT"),
-                    Arg::new("unix-time-milliseconds", ArgKind::UnixTime).with("PXAT"),
-                    Arg::word("persist", "PERSIST"),
-                ],
-            )
-            .maybe(),
-        ],
+        args: &[Arg::key("key"), EXPIRATION.maybe()],
         traits: &[Trait::LooksUp],
         run: set::getex,
         ..CommandSpec::update(Group::String, "6.2.0")
@@ -233,12 +233,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "mget",
         arity: -2,
         flags: &[Flag::Readonly, Flag::Fast],
-        keys: KeySpec::Range {
-            first: 1,
-            last: -1,
-            step: 1,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::range(1, -1, &["RO", "access"]),
         summary: "Reads several strings.",
         complexity: "O(N), N keys",
         args: &[Arg::key("key").many()],
@@ -259,7 +254,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         },
         summary: "Sets several strings.",
         complexity: "O(N), N keys",
-        args: &[Arg::block("key_value", &[Arg::key("key"), Arg::string("value")]).many()],
+        args: &[KEY_VALUE.many()],
         tips: &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
@@ -283,7 +278,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         },
         summary: "Sets several strings if none of the keys exists.",
         complexity: "O(N), N keys",
-        args: &[Arg::block("key_value", &[Arg::key("key"), Arg::string("value")]).many()],
+        args: &[KEY_VALUE.many()],
         tips: &["request_policy:multi_shard", "response_policy:agg_min"],
         dependence: |_| Dependence::Conditional,
         run: multi_key::msetnx,
@@ -293,11 +288,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "msetex",
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 1,
-            usage: &["OW", "update"],
-        },
+        keys: KeySpec::counted(1, &["OW", "update"]),
         summary: "Sets several strings with one expiry, all or none.",
         complexity: "O(N), N keys",
         args: &[
@@ -380,17 +371,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("saturate", "SATURATE").maybe(),
             Arg::string("lower").with("LBOUND").maybe(),
             Arg::string("upper").with("UBOUND").maybe(),
-            Arg::one_of(
-                "expiration",
-                &[
-                    Arg::integer("seconds").with("EX"),
-                    Arg::integer("milliseconds").with("PX"),
-                    Arg::new("unix-time-seconds", ArgKind::UnixTime).with("EXAT"),
-                    Arg::new("unix-time-milliseconds", ArgKind::UnixTime).with("PXAT"),
-                    Arg::word("persist", "PERSIST"),
-                ],
-            )
-            .maybe(),
+            EXPIRATION.maybe(),
             Arg::word("enx", "ENX").maybe(),
         ],
         divergence: Some(
@@ -450,12 +431,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "lcs",
         arity: -3,
         flags: &[Flag::Readonly],
-        keys: KeySpec::Range {
-            first: 1,
-            last: 2,
-            step: 1,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::range(1, 2, &["RO", "access"]),
         summary: "Finds the longest common subsequence of two strings.",
         complexity: "O(N*M), the lengths of the strings",
         args: &[

@@ -21,17 +21,19 @@ pub(in crate::commands) use exec::in_databases;
 pub(crate) use exec::resolve;
 pub use exec::{answer_at_once, queued};
 
+const SESSION_FLAGS: &[Flag] = &[
+    Flag::Noscript,
+    Flag::Loading,
+    Flag::Stale,
+    Flag::Fast,
+    Flag::AllowBusy,
+];
+
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "multi",
         arity: 1,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::AllowBusy,
-        ],
+        flags: SESSION_FLAGS,
         summary: "Begins a transaction: the commands that follow are queued.",
         traits: &[Trait::NotQueued],
         run: multi,
@@ -56,13 +58,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "discard",
         arity: 1,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::AllowBusy,
-        ],
+        flags: SESSION_FLAGS,
         summary: "Discards the queued commands.",
         complexity: "O(N), when N is the number of queued commands",
         traits: &[Trait::NotQueued],
@@ -72,19 +68,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "watch",
         arity: -2,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::AllowBusy,
-        ],
-        keys: KeySpec::Range {
-            first: 1,
-            last: -1,
-            step: 1,
-            usage: &["RO"],
-        },
+        flags: SESSION_FLAGS,
+        keys: KeySpec::range(1, -1, &["RO"]),
         summary: "Makes the next EXEC fail if one of the keys changes.",
         complexity: "O(1) for every key.",
         args: &[Arg::key("key").many()],
@@ -97,13 +82,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "unwatch",
         arity: 1,
-        flags: &[
-            Flag::Noscript,
-            Flag::Loading,
-            Flag::Stale,
-            Flag::Fast,
-            Flag::AllowBusy,
-        ],
+        flags: SESSION_FLAGS,
         summary: "Stops watching all keys.",
         run: unwatch,
         ..CommandSpec::new(Group::Transactions, "2.2.0")

@@ -212,11 +212,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "zmpop",
         arity: -4,
         flags: &[Flag::Write, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 1,
-            usage: &["RW", "access", "delete"],
-        },
+        keys: KeySpec::counted(1, &["RW", "access", "delete"]),
         summary: "Pops members from the first non-empty sorted set.",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.",
         args: &[

@@ -7,12 +7,7 @@ use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec};
 const POP: CommandSpec = CommandSpec {
     arity: -3,
     flags: &[Flag::Write, Flag::Blocking, Flag::Fast],
-    keys: KeySpec::Range {
-        first: 1,
-        last: -2,
-        step: 1,
-        usage: &["RW", "access", "delete"],
-    },
+    keys: KeySpec::range(1, -2, &["RW", "access", "delete"]),
     complexity: "O(log(N)) with N being the number of elements in the sorted set.",
     args: &[Arg::key("key").many(), Arg::double("timeout")],
     divergence: Some(
@@ -41,11 +36,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
         since: "7.0.0",
         arity: -5,
         flags: &[Flag::Write, Flag::Blocking, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 2,
-            usage: &["RW", "access", "delete"],
-        },
+        keys: KeySpec::counted(2, &["RW", "access", "delete"]),
         summary: "Pops members from the first non-empty sorted set, or blocks until there is one.",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.",
         args: &[

@@ -3,33 +3,29 @@
 use super::combine;
 use crate::commands::{Arg, Cells, CommandSpec, Flag, Group, KeySpec, Trait};
 
+const AGGREGATE: Arg = Arg::one_of(
+    "aggregate",
+    &[
+        Arg::word("sum", "SUM"),
+        Arg::word("min", "MIN"),
+        Arg::word("max", "MAX"),
+        Arg::word("count", "COUNT").since("8.8.0"),
+    ],
+);
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "zunion",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 1,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::counted(1, &["RO", "access"]),
         summary: "Returns the union of sorted sets.",
         complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
         args: &[
             Arg::integer("numkeys"),
             Arg::key("key").many(),
             Arg::integer("weight").with("WEIGHTS").maybe().many(),
-            Arg::one_of(
-                "aggregate",
-                &[
-                    Arg::word("sum", "SUM"),
-                    Arg::word("min", "MIN"),
-                    Arg::word("max", "MAX"),
-                    Arg::word("count", "COUNT").since("8.8.0"),
-                ],
-            )
-            .with("AGGREGATE")
-            .maybe(),
+            AGGREGATE.with("AGGREGATE").maybe(),
             Arg::word("withscores", "WITHSCORES").maybe(),
         ],
 
@@ -52,17 +48,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::integer("numkeys"),
             Arg::key("key").many(),
             Arg::integer("weight").with("WEIGHTS").maybe().many(),
-            Arg::one_of(
-                "aggregate",
-                &[
-                    Arg::word("sum", "SUM"),
-                    Arg::word("min", "MIN"),
-                    Arg::word("max", "MAX"),
-                    Arg::word("count", "COUNT").since("8.8.0"),
-                ],
-            )
-            .with("AGGREGATE")
-            .maybe(),
+            AGGREGATE.with("AGGREGATE").maybe(),
         ],
 
         traits: &[Trait::StoresFirst],
@@ -73,28 +59,14 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "zinter",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 1,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::counted(1, &["RO", "access"]),
         summary: "Returns the intersection of sorted sets.",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
         args: &[
             Arg::integer("numkeys"),
             Arg::key("key").many(),
             Arg::integer("weight").with("WEIGHTS").maybe().many(),
-            Arg::one_of(
-                "aggregate",
-                &[
-                    Arg::word("sum", "SUM"),
-                    Arg::word("min", "MIN"),
-                    Arg::word("max", "MAX"),
-                    Arg::word("count", "COUNT").since("8.8.0"),
-                ],
-            )
-            .with("AGGREGATE")
-            .maybe(),
+            AGGREGATE.with("AGGREGATE").maybe(),
             Arg::word("withscores", "WITHSCORES").maybe(),
         ],
 
@@ -118,17 +90,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::integer("numkeys"),
             Arg::key("key").many(),
             Arg::integer("weight").with("WEIGHTS").maybe().many(),
-            Arg::one_of(
-                "aggregate",
-                &[
-                    Arg::word("sum", "SUM"),
-                    Arg::word("min", "MIN"),
-                    Arg::word("max", "MAX"),
-                    Arg::word("count", "COUNT").since("8.8.0"),
-                ],
-            )
-            .with("AGGREGATE")
-            .maybe(),
+            AGGREGATE.with("AGGREGATE").maybe(),
         ],
 
         cells: Cells::common(true),
@@ -140,11 +102,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "zintercard",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 1,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::counted(1, &["RO", "access"]),
         summary: "Counts the members of the intersection of sorted sets.",
         complexity: "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
         args: &[
@@ -162,11 +120,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "zdiff",
         arity: -3,
         flags: &[Flag::Readonly, Flag::Movablekeys],
-        keys: KeySpec::Counted {
-            destination: 0,
-            count: 1,
-            usage: &["RO", "access"],
-        },
+        keys: KeySpec::counted(1, &["RO", "access"]),
         summary: "Returns the difference of sorted sets.",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
         args: &[

@@ -3,6 +3,13 @@
 use super::range;
 use crate::commands::{Arg, CommandSpec, Flag, Group, KeySpec, Trait};
 
+const LIMIT: Arg = Arg::block("limit", &[Arg::integer("offset"), Arg::integer("count")]);
+
+const SORT_BY: Arg = Arg::one_of(
+    "sortby",
+    &[Arg::word("byscore", "BYSCORE"), Arg::word("bylex", "BYLEX")],
+);
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "zcount",
@@ -41,17 +48,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("key"),
             Arg::string("start"),
             Arg::string("stop"),
-            Arg::one_of(
-                "sortby",
-                &[Arg::word("byscore", "BYSCORE"), Arg::word("bylex", "BYLEX")],
-            )
-            .maybe()
-            .since("6.2.0"),
+            SORT_BY.maybe().since("6.2.0"),
             Arg::word("rev", "REV").maybe().since("6.2.0"),
-            Arg::block("limit", &[Arg::integer("offset"), Arg::integer("count")])
-                .with("LIMIT")
-                .maybe()
-                .since("6.2.0"),
+            LIMIT.with("LIMIT").maybe().since("6.2.0"),
             Arg::word("withscores", "WITHSCORES").maybe(),
         ],
 
@@ -64,12 +63,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -5,
         flags: &[Flag::Write, Flag::Denyoom],
         /* key 1: OW update; key 2: RO access */
-        keys: KeySpec::Range {
-            first: 1,
-            last: 2,
-            step: 1,
-            usage: &["OW", "update"],
-        },
+        keys: KeySpec::range(1, 2, &["OW", "update"]),
         others: &["RO", "access"],
         summary: "Stores a range of a sorted set in another key.",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements stored into the destination key.",
@@ -78,15 +72,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("src"),
             Arg::string("min"),
             Arg::string("max"),
-            Arg::one_of(
-                "sortby",
-                &[Arg::word("byscore", "BYSCORE"), Arg::word("bylex", "BYLEX")],
-            )
-            .maybe(),
+            SORT_BY.maybe(),
             Arg::word("rev", "REV").maybe(),
-            Arg::block("limit", &[Arg::integer("offset"), Arg::integer("count")])
-                .with("LIMIT")
-                .maybe(),
+            LIMIT.with("LIMIT").maybe(),
         ],
 
         cells: range::STORED,
@@ -124,9 +112,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::double("min"),
             Arg::double("max"),
             Arg::word("withscores", "WITHSCORES").maybe().since("2.0.0"),
-            Arg::block("limit", &[Arg::integer("offset"), Arg::integer("count")])
-                .with("LIMIT")
-                .maybe(),
+            LIMIT.with("LIMIT").maybe(),
         ],
 
         cells: range::SCORES,
@@ -145,9 +131,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::double("max"),
             Arg::double("min"),
             Arg::word("withscores", "WITHSCORES").maybe(),
-            Arg::block("limit", &[Arg::integer("offset"), Arg::integer("count")])
-                .with("LIMIT")
-                .maybe(),
+            LIMIT.with("LIMIT").maybe(),
         ],
 
         cells: range::SCORES_BACK,
@@ -165,9 +149,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("key"),
             Arg::string("min"),
             Arg::string("max"),
-            Arg::block("limit", &[Arg::integer("offset"), Arg::integer("count")])
-                .with("LIMIT")
-                .maybe(),
+            LIMIT.with("LIMIT").maybe(),
         ],
 
         cells: range::MEMBERS,
@@ -185,9 +167,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("key"),
             Arg::string("max"),
             Arg::string("min"),
-            Arg::block("limit", &[Arg::integer("offset"), Arg::integer("count")])
-                .with("LIMIT")
-                .maybe(),
+            LIMIT.with("LIMIT").maybe(),
         ],
 
         cells: range::MEMBERS_BACK,
