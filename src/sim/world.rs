@@ -23,7 +23,7 @@ use crate::node::sim_hooks::observer;
 /// The host of the clients and the director. It is not a member, and is never cut off.
 pub(super) const OUTSIDE: Host = 200;
 
-/// Ten times the messages of a typical run. More indicates a message loop, so delivery stops to let the run end.
+/// Four times the messages of a typical run. More indicates a message loop, so delivery stops to let the run end.
 const MESSAGES_MAX: u64 = 200_000;
 
 /// Whether the run has exceeded `MESSAGES_MAX`.
