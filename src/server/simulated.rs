@@ -68,11 +68,11 @@ where
         Err(error) => return Err(error.to_string()),
     };
     // Simulated disks suffer only power loss. A failure to open one is a bug, and a rebuild must not hide it.
-    let whole = Part {
+    let without_copies = Part {
         has_copies: false,
         ..entered.part
     };
-    let node = Node::open_on(&entered.identity, config, clock, whole, storage)
+    let node = Node::open_on(&entered.identity, config, clock, without_copies, storage)
         .map_err(|error| error.to_string())?;
     let (arrivals, mut arriving) = mpsc::channel(ARRIVALS);
     let others = (1..node.config.load().node.workers).map(|_| mpsc::channel(ARRIVALS));

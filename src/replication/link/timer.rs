@@ -1,4 +1,4 @@
-//! Times the requests on a link for /metrics: one sample per frame, from clock readings that the link has anyway.
+//! Times the writes on a link for /metrics: one sample per frame, from clock readings that the link has anyway.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Applies the acknowledgements of replicas to pending writes.
 //!
 //! An acknowledgement counts at once, unless it carries a notice that this node is not the seat. Then the node gives up
-//! the seat before it acknowledges the write (`docs/internals/seats.md`).
+//! the seat before it acknowledges the write (`docs/internals/seats.md`). That peer's later acknowledgements wait too.
 
 use std::sync::Arc;
 
@@ -37,10 +37,10 @@ impl DataPlane {
         if self.held.is_empty() {
             return;
         }
-        let news = Arc::clone(&self.node);
+        let node = Arc::clone(&self.node);
         let (ready, held) = std::mem::take(&mut self.held)
             .into_iter()
-            .partition(|held| news.seats.is_published(held.ticket));
+            .partition(|held| node.seats.is_published(held.ticket));
         self.held = held;
         for Held { from, ack, .. } in ready {
             // Shadowed writes are restamped with the next group, so make sure that there is one.

@@ -136,7 +136,8 @@ impl ReadBeforeWrite {
         plane.is_asking = true;
     }
 
-    /// Processes the answers so far. Returns true if there are enough, or no more will arrive.
+    /// Processes the answers so far. Returns true if there are enough, or no more will arrive, and this node has
+    /// caught up with the replicas that are ahead. With `last`, the time is up, and it does not wait to catch up.
     pub(in crate::replication) fn advance(&mut self, plane: &mut DataPlane, last: bool) -> bool {
         if last || self.unlinked.iter().any(|to| plane.is_up(*to)) {
             for to in std::mem::take(&mut self.unlinked) {

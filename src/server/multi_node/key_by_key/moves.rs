@@ -9,7 +9,7 @@ use crate::resp::{Argv, ErrorCode, Value};
 /// The maximum attempts of an LMOVE that loses its element to other clients.
 const TRIES_MAX: usize = 100;
 
-/// The element could be removed from neither the source nor the destination.
+/// The element is in the destination, and could not be removed from the source.
 const IN_BOTH: &str =
     "NOQUORUM W=1 not met (acked 0); the element may still be visible in both keys";
 
