@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Runs real Redis clients over TLS on three nodes that use TLS between them.
 
-The output and the exit code are those of run.py. `cargo test --test system compat::tls` adds redis-rs, with --hold.
+The output and the exit code are those of run.py. `cargo test --test system compat::tls -- --ignored` adds
+redis-rs, with --hold.
 """
 
 import argparse
