@@ -15,11 +15,11 @@ pub(super) fn detect_data_loss(node: &Node, life: Actor, last: Hlc) {
     if life == Actor(0) || node.wholeness.is_noticed() || !node.has_forgotten(life, last) {
         return;
     }
+    node.note_loss();
     tracing::warn!(
         %life,
         "this node's data was lost or replaced with an old copy; rebuilding from the other owners, see RING AAE"
     );
-    node.note_loss();
 }
 
 impl Control {

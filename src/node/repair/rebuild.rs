@@ -78,14 +78,17 @@ impl Wholeness {
 
     /// Records a loss: marks all partitions as incomplete, and persists the marker.
     pub fn lose(&self) -> io::Result<()> {
+        // The node stops trusting its data before the marker's fsync, which can be slow. The lock keeps `advance` from
+        // removing the marker before it is written.
+        let mut lost = self.lost.lock();
+        *lost = Some(Lost::default());
+        self.is_partial.store(true, Ordering::Release);
+        self.lacks_promises.store(true, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::Release);
         if let Some(file) = &self.file {
             files::replace(file, TEXT.as_bytes())?;
         }
         self.noticed.store(true, Ordering::Release);
-        *self.lost.lock() = Some(Lost::default());
-        self.is_partial.store(true, Ordering::Release);
-        self.lacks_promises.store(true, Ordering::Release);
-        self.changes.fetch_add(1, Ordering::Release);
         Ok(())
     }
 
@@ -271,6 +274,18 @@ mod tests {
         wholeness.exchanged(Q, C);
         assert_eq!(wholeness.advance(&view).expect("a file"), []);
         assert!(!wholeness.is_partial() && !file.exists());
+    }
+
+    /// A node that knew of its loss used to count as complete until the marker was on disk.
+    #[test]
+    fn a_loss_counts_before_its_marker_is_written() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let wholeness = Wholeness::new(Some(directory.path().to_owned()));
+        // A directory in the marker's place makes its write fail.
+        std::fs::create_dir(directory.path().join(FILE)).expect("created");
+        assert!(!wholeness.lacks(P) && wholeness.may_vote());
+        assert!(wholeness.lose().is_err());
+        assert!(wholeness.lacks(P) && !wholeness.may_vote());
     }
 
     #[test]
