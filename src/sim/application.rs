@@ -219,7 +219,7 @@ impl Run {
     ) -> Outcome {
         plant(wrong);
         let outcome = world::run(seed, shape, delay, move |machines| async move {
-            conditions::vary_workers(seed);
+            conditions::vary_settings(seed);
             let count = shape.machines;
             let run = Rc::new(Self {
                 cluster: Cluster { machines, count },

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use super::script::{Cluster, script};
-use crate::config::{Config, Engine};
+use crate::config::{Config, Engine, SafeWrites};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
 use crate::node::sim_hooks::{slow_disk, threads};
@@ -17,6 +17,7 @@ const STALL_MAX_MS: u64 = 10;
 
 thread_local! {
     static HAS_TWO_WORKERS: Cell<bool> = const { Cell::new(false) };
+    static HAS_SAFE_WRITES: Cell<bool> = const { Cell::new(false) };
     /// The number of zones of the running deployment. `None`: the run is no deployment.
     static ZONES: Cell<Option<u8>> = const { Cell::new(None) };
     static RELAYS: Cell<bool> = const { Cell::new(false) };
@@ -56,11 +57,14 @@ pub(super) fn begin(seed: u64) {
     slow_disk::reset();
     threads::set_stall_max_ms(0);
     HAS_TWO_WORKERS.set(false);
+    HAS_SAFE_WRITES.set(false);
     RELAYS.set(ZONES.get().is_some() || seed.is_multiple_of(3));
 }
 
-/// Gives the nodes of every seventh random run two workers. No other choice by seed has that period.
-pub(super) fn vary_workers(seed: u64) {
+/// Gives the nodes of every seventh random run two workers, and makes all writes safe in two runs of eleven. No other
+/// choice by seed has those periods.
+pub(super) fn vary_settings(seed: u64) {
+    HAS_SAFE_WRITES.set(matches!(seed % 11, 4 | 10));
     if seed % 7 == 5 {
         HAS_TWO_WORKERS.set(true);
         threads::set_stall_max_ms(STALL_MAX_MS);
@@ -82,6 +86,9 @@ pub(super) fn configure(host: Host, config: &mut Config) {
     config.peer.relay = RELAYS.get();
     if HAS_TWO_WORKERS.get() {
         config.node.workers = 2;
+    }
+    if HAS_SAFE_WRITES.get() {
+        config.client.safe_writes = SafeWrites::All;
     }
     if let Some(change) = OVERRIDE.get() {
         change(config);

@@ -54,7 +54,7 @@ pub fn simulate(seed: u64, wrong: Option<Wrong>) -> Outcome {
     let plan = Plan::of(seed);
     let (shape, usual) = (plan.shape, plan.usual);
     let outcome = run(seed, shape, usual, move |machines| {
-        super::conditions::vary_workers(seed);
+        super::conditions::vary_settings(seed);
         let director = Director {
             seed,
             plan,

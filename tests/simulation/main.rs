@@ -33,6 +33,7 @@ mod report;
 mod retirement;
 mod retries;
 mod rolling_restart;
+mod safe_writes;
 mod scenarios;
 mod sentinel;
 mod serializability;

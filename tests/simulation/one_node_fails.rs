@@ -15,10 +15,10 @@ use super::scenarios::key_of;
 const CLIENTS: u64 = 8;
 
 /// Long enough for the seats to return, and for repairs.
-const SETTLE_MS: u64 = 6_000;
+pub(super) const SETTLE_MS: u64 = 6_000;
 
 #[derive(Clone, Copy, Debug)]
-enum Outage {
+pub(super) enum Outage {
     Kill,
     Pause,
     Cut,
@@ -26,10 +26,10 @@ enum Outage {
     Mute,
 }
 
-const OUTAGES: [Outage; 4] = [Outage::Kill, Outage::Pause, Outage::Cut, Outage::Mute];
+pub(super) const OUTAGES: [Outage; 4] = [Outage::Kill, Outage::Pause, Outage::Cut, Outage::Mute];
 
 impl Outage {
-    async fn inflict(self, cluster: &Cluster, lasts_ms: u64) {
+    pub(super) async fn inflict(self, cluster: &Cluster, lasts_ms: u64) {
         match self {
             Self::Pause => return cluster.stand_still(0, lasts_ms).await,
             Self::Kill => cluster.kill(0),

@@ -11,7 +11,7 @@ use dynamo::sim::{
 };
 use parking_lot::Mutex;
 
-use crate::{each, named, number, report, rolling_restart, show_logs};
+use crate::{each, named, number, report, rolling_restart, safe_writes, show_logs};
 
 /// The default first seed of a search, above those of the first tier and of the injected bugs.
 const FRESH_FROM: u64 = 2_000;
@@ -24,6 +24,7 @@ pub(crate) enum Kind {
     Local,
     LongOutage,
     RollingRestart,
+    SafeWrites,
 }
 
 impl Kind {
@@ -38,6 +39,7 @@ impl Kind {
                     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/long_outages.txt");
                 simulate_long_outage(seed, variant, &std::fs::read_to_string(file).unwrap())
             }
+            Self::SafeWrites => safe_writes::simulate(seed, variant),
             Self::RollingRestart => rolling_restart::simulate(seed, variant.bug()),
         }
     }
@@ -50,6 +52,7 @@ impl Kind {
             Self::Strong => "strong_keys_on_fresh_seeds",
             Self::Local => "local_keys_on_fresh_seeds",
             Self::LongOutage => "long_outages_on_fresh_seeds",
+            Self::SafeWrites => "safe_writes_on_fresh_seeds",
             Self::RollingRestart => "rolling_restarts_on_fresh_seeds",
         }
     }
@@ -64,7 +67,7 @@ impl Kind {
                     && it.simulated_ms >= 100_000
             }),
             Self::Application => all.all(|it| it.acknowledged >= 30),
-            Self::Strong | Self::Local | Self::LongOutage => {
+            Self::Strong | Self::Local | Self::LongOutage | Self::SafeWrites => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
             }
             // Any request that fails is a violation.
@@ -155,6 +158,11 @@ fn a_rolling_restart_fails_and_delays_no_request() {
 }
 
 #[test]
+fn safe_writes_hide_one_failure() {
+    Kind::SafeWrites.check(1..=4, Variant::Correct);
+}
+
+#[test]
 #[ignore = "second tier: fresh seeds"]
 fn promises_hold_on_fresh_seeds() {
     Kind::Mixed.search(50);
@@ -188,6 +196,12 @@ fn long_outages_on_fresh_seeds() {
 #[ignore = "second tier: fresh seeds"]
 fn rolling_restarts_on_fresh_seeds() {
     Kind::RollingRestart.search(4);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn safe_writes_on_fresh_seeds() {
+    Kind::SafeWrites.search(8);
 }
 
 #[test]
