@@ -48,7 +48,7 @@ pub use codec::forwarded::{ForwardedRequest, NOT_SEAT_REPLY, TOO_LATE, put_answe
 pub use data_plane::DataPlane;
 pub use link::{DeliveryStatus, Link};
 pub(crate) use pipeline::lost::{Finding, LostWrite};
-pub(crate) use pipeline::overtime::GRACE_FROM_MS;
+pub(crate) use pipeline::overtime::{GRACE_FROM_MS, OVERTIME_MAX};
 pub use pipeline::{PendingReplies, RetryState, SavedSession, Span};
 pub use quorum::hedge::travel_ms;
 pub use quorum::read_before_write::Consulted;

@@ -297,10 +297,10 @@ impl PendingReplies {
         if self.settled.is_empty() {
             self.settled.reserve(self.items.len());
         }
-        let is_late = last;
         while let Some(item) = self.items.get_mut(self.settled.len()) {
+            let is_late = last && !self.overtime.is_renewed();
             let last =
-                last && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
+                is_late && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
             let mut is_lost = false;
             let settled = match &mut item.waits {
                 Waits::Written { copies, wanted } => written(plane, copies, *wanted, last),
@@ -308,7 +308,7 @@ impl PendingReplies {
                 Waits::Majority(write) => write.advance(plane, last),
                 Waits::Votes(votes) => votes.advance(plane, last),
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
-                Waits::Lock(ticket) => ticket.ends(last).then_some(Settled::Stands),
+                Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, last),
                 Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),
                 Waits::Retry { .. } if last => Some(Settled::Error(TOO_LATE.to_owned())),
                 Waits::TooFewNodes { error, .. } if last => {
@@ -319,9 +319,15 @@ impl PendingReplies {
                 Waits::Unlogged => Some(Settled::Error(LOG_FAILED.to_owned())),
                 Waits::Sent(sent) => {
                     let is_exec = item.asked.unit.is_some();
-                    sent.advance(plane, &self.order, is_exec, last, &mut is_lost)
-                        .map(|it| self.order.kept(sent.write, &sent.partitions, it))
-                        .map(|it| forwarded::bounded(it, &mut self.bytes))
+                    sent.advance(
+                        plane,
+                        (&self.order, &mut self.overtime),
+                        is_exec,
+                        last,
+                        &mut is_lost,
+                    )
+                    .map(|it| self.order.kept(sent.write, &sent.partitions, it))
+                    .map(|it| forwarded::bounded(it, &mut self.bytes))
                 }
             };
             let Some(mut settled) = settled else {

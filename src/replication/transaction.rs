@@ -28,7 +28,7 @@ use crate::protocol::codec;
 use crate::protocol::seat::{Epoch, Standing};
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::Intent;
-use crate::protocol::transaction::message::{Answer, CONTENDED, Step, Terms, UNANSWERED};
+use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Step, Terms, UNANSWERED};
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
 use crate::resp::{Protocol, Reply};
@@ -427,10 +427,10 @@ impl Participant {
 
     /// The final answer. A step that has none by now has written nothing.
     pub(crate) fn into_answer(self) -> (PartitionId, Answer) {
-        let error = if self.ticket.is_some() {
-            CONTENDED
-        } else {
-            UNANSWERED
+        let error = match &self.ticket {
+            Some(ticket) if ticket.has_met_orphan() => CONTENDED,
+            Some(_) => HELD,
+            None => UNANSWERED,
         };
         (
             self.partition,

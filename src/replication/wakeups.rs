@@ -94,6 +94,7 @@ impl DataPlane {
         context: &mut Context<'_>,
     ) -> Poll<()> {
         self.let_count();
+        pending.note_poll(now, deadline);
         let late = now >= deadline
             && now >= deadline + self.timeout_extension()
             && pending.is_out_of_time(self, now, deadline);

@@ -7,13 +7,17 @@ use std::time::{Duration, Instant};
 
 use super::lost_writes;
 use crate::env::clock::sleep;
-use crate::replication::{PendingReplies, RetryState, SavedSession, Span};
+use crate::replication::{OVERTIME_MAX, PendingReplies, RetryState, SavedSession, Span};
 use crate::resp::{Protocol, Reply};
 use crate::types::Database;
 use crate::worker::Worker;
 
 /// The pause before a request is retried that no node accepted.
 pub(super) const RETRY: Duration = Duration::from_millis(10);
+
+/// How often the retries of a pipeline get a new timeout. A request can meet several long transactions in a row, but an
+/// overloaded seat must be able to shed it.
+const RENEWALS_MAX: u32 = 3;
 
 /// A key to load from disk before a request can run.
 pub(super) type ColdKey = (Database, Box<[u8]>);
@@ -55,16 +59,20 @@ pub(super) trait Retryable {
 ///
 /// The caller has committed the writes of the first run.
 pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadline: Instant) {
-    let mut extended = None;
+    let (mut extended, mut renewals) = (None, 0);
     while !pipeline.pending().is_empty() {
         let mut pending = std::mem::take(pipeline.pending());
         worker
             .settle(&mut pending, extended.unwrap_or(deadline))
             .await;
-        extended = extended.or(pending.retry_until());
+        if let Some(until) = pending.retry_until()
+            && (renewals == 0 || renewals < RENEWALS_MAX && until < deadline + OVERTIME_MAX)
+        {
+            (extended, renewals) = (extended.max(Some(until)), renewals + 1);
+        }
         if pending.has_lost_writes() {
             let time = pending.recovery_time(&worker.plane.borrow());
-            extended = extended.or(time.map(|time| deadline + time));
+            extended = extended.max(time.map(|time| deadline + time));
             let (lost, by) = (pending.lost_writes(), extended.unwrap_or(deadline));
             let findings = Box::pin(lost_writes::find(worker, &lost, by)).await;
             pending.recover(

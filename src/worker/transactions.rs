@@ -56,10 +56,18 @@ pub(crate) struct Queued {
     pub(crate) deadline: Instant,
     /// Added to the deadline, once, if the job meets a failover.
     pub(crate) grace: Duration,
+    /// [`Self::renew`] moves the deadline no further than this.
+    pub(crate) limit: Instant,
     pub(crate) done: oneshot::Sender<(Job, Finish)>,
 }
 
 impl Queued {
+    /// Starts the job's timeout again, because it has spent its time on work, or behind a running transaction.
+    pub(crate) fn renew(&mut self, now: Instant) {
+        let renewed = now + Duration::from_millis(self.quorums.request_timeout_ms);
+        self.deadline = self.deadline.max(renewed.min(self.limit));
+    }
+
     pub(crate) fn finish(self, finish: Finish) {
         // The connection is gone only if the node is stopping.
         let _ = self.done.send((self.job, finish));

@@ -19,6 +19,7 @@ mod injected_bugs;
 mod late_applies;
 mod late_writes;
 mod local_writes;
+mod long_transactions;
 mod lost_writes;
 mod merges;
 mod one_node_fails;

@@ -19,6 +19,11 @@ pub fn is_as_it_was(then: u64, now: u64) -> bool {
     then == now || (then & LIVE == 0 && now == MISSING)
 }
 
+/// Whether two fingerprints show that the key has expired in between, and was not written.
+pub(crate) fn has_only_expired(then: u64, now: u64) -> bool {
+    then & LIVE != 0 && now != MISSING && now == then & !LIVE
+}
+
 impl Locked<'_> {
     /// Does the key exist?
     pub fn exists(&mut self, key: &[u8]) -> Result<bool, Refusal> {

@@ -178,6 +178,7 @@ pub(crate) struct Ticket {
     since_us: u64,
     has_waited: AtomicBool,
     has_timed_out: AtomicBool,
+    has_met_orphan: AtomicBool,
     /// The request also waits for opened intents.
     pub(crate) is_strong: bool,
 }
@@ -207,6 +208,7 @@ impl Ticket {
             since_us: node.mono_us(),
             has_waited: AtomicBool::new(false),
             has_timed_out: AtomicBool::new(false),
+            has_met_orphan: AtomicBool::new(false),
             is_strong: false,
         }
     }
@@ -239,7 +241,7 @@ impl Ticket {
     }
 
     /// For a plain command: keeps its place, and tells whether it may run now. The caller holds no partition.
-    fn is_free(&self) -> bool {
+    pub(crate) fn is_free(&self) -> bool {
         let (keyspace, now) = (&self.node.keyspace, self.begin_try());
         self.has_waited.store(true, Ordering::Relaxed);
         let mut is_free = true;
@@ -259,6 +261,7 @@ impl Ticket {
 
     fn begin_try(&self) -> MonoMs {
         self.signal.is_raised.store(false, Ordering::SeqCst);
+        self.has_met_orphan.store(false, Ordering::Relaxed);
         MonoMs(self.node.mono_ms())
     }
 
@@ -270,6 +273,7 @@ impl Ticket {
         }
         let is_orphaned = ledger.blocks(scope, state.opened_for(self.is_strong));
         if is_orphaned {
+            self.has_met_orphan.store(true, Ordering::Relaxed);
             self.node.transactions.orphaned.notify_one();
         }
         !is_orphaned
@@ -282,13 +286,14 @@ impl Ticket {
         self.signal.is_raised.load(Ordering::SeqCst)
     }
 
-    /// Whether a plain command's wait is over: its keys are free, or its deadline has passed (`is_late`). If they are
-    /// still locked at the deadline, the ticket is marked as timed out.
-    pub(crate) fn ends(&self, is_late: bool) -> bool {
-        let is_free = self.is_free();
-        self.has_timed_out
-            .store(is_late && !is_free, Ordering::Relaxed);
-        is_free || is_late
+    /// Whether the last try found a key locked by an intent whose transaction holds no lease.
+    pub(crate) fn has_met_orphan(&self) -> bool {
+        self.has_met_orphan.load(Ordering::Relaxed)
+    }
+
+    /// Records that a plain command's keys were still locked at its deadline.
+    pub(crate) fn time_out(&self) {
+        self.has_timed_out.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn has_timed_out(&self) -> bool {

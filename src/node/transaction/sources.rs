@@ -61,6 +61,10 @@ impl Sources {
         }
     }
 
+    pub(crate) fn locked_keys(&self) -> usize {
+        self.snapshots.len()
+    }
+
     /// Whether the run may have read data that its seat does not have.
     pub(crate) fn is_speculative(&self) -> bool {
         !self.guesses.is_empty() || !self.needed.is_empty()

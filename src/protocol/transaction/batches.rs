@@ -56,6 +56,11 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
         self.waiting.push_back(Queued { job, keys, class });
     }
 
+    /// The jobs that have not started.
+    pub(crate) fn waiting_mut(&mut self) -> impl Iterator<Item = &mut J> {
+        self.waiting.iter_mut().map(|queued| &mut queued.job)
+    }
+
     /// Whether the waiting jobs should give others a moment to join them.
     pub(crate) fn should_gather(&self) -> bool {
         self.unfinished >= BUSY_BATCHES && (1..BATCH_MAX).contains(&self.waiting.len())

@@ -117,6 +117,16 @@ impl Content {
         }
     }
 
+    /// The size of the copy.
+    pub(crate) fn copied_bytes(&self) -> usize {
+        match self {
+            Self::Record { bytes } | Self::Excerpt { bytes, .. } | Self::Stream { bytes, .. } => {
+                bytes.len()
+            }
+            _ => 0,
+        }
+    }
+
     pub(crate) fn digest(&self) -> Option<u64> {
         match self {
             Self::Digest { digest, .. } => Some(*digest),
@@ -306,6 +316,10 @@ wire_enum!(Answer {
 /// The client's error when a transaction or a command could not get its locks in time.
 pub(crate) const CONTENDED: &str =
     "TRYAGAIN a key is locked by another transaction; nothing was written";
+
+/// A seat's answer instead of [`CONTENDED`] if the lock's holder still has its lease. The executor then waits longer.
+pub(crate) const HELD: &str =
+    "TRYAGAIN a key is locked by a running transaction; nothing was written";
 
 /// The client's error when a seat or its replicas did not answer before anything was decided.
 pub(crate) const UNANSWERED: &str =

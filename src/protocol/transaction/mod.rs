@@ -8,6 +8,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `locks` | a partition's lock table, with wound-wait and leases |
+//! | `lease` | how long a lease an executor asks for, and when it renews it |
 //! | `batches` | which waiting transactions an executor runs together |
 //! | `commit` | the executor's side of the commit |
 //! | `recovery` | what a seat does with intents and decisions that an executor has left behind |
@@ -17,6 +18,7 @@ pub(crate) mod batches;
 pub(crate) mod commit;
 pub(crate) mod deltas;
 pub(crate) mod effect;
+pub(crate) mod lease;
 pub(crate) mod ledger;
 pub(crate) mod locks;
 pub(crate) mod message;

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::lost::Tracer;
-use super::{Order, PendingReplies, Settled, Waits};
+use super::{Order, Overtime, PendingReplies, Settled, Waits};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Standing};
@@ -38,14 +38,22 @@ impl Sent {
     pub(super) fn advance(
         &self,
         plane: &mut DataPlane,
-        order: &Order,
+        (order, overtime): (&Order, &mut Overtime),
         is_exec: bool,
         last: bool,
         is_lost: &mut bool,
     ) -> Option<Settled> {
         let (write, partitions) = (self.write, &self.partitions);
-        let last = last && !plane.is_growing(self.to);
-        Some(match plane.take_answer(self.to, self.number, last) {
+        let mut last = last && !plane.is_growing(self.to);
+        let answer = plane.take_answer(self.to, self.number, last);
+        if matches!(
+            answer,
+            Standing::Answered(Answered::NotSeat | Answered::Busy)
+        ) {
+            overtime.note_refusal(plane);
+            last &= !overtime.is_renewed();
+        }
+        Some(match answer {
             Standing::Waiting => return None,
             Standing::Answered(Answered::Reply(reply)) => {
                 let is_short = || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);

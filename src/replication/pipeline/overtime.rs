@@ -2,17 +2,20 @@
 //!
 //! A long script or a large merge occupies a worker, but the node's control task keeps answering probes. A peer answers
 //! every request unless the link breaks. So a request to a peer that is still reachable is slow, not lost.
+//!
+//! A request also outlasts its timeout behind a transaction that still has its lease.
 
 use std::time::{Duration, Instant};
 
-use super::{PendingReplies, Waits};
+use super::{PendingReplies, Settled, Waits};
 use crate::membership::DOWN_AFTER_MS;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::Ticket;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::write::Copies;
 
 /// The longest wait beyond the timeout.
-pub(in crate::replication) const OVERTIME_MAX: Duration = Duration::from_secs(30);
+pub(crate) const OVERTIME_MAX: Duration = Duration::from_secs(30);
 
 /// The shortest timeout that can be extended.
 ///
@@ -27,9 +30,80 @@ pub(super) struct Overtime {
     /// The extended deadline for retries: one timeout after an awaited peer was last seen busy. That peer may refuse
     /// the writes that queued behind its work, and they need time to run again.
     retry_until: Option<Instant>,
+    wait: Option<Wait>,
+}
+
+/// The times of the current wait.
+#[derive(Clone, Copy, Debug)]
+struct Wait {
+    began: Instant,
+    now: Instant,
+    deadline: Instant,
+}
+
+impl Overtime {
+    /// Gives the retries a whole timeout if less than half of one is left.
+    fn renew(&mut self, plane: &DataPlane) {
+        let timeout_ms = plane.view.request_timeout_ms;
+        let timeout = Duration::from_millis(timeout_ms);
+        if let Some(Wait { now, deadline, .. }) = self.wait
+            && self.is_allowed
+            && timeout_ms >= GRACE_FROM_MS
+            && deadline <= now + timeout / 2
+            && now < deadline + OVERTIME_MAX
+        {
+            self.retry_until = Some(now + timeout);
+        }
+    }
+
+    /// Whether the retries have time left, whatever the deadline says.
+    pub(super) fn is_renewed(&self) -> bool {
+        let times = self.wait.zip(self.retry_until);
+        times.is_some_and(|(wait, until)| wait.now < until.min(wait.deadline + OVERTIME_MAX))
+    }
+
+    /// A peer has refused a forwarded request. If it kept the request for long, as it does behind a lock, the request
+    /// has only missed its time to begin, and gets time for a retry.
+    #[cold]
+    pub(super) fn note_refusal(&mut self, plane: &DataPlane) {
+        // The shortest time to begin is three eighths of the timeout.
+        let long = Duration::from_millis(plane.view.request_timeout_ms / 4);
+        if self.wait.is_some_and(|wait| wait.now >= wait.began + long) {
+            self.renew(plane);
+        }
+    }
+
+    /// Ends a plain command's wait for locks once its keys are free or its time is up.
+    pub(super) fn await_lock(
+        &mut self,
+        plane: &DataPlane,
+        ticket: &Ticket,
+        last: bool,
+    ) -> Option<Settled> {
+        let is_free = ticket.is_free();
+        if !ticket.has_met_orphan() {
+            self.renew(plane);
+        }
+        let has_timed_out = !is_free && last && !self.is_renewed();
+        if has_timed_out {
+            ticket.time_out();
+        }
+        (is_free || has_timed_out).then_some(Settled::Stands)
+    }
 }
 
 impl PendingReplies {
+    /// Records the times of a poll, before it advances the replies.
+    #[inline]
+    pub(in crate::replication) fn note_poll(&mut self, now: Instant, deadline: Instant) {
+        let began = self.overtime.wait.map_or(now, |wait| wait.began);
+        self.overtime.wait = Some(Wait {
+            began,
+            now,
+            deadline,
+        });
+    }
+
     /// Lets the replies wait beyond their timeout. This must not override a timeout that the client has set.
     #[inline]
     pub(crate) fn allow_overtime(&mut self) {
@@ -44,7 +118,7 @@ impl PendingReplies {
             .then(|| Duration::from_millis(timeout_ms))
     }
 
-    /// The deadline for retries, if a busy peer has used up their time.
+    /// The deadline for retries, if a busy peer or a lock has used up their time.
     pub(crate) fn retry_until(&self) -> Option<Instant> {
         self.overtime.retry_until
     }

@@ -6,6 +6,8 @@
 pub(super) mod intent;
 pub(super) mod legacy;
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,8 +16,8 @@ use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Direct, Ledger, Ticket, lock_id, renew, select, snapshot};
-use crate::node::{Locked, Node, Refusal, is_as_it_was};
-use crate::protocol::transaction::effect::Effect;
+use crate::node::{Locked, Node, Refusal, has_only_expired, is_as_it_was};
+use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
@@ -64,7 +66,7 @@ impl<'a> Seat<'a> {
             }
             Step::Validate { reads, confirms } => {
                 one.releases = true;
-                if !self.validate(&mut keys, partition, reads) {
+                if !self.validate(&mut keys, partition, reads, &[]) {
                     return Ok(Answer::retry(CONTENDED));
                 }
                 debug_assert!(
@@ -110,7 +112,7 @@ impl<'a> Seat<'a> {
                 writes,
                 participants,
             } => {
-                if !self.validate(&mut keys, partition, &writes.reads) {
+                if !self.validate(&mut keys, partition, &writes.reads, &writes.effects) {
                     return Ok(Answer::retry(CONTENDED));
                 }
                 one.tenure = tenure;
@@ -219,10 +221,26 @@ impl<'a> Seat<'a> {
 
     /// Does the transaction still hold its locks, and are its keys as it read them? The locks keep out commands. The
     /// fingerprints catch what the locks cannot: repairs, expiry, eviction, flushes and another seat's writes.
-    fn validate(&self, keys: &mut Locked<'_>, partition: PartitionId, reads: &Reads) -> bool {
+    ///
+    /// An ordinary key that the transaction deletes may have expired. In a large cache, some key always has.
+    fn validate(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+        reads: &Reads,
+        effects: &[Effect],
+    ) -> bool {
+        let deleted = LazyCell::new(|| {
+            let deletes = effects
+                .iter()
+                .filter(|it| it.operations == [Operation::Delete]);
+            deletes.map(|it| &it.key).collect::<BTreeSet<_>>()
+        });
         let is_unchanged = reads.iter().all(|(key, then)| {
             let name = select(keys, key);
-            is_as_it_was(*then, keys.fingerprint(name))
+            let now = keys.fingerprint(name);
+            is_as_it_was(*then, now)
+                || has_only_expired(*then, now) && !self.terms.is_strong && deleted.contains(key)
         });
         is_unchanged && self.pin(partition, reads.iter().map(|(key, _)| self.lock_id(key)))
             || is_planted(Wrong::PrepareIsUnchecked)
@@ -236,7 +254,7 @@ impl<'a> Seat<'a> {
         (partition, writes): (PartitionId, &Writes),
         pop_forgets: Option<&[TransactionId]>,
     ) -> Tried {
-        if !self.validate(&mut keys, partition, &writes.reads) {
+        if !self.validate(&mut keys, partition, &writes.reads, &writes.effects) {
             return Ok(Answer::retry(CONTENDED));
         }
         debug_assert!(

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::transport::send;
+use super::transport::{BRIEF_WAIT_MS, send};
 use crate::commands::{Complete, RunResult, Trial, Workspace};
 use crate::env::clock::sleep;
 use crate::env::task;
@@ -15,14 +15,15 @@ use crate::node::transaction::Replica;
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
 use crate::protocol::transaction::effect::{Effect, Text};
+use crate::protocol::transaction::lease::Lease;
 use crate::protocol::transaction::message::{
-    Answer, Answers, CONTENDED, Parts, Snapshot, Step, Steps, Terms, Want,
+    Answer, Answers, CONTENDED, HELD, Parts, Snapshot, Step, Steps, Terms, Want,
 };
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
 use crate::replication::{rpc, travel_ms};
 use crate::server::retry::RETRY;
-use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::{MonoMs, PartitionId};
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
 use crate::worker::transactions::{Finish, Queued};
@@ -46,10 +47,27 @@ const POP_FORGET_DELAY: Duration = Duration::from_millis(100);
 /// With a pause that doubles, these retries span 0.6 s.
 const SLOPPY_CLEANUP_RETRIES: u32 = 6;
 
+/// An attempt that takes this long without a fault renews the timeouts of its jobs, and of those queued behind it.
+const LONG_ATTEMPT: Duration = Duration::from_millis(100);
+
+/// The worst reason for which a step of an attempt has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Setback {
+    /// None has failed, or only in a way that a healthy cluster explains: a conflict, or too brief a wait.
+    Harmless,
+    /// A running transaction holds a lock.
+    Held,
+    Fault,
+}
+
 /// One attempt to run and commit a batch.
 pub(super) struct Attempt {
     worker: Rc<Worker>,
     terms: Terms,
+    lease: Lease,
+    /// How long a small transaction waits for locks.
+    lock_wait_ms: u64,
+    setback: Setback,
     /// How long a step of the commit may wait.
     request_timeout_ms: u64,
     /// Partitions that may hold locks of this attempt.
@@ -68,6 +86,9 @@ impl Attempt {
         Self {
             worker,
             terms,
+            lease: Lease::new(terms.lease_ms),
+            lock_wait_ms: terms.wait_ms,
+            setback: Setback::Harmless,
             request_timeout_ms,
             locked: BTreeSet::new(),
             failed_partitions: BTreeSet::new(),
@@ -79,6 +100,21 @@ impl Attempt {
     /// Runs and commits the jobs. A job gets its result and leaves `jobs` if it commits, or if it first needs the reply
     /// to a query. The others stay for the caller to retry or fail.
     pub(super) async fn run(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
+        let began = self.worker.node.clock.now();
+        let outcome = self.draft_and_commit(jobs).await;
+        let now = self.worker.node.clock.now();
+        if self.setback == Setback::Held
+            || self.setback == Setback::Harmless && now >= began + LONG_ATTEMPT
+        {
+            let mut batches = self.worker.transactions.batches.borrow_mut();
+            for queued in jobs.iter_mut().chain(batches.waiting_mut()) {
+                queued.renew(now);
+            }
+        }
+        outcome
+    }
+
+    async fn draft_and_commit(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
         let (workspace, complete) = match self.draft(jobs).await {
             Ok(drafted) => drafted,
             Err(outcome) => {
@@ -130,6 +166,8 @@ impl Attempt {
         let snapshots = self.lock(declared.collect()).await?;
         let mut workspace = Workspace::new(node, replica, snapshots);
         while node.clock.now() < began + DISCOVERY_MAX {
+            // The copies may have shown that the run needs a longer lease.
+            self.lock(Vec::new()).await?;
             let started = node.clock.now();
             let trial = workspace.run((node, &worker.stats), jobs.iter().map(|queued| &queued.job));
             self.running += node.clock.now() - started;
@@ -163,8 +201,17 @@ impl Attempt {
         Err(Outcome::Refused(CONTENDED.to_owned()))
     }
 
+    /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
     async fn lock(&mut self, wanted: Vec<Want>) -> Result<BTreeMap<Key, Snapshot>, Outcome> {
         let mut by_partition: BTreeMap<PartitionId, Vec<Want>> = BTreeMap::new();
+        self.lease.keys += wanted.len();
+        self.lease.running_ms = self.running.as_millis() as u64;
+        self.terms.lease_ms = self.lease.length_ms();
+        self.terms.wait_ms = self.lock_wait_ms + self.lease.allowance_ms();
+        let now = MonoMs(self.worker.node.mono_ms());
+        if self.lease.renew(now, !wanted.is_empty()) {
+            by_partition.extend(self.locked.iter().map(|at| (*at, Vec::new())));
+        }
         for want in wanted {
             let partition = self.worker.node.keyspace.partition_of(&want.key.name);
             by_partition.entry(partition).or_default().push(want);
@@ -177,15 +224,19 @@ impl Attempt {
         if let Some(outcome) = failure(&answers) {
             return Err(outcome);
         }
-        let mut all = BTreeMap::new();
+        let mut all = Vec::new();
         for (partition, answer) in answers {
             if let (Some(wanted), Answer::Locked { snapshots }) =
                 (by_partition.remove(&partition), answer)
             {
+                let copies = wanted.iter().zip(&snapshots);
+                let whole = copies.filter(|(want, _)| want.parts == Parts::All);
+                let bytes = whole.map(|(_, it)| it.content.copied_bytes());
+                self.lease.bytes += bytes.sum::<usize>();
                 all.extend(wanted.into_iter().map(|want| want.key).zip(snapshots));
             }
         }
-        Ok(all)
+        Ok(all.into_iter().collect())
     }
 
     async fn commit(&mut self, workspace: Workspace, effects: Vec<Effect>, plan: Plan) -> Outcome {
@@ -196,7 +247,7 @@ impl Attempt {
             effect.bytes() + snapshot.map_or(0, |it| it.content.bytes_repeated_by(effect))
         };
         let extra_ms = travel_ms(effects.iter().map(bytes).sum());
-        self.terms.wait_ms = self.request_timeout_ms + extra_ms;
+        self.terms.wait_ms = self.request_timeout_ms + self.lease.allowance_ms() + extra_ms;
         self.terms.lease_ms += extra_ms;
         let mut plan = Plan {
             now: workspace.now(),
@@ -291,11 +342,26 @@ impl Attempt {
         if steps.is_empty() {
             return Answers::new();
         }
-        let answers = send(&self.worker, self.terms, steps).await;
-        let failed = answers.iter().filter(|(_, answer)| !answer.is_success());
+        let locks = matches!(steps.first(), Some((_, Step::Lock { .. })));
+        let mut answers = send(&self.worker, self.terms, steps).await;
+        let failed = answers
+            .iter_mut()
+            .filter(|(_, answer)| !answer.is_success());
         for (partition, answer) in failed {
             tracing::debug!(partition = partition.0, ?answer, terms = ?self.terms, "a transaction step failed");
             self.failed_partitions.insert(*partition);
+            let setback = match answer {
+                Answer::Retry { error } if error.as_str() == HELD => {
+                    CONTENDED.clone_into(error);
+                    Setback::Held
+                }
+                Answer::Retry { error } if error.as_str() == CONTENDED && !locks => {
+                    Setback::Harmless
+                }
+                Answer::Lost if self.terms.wait_ms <= BRIEF_WAIT_MS => Setback::Harmless,
+                _ => Setback::Fault,
+            };
+            self.setback = self.setback.max(setback);
         }
         answers
     }

@@ -17,7 +17,7 @@ use crate::node::transaction::{age, lock_id, new_owner};
 use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, STRONG_KEY, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
-use crate::replication::GRACE_FROM_MS;
+use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX};
 use crate::resp::ErrorCode;
 use crate::server::retry::RETRY;
 use crate::session::{Quorum, Reads};
@@ -66,15 +66,18 @@ pub(in crate::server) async fn execute(
     let pops_at = popped.map(|key| node.keyspace.partition_of(&key.name));
     let class = (!job.must_run_alone()).then_some(Class { quorums, pops_at });
     let (done, finished) = oneshot::channel();
+    let deadline = node.clock.now() + Duration::from_millis(quorums.request_timeout_ms);
+    let (grace, overtime) = match (quorum.timeout_ms, quorums.request_timeout_ms) {
+        (None, GRACE_FROM_MS..) => (FAILOVER_GRACE, OVERTIME_MAX),
+        _ => (Duration::ZERO, Duration::ZERO),
+    };
     let queued = Queued {
         job,
         keys,
         quorums,
-        deadline: node.clock.now() + Duration::from_millis(quorums.request_timeout_ms),
-        grace: match (quorum.timeout_ms, quorums.request_timeout_ms) {
-            (None, GRACE_FROM_MS..) => FAILOVER_GRACE,
-            _ => Duration::ZERO,
-        },
+        deadline,
+        grace,
+        limit: deadline + overtime,
         done,
     };
     worker

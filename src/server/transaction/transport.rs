@@ -25,7 +25,7 @@ const HOPS_MAX: u8 = 2;
 const SLACK_MS: u64 = 200;
 
 /// If `Terms::wait_ms` exceeds this, the sender may extend its timeout while the seat is busy with a long operation.
-const BRIEF_WAIT_MS: u64 = 500;
+pub(super) const BRIEF_WAIT_MS: u64 = 500;
 
 const UNREACHABLE: &str =
     "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written";

@@ -15,6 +15,9 @@ use crate::types::Database;
 /// A run stops after this many commands on guessed copies. A script may loop for ever on a wrong guess.
 const SPECULATIVE_CALLS_MAX: usize = 20_000;
 
+/// Each locked key allows this many more. The runs of a large script then grow geometrically, so their sum is linear.
+const SPECULATIVE_CALLS_PER_KEY: usize = 8;
+
 /// The command did not run because data is missing. If `key` names an excerpt, the command needs more of that
 /// collection. Otherwise the draft records what is missing.
 #[derive(Debug)]
@@ -130,7 +133,9 @@ fn supply(
     }
     let draft = keys.stage.draft();
     draft.speculative_calls += usize::from(draft.sources.is_speculative());
-    if draft.speculative_calls > SPECULATIVE_CALLS_MAX {
+    if draft.speculative_calls
+        > SPECULATIVE_CALLS_MAX + SPECULATIVE_CALLS_PER_KEY * draft.sources.locked_keys()
+    {
         return Err(no_key(database));
     }
     loop {

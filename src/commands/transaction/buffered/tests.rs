@@ -261,6 +261,20 @@ fn a_script_that_loops_on_a_wrong_assumption_is_interrupted() {
     assert_eq!(transact(bench, &[vec!["EVAL", script, "0"]], false), [":1"]);
 }
 
+/// Regression: each run found a fixed number of keys, so a script took quadratic time.
+#[test]
+fn each_run_of_a_large_transaction_finds_more_keys_than_the_last() {
+    let bench = &mut Bench::new();
+    let script = "for i = 1, 100 do redis.call('exists', ARGV[1] .. ':' .. i % 5) end";
+    // One script with all the calls could reach its time limit.
+    let names: Vec<String> = (0..420).map(|number| number.to_string()).collect();
+    let calls = names
+        .iter()
+        .map(|it| vec!["EVAL", script, "0", it.as_str()]);
+    let jobs = [job(bench, &calls.collect::<Vec<_>>())];
+    assert_eq!(draft(bench, &jobs).1, 2);
+}
+
 #[test]
 fn large_collections_are_read_and_changed_in_part() {
     let bench = &mut Bench::new();
