@@ -14,6 +14,6 @@ mod wait;
 pub mod walks;
 
 pub(super) use existing::destination;
-pub(super) use table_expiry::COMMANDS as EXPIRY;
+pub(super) use table_expiry::{COMMANDS as EXPIRY, CONDITION};
 pub(super) use table_keys::COMMANDS as KEYS;
 pub(super) use table_value::COMMANDS as VALUES;

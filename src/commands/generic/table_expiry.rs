@@ -3,7 +3,8 @@
 use super::expiry;
 use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Trait};
 
-const CONDITION: Arg = Arg::one_of(
+/// The condition under which a key or a hash field gets a new TTL.
+pub(in crate::commands) const CONDITION: Arg = Arg::one_of(
     "condition",
     &[
         Arg::word("nx", "NX"),

@@ -2,6 +2,7 @@
 
 use super::expiry;
 use super::expiry_args::{Unit, first_cold, first_cold_ex};
+use crate::commands::generic::CONDITION;
 use crate::commands::{
     Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
 };
@@ -16,17 +17,6 @@ const SECONDS: Arg = Arg::integer("seconds");
 const MILLISECONDS: Arg = Arg::integer("milliseconds");
 const UNIX_SECONDS: Arg = Arg::new("unix-time-seconds", ArgKind::UnixTime);
 const UNIX_MILLISECONDS: Arg = Arg::new("unix-time-milliseconds", ArgKind::UnixTime);
-
-const CONDITION: Arg = Arg::one_of(
-    "condition",
-    &[
-        Arg::word("nx", "NX"),
-        Arg::word("xx", "XX"),
-        Arg::word("gt", "GT"),
-        Arg::word("lt", "LT"),
-    ],
-)
-.maybe();
 
 const WRITE: CommandSpec = CommandSpec {
     arity: -6,
@@ -51,28 +41,28 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hexpire",
         summary: "Sets the TTL of hash fields in seconds.",
-        args: &[KEY, SECONDS, CONDITION, FIELDS],
+        args: &[KEY, SECONDS, CONDITION.maybe(), FIELDS],
         run: |context, argv| expiry::expire(context, argv, Unit::EX),
         ..WRITE
     },
     CommandSpec {
         name: "hpexpire",
         summary: "Sets the TTL of hash fields in milliseconds.",
-        args: &[KEY, MILLISECONDS, CONDITION, FIELDS],
+        args: &[KEY, MILLISECONDS, CONDITION.maybe(), FIELDS],
         run: |context, argv| expiry::expire(context, argv, Unit::PX),
         ..WRITE
     },
     CommandSpec {
         name: "hexpireat",
         summary: "Sets the expiry time of hash fields as a Unix time in seconds.",
-        args: &[KEY, UNIX_SECONDS, CONDITION, FIELDS],
+        args: &[KEY, UNIX_SECONDS, CONDITION.maybe(), FIELDS],
         run: |context, argv| expiry::expire(context, argv, Unit::EXAT),
         ..WRITE
     },
     CommandSpec {
         name: "hpexpireat",
         summary: "Sets the expiry time of hash fields as a Unix time in milliseconds.",
-        args: &[KEY, UNIX_MILLISECONDS, CONDITION, FIELDS],
+        args: &[KEY, UNIX_MILLISECONDS, CONDITION.maybe(), FIELDS],
         run: |context, argv| expiry::expire(context, argv, Unit::PXAT),
         ..WRITE
     },
