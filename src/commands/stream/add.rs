@@ -4,7 +4,7 @@ use super::delete::References;
 use super::group::moved;
 use super::idempotent::{self, Idempotent};
 use super::ids::{self, NewId};
-use super::trim::{Threshold, Trim};
+use super::trim::{Threshold, Trim, drop_emptied_runs};
 use super::{change, check_capability, reach};
 use crate::commands::args::Args;
 use crate::commands::{Asking, CommandError, Context, Dependence, Flow, Outcome};
@@ -161,6 +161,9 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let is_own =
         |(run, state): &(u64, Run)| Some(*run) == writer.run && state.owner == writer.owner;
     let own = change.stream().runs()?.find(is_own);
+    if own.is_none() {
+        drop_emptied_runs(&mut change)?;
+    }
     let (run, mut state) = own.unwrap_or_else(|| {
         let (owner, first) = (writer.owner, id);
         (
@@ -181,7 +184,7 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let trimmed = options
         .trim
-        .map_or(Ok(0), |trim| trim.apply(node, &mut change))?;
+        .map_or(Ok(0), |trim| trim.apply_after_add(node, &mut change))?;
     drop(change);
     context.notify(('t', "xadd"), key);
     context.notify_if(trimmed > 0, ('t', "xtrim"), key);

@@ -82,6 +82,21 @@ impl Trim {
 
     /// Trims the stream, and returns the number of entries removed.
     pub(super) fn apply(self, node: &Node, change: &mut Change<'_, '_>) -> Read<usize> {
+        Ok(self.remove_entries(node, change)?.len())
+    }
+
+    /// Like [`Self::apply`], for XADD. It also drops the runs that the trim has passed.
+    pub(super) fn apply_after_add(self, node: &Node, change: &mut Change<'_, '_>) -> Read<usize> {
+        let removed = self.remove_entries(node, change)?;
+        if let Some(last) = removed.last() {
+            // ACKED can leave earlier entries, which need their runs. All of those are loaded.
+            let kept = change.stream().entries((Id::ZERO, last.key.id), false, 1)?;
+            drop_runs_before(change, kept.first().unwrap_or(last).key.id)?;
+        }
+        Ok(removed.len())
+    }
+
+    fn remove_entries(self, node: &Node, change: &mut Change<'_, '_>) -> Read<Vec<Entry>> {
         let is_gapless = self.references == References::Acknowledged && change.writer().is_gapless;
         let mut doomed = self.excess(change.stream(), 0, is_gapless)?;
         if self.is_by_blocks() && !doomed.is_empty() {
@@ -93,18 +108,15 @@ impl Trim {
             doomed.extend(successor);
             doomed.truncate(blocks.whole(&doomed, most));
         }
-        let Some(last) = doomed.last() else {
-            return Ok(0);
-        };
+        if doomed.is_empty() {
+            return Ok(doomed);
+        }
         for entry in &doomed {
             change.remove(&name::entry(entry.key));
         }
         self.references
             .clear(change, doomed.iter().map(|entry| entry.key.id))?;
-        // ACKED can leave earlier entries, which need their runs. All of those are loaded.
-        let kept = change.stream().entries((Id::ZERO, last.key.id), false, 1)?;
-        drop_runs_before(change, kept.first().unwrap_or(last).key.id)?;
-        Ok(doomed.len())
+        Ok(doomed)
     }
 }
 
@@ -201,7 +213,19 @@ fn integer_bytes(number: u64) -> usize {
     }
 }
 
+/// Removes the runs that end before the first entry. An empty stream keeps its last run. This only saves space, so it
+/// is left to a later XADD if the first entry is not loaded.
+pub(super) fn drop_emptied_runs(change: &mut Change<'_, '_>) -> Read<()> {
+    let Ok(first) = change.stream().entries((Id::ZERO, Id::MAX), false, 1) else {
+        return Ok(());
+    };
+    let last = change.stream().totals()?.last;
+    drop_runs_before(change, first.first().map_or(last, |entry| entry.key.id))
+}
+
 /// Removes the runs that end before an ID up to which the stream was trimmed. The header keeps their counts.
+///
+/// Only XADD may do this. The new header survives a concurrent DEL, so XTRIM would bring back an empty stream.
 fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
     let runs = change.stream().runs()?.filter(|(_, run)| run.last < id);
     let runs: Vec<(u64, Run)> = runs.collect();
