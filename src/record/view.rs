@@ -123,6 +123,9 @@ impl Record {
         let expired = deadline
             .and_then(|cell| cell.winner(actors))
             .is_some_and(|version| !version.is_live(now));
+        if expired && let Some(collection) = self.ruled_in_part(actors) {
+            return collection.shown_kind(now, || actors.clone());
+        }
         read.valued()
             .filter(|cell| !expired || matches!(cell.kind, Kind::String | Kind::HyperLogLog))
             .find(|cell| {

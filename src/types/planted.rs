@@ -131,6 +131,7 @@ wrong! {
     GcIgnoresAbsentWriters "tombstones and expired values are collected before they have met concurrent writes"
     ExpiryIgnoresAbsentWriters "a seat removes expired collections and fields while unreachable members can write"
     SurvivorsLoseTtl "increments and elements that survive a concurrent delete lose their key's TTL"
+    PersistCoversWrites "a concurrent TTL ends the elements that a node adds after its own PERSIST"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -184,7 +184,10 @@ impl SavedValue {
     }
 
     /// When a collection expires.
-    pub(crate) fn deadline(&self) -> Option<WallMs> {
+    pub(crate) fn deadline(&self, now: WallMs) -> Option<WallMs> {
+        if let Some(collection) = self.record.ruled_in_part(&self.actors) {
+            return collection.shown_deadline(now, || self.actors.clone());
+        }
         self.record
             .cell(Kind::Deadline, b"")?
             .winner(&self.actors)?
@@ -198,7 +201,11 @@ impl SavedValue {
         limit: usize,
     ) -> Result<Vec<Vec<u8>>, NotPortable> {
         let kind = self.record.shown_kind(now, &self.actors);
-        let (_, mut cells) = self.record.into_parts();
+        let visible = match self.record.ruled_in_part(&self.actors) {
+            Some(collection) => collection.visible(now, || self.actors.clone()).record(),
+            None => self.record,
+        };
+        let (_, mut cells) = visible.into_parts();
         cells.retain(|cell| Some(cell.kind) == kind && !is_single(cell.kind));
         // A hash of few fields lists them in the order of their writes.
         if kind == Some(Kind::Hash) {

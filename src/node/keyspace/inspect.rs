@@ -77,10 +77,11 @@ impl Locked<'_> {
         }
         let kind = self.kind(key)?;
         let place = self.place(key);
+        let stored = self.collection_at(place, key);
         Ok(kind
-            .zip(self.collection_at(place, key))
+            .zip(stored.as_deref().map(|it| self.visible(it)))
             .map(|(kind, collection)| match kind {
-                Kind::Set if collection.is_small() => Encoding::of_set(SetView(&collection).iter()),
+                Kind::Set if collection.is_small() => Encoding::of_set(SetView(collection).iter()),
                 _ if collection.is_small() => Encoding::Listpack,
                 Kind::List => Encoding::Quicklist,
                 Kind::Stream => Encoding::Stream,
@@ -97,9 +98,9 @@ impl Locked<'_> {
                 let place = self.place(key);
                 let found = self.collection_at(place, key);
                 let actors = || self.keyspace.actors.lock().clone();
-                Ok(Some(
-                    found.and_then(|collection| collection.deadline(actors)),
-                ))
+                Ok(Some(found.and_then(|collection| {
+                    collection.shown_deadline(self.now, actors)
+                })))
             }
             Err(refusal) => Err(refusal),
         }
@@ -158,6 +159,10 @@ impl Locked<'_> {
             hasher.write_u64(interval.to.0);
         }
         let shown = collection.shown_kind(self.now, || actors.clone());
+        if shown.is_some() && collection.has_expired(self.now, || actors.clone()) {
+            // The key lives on, but has lost elements.
+            hasher.write_u8(1);
+        }
         let live = if shown.is_some() { LIVE } else { 0 };
         (hasher.finish() | 2) & !LIVE | live
     }

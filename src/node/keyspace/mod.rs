@@ -223,7 +223,7 @@ impl Keyspace {
     }
 
     /// Switches to a new actor.
-    pub(super) fn renew(&self, actor: ActorIndex) {
+    pub(crate) fn renew(&self, actor: ActorIndex) {
         self.actor.store(actor.0, Ordering::Release);
         self.forgetful.store(false, Ordering::Release);
     }

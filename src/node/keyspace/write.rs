@@ -70,8 +70,8 @@ impl Locked<'_> {
             exists => exists?,
         };
         if !exists {
-            // Hidden data must be deleted too: elements that survive a collection's expiry, and siblings that currently
-            // merge to nil. Both could become visible later.
+            // Hidden data must be deleted too: an expired collection whose TTL may be extended, and siblings that
+            // currently merge to nil. Both could become visible later.
             let place = self.place(key);
             if self.collection_at(place, key).is_some()
                 || self.needs_merge(key)

@@ -81,7 +81,10 @@ pub(super) fn local_excerpt(
     name: &[u8],
 ) -> Result<Option<Content>, Refusal> {
     let place = keys.place(name);
-    let Some(kind) = keys.tree_at(place, name).and_then(divisible_kind) else {
+    let Some(kind) = keys
+        .tree_at(place, name)
+        .and_then(|it| divisible_kind(keys.visible(it)))
+    else {
         return Ok(None);
     };
     let front = (kind == Kind::Stream).then(|| end(kind, false, STREAM_FRONT_CELLS));
@@ -101,8 +104,13 @@ fn content_of(
         return Ok(None);
     }
     let (place, writer) = (keys.place(name), keys.stream_writer(name));
-    let excerpt = excerpt
-        .and_then(|(kind, lacks)| Some(keys.tree_at(place, name)?.excerpt(kind, &lacks).into()));
+    let excerpt = excerpt.and_then(|(kind, lacks)| {
+        Some(
+            keys.visible(keys.tree_at(place, name)?)
+                .excerpt(kind, &lacks)
+                .into(),
+        )
+    });
     let is_excerpt = excerpt.is_some();
     let bytes = excerpt.or_else(|| record_of(keys, name));
     let bytes = bytes.ok_or(CodecError::Unreadable)?;

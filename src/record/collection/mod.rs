@@ -22,6 +22,8 @@ pub mod stored;
 mod sync;
 mod write;
 
+use std::sync::OnceLock;
+
 use smallvec::SmallVec;
 
 use super::counter::Versions;
@@ -80,6 +82,8 @@ pub struct Collection {
     index: Index,
     /// The fields of a hash that have a TTL.
     field_index: Option<Box<FieldIndex>>,
+    /// What readers see after the deadline, once one has needed it.
+    survivors: OnceLock<Box<Self>>,
     /// The logical size that the memtable's total currently includes.
     settled: usize,
     /// The time under which the key is listed in the expiry index.
@@ -111,6 +115,7 @@ impl Collection {
             notes: Notes::default(),
             index: Index::None,
             field_index: None,
+            survivors: OnceLock::new(),
             settled: 0,
             indexed: None,
             dirty: 0,

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use super::expiry::deadline::is_leftover;
 use super::stored::Head;
 use super::{Collection, Element, Part, Scored, Value, score_prefix};
 use crate::datatypes::ordered;
@@ -15,6 +16,11 @@ use crate::version::ActorTable;
 impl Collection {
     /// The type that the key shows: the first that has a live cell. `None`: the key does not exist.
     pub fn shown_kind(&self, now: WallMs, actors: impl Fn() -> ActorTable) -> Option<Kind> {
+        self.visible(now, &actors).first_live_kind(now, &actors)
+    }
+
+    #[inline]
+    fn first_live_kind(&self, now: WallMs, actors: impl Fn() -> ActorTable) -> Option<Kind> {
         let first = match &self.rest {
             None => self.first_loaded_kind(),
             Some(_) => self.kinds().next(),
@@ -23,7 +29,8 @@ impl Collection {
         if self.single.is_empty() {
             return first;
         }
-        shown_kind(&self.single, first.into_iter(), now, actors)
+        let has_survivors = || self.is_partial() && self.has_leftover_deadline();
+        shown_kind(&self.single, first.into_iter(), has_survivors, now, actors)
     }
 
     /// The collection's expiry time, from the deadline that wins under `lww`.
@@ -127,7 +134,12 @@ impl Head {
             .iter()
             .map(|(kind, _)| *kind)
             .filter(|_| !is_empty);
-        shown_kind(&self.single, kinds, now, actors)
+        let has_survivors = || {
+            self.digest
+                .as_ref()
+                .is_some_and(|it| is_leftover(&self.single, it))
+        };
+        shown_kind(&self.single, kinds, has_survivors, now, actors)
     }
 
     /// The collection's expiry time, as in [`Collection::deadline`].
@@ -136,10 +148,12 @@ impl Head {
     }
 }
 
-/// Chooses the visible type from the singleton cells and the sorted kinds that have elements.
+/// Chooses the visible type from the singleton cells and the sorted kinds that have elements. `has_survivors`
+/// answers for elements that are not loaded. Only a scan looks at an expired collection without loading its survivors.
 fn shown_kind(
     single: &[Cell],
     mut elements: impl Iterator<Item = Kind>,
+    has_survivors: impl Fn() -> bool,
     now: WallMs,
     actors: impl Fn() -> ActorTable,
 ) -> Option<Kind> {
@@ -154,7 +168,7 @@ fn shown_kind(
         }
     };
     let one = single.iter().find(is_live).map(|cell| cell.kind);
-    if deadline(single, &actors).is_some_and(|at| at <= now) {
+    if deadline(single, &actors).is_some_and(|at| at <= now) && !has_survivors() {
         return one;
     }
     match (one, elements.next()) {
@@ -166,7 +180,7 @@ fn shown_kind(
 fn deadline(single: &[Cell], actors: impl Fn() -> ActorTable) -> Option<WallMs> {
     let cell = single.iter().find(|cell| cell.kind == Kind::Deadline)?;
     match cell.versions.as_slice() {
-        [only] => only.expiry,
+        [first, others @ ..] if others.iter().all(|it| it.expiry == first.expiry) => first.expiry,
         _ => cell.winner(&actors())?.expiry,
     }
 }

@@ -49,8 +49,8 @@ const SKEW_MAX_MS: usize = 200;
 /// Copies have converged this long after a heal.
 const CONVERGED_MS: u64 = 20_000;
 
-/// After this much more time, seats have deleted the expired collections, which hide their surviving elements.
-const SURVIVORS_MS: u64 = 80_000;
+/// After this much more time, seats have deleted the expired collections.
+const DELETED_MS: u64 = 80_000;
 
 /// Longer than the grace period of an expired collection, the retention of its tombstone, and two comparisons.
 const COLLECTED_MS: u64 = 150_000;
@@ -175,14 +175,14 @@ async fn wait_until(run: &Run, time_ms: u64) {
 
 async fn check(run: &Rc<Run>, histories: &[Rc<History>], event: Event, idle_ms: u64) {
     let mut short = outage(run, histories, "short", Event::Nothing, STEP_MS).await;
-    run.cluster.wait_ms(SURVIVORS_MS).await;
+    run.cluster.wait_ms(DELETED_MS).await;
     for (history, transcript) in histories.iter().zip(&mut short) {
         history.read(run, transcript).await;
     }
     let mut long = outage(run, histories, "long", event, idle_ms).await;
     // A read repairs its key, so half of the keys are left to background repair.
     for (history, transcript) in histories.iter().zip(&mut long) {
-        if run.below(2) == 0 && !history.case.hides_survivors {
+        if run.below(2) == 0 {
             history.read(run, transcript).await;
         }
     }

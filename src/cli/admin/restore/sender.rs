@@ -216,8 +216,9 @@ impl<'c> Sender<'c> {
         if self.outcome.mode == Mode::Anew && self.call(&[b"EXISTS", key])? == Value::Integer(1) {
             return Ok(Value::Simple("known".to_owned()));
         }
-        let deadline = value.deadline();
-        let slices = value.element_slices(Clock::System.wall(), self.slice_bytes)?;
+        let now = Clock::System.wall();
+        let deadline = value.deadline(now);
+        let slices = value.element_slices(now, self.slice_bytes)?;
         // A full node accepts a DEL and would then refuse the slices. It refuses this delete too.
         self.call(&[b"SET", key, b"", b"PXAT", b"1"])?;
         for (index, slice) in slices.into_iter().enumerate() {

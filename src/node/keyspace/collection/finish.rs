@@ -120,6 +120,7 @@ impl Settled<'_> {
         } = self.place;
         let space = partition.space_mut(self.database);
         space.preserve(token, self.key);
+        collection.forget_survivors();
         space.newest = space.newest.max(self.last);
         let (waiting, invited) = (&mut space.waiting, &mut stage.invited);
         waiting.changed(self.key, &collection, self.now, invited);

@@ -110,7 +110,8 @@ impl Locked<'_> {
         let mut packed = locked.opened.iter();
         let set = |(key, place): (&[u8], Option<Place>)| {
             let tree = locked.tree_at(place?, key);
-            tree.or_else(|| packed.next()).map(SetView)
+            tree.or_else(|| packed.next())
+                .map(|it| SetView(locked.visible(it)))
         };
         Ok(found.into_iter().map(set).collect())
     }

@@ -61,6 +61,8 @@ pub struct Change<'c, 'a> {
     touched: bool,
     /// This write has created the collection.
     begun: bool,
+    /// The deadline was a leftover of a deleted collection before this write.
+    has_leftover: bool,
     /// An element was removed, and no dot has been assigned since.
     needs_dot: bool,
     /// The latest timestamp that this write has assigned.

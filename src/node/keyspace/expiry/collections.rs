@@ -98,7 +98,11 @@ impl Locked<'_> {
         let Some(collection) = self.collection_at(place, key) else {
             return;
         };
-        let mut left = if collection.has_only_expired_fields(self.now) {
+        let actors = || self.keyspace.actors.lock().clone();
+        let mut left = if collection
+            .visible(self.now, actors)
+            .has_only_expired_fields(self.now)
+        {
             collection.without_parts()
         } else {
             collection.past_deadline(&self.keyspace.actors.lock())
@@ -111,9 +115,14 @@ impl Locked<'_> {
     /// Whether the collection has expired but some elements survive. It must then be fully loaded.
     pub(in crate::node) fn outlives_its_deadline(&self, collection: &Collection) -> bool {
         let actors = || self.keyspace.actors.lock().clone();
-        collection.has_deadline()
-            && collection.deadline(actors).is_some_and(|at| at <= self.now)
+        collection.has_expired(self.now, actors)
             && collection.is_ruled_in_part(&self.keyspace.actors.lock())
+    }
+
+    /// What readers see of a collection that exists. After its deadline, those are the survivors.
+    #[inline]
+    pub(in crate::node) fn visible<'c>(&self, collection: &'c Collection) -> &'c Collection {
+        collection.visible(self.now, || self.keyspace.actors.lock().clone())
     }
 
     /// The collection of a key, in either form.

@@ -151,6 +151,8 @@ impl Locked<'_> {
         let (place, now, database) = (self.place(key), self.now, self.database);
         let deadlines = self
             .tree_at(place, key)
+            // A write would delete an expired hash before its grace period is over.
+            .filter(|hash| !hash.has_expired(now, || self.keyspace.actors.lock().clone()))
             .and_then(Collection::field_deadlines);
         if deadlines.is_none_or(|deadlines| deadlines.first > now) {
             return Some(0);

@@ -81,8 +81,10 @@ impl Locked<'_> {
         let (place, kind) = (self.place(key), self.kind(key)?);
         if let Some(Cow::Owned(opened)) = kind.and_then(|_| self.collection_at(place, key)) {
             self.opened = vec![opened];
-            return Ok(self.opened.last());
+            return Ok(self.opened.last().map(|it| self.visible(it)));
         }
-        Ok(kind.and(self.tree_at(place, key)))
+        Ok(kind
+            .and(self.tree_at(place, key))
+            .map(|it| self.visible(it)))
     }
 }

@@ -138,7 +138,7 @@ impl Locked<'_> {
         let shown = collection.and_then(|collection| collection.shown_kind(now, actors));
         match shown {
             None => Ok(None),
-            Some(shown) if shown == kind => Ok(collection),
+            Some(shown) if shown == kind => Ok(collection.map(|it| it.visible(now, actors))),
             Some(_) => Err(Refusal::WrongType),
         }
     }

@@ -8,15 +8,20 @@
 //!   1 | then per actor: id 8, intervals ...
 //! ```
 //!
-//! A deadline covers all future writes of its own actor. Another actor that writes to the collection adds a sibling
-//! with the same expiry time and stamp ([`Collection::join_deadline`]). In a cluster, each later write gives its actor's
-//! version a new dot. So whatever survives a concurrent DEL, EXPIRE or expiry still has a deadline that covers it.
+//! EXPIRE writes the *original* version. In a cluster, each later addition also writes its actor's *join*: a sibling with
+//! the same expiry time and stamp ([`Collection::join_deadline`]). So whatever survives a concurrent DEL, EXPIRE or
+//! expiry still has a deadline that covers it. PERSIST covers nothing.
+//!
+//! Joins without an original belong to a deleted collection. If the key has also been created again, the deadline is a
+//! *leftover*. It ends the elements that it covers, but the key shows no TTL, and new elements do not join it.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::record::collection::Collection;
-use crate::record::{Cell, Counts, Kind, Record, Version};
+use crate::record::collection::memory::digest::Digest;
+use crate::record::{Cell, Counts, Kind, Version};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::wire::{Reader, WireError, put_intervals};
 use crate::version::{ActorTable, Dot, Floor, History, Interval, Mint};
@@ -45,8 +50,8 @@ impl Collection {
     }
 
     /// Adds a sibling of the current deadline that covers the writes of `mint`'s actor, starting at `from`. It covers
-    /// no other local element, because EXPIRE may not have seen those. If the actor has a version already, the sibling
-    /// replaces it and covers the same dots.
+    /// no other local element, because EXPIRE may not have seen those. If the actor has joined already, the sibling
+    /// replaces that join and covers the same dots.
     ///
     /// The other versions stay, since their actors may keep writing under them. `known` gets their dots, because the
     /// delta includes those versions and its history must cover them.
@@ -57,34 +62,82 @@ impl Collection {
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
+        let covered = |joined: Option<Hlc>| Interval {
+            from: joined.unwrap_or(from),
+            ..ALL_TIME
+        };
+        self.put_join(covered, mint, actors, known);
+    }
+
+    /// Writes a *closed* join, which covers no write from `from` on. It also records that the deadline is a leftover.
+    pub(crate) fn leave_deadline(
+        &mut self,
+        from: Hlc,
+        mint: Mint,
+        actors: &ActorTable,
+        known: impl FnMut(Dot),
+    ) {
+        let to = Hlc(from.0.saturating_sub(1));
+        let covered = |joined: Option<Hlc>| {
+            joined
+                .filter(|from| *from <= to)
+                .map_or(Interval::only(mint.dot.hlc), |from| Interval { from, to })
+        };
+        self.put_join(covered, mint, actors, known);
+    }
+
+    /// Whether [`Self::leave_deadline`] would record nothing new for `me`.
+    pub(crate) fn has_left_deadline(&self, me: ActorIndex) -> bool {
+        let versions = versions_in(&self.single);
+        versions.iter().any(|it| Role::of(it) == Role::Closed)
+            && versions.iter().all(|it| joined_from(it, me).is_none())
+    }
+
+    /// Replaces the open join of `mint`'s actor, or adds a join. `covered` gets the start of the replaced one.
+    fn put_join(
+        &mut self,
+        covered: impl FnOnce(Option<Hlc>) -> Interval,
+        mint: Mint,
+        actors: &ActorTable,
+        known: impl FnMut(Dot),
+    ) {
         let Some(cell) = self.deadline_cell() else {
             return;
         };
-        let dots = cell.versions.iter().map(|version| version.dot);
-        dots.for_each(known);
+        cell.versions.iter().map(|it| it.dot).for_each(known);
         let shown = cell.winner(actors).map(|shown| (shown.expiry, shown.stamp));
-        let mut versions = cell.versions.clone();
-        let is_own = |it: &Version| {
-            it.dot.actor == mint.dot.actor && it.value.as_ref().is_some_and(|it| !it.is_empty())
-        };
-        let own = versions
-            .iter()
-            .rposition(is_own)
-            .and_then(|place| versions.remove(place).value);
-        let seen = own.unwrap_or_else(|| {
-            let mut seen = vec![FORMAT];
-            put_actor(
-                &mut seen,
-                mint.dot.actor,
-                &[Interval { from, ..ALL_TIME }],
-                actors,
-            );
-            seen.into()
-        });
-        versions.extend(shown.map(|shown| version(shown, seen, mint.dot)));
+        let (me, mut versions) = (mint.dot.actor, cell.versions.clone());
+        let joined = versions.iter().filter_map(|it| joined_from(it, me)).min();
+        versions.retain(|it| joined_from(it, me).is_none());
+        let mut seen = vec![FORMAT];
+        put_actor(&mut seen, me, &[covered(joined)], actors);
+        versions.extend(shown.map(|shown| version(shown, seen.into(), mint.dot)));
         versions.sort_by_key(|version| version.dot);
         self.set_single(Kind::Deadline, versions);
         self.cover(mint);
+    }
+
+    /// Removes the TTLs that a PERSIST outranks, because they would cover their actors' later writes. Returns whether
+    /// there were any. If so, `known` gets all dots of the cell.
+    pub(crate) fn drop_outranked_deadlines(&mut self, known: impl FnMut(Dot)) -> bool {
+        let versions = versions_in(&self.single);
+        if versions.iter().all(|it| it.expiry.is_none()) {
+            return false;
+        }
+        versions.iter().map(|it| it.dot).for_each(known);
+        let kept = versions
+            .iter()
+            .filter(|it| it.expiry.is_none())
+            .cloned()
+            .collect();
+        self.set_single(Kind::Deadline, kept);
+        true
+    }
+
+    /// Whether the deadline is a leftover of a deleted collection.
+    #[inline]
+    pub(crate) fn has_leftover_deadline(&self) -> bool {
+        !self.single.is_empty() && is_leftover(&self.single, &self.digest)
     }
 
     /// Removes the deadline, and calls `gone` with its dots. Returns whether there was one.
@@ -106,13 +159,11 @@ impl Collection {
 
     /// Whether there is a deadline that does not cover new writes by `me`.
     pub fn is_ruled_by_others(&self, me: ActorIndex) -> bool {
-        let Some(cell) = self.deadline_cell() else {
-            return false;
+        let covers_me = |it: &Version| {
+            let is_own = it.dot.actor == me && Role::of(it) != Role::Closed;
+            it.expiry.is_some() && (is_own || it.value.as_ref().is_none_or(Bytes::is_empty))
         };
-        let covers_me = |version: &Version| {
-            version.dot.actor == me || version.value.as_ref().is_none_or(Bytes::is_empty)
-        };
-        !cell.versions.iter().any(covers_me)
+        self.has_deadline() && !versions_in(&self.single).iter().any(covers_me)
     }
 
     /// Encodes the dots that a new deadline covers: all local cells, and all future writes by `me`.
@@ -135,56 +186,84 @@ impl Collection {
         }
         bytes.into()
     }
+}
 
-    /// The dots that the deadline covers, or `None` if it covers the entire collection. Among concurrent deadlines, the
-    /// winner applies to the union of their dots.
-    fn covered_dots(&self, actors: &ActorTable) -> Option<History> {
-        let mut covered = History::default();
-        for version in self.deadline_cell().iter().flat_map(|cell| &cell.versions) {
-            let value = version.value.as_deref().unwrap_or_default();
-            // An empty value covers everything, and so does an unknown format from a later release.
-            if value.first() != Some(&FORMAT)
-                || decode_covered(value, actors, &mut covered).is_err()
-            {
-                return None;
-            }
+/// What has written a version of the deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Persist,
+    /// EXPIRE. It covers all dots of its actor.
+    Original,
+    /// A join that covers its actor's writes from this time on.
+    Open(Hlc),
+    /// A join that covers no further writes.
+    Closed,
+}
+
+impl Role {
+    fn of(version: &Version) -> Self {
+        if version.expiry.is_none() {
+            return Self::Persist;
         }
-        (!self.digest.is_within(&covered)).then_some(covered)
-    }
-
-    /// Whether some elements may survive the deadline.
-    pub fn is_ruled_in_part(&self, actors: &ActorTable) -> bool {
-        self.covered_dots(actors).is_some()
-    }
-
-    /// The record that remains after expiry: the clock, and the versions that the deadline does not cover.
-    pub fn past_deadline(&self, actors: &ActorTable) -> Record {
-        let Some(covered) = self.covered_dots(actors) else {
-            return self.without_parts();
-        };
-        let (history, mut cells) = self.record().into_parts();
-        cells.retain(|cell| cell.kind != Kind::Deadline);
-        if let Some(at) = self.deadline(|| actors.clone()) {
-            // A field that has expired before its key ends whole, as if the seat had removed it in time.
-            cells.retain(|cell| {
-                cell.kind != Kind::Hash || !self.is_field_expired(&cell.element, at)
-            });
+        match version.value.as_deref().and_then(only_interval) {
+            None | Some(ALL_TIME) => Self::Original,
+            Some(Interval { from, to }) if to == ALL_TIME.to => Self::Open(from),
+            Some(_) => Self::Closed,
         }
-        for cell in cells
-            .iter_mut()
-            .filter(|cell| !crate::record::collection::is_single(cell.kind))
-        {
-            cell.versions.retain(|version| !covered.covers(version.dot));
-        }
-        Record::from_parts(history, cells)
     }
+}
 
-    /// A record of the clock and the singleton cells, without the deadline.
-    pub(crate) fn without_parts(&self) -> Record {
-        let single = self.single.iter();
-        let left = single.filter(|cell| cell.kind != Kind::Deadline).cloned();
-        Record::from_parts(self.clock.clone(), left.collect())
+/// The interval of a value that names one actor. That is its writer, which has one interval.
+fn only_interval(value: &[u8]) -> Option<Interval> {
+    let (mut reader, mut only) = (Reader::new(value.strip_prefix(&[FORMAT])?), None);
+    reader.fixed_u64().ok()?;
+    reader.intervals(|interval| only = Some(interval)).ok()?;
+    only.filter(|_| reader.is_empty())
+}
+
+/// The start of a version that is an open join of `actor`.
+fn joined_from(version: &Version, actor: ActorIndex) -> Option<Hlc> {
+    match (version.dot.actor == actor).then(|| Role::of(version))? {
+        Role::Open(from) => Some(from),
+        Role::Persist | Role::Original | Role::Closed => None,
     }
+}
+
+/// The versions of the deadline among these cells.
+fn versions_in(cells: &[Cell]) -> &[Version] {
+    let cell = cells.iter().find(|cell| cell.kind == Kind::Deadline);
+    cell.map_or(&[], |cell| cell.versions.as_slice())
+}
+
+/// Whether the deadline has only joins, and an actor has written without one. The digest knows the actors, so no element
+/// needs to be loaded.
+pub(in crate::record::collection) fn is_leftover(single: &[Cell], digest: &Digest) -> bool {
+    let versions = versions_in(single);
+    let has = |role| versions.iter().any(|it| Role::of(it) == role);
+    if has(Role::Original) || versions.iter().all(|it| it.expiry.is_none()) {
+        return false;
+    }
+    let mut elements = digest.clone();
+    for version in single.iter().flat_map(|cell| &cell.versions) {
+        elements.toggle(version.dot);
+    }
+    let has_joined = |actor| versions.iter().any(|it| joined_from(it, actor).is_some());
+    has(Role::Closed) || !elements.live_actors().all(has_joined)
+}
+
+/// The dots that the deadline among `cells` covers, or `None` if it covers all. Among concurrent TTLs, the winner
+/// applies to the union of their dots.
+pub(super) fn covered_dots(cells: &[Cell], actors: &ActorTable) -> Option<History> {
+    let mut covered = History::default();
+    let covers = |it: &&Version| it.expiry.is_some() || is_planted(Wrong::PersistCoversWrites);
+    for version in versions_in(cells).iter().filter(covers) {
+        let value = version.value.as_deref().unwrap_or_default();
+        // An empty value covers everything, and so does an unknown format from a later release.
+        if value.first() != Some(&FORMAT) || decode_covered(value, actors, &mut covered).is_err() {
+            return None;
+        }
+    }
+    Some(covered)
 }
 
 /// Appends the covered intervals of one actor. Skips an unknown actor, which has no local writes.

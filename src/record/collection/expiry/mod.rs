@@ -3,3 +3,4 @@
 pub(super) mod deadline;
 pub(super) mod field_index;
 pub(super) mod field_ttl;
+mod survivors;

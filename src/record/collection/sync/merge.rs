@@ -174,6 +174,7 @@ impl Collection {
 
     /// Drops the versions at or below a flush marker. Their dots stay covered.
     pub fn strip(&mut self, marker: &Floor, actors: &ActorTable) {
+        self.forget_survivors();
         let nothing = History::default();
         self.drop_covered(Side::new(&nothing, marker), &[], actors);
     }

@@ -41,8 +41,6 @@ pub(super) struct Case {
     pub(super) reads: Vec<Read>,
     /// The key prefixes whose policies do not promise the accepted replies.
     pub(super) exempt: Vec<String>,
-    /// An element can outlive a concurrent TTL. It is hidden until the seat has deleted the others.
-    pub(super) hides_survivors: bool,
 }
 
 impl Case {
@@ -83,7 +81,6 @@ impl Case {
                     }
                 }
                 "later" => phase = Phase::Late,
-                "survivors" => case.hides_survivors = true,
                 "exempt" => case.exempt = list(rest),
                 "read" => {
                     let (command, accepted) = rest.split_once(" => ").unwrap_or((rest, ""));

@@ -19,7 +19,7 @@ struct Step {
 }
 
 pub(super) struct History {
-    pub(super) case: Case,
+    case: Case,
     prefix: &'static str,
     /// The hash tag of its two keys.
     tag: u64,

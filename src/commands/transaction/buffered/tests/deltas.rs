@@ -13,7 +13,7 @@ use crate::types::planted::plant;
 use crate::types::{Actor, Hlc, PartitionId};
 
 impl Intents {
-    fn prepare(bench: &mut Bench, lines: &[&str]) -> Self {
+    pub(in crate::commands) fn prepare(bench: &mut Bench, lines: &[&str]) -> Self {
         Self::prepare_words(bench, &split(lines))
     }
 

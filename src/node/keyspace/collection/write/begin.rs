@@ -65,9 +65,11 @@ impl<'a> Locked<'a> {
         let is_there = live.is_some();
         let actors = || keyspace.actors.lock().clone();
         let shown = live.as_ref().and_then(|(_, it)| it.shown_kind(now, actors));
-        if let Some(other) = live.take_if(|_| shown != Some(kind)) {
+        if let Some(other) =
+            live.take_if(|(_, it)| shown != Some(kind) || it.has_expired(now, actors))
+        {
             space.collections.restore(other);
-            if shown.is_some() {
+            if shown.is_some_and(|shown| shown != kind) {
                 return Err(Refusal::WrongType);
             }
         }
@@ -89,8 +91,10 @@ impl<'a> Locked<'a> {
     ) -> Result<Option<Change<'c, 'a>>, Refusal> {
         let taken = self.open_for_write(key, kind)?;
         if taken.live.is_none() {
-            // Fails if the key has another type.
-            self.collection(key, kind)?;
+            // Fails if the key has another type, and finds the survivors of an expired collection.
+            if self.collection(key, kind)?.is_some() {
+                return self.change(key, kind).map(Some);
+            }
             return Ok(None);
         }
         Ok(Some(Change::of(self, (key, kind), taken)))
@@ -105,6 +109,9 @@ impl<'c, 'a> Change<'c, 'a> {
             place: taken.place,
             key,
             kind,
+            has_leftover: collection
+                .as_deref()
+                .is_some_and(Collection::has_leftover_deadline),
             collection,
             number: number.flatten(),
             is_noted: taken.is_noted,

@@ -34,16 +34,7 @@ impl Change<'_, '_> {
     }
 
     /// Updates the deadline at the end of a write. An emptied collection loses it, and a new one gets its policy's TTL.
-    /// An existing deadline is renewed to cover this write, and to survive whatever the write survives.
     pub(super) fn settle_deadline(&mut self) {
-        let keyspace = self.locked.keyspace;
-        // A write that only removes elements has no dot yet.
-        let may_outlive_deadline = || {
-            self.first.is_some()
-                && !self.single.contains(&Kind::Deadline)
-                && !keyspace.floors.is_alone()
-                && !is_planted(Wrong::SurvivorsLoseTtl)
-        };
         let Some(collection) = &mut self.collection else {
             return;
         };
@@ -58,21 +49,48 @@ impl Change<'_, '_> {
             && let Some(at) = self.locked.policy_expiry(self.key)
         {
             self.set_deadline(Some(at));
-        } else if collection.has_deadline()
-            && (may_outlive_deadline() || collection.is_ruled_by_others(keyspace.actor()))
-            && collection
-                .deadline(|| keyspace.actors.lock().clone())
-                .is_some()
-        {
-            let mint = self.mint();
-            let from = self.first.unwrap_or(mint.dot.hlc);
-            let actors = keyspace.actors.lock();
-            let (collection, history) = self.parts();
-            let known = |dot| history.insert_dot(dot);
-            collection.join_deadline(from, mint, &actors, known);
-            drop(actors);
-            self.single.push(Kind::Deadline);
+        } else if collection.has_deadline() && !self.single.contains(&Kind::Deadline) {
+            self.renew_deadline();
         }
+    }
+
+    /// Makes the deadline cover this write exactly if the key has shown a TTL, and survive whatever the write survives.
+    fn renew_deadline(&mut self) {
+        let (keyspace, collection) = (self.locked.keyspace, self.collection());
+        let me = keyspace.actor();
+        // A write that only removes elements has no dot yet.
+        let adds = self.first.is_some();
+        if collection
+            .deadline(|| keyspace.actors.lock().clone())
+            .is_none()
+        {
+            let (collection, history) = self.parts();
+            if adds && collection.drop_outranked_deadlines(|dot| history.insert_dot(dot)) {
+                self.single.push(Kind::Deadline);
+            }
+            return;
+        }
+        let may_outlive = !keyspace.floors.is_alone() && !is_planted(Wrong::SurvivorsLoseTtl);
+        let leaves = self.has_leftover;
+        let is_needed = if leaves {
+            !collection.has_left_deadline(me)
+        } else {
+            adds && (may_outlive || collection.is_ruled_by_others(me))
+        };
+        if !is_needed {
+            return;
+        }
+        let mint = self.mint();
+        let from = self.first.unwrap_or(mint.dot.hlc);
+        let actors = keyspace.actors.lock();
+        let (collection, history) = self.parts();
+        let known = |dot| history.insert_dot(dot);
+        if leaves {
+            collection.leave_deadline(from, mint, &actors, known);
+        } else {
+            collection.join_deadline(from, mint, &actors, known);
+        }
+        self.single.push(Kind::Deadline);
     }
 
     /// Opens the elements that have survived the collection's expiry. Returns false if there are none.

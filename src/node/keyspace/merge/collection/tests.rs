@@ -345,7 +345,7 @@ fn a_deadline_carried_by_a_write_enters_the_history() {
     assert!(record.dots().all(|dot| record.history().covers(dot)));
 }
 
-/// The surviving elements are invisible until the expiry is processed, but DEL must remove them too.
+/// The surviving elements are visible before the seat has deleted the others, and DEL removes them.
 #[test]
 fn a_delete_takes_what_would_outlive_a_deadline() {
     let [mut a, mut b] = pair();
@@ -356,7 +356,8 @@ fn a_delete_takes_what_would_outlive_a_deadline() {
     add(&mut b, "y");
     pass(&mut a, &mut b);
     b.now.0 += 2_000;
-    assert!(!b.delete("s"));
+    assert_eq!(members(&mut b), ["y"]);
+    assert!(b.delete("s"));
     assert_eq!(b.overdue(), []);
     assert_eq!((members(&mut b).len(), b.count()), (0, 0));
 }
