@@ -66,6 +66,8 @@ pub(crate) enum Capability {
     Strong = 32,
     /// `WRITES LOCAL` in policies and forwarded commands.
     LocalWrites = 33,
+    /// Owners that report their digests to the entry node of a forwarded read.
+    Witnesses = 40,
 }
 
 impl Capability {
@@ -94,6 +96,7 @@ impl Capability {
         Self::StrongRestores,
         Self::Strong,
         Self::LocalWrites,
+        Self::Witnesses,
     ];
 
     /// The name that operators see.
@@ -122,6 +125,7 @@ impl Capability {
             Self::StrongRestores => "strong-restores",
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",
+            Self::Witnesses => "witnesses",
         }
     }
 

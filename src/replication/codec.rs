@@ -52,6 +52,8 @@ pub(super) const INNER: u8 = 4;
 pub(super) const PASSED_ON: u8 = 8;
 /// Flag: the write has half the usual time to begin (see `link::request_age`). Needs the capability `link-health`.
 pub(super) const BRIEF: u8 = 16;
+/// The same flag on a read: the sender has asked a witness (see `quorum::witness`). An older node ignores it.
+pub(super) const WITNESSED: u8 = BRIEF;
 /// The connection has chosen `READS AVAILABLE`. Needs the capability `available-reads`.
 pub(super) const READS_AVAILABLE: u8 = 32;
 /// The connection has chosen `READS STRICT`, which overrides a policy.
@@ -180,6 +182,8 @@ pub(crate) enum Outcome {
     Busy = 2,
     /// The seat has logged the write. Another answer follows.
     Logged = 3,
+    /// The reply follows, and then the digest of the copy that it shows. The seat has asked no other owner.
+    Unconfirmed = 4,
 }
 
 /// A replica's answer to a digest read.
@@ -332,6 +336,7 @@ pub(super) fn take_answer<'a>(
         1 => Outcome::NotSeat,
         2 => Outcome::Busy,
         3 => Outcome::Logged,
+        4 => Outcome::Unconfirmed,
         _ => return Err(Malformed),
     };
     Ok((number, outcome, take_bytes(reader)?))

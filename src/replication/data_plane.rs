@@ -318,6 +318,18 @@ impl DataPlane {
         self.flush_links(&header)
     }
 
+    /// Whether a commit group would log, send or measure anything. After most answers it would not.
+    pub(crate) fn needs_group(&self, stage: &WriteBatch) -> bool {
+        let has_operations = |it: &Fanout| !it.filled.is_empty() || !it.missed.is_empty();
+        let mut used = self.flush_due.iter().filter_map(|to| self.link_of(*to));
+        !stage.is_empty()
+            || stage.fanout.as_deref().is_some_and(has_operations)
+            || self.again.is_due()
+            || !self.refused.is_empty()
+            || self.node.zone_lag.is_measured()
+            || used.any(|link| !link.up || !link.out.is_empty() || link.has_unsent())
+    }
+
     fn flush_links(&mut self, header: &Header) -> bool {
         let now_us = self.node.mono_us();
         let mut any = false;

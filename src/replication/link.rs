@@ -111,6 +111,8 @@ pub(crate) struct ReplicaAnswer {
     pub(super) ahead: Option<Box<Ahead>>,
     /// The replica's promised epoch, if requested.
     pub(super) promised: Option<Epoch>,
+    /// The digest of a witness whose copy counts towards R.
+    pub(super) digest: Option<u64>,
     /// Whether the answer counts towards R. "Not found" from a replica that has lost data does not.
     pub(super) heard: bool,
 }

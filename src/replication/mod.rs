@@ -44,6 +44,7 @@ mod wakeups;
 mod zone_lag;
 
 pub use codec::Malformed;
+pub(crate) use codec::forwarded::put_answers_with_digests;
 pub use codec::forwarded::{ForwardedRequest, NOT_SEAT_REPLY, TOO_LATE, put_answers, put_farewell};
 pub use data_plane::DataPlane;
 pub use link::{DeliveryStatus, Link};

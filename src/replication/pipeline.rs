@@ -82,7 +82,7 @@ pub(crate) enum Settled {
     Reply(ReplyBytes),
     /// This error replaces it.
     Error(String),
-    /// The read was stale, and runs again on the repaired copy.
+    /// The read was stale, and runs again on the repaired copy. A forwarded one runs again without a witness.
     Again,
     /// The request did not run, and is routed again.
     Retry,
@@ -410,8 +410,9 @@ impl PendingReplies {
                         output.extend_from_slice(old.get(start..to).unwrap_or_default());
                     }
                     Settled::Retry | Settled::Unsent => again(item.span, how(false), output),
-                    // Rerun a silent command too, because it may now have something to write.
-                    Settled::Again => again(item.span, how(true), output),
+                    // Rerun a silent command too, because it may now have something to write. A forwarded read has
+                    // compared nothing with this node's copy.
+                    Settled::Again => again(item.span, how(!refused), output),
                     _ if silent => {}
                     Settled::Reply(reply) if output.len() + reply.len() > MAX_REPLY_BYTES => {
                         error(REPLY_TOO_LONG, output);

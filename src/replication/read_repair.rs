@@ -5,12 +5,13 @@
 
 pub(crate) mod collections;
 
-use super::codec::epochs::{LOCKED, PROMISES, UNHEARD, take_hidden, take_promises};
+use super::codec::epochs::{DIGESTS, LOCKED, PROMISES, UNHEARD, take_hidden, take_promises};
 use super::codec::operations::record_entry;
 use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, take_floors};
 use super::codec::{self, DigestReply, Malformed};
 use super::data_plane::DataPlane;
 use super::link::{Compared, ReplicaAnswer};
+use super::quorum::witness;
 use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Absorbed, Incoming, Locked, WriteBatch, translated_clock};
@@ -96,6 +97,7 @@ impl DataPlane {
             floor.map_or(Floor::NONE, |(_, floor)| floor)
         };
         let mut reader = Reader::new(frame.body);
+        let mut digests = field(DIGESTS).unwrap_or_default();
         let mut answered = 0;
         while !reader.is_empty() {
             let promised = promises.next();
@@ -104,6 +106,7 @@ impl DataPlane {
                 compared: Compared::Equal,
                 ahead: None,
                 promised,
+                digest: witness::take_digest(&mut digests, number)?,
                 heard: !unheard.contains(&number),
             };
             match said {

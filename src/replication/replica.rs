@@ -3,6 +3,7 @@
 //! It merges the peer's operations, compares its digests and decodes its commands. A driver writes the answers from
 //! [`Served::out`]. Operations are acknowledged only after their group is committed.
 
+mod answers;
 mod atomic_batch;
 mod hints;
 mod merge;

@@ -20,6 +20,7 @@ mod safe_writes;
 mod seat_check;
 mod state;
 mod strong;
+mod witness;
 mod zone;
 
 use smallvec::SmallVec;

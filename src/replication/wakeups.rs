@@ -49,7 +49,12 @@ impl Waiting {
         if matches!(open, Some(Waits::Lock(ticket)) if ticket.subscribe(&waker)) {
             waker.wake_by_ref();
         }
+        let witness = match open {
+            Some(Waits::Sent(sent)) => sent.needed_witness(plane).map(|it| (it.to, it.number)),
+            _ => None,
+        };
         let awaited = match open {
+            _ if witness.is_some() => Awaited::Word(Sent::from_slice(witness.as_slice())),
             Some(Waits::Sent(sent)) => Awaited::Answer(sent.to, sent.number),
             Some(Waits::Read(read)) if read.open().next().is_some() => {
                 Awaited::Word(read.open().collect())
@@ -74,7 +79,7 @@ impl Waiting {
         // Only reads hedge.
         let hedges_from_us = match open {
             Some(Waits::Read(read)) => read.next_hedge_us(plane),
-            _ => None,
+            _ => plane.hedges_from_us(witness.into_iter()),
         };
         Self {
             waker,

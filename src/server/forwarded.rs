@@ -31,7 +31,8 @@ use crate::node::{Place, TOGETHER, WriteBatch};
 use crate::repair::Repair;
 use crate::replication::rpc::Lane;
 use crate::replication::{
-    Consulted, DataPlane, ForwardedRequest, PendingReplies, Router, Span, TOO_LATE, put_answers,
+    Consulted, DataPlane, ForwardedRequest, PendingReplies, Router, Span, TOO_LATE,
+    put_answers_with_digests,
 };
 use crate::resp::{OwnedArgv, Reply};
 use crate::session::{ClientHandle, Session, Turn};
@@ -114,7 +115,12 @@ impl Forwarded {
         let mut left = VecDeque::from(asks);
         let batch = Batch::of(left.len());
         let batch = self.execute(&mut left, batch);
-        self.begin(batch, left, asked);
+        if left.is_empty() && batch.is_final() {
+            self.answer(&batch);
+            self.worker.answered(asked);
+        } else {
+            self.begin(batch, left, asked);
+        }
     }
 
     /// Spawns a task that settles and answers the batch, then runs the remaining commands.
@@ -309,6 +315,7 @@ impl Forwarded {
                 ended: Ended::Replied,
                 wrote: false,
                 refused,
+                digest: None,
             };
         }
         if ask.passed_on && ask.repeat.is_none() {
@@ -347,7 +354,7 @@ impl Forwarded {
             worker.invite(stage, &Turn::unawaited());
         }
         *consulted = router.take_consulted();
-        let refused = router.refuses();
+        let (refused, digest) = (router.refuses(), router.unconfirmed());
         router.place(Span {
             from,
             to: output.len(),
@@ -364,13 +371,14 @@ impl Forwarded {
             ended,
             wrote,
             refused,
+            digest,
         }
     }
 
     fn answer(&self, batch: &Batch) {
         let plane = self.worker.plane.borrow();
-        let mut out = Vec::with_capacity(batch.output.len() + batch.asks.len() * 8 + 64);
-        put_answers(&plane, &batch.answers(), &mut out);
+        let mut out = Vec::with_capacity(batch.output.len() + batch.asks.len() * 16 + 64);
+        put_answers_with_digests(&plane, &batch.answers(), &batch.digests, &mut out);
         drop(plane);
         self.wire.send(&mut out);
     }

@@ -175,7 +175,9 @@ fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(
             worker.start_ticker();
         }
         // The next group commits the merged records and sends the repairs.
-        worker.want_fan_out();
+        if plane.needs_group(&stage) {
+            worker.want_fan_out();
+        }
     }
     Ok(())
 }

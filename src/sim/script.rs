@@ -10,7 +10,7 @@ use super::oracle::Violation;
 use super::plan::{Fault, LARGE_CACHE_BYTES, PARTITIONS};
 use super::reply::{Reply, versions};
 use super::strike::strike;
-use super::world::{Machines, panics, run, wrong_copy};
+use super::world::{Machines, panics, run, scale, wrong_copy};
 use crate::config::Durability;
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Delay, Host, with};
@@ -61,7 +61,10 @@ where
             }
         }
         while !formed(&machines) {
-            assert!(simulated_ms() < 60_000, "the cluster does not form");
+            assert!(
+                simulated_ms() < 60_000 * scale(nodes),
+                "the cluster does not form"
+            );
             sleep(Duration::from_millis(100)).await;
         }
         sleep(Duration::from_secs(1)).await;

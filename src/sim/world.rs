@@ -26,10 +26,16 @@ pub(super) const OUTSIDE: Host = 200;
 /// Four times the messages of a typical run. More indicates a message loop, so delivery stops to let the run end.
 const MESSAGES_MAX: u64 = 200_000;
 
-/// Whether the run has exceeded `MESSAGES_MAX`.
+/// How many times larger than the largest usual cluster this one is. Its time to form grows with that, and its links
+/// with the square.
+pub(super) fn scale(machines: u8) -> u64 {
+    u64::from(machines).div_ceil(9)
+}
+
+/// Whether the run has exceeded its limit on messages.
 pub(super) fn is_flooded() -> bool {
     let (_, delivered) = with(|network| network.trace());
-    delivered > MESSAGES_MAX
+    delivered > MESSAGES_MAX * SCALE.get()
 }
 
 /// The machines, shared by the event loop and the fault injectors.
@@ -59,6 +65,7 @@ where
     count_panics();
     let _clean = Clean;
     DOTS.take();
+    SCALE.set(scale(shape.machines).pow(3));
     super::conditions::begin(seed);
     observer::listen(true);
     rng::seed_thread(Some(seed));
@@ -113,6 +120,7 @@ where
 
 thread_local! {
     static PANICS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    static SCALE: std::cell::Cell<u64> = const { std::cell::Cell::new(1) };
     static DOTS: RefCell<Dots> = RefCell::default();
 }
 

@@ -132,6 +132,7 @@ wrong! {
     ExpiryIgnoresAbsentWriters "a seat removes expired collections and fields while unreachable members can write"
     SurvivorsLoseTtl "increments and elements that survive a concurrent delete lose their key's TTL"
     PersistCoversWrites "a concurrent TTL ends the elements that a node adds after its own PERSIST"
+    WitnessIsIgnored "a forwarded read counts a second owner, whatever its digest"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -75,6 +75,8 @@ pub(super) struct Worker {
     unsent_since: Cell<Option<Instant>>,
     /// The bytes of the current group that were sent early.
     in_pieces: Cell<usize>,
+    /// How long commands run before a piece is sent.
+    piece: Cell<Duration>,
     /// This worker's peer links.
     pub(super) plane: RefCell<DataPlane>,
     /// Blocked clients of other nodes that must be woken.
@@ -132,6 +134,7 @@ impl Worker {
             late_us: Cell::new(0),
             unsent_since: Cell::new(None),
             in_pieces: Cell::new(0),
+            piece: Cell::new(replicate::PIECE),
             buffers: RefCell::default(),
         })
     }

@@ -14,8 +14,11 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::types::NodeId;
 use crate::worker::net::shared_writer::Wire;
 
-/// How long commands run before a piece is sent: ten times the cost of sending it.
-const PIECE: Duration = Duration::from_micros(150);
+/// How long commands run before a piece is sent to two peers: ten times the cost of sending it.
+pub(super) const PIECE: Duration = Duration::from_micros(150);
+
+/// With more peers a piece grows no longer, so that no command waits more than about 2 ms for it.
+const PIECE_PEERS_MAX: u32 = 24;
 
 /// The most that one group sends early. No acknowledgement is read until the group ends, so more would make a healthy
 /// peer seem far behind.
@@ -27,7 +30,8 @@ impl Worker {
     pub(crate) fn is_piece_due(&self, stage: &WriteBatch, now: Instant) -> bool {
         let since = self.unsent_since.get().unwrap_or(now);
         self.unsent_since.set(Some(since));
-        now >= since + PIECE && self.in_pieces.get() + stage.waiting_bytes() <= PIECES_BYTES
+        now >= since + self.piece.get()
+            && self.in_pieces.get() + stage.waiting_bytes() <= PIECES_BYTES
     }
 
     /// Sends the queued part of an unfinished group.
@@ -130,6 +134,9 @@ impl Worker {
         if let Some(slot) = wires.get_mut(place) {
             *slot = wire;
         }
+        // A piece takes a message for each peer.
+        let peers = wires.iter().flatten().count() as u32;
+        self.piece.set(PIECE * peers.clamp(2, PIECE_PEERS_MAX) / 2);
     }
 }
 

@@ -16,6 +16,7 @@ mod disk_limit;
 mod eviction;
 mod flushes;
 mod injected_bugs;
+mod large_cluster;
 mod late_applies;
 mod late_writes;
 mod local_writes;
@@ -47,6 +48,7 @@ mod strong_commands;
 mod tracking;
 mod transactions;
 mod unread_keys;
+mod witnesses;
 
 use dynamo::sim::Wrong;
 use parking_lot::Mutex;

@@ -149,6 +149,12 @@ impl<'a> Locked<'a> {
             .push((place.partition, self.keyspace.lock(place.partition)));
     }
 
+    /// Releases all partitions.
+    #[inline]
+    pub(crate) fn unlock(&mut self) {
+        self.guards.clear();
+    }
+
     /// Locks one partition.
     pub fn lock_at(&mut self, partition: PartitionId) {
         self.last_place = None;

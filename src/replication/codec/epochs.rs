@@ -43,6 +43,8 @@ pub(in crate::replication) const UNHEARD: u64 = 2;
 /// On answers to reads: the keys that a transaction has locked at this seat. Sent only if all members support
 /// transactions.
 pub(in crate::replication) const LOCKED: u64 = 4;
+/// On answers to reads: a witness's digests, each after its request's number, in the order of the answers.
+pub(in crate::replication) const DIGESTS: u64 = 6;
 
 /// An epoch for each of some partitions.
 pub(crate) type Epochs = Vec<(PartitionId, Epoch)>;

@@ -26,7 +26,7 @@ pub struct ForwardedRequest {
     pub inner: bool,
     /// The command has been forwarded twice, so this node must run or refuse it.
     pub passed_on: bool,
-    /// A write with half the usual time to begin.
+    /// A write with half the usual time to begin, or a read that has a witness.
     pub(crate) is_brief: bool,
     /// The client's node has routed the command to the seat of its zone.
     pub(crate) has_local_keys: bool,
@@ -71,18 +71,31 @@ impl ForwardedRequest {
 
 /// Encodes the replies to forwarded commands. `None` means that this node is not the seat and did not run the command.
 pub fn put_answers(plane: &DataPlane, replies: &[(u64, Option<&[u8]>)], out: &mut Vec<u8>) {
+    put_answers_with_digests(plane, replies, &[], out);
+}
+
+/// Like [`put_answers`]. `digests` has an entry at the index of each reply that its entry node must confirm.
+pub(crate) fn put_answers_with_digests(
+    plane: &DataPlane,
+    replies: &[(u64, Option<&[u8]>)],
+    digests: &[Option<u64>],
+    out: &mut Vec<u8>,
+) {
     if replies.is_empty() {
         return;
     }
     let clock = plane.node.mono_us().to_le_bytes();
     let extensions: &[(u64, &[u8])] = &[(CLOCK, &clock)];
     put_extended(&plane.header(), FrameKind::ANSWER, extensions, out, |out| {
-        for (number, reply) in replies {
-            let (outcome, reply) = match reply {
-                Some(reply) => (Outcome::Replied, *reply),
-                None => (Outcome::NotSeat, NOT_SEAT_REPLY),
-            };
-            codec::put_answer(out, *number, outcome, reply);
+        for (index, &(number, reply)) in replies.iter().enumerate() {
+            match (reply, digests.get(index).copied().flatten()) {
+                (Some(reply), None) => codec::put_answer(out, number, Outcome::Replied, reply),
+                (Some(reply), Some(digest)) => {
+                    codec::put_answer(out, number, Outcome::Unconfirmed, reply);
+                    out.extend_from_slice(&digest.to_le_bytes());
+                }
+                (None, _) => codec::put_answer(out, number, Outcome::NotSeat, NOT_SEAT_REPLY),
+            }
         }
     });
 }

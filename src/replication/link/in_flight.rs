@@ -58,6 +58,11 @@ pub(crate) type ReplyBytes = SmallVec<[u8; 16]>;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answered {
     Reply(ReplyBytes),
+    /// The reply to a read counts only if its witness has the same digest.
+    Unconfirmed {
+        reply: ReplyBytes,
+        digest: u64,
+    },
     NotSeat,
     Busy,
 }
@@ -189,6 +194,15 @@ impl<T> Requests<T> {
     /// Whether the request still awaits its answer.
     pub(in crate::replication) fn is_waiting(&self, number: u64) -> bool {
         matches!(self.slot(number), Some(Slot::Waiting { .. }))
+    }
+
+    /// The answer, if it has arrived.
+    #[inline]
+    pub(in crate::replication) fn peek(&self, number: u64) -> Option<&T> {
+        match self.slot(number)? {
+            Slot::Answered(answer) => Some(answer),
+            _ => None,
+        }
     }
 
     /// Whether any request that was sent still awaits its answer.

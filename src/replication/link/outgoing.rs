@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use smallvec::SmallVec;
 
-use super::in_flight::Answered;
+use super::in_flight::{Answered, ReplyBytes};
 use super::{Link, ReplicaAnswer};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::protocol::receipts::RequestId;
@@ -132,6 +132,13 @@ impl Link {
         } else if self.commands.is_waiting(number) && self.grew_us.is_none() {
             self.clock.told(shown_us, now_us);
         }
+    }
+
+    /// Whether requests wait for the next flush.
+    #[inline]
+    pub(in crate::replication) fn has_unsent(&self) -> bool {
+        self.reads.pending_bytes() + self.commands.pending_bytes() > 0
+            || !self.dates.undated.is_empty()
     }
 
     /// Encodes the pending requests as frames.
@@ -322,7 +329,11 @@ impl Link {
         while !reader.is_empty() {
             let (number, outcome, reply) = codec::take_answer(&mut reader)?;
             let answered = match outcome {
-                Outcome::Replied => Answered::Reply(reply.into()),
+                Outcome::Replied => Answered::Reply(ReplyBytes::from_slice(reply)),
+                Outcome::Unconfirmed => Answered::Unconfirmed {
+                    reply: ReplyBytes::from_slice(reply),
+                    digest: reader.fixed_u64()?,
+                },
                 Outcome::NotSeat => {
                     self.refused_until_us = now_us + REFUSED_US;
                     Answered::NotSeat

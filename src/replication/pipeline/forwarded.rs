@@ -7,6 +7,7 @@ use super::{Order, Overtime, PendingReplies, Settled, Waits};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Standing};
+use crate::replication::quorum::witness::Witness;
 use crate::resp::{ErrorCode, MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
@@ -26,6 +27,8 @@ pub(crate) struct Sent {
     pub(crate) is_last_try: bool,
     /// Set for a write that gets a receipt.
     pub(crate) tracer: Option<Tracer>,
+    /// Set for a read that this node confirms itself.
+    pub(crate) witness: Option<Witness>,
     /// The partitions of its keys. Empty if the request addresses that node, seat or not.
     pub(crate) partitions: SmallVec<[PartitionId; 4]>,
     /// The client wants no reply (CLIENT REPLY OFF or SKIP).
@@ -45,6 +48,10 @@ impl Sent {
     ) -> Option<Settled> {
         let (write, partitions) = (self.write, &self.partitions);
         let mut last = last && !plane.is_growing(self.to);
+        let needed = self.needed_witness(plane);
+        if !last && needed.is_some_and(|it| it.is_expected(plane)) {
+            return None;
+        }
         let answer = plane.take_answer(self.to, self.number, last);
         if matches!(
             answer,
@@ -53,8 +60,19 @@ impl Sent {
             overtime.note_refusal(plane);
             last &= !overtime.is_renewed();
         }
+        let witness = self
+            .witness
+            .filter(|_| !matches!(answer, Standing::Waiting));
+        let witnessed = witness.and_then(|it| it.finish(plane));
         Some(match answer {
             Standing::Waiting => return None,
+            Standing::Answered(Answered::Unconfirmed { reply, digest }) => {
+                if witnessed == Some(digest) || is_planted(Wrong::WitnessIsIgnored) {
+                    Settled::Reply(reply)
+                } else {
+                    Settled::Again
+                }
+            }
             Standing::Answered(Answered::Reply(reply)) => {
                 let is_short = || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);
                 if !write && is_short() && self.reroutes_read(plane, order, last) {
@@ -90,6 +108,14 @@ impl Sent {
                 Settled::Error(format!("NOQUORUM R={} not met (answered 0)", plane.view.r))
             }
         })
+    }
+
+    /// The witness, once the seat has given a reply that needs it.
+    #[inline]
+    pub(in crate::replication) fn needed_witness(&self, plane: &DataPlane) -> Option<Witness> {
+        let answer = || plane.link_of(self.to)?.commands.peek(self.number);
+        self.witness
+            .filter(|_| matches!(answer(), Some(Answered::Unconfirmed { .. })))
     }
 
     /// Decides whether a read for which the peer found fewer than R copies is routed again, and makes reads prefer

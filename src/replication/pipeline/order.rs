@@ -102,7 +102,11 @@ impl Order {
     }
 
     /// Whether a write to one of these partitions was forwarded after request number `read`.
-    pub(super) fn is_overtaken(&self, read: u64, partitions: &[PartitionId]) -> bool {
+    pub(in crate::replication) fn is_overtaken(
+        &self,
+        read: u64,
+        partitions: &[PartitionId],
+    ) -> bool {
         let mut places = partitions.iter().filter_map(|at| self.find(*at).ok());
         places.any(|place| {
             let followed = self.followed.get(place);

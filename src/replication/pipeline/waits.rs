@@ -57,6 +57,7 @@ impl Waits {
             write: false,
             is_last_try: true,
             tracer: None,
+            witness: None,
             partitions: SmallVec::new(),
             silent: false,
         })
@@ -67,7 +68,12 @@ impl Waits {
         match self {
             Self::Read(read) => read.forget(plane),
             Self::Before(asked) => plane.forget_reads(&mut asked.sent),
-            Self::Sent(Sent { to, number, .. }) => plane.link(*to).commands.forget(*number),
+            Self::Sent(sent) => {
+                plane.link(sent.to).commands.forget(sent.number);
+                if let Some(witness) = sent.witness {
+                    witness.finish(plane);
+                }
+            }
             Self::Written { copies, .. } => copies.iter().for_each(|one| plane.again.give_up(one)),
             Self::Votes(votes) => plane.forget_reads(&mut votes.open),
             Self::Majority(_)

@@ -1,6 +1,7 @@
 //! Quorum counting for reads and writes.
 //!
 //! - `read`: the read quorum.
+//! - `witness`: the read quorum of a node without a copy.
 //! - `write`, `acks`: count acknowledgements.
 //! - `hedge`, `p99`: hedged reads.
 //! - `read_before_write`: the quorum read when there is no seat.
@@ -15,4 +16,5 @@ pub(crate) mod read;
 pub(crate) mod read_before_write;
 pub(crate) mod restamp;
 pub(crate) mod votes;
+pub(crate) mod witness;
 pub(crate) mod write;

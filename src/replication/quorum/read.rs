@@ -6,14 +6,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
-use crate::node::Place;
-use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
+use crate::node::{Place, Policies};
 use crate::replication::codec::ReadItem;
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::Compared;
 use crate::replication::link::in_flight::Standing;
+use crate::replication::link::{Compared, Link};
 use crate::replication::pipeline::Settled;
 use crate::replication::read_repair::collections::Ahead;
+use crate::session::{Quorum, Reads};
 use crate::types::{Database, Writes};
 
 /// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
@@ -26,6 +27,54 @@ pub(crate) struct ReadQuorum {
     pub(crate) r: u8,
     /// `READS AVAILABLE`.
     pub(crate) is_available: bool,
+}
+
+impl ReadQuorum {
+    /// The session's choice comes first, then the key's policy, then the cluster's default.
+    #[inline]
+    pub(crate) fn of(
+        view: &RoutingTable,
+        session: Quorum,
+        policies: &Policies,
+        key: &[u8],
+    ) -> Self {
+        let policy = policies.of(key);
+        Self {
+            r: session.r.or(policy.r).unwrap_or(view.r).min(view.n),
+            is_available: session.reads.or(policy.reads) == Some(Reads::Available),
+        }
+    }
+}
+
+/// The best reachable owner, other than this node and those in `asked`.
+#[inline]
+pub(in crate::replication) fn best_owner(
+    plane: &DataPlane,
+    route: &Route,
+    asked: &[NodeIndex],
+) -> Option<NodeIndex> {
+    let view = &plane.view;
+    // Only the seat knows the locks and the latest write, so it comes before the others.
+    let seat = route.seat.filter(|_| view.has_transactions());
+    let mut best = None;
+    for &to in &route.owners {
+        if to == NodeIndex::ME || asked.contains(&to) || !plane.is_up(to) {
+            continue;
+        }
+        let (lags, is_seat) = (plane.lags(to), seat == Some(to));
+        if is_seat && !lags {
+            return Some(to);
+        }
+        let distance = view
+            .node(to)
+            .map(|it| (it.read_rank(), it.condition.timing.round_trip_ms));
+        let needs_message = !plane.link_of(to).is_some_and(Link::has_unsent);
+        let rank = (lags, !is_seat, distance, needs_message);
+        if best.is_none_or(|(least, _)| rank < least) {
+            best = Some((rank, to));
+        }
+    }
+    best.map(|(_, to)| to)
 }
 
 /// One key of a read.
@@ -68,18 +117,8 @@ impl Key {
 
     /// The best reachable owner that has not been asked.
     fn next_owner(&self, plane: &DataPlane) -> Option<NodeIndex> {
-        let view = &plane.view;
-        let route = view.route_for(self.writes, self.place.partition);
-        // Only the seat knows the locks and the latest write, so it comes before the others.
-        let seat = route.seat.filter(|_| view.has_transactions());
-        let rank = |to: &NodeIndex| {
-            let known = view.node(*to);
-            let distance = known.map(|it| (it.read_rank(), it.condition.timing.round_trip_ms));
-            (plane.lags(*to), seat != Some(*to), distance)
-        };
-        let owners = route.owners.iter().copied();
-        let left = owners.filter(|to| *to != NodeIndex::ME && !self.asked.contains(to));
-        left.filter(|to| plane.is_up(*to)).min_by_key(rank)
+        let route = plane.view.route_for(self.writes, self.place.partition);
+        best_owner(plane, route, &self.asked)
     }
 
     /// Whether the open requests are too few to complete the quorum.

@@ -91,6 +91,11 @@ impl Again {
         self.deadline_us.take().unwrap_or(u64::MAX)
     }
 
+    /// Whether a shadowed write waits for the next group.
+    pub(in crate::replication) fn is_due(&self) -> bool {
+        !self.hidden.is_empty()
+    }
+
     /// Whether this operation has been restamped.
     pub(in crate::replication) fn is_restamped(&self, sent: (NodeIndex, u64)) -> bool {
         self.minted.contains_key(&sent)

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::Served;
+use super::answers::Answers;
 use crate::membership::Capability;
 use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
@@ -21,11 +22,10 @@ use crate::protocol::transaction::locks::Scope;
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Record};
 use crate::replication::codec::epochs;
-use crate::replication::codec::framing::{put_extended, put_frame};
-use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
+use crate::replication::codec::framing::put_frame;
 use crate::replication::codec::{self, DigestReply, Malformed, ReadItem};
 use crate::replication::data_plane::DataPlane;
-use crate::replication::quorum::votes;
+use crate::replication::quorum::{votes, witness};
 use crate::store::log::append_record;
 use crate::types::{Database, MonoMs, PartitionId, WallMs};
 use crate::version::Floor;
@@ -87,22 +87,6 @@ enum HintMatch {
     Heard(Vec<u8>),
 }
 
-impl HintMatch {
-    fn put(self, number: u64, answers: &mut Vec<u8>, unheard: &mut Vec<u64>) {
-        match self {
-            Self::Nothing => {
-                unheard.push(number);
-                codec::put_digest_reply(answers, number, DigestReply::Equal);
-            }
-            Self::Equal => codec::put_digest_reply(answers, number, DigestReply::Equal),
-            Self::Heard(entry) => {
-                codec::put_digest_reply(answers, number, DigestReply::Heard);
-                codec::put_bytes(answers, &entry);
-            }
-        }
-    }
-}
-
 /// Compares a digest with the hints stored for unreachable owners.
 fn compare_with_hints(plane: &DataPlane, item: &ReadItem<'_>) -> HintMatch {
     let route = plane.view.route(item.place.partition);
@@ -148,7 +132,7 @@ fn unread(number: u64, item: &ReadItem<'_>, consulting: bool) -> Unread {
     codec::put_numbers(&mut body, &[number, 1]);
     codec::put_read(&mut body, item);
     Unread {
-        database: item.database,
+        database: witness::database_of(item).unwrap_or(item.database),
         key: item.key.into(),
         body,
         consulting,
@@ -202,133 +186,149 @@ impl Served {
         stage: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
-        let node = Arc::clone(&plane.node);
         // Read the promises before the records. Then any write from a non-seat that this answer misses gets a notice.
-        let seats = Arc::clone(&node.view.load().seats);
-        let (mut promises, deferred_before) = (Vec::new(), self.unread.len());
+        let seats = consulting.then(|| Arc::clone(&plane.node.view.load().seats));
         let mut reader = Reader::new(body);
         let (first, count) = (reader.varint()?, reader.varint()?);
-        let partitions = node.keyspace.partition_count();
-        let (mut answers, mut unheard, mut floors) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut blocked, mut changes) = (Vec::new(), Vec::new());
-        for number in first..first.saturating_add(count) {
-            if count > 1 && (number - first).is_multiple_of(TOGETHER as u64) {
-                let mut ahead = Reader::new(reader.rest());
-                let next = std::iter::from_fn(|| codec::take_read(&mut ahead, partitions).ok());
-                let keys = next.map(|item| (item.database, item.place));
-                node.keyspace.glance(keys);
+        let keyspace = &plane.node.keyspace;
+        let mut answers = Answers::for_request_of(body.len());
+        let mut keys = Locked::new(keyspace, Database(0), now, stage);
+        let mut numbers = first..first.saturating_add(count);
+        let mut items: SmallVec<[(u64, ReadItem<'_>); TOGETHER]> = SmallVec::new();
+        while !numbers.is_empty() {
+            items.clear();
+            for number in numbers.by_ref().take(TOGETHER) {
+                items.push((
+                    number,
+                    codec::take_read(&mut reader, keyspace.partition_count())?,
+                ));
             }
-            let item = codec::take_read(&mut reader, partitions)?;
-            if votes::is_request(&item) {
-                // The promises are in the order of the answers.
-                let deferred = self.unread.len() - deferred_before;
-                promises.resize((number - first) as usize - deferred, Epoch::NONE);
-                promises.push(votes::answer(plane, &item, stage, now).unwrap_or(Epoch::NONE));
-                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
-                continue;
+            if items.len() > 1 {
+                let database =
+                    |item: &ReadItem<'_>| witness::database_of(item).unwrap_or(item.database);
+                keyspace.glance(items.iter().map(|(_, item)| (database(item), item.place)));
             }
-            let lacks = node.wholeness.lacks(item.place.partition);
-            let promised = seats.promised(item.place.partition);
-            let mut locked = Locked::new(&node.keyspace, item.database, now, stage);
-            if consulting {
-                // Without a real answer, the coordinator would decide its write on a copy that may be stale.
-                locked.lock_at(item.place.partition);
-            } else if locked.lock_unless_stuck(item.place.partition).is_err() {
-                // A long script holds the key. The read waits for it at the seat, or does without this owner.
-                if holds_locks(plane, item.place.partition) {
-                    blocked.push(number);
+            for (number, item) in &items {
+                answers.number = *number;
+                if votes::is_request(item) && witness::database_of(item).is_none() {
+                    answers.promise(
+                        votes::answer(plane, item, keys.stage, now).unwrap_or(Epoch::NONE),
+                    );
+                    answers.equal();
                 } else {
-                    unheard.push(number);
+                    let promised = seats.as_ref().map(|it| it.promised(item.place.partition));
+                    self.compare_one(plane, &mut keys, (item, promised), &mut answers);
+                    keys.unlock();
                 }
-                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
-                continue;
             }
-            if !consulting && is_locked(plane, &locked, &item) {
-                blocked.push(number);
-                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
-                continue;
-            }
-            locked.note_remote_read(item.place, item.key);
-            let digest = locked.digest_at(item.place, item.key, &plane.actors);
-            let of_key = (item.place, item.key);
-            // For a large collection, the header is enough.
-            if digest == Some(0)
-                && node.may_be_cold()
-                && locked.lacks_cells_at(of_key, [].into_iter())
-            {
-                self.unread.push(unread(number, &item, consulting));
-                continue;
-            }
-            // Only a key without a digest can be unreadable.
-            let is_unreadable = digest.is_none() && locked.is_unreadable(item.place, item.key);
-            if consulting {
-                // A replica that lacks data is not authoritative, whatever it has promised.
-                let vouches = !lacks && !is_unreadable;
-                promises.push(if vouches { promised } else { Epoch::NONE });
-            }
-            if is_unreadable {
-                // Together with the floor, "not found" would mean that the coordinator's version was deleted.
-                unheard.push(number);
-                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
-                continue;
-            }
-            if digest == Some(0) && !plane.view.route(item.place.partition).kept() {
-                drop(locked);
-                compare_with_hints(plane, &item).put(number, &mut answers, &mut unheard);
-                continue;
-            }
-            if lacks && digest == Some(0) {
-                unheard.push(number);
-            }
-            if digest == Some(item.digest) {
-                codec::put_digest_reply(&mut answers, number, DigestReply::Equal);
-                continue;
-            }
-            let (said, record, floor) = copy_of(&locked, &item);
-            if !lacks && floor.is_long() && plane.view.supports(Capability::Retirement) {
-                self.floors
-                    .put(&mut changes, (number, item.place.partition), floor);
-            } else if !lacks && !floor.is_empty() {
-                floors.push((number, floor));
-            }
-            codec::put_digest_reply(&mut answers, number, said);
-            codec::put_bytes(&mut answers, &entry_of(&item, &record));
         }
-        if answers.is_empty() {
-            return Ok(());
+        drop(keys);
+        if !answers.is_empty() {
+            let header = plane.header();
+            self.announce(plane, &header);
+            answers.encode(&header, &mut self.out);
         }
-        let field = epochs::put_promises(&promises);
-        let missing = epochs::put_hidden(&unheard);
-        let known = put_floors(&floors);
-        let locks = epochs::put_hidden(&blocked);
-        let extensions = [
-            (!promises.is_empty()).then_some((epochs::PROMISES, &field[..])),
-            (!unheard.is_empty()).then_some((epochs::UNHEARD, &missing[..])),
-            (!floors.is_empty()).then_some((FLOORS, &known[..])),
-            (!blocked.is_empty()).then_some((epochs::LOCKED, &locks[..])),
-            (!changes.is_empty()).then_some((FLOOR_CHANGES, &changes[..])),
-        ];
-        self.send_answers(plane, &extensions, &answers);
         Ok(())
     }
 
-    fn send_answers(
+    /// Answers or defers one request. `promised` is this node's promise, if the coordinator wants it.
+    #[inline]
+    fn compare_one(
         &mut self,
-        plane: &mut DataPlane,
-        extensions: &[Option<(u64, &[u8])>],
-        answers: &[u8],
+        plane: &DataPlane,
+        keys: &mut Locked<'_>,
+        (request, promised): (&ReadItem<'_>, Option<Epoch>),
+        answers: &mut Answers,
     ) {
-        let header = plane.header();
-        self.announce(plane, &header);
-        let extensions: SmallVec<[(u64, &[u8]); 5]> =
-            extensions.iter().flatten().copied().collect();
-        put_extended(
-            &header,
-            FrameKind::READ_ANSWER,
-            &extensions,
-            &mut self.out,
-            |out| out.extend_from_slice(answers),
-        );
+        let witnessed = witness::database_of(request);
+        let database = witnessed.unwrap_or(request.database);
+        let item = &ReadItem {
+            database,
+            ..*request
+        };
+        let (node, place, partition) = (&plane.node, item.place, item.place.partition);
+        let lacks = node.wholeness.lacks(partition);
+        keys.database = database;
+        if promised.is_some() {
+            // Without a real answer, the coordinator would decide its write on a copy that may be stale.
+            keys.lock_at(partition);
+        } else if keys.lock_unless_stuck(partition).is_err() {
+            // A long script holds the key. The read waits for it at the seat, or does without this owner.
+            if holds_locks(plane, partition) {
+                return answers.locked();
+            }
+            return answers.unknown();
+        } else if is_locked(plane, keys, item) {
+            return answers.locked();
+        }
+        keys.note_remote_read(place, item.key);
+        let digest = keys.digest_at(place, item.key, &plane.actors);
+        let is_missing = digest == Some(0);
+        // For a large collection, the header is enough.
+        if is_missing
+            && node.may_be_cold()
+            && keys.lacks_cells_at((place, item.key), [].into_iter())
+        {
+            return self
+                .unread
+                .push(unread(answers.number, request, promised.is_some()));
+        }
+        // Only a key without a digest can be unreadable.
+        let is_unreadable = digest.is_none() && keys.is_unreadable(place, item.key);
+        if let Some(promised) = promised {
+            // A replica that lacks data is not authoritative, whatever it has promised.
+            answers.promise(if lacks || is_unreadable {
+                Epoch::NONE
+            } else {
+                promised
+            });
+        }
+        if is_unreadable {
+            // Together with the floor, "not found" would mean that the coordinator's version was deleted.
+            return answers.unknown();
+        }
+        let may_be_lost = lacks && is_missing;
+        if witnessed.is_some() {
+            return answers
+                .witness(digest.filter(|_| plane.view.route(partition).mine && !may_be_lost));
+        }
+        if is_missing && !plane.view.route(partition).kept() {
+            keys.unlock();
+            return match compare_with_hints(plane, item) {
+                HintMatch::Nothing => answers.unknown(),
+                HintMatch::Equal => answers.equal(),
+                HintMatch::Heard(entry) => answers.differs(DigestReply::Heard, &entry),
+            };
+        }
+        if may_be_lost {
+            answers.discount();
+        }
+        if digest == Some(item.digest) {
+            return answers.equal();
+        }
+        self.answer_with_copy(plane, keys, (item, lacks), answers);
+    }
+
+    /// Answers a digest that differs. A replica that `lacks` data sends no floor.
+    #[cold]
+    fn answer_with_copy(
+        &mut self,
+        plane: &DataPlane,
+        keys: &Locked<'_>,
+        (item, lacks): (&ReadItem<'_>, bool),
+        answers: &mut Answers,
+    ) {
+        let (said, record, floor) = copy_of(keys, item);
+        if !lacks && floor.is_long() && plane.view.supports(Capability::Retirement) {
+            self.floors.put(
+                &mut answers.floor_changes,
+                (answers.number, item.place.partition),
+                floor,
+            );
+        } else if !lacks && !floor.is_empty() {
+            answers.floors.push((answers.number, floor));
+        }
+        answers.differs(said, &entry_of(item, &record));
     }
 
     /// Sends the actors that the peer has not been sent yet, because the records may refer to them.

@@ -5,6 +5,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use smallvec::SmallVec;
+
 use super::quorum::OVERLOAD;
 use super::{Declined, Origin, Request, Router};
 use crate::commands::elsewhere::Routed;
@@ -13,10 +15,11 @@ use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::transaction::{PLAIN, item, unit_words};
 use crate::replication::codec::{
-    BRIEF, CommandItem, LOCAL, LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, as_user,
-    by_client, marks,
+    BRIEF, CommandItem, LOCAL, LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, WITNESSED,
+    as_user, by_client, marks,
 };
 use crate::replication::pipeline::{Sent, Waits};
+use crate::replication::quorum::witness::Witness;
 use crate::resp::Argv;
 use crate::session::{ReplyMode, Session};
 use crate::types::Writes;
@@ -58,7 +61,9 @@ impl Router<'_> {
                     self.send_script(to, argv);
                 }
                 if user.is_none() && writer.is_none() && !is_marked {
-                    return self.send_words(session, to, flags, argv.iter());
+                    let witness = self.ask_witness(session, request, to);
+                    flags |= WITNESSED * u8::from(witness.is_some());
+                    return self.send_words(session, (to, witness), flags, argv.iter());
                 }
                 argv.iter().map(Box::from).collect()
             }
@@ -73,14 +78,14 @@ impl Router<'_> {
             flags |= MARKED;
             words.splice(..0, marks(id, self.attempt.repeat));
         }
-        self.send_words(session, to, flags, words.iter().map(|word| &**word))
+        self.send_words(session, (to, None), flags, words.iter().map(|word| &**word))
     }
 
     /// Queues a command on the link to `to`, and adds the wait for its reply.
     fn send_words<'k>(
         &mut self,
         session: &Session,
-        to: NodeIndex,
+        (to, witness): (NodeIndex, Option<Witness>),
         flags: u8,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
     ) -> Routed {
@@ -123,11 +128,12 @@ impl Router<'_> {
         }
         self.push(Waits::Sent(Sent {
             tracer,
+            witness,
             to,
             number,
             write,
             is_last_try: self.is_last_try(to),
-            partitions: places.partitions.clone(),
+            partitions: SmallVec::from_slice(&places.partitions),
             silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),
         }));
         Routed::Sent

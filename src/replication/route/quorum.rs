@@ -16,7 +16,7 @@ use crate::replication::codec::transaction::quorum_of;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read::{Read, ReadQuorum};
 use crate::replication::quorum::write::{Copies, Wanted};
-use crate::session::{Reads, Session};
+use crate::session::Session;
 use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
 
@@ -101,12 +101,8 @@ impl Router<'_> {
         }
         let view = std::sync::Arc::clone(&self.plane.view);
         let (quorum, policies) = (quorum_of(session), self.plane.node.keyspace.policies.load());
-        let mut asked = read.map(|(database, key)| {
-            let policy = policies.of(key);
-            let r = quorum.r.or(policy.r).unwrap_or(view.r).min(view.n);
-            let is_available = quorum.reads.or(policy.reads) == Some(Reads::Available);
-            (database, key, ReadQuorum { r, is_available })
-        });
+        let mut asked = read
+            .map(|(database, key)| (database, key, ReadQuorum::of(&view, quorum, &policies, key)));
         self.compare(keys, &mut asked);
     }
 
@@ -190,9 +186,9 @@ impl Router<'_> {
                 continue;
             }
             let before = waits.asked_keys();
-            let digest = keys.digest_at(place, key, &self.plane.actors);
+            let found = keys.digest_at(place, key, &self.plane.actors);
             // A corrupt record compares as missing, so read repair replaces it.
-            let digest = digest.unwrap_or(0);
+            let digest = found.unwrap_or(0);
             let item = ReadItem {
                 place,
                 database,
@@ -204,6 +200,10 @@ impl Router<'_> {
             // fallback.
             let unheard =
                 digest == 0 && (!route.mine || self.plane.node.wholeness.lacks(place.partition));
+            if self.is_witnessed(route, quorum) && found.is_some() && !unheard {
+                self.command.unconfirmed = found;
+                continue;
+            }
             waits.add(self.plane, &view, &item, quorum, is_local || !unheard);
             if waits.asked_keys() > before || waits.may_wait_for_owners() {
                 self.pending.order.reads(place.token);

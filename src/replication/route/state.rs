@@ -46,7 +46,7 @@ pub(super) struct Hop {
     pub(super) left_ms: u64,
     /// The time after which the request must not begin to write.
     pub(super) deadline_us: Option<u64>,
-    /// The request has half the usual time to begin (see `link::request_age`).
+    /// A write has half the usual time to begin (see `link::request_age`). A read has a witness.
     pub(super) is_brief: bool,
     /// The entry node has found that the keys are local.
     pub(super) has_local_keys: bool,
@@ -86,6 +86,8 @@ pub(super) struct CommandState {
     pub(super) unread: Vec<(Database, Box<[u8]>)>,
     /// The number of its pending items that have no span yet.
     pub(super) unplaced: usize,
+    /// The digest of the key that it has read, if the entry node compares that with a witness.
+    pub(super) unconfirmed: Option<u64>,
 }
 
 /// Why the router has left a command to its caller.

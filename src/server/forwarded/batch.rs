@@ -18,6 +18,8 @@ pub(super) struct Ran {
     /// The command did not run, because this node is not its seat or its deadline has passed. The client's node routes
     /// it again.
     pub(super) refused: bool,
+    /// Set for a read that the entry node confirms with its witness.
+    pub(super) digest: Option<u64>,
 }
 
 /// Commands that are committed and answered together.
@@ -41,6 +43,8 @@ pub(super) struct Batch {
     pub(super) consulted: Consulted,
     /// The indexes of the `asks` that did not run here: see `Ran::refused`.
     refused: BTreeSet<usize>,
+    /// `Ran::digest` for the first of the `asks`.
+    pub(super) digests: Vec<Option<u64>>,
 }
 
 impl Batch {
@@ -77,7 +81,20 @@ impl Batch {
         if ran.refused {
             self.refuse(place);
         }
+        if ran.digest.is_some() && self.digests.len() <= place {
+            self.digests
+                .resize(self.asks.capacity().max(place + 1), None);
+        }
+        if let Some(digest) = self.digests.get_mut(place) {
+            *digest = ran.digest;
+        }
         ran.ended
+    }
+
+    /// Whether the batch has only reads that their entry node confirms, so that it waits for nothing.
+    pub(super) fn is_final(&self) -> bool {
+        let confirmed = self.digests.iter().flatten().count();
+        confirmed > 0 && confirmed == self.asks.len() && !self.wrote && self.pending.is_empty()
     }
 
     /// If the last command published to other nodes, moves it to its own batch. Its reply starts at offset `from`.

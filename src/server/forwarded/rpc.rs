@@ -57,6 +57,7 @@ impl Forwarded {
             None => Ended::Replied,
         };
         Ran {
+            digest: None,
             ended,
             wrote: stage.entries != entries,
             refused: false,

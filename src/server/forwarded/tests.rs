@@ -142,6 +142,7 @@ fn passed_on_commands_are_sent_in_one_piece() {
                     ended,
                     wrote,
                     refused,
+                    digest: None,
                 },
             );
             let mut left = (0..100).map(|_| ask(&["GET", "k"])).collect();

@@ -115,6 +115,8 @@ impl<'a> Requests<'a> {
         if !asks.is_empty() && !*worker.node.parting.borrow() {
             let served = &worker.node.stats.peers.served;
             served.fetch_add(asks.iter().filter(|ask| !ask.inner).count() as u64, Relaxed);
+            // Answers to digests share a segment with the replies that are ready at once.
+            self.wire.send_with_next(&mut self.served.out);
             self.forwarded.run(asks);
         }
         Ok(())

@@ -15,10 +15,15 @@ const COMPACT_BYTES: usize = 1 << 20;
 /// The limit on bytes queued after the first write, which may be one value of any size.
 const BEHIND_MAX: usize = 32 << 20;
 
+/// Copying more than this costs more than a second write.
+const JOINED_BYTES_MAX: usize = 64 << 10;
+
 /// A socket and its unwritten output.
 pub(crate) struct Wire {
     pub(crate) stream: Stream,
     left: RefCell<Left>,
+    /// Bytes that precede those of the next `send`.
+    prefix: Cell<Vec<u8>>,
     /// The number of unwritten bytes, shared for back-pressure.
     pub(crate) left_bytes: Rc<Cell<usize>>,
     /// Wakes `drain` when there may be queued output to write.
@@ -82,14 +87,33 @@ impl Wire {
         Self {
             stream,
             left: RefCell::default(),
+            prefix: Cell::default(),
             left_bytes: Rc::default(),
             stuck: Notify::new(),
             muted: Cell::new(false),
         }
     }
 
+    /// Takes bytes that the next [`Self::send`] writes first. The caller must make sure that one follows.
+    pub(crate) fn send_with_next(&self, bytes: &mut Vec<u8>) {
+        let mut prefix = self.prefix.take();
+        prefix.append(bytes);
+        self.prefix.set(prefix);
+    }
+
     /// Writes what the socket takes, and keeps the rest: `bytes` is empty afterwards.
     pub(crate) fn send(&self, bytes: &mut Vec<u8>) {
+        let mut prefix = self.prefix.take();
+        if !prefix.is_empty() {
+            if bytes.len() <= JOINED_BYTES_MAX {
+                prefix.append(bytes);
+            }
+            self.write(&mut prefix);
+        }
+        self.write(bytes);
+    }
+
+    fn write(&self, bytes: &mut Vec<u8>) {
         let mut left = self.left.borrow_mut();
         if !left.is_empty() || self.muted.get() {
             left.add(bytes);

@@ -1,0 +1,108 @@
+//! The read quorum of a node that has no copy of the key.
+//!
+//! That node forwards the read to the seat, and at the same time asks a second owner, the *witness*, for its digest.
+//! The seat replies at once and adds its own digest. If the two are equal, two owners hold what the reply shows.
+//! Otherwise the read is forwarded again without a witness, and the seat compares and repairs as usual.
+//!
+//! So a batch of reads takes one round trip and one message each way for each peer, whichever owners its keys have.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::node::Place;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::replication::codec::{Malformed, ReadItem};
+use crate::replication::data_plane::DataPlane;
+use crate::replication::link::in_flight::Standing;
+use crate::types::Database;
+use crate::version::wire::{Reader, put_varint};
+
+/// Set in the database's byte of a request to a witness. Release 0.3.0 takes it for an invalid vote, and denies it.
+const MARK: u8 = 0xC0;
+
+/// An open request for a digest.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Witness {
+    pub(in crate::replication) to: NodeIndex,
+    pub(in crate::replication) number: u64,
+}
+
+impl Witness {
+    pub(in crate::replication) fn ask(
+        plane: &mut DataPlane,
+        to: NodeIndex,
+        (database, place): (Database, Place),
+        key: &[u8],
+    ) -> Self {
+        let number = plane.link(to).compare(&ReadItem {
+            place,
+            database: Database(database.0 | MARK),
+            key,
+            digest: 0,
+        });
+        Self { to, number }
+    }
+
+    /// Whether the answer is still worth waiting for. Later reads avoid a witness that is late.
+    pub(in crate::replication) fn is_expected(self, plane: &mut DataPlane) -> bool {
+        if !plane.link(self.to).reads.is_waiting(self.number) {
+            return false;
+        }
+        let is_late = plane.is_kept_waiting(self.to, self.number);
+        if is_late {
+            plane.link(self.to).lags = true;
+            plane.node.stats.hedged_reads.fetch_add(1, Relaxed);
+        }
+        !is_late
+    }
+
+    /// Ends the request, and returns the digest if it has arrived and counts.
+    pub(in crate::replication) fn finish(self, plane: &mut DataPlane) -> Option<u64> {
+        match plane.take_compared(self.to, self.number, true) {
+            Standing::Answered(answer) => answer.digest,
+            Standing::Waiting | Standing::Lost | Standing::Unsent => None,
+        }
+    }
+}
+
+/// The key's database, if this is a request to a witness.
+#[inline]
+pub(in crate::replication) fn database_of(item: &ReadItem<'_>) -> Option<Database> {
+    Some(Database(item.database.0 ^ MARK)).filter(|it| *it < Database::INTERNAL)
+}
+
+/// Appends an entry to the extension `DIGESTS`.
+pub(in crate::replication) fn put_digest(field: &mut Vec<u8>, number: u64, digest: u64) {
+    put_varint(field, number);
+    field.extend_from_slice(&digest.to_le_bytes());
+}
+
+/// Removes the first entry of the extension `DIGESTS`, if it belongs to this request.
+#[inline]
+pub(in crate::replication) fn take_digest(
+    field: &mut &[u8],
+    number: u64,
+) -> Result<Option<u64>, Malformed> {
+    let mut reader = Reader::new(field);
+    if reader.is_empty() || reader.varint()? != number {
+        return Ok(None);
+    }
+    let digest = reader.fixed_u64()?;
+    *field = reader.rest();
+    Ok(Some(digest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_of_digests_is_frozen() {
+        let mut bytes = Vec::new();
+        put_digest(&mut bytes, 300, 0x0102);
+        assert_eq!(bytes, [0xAC, 2, 2, 1, 0, 0, 0, 0, 0, 0]);
+        let mut field = bytes.as_slice();
+        let taken = [299, 300, 301].map(|number| take_digest(&mut field, number));
+        assert_eq!(taken, [Ok(None), Ok(Some(0x0102)), Ok(None)]);
+        assert_eq!(take_digest(&mut &bytes[..9], 300), Err(Malformed));
+    }
+}

@@ -1,0 +1,121 @@
+//! `Answers`: builds the frame with which a replica answers digest reads.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::peer::{FrameKind, Header};
+use crate::protocol::seat::Epoch;
+use crate::replication::codec::epochs::{
+    DIGESTS, LOCKED, PROMISES, UNHEARD, put_hidden, put_promises,
+};
+use crate::replication::codec::framing::put_extended;
+use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
+use crate::replication::codec::{self, DigestReply};
+use crate::replication::quorum::witness::put_digest;
+use crate::version::Floor;
+
+#[derive(Default)]
+pub(super) struct Answers {
+    /// The request that is being answered.
+    pub(super) number: u64,
+    body: Vec<u8>,
+    /// The number of answers in `body`.
+    count: usize,
+    promises: Vec<Epoch>,
+    unheard: Vec<u64>,
+    pub(super) floors: Vec<(u64, Arc<Floor>)>,
+    locked: Vec<u64>,
+    pub(super) floor_changes: Vec<u8>,
+    digests: Vec<u8>,
+}
+
+impl Answers {
+    /// Reserves room to answer a frame of this size with "equal" throughout.
+    pub(super) fn for_request_of(bytes: usize) -> Self {
+        Self {
+            body: Vec::with_capacity(bytes / 4),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Attaches a promise to the next answer.
+    pub(super) fn promise(&mut self, epoch: Epoch) {
+        self.promises.resize(self.count, Epoch::NONE);
+        self.promises.push(epoch);
+    }
+
+    /// Keeps the next answer from counting towards R.
+    pub(super) fn discount(&mut self) {
+        self.unheard.push(self.number);
+    }
+
+    #[inline]
+    pub(super) fn equal(&mut self) {
+        self.count += 1;
+        codec::put_digest_reply(&mut self.body, self.number, DigestReply::Equal);
+    }
+
+    pub(super) fn differs(&mut self, how: DigestReply, entry: &[u8]) {
+        self.count += 1;
+        codec::put_digest_reply(&mut self.body, self.number, how);
+        codec::put_bytes(&mut self.body, entry);
+    }
+
+    /// Answers that this node cannot compare the key.
+    pub(super) fn unknown(&mut self) {
+        self.discount();
+        self.equal();
+    }
+
+    /// Answers that the read must run at this seat.
+    pub(super) fn locked(&mut self) {
+        self.locked.push(self.number);
+        self.equal();
+    }
+
+    /// Answers as a witness. `None`: this node's copy does not count.
+    pub(super) fn witness(&mut self, digest: Option<u64>) {
+        if let Some(digest) = digest {
+            if self.digests.is_empty() {
+                self.digests.reserve(2 * self.body.capacity());
+            }
+            put_digest(&mut self.digests, self.number, digest);
+        }
+        self.equal();
+    }
+
+    pub(super) fn encode(&self, header: &Header, out: &mut Vec<u8>) {
+        let promises = put_promises(&self.promises);
+        let unheard = unless_empty(&self.unheard, put_hidden);
+        let floors = unless_empty(&self.floors, put_floors);
+        let locked = unless_empty(&self.locked, put_hidden);
+        let fields = [
+            (PROMISES, promises.as_slice()),
+            (UNHEARD, unheard.as_slice()),
+            (FLOORS, floors.as_slice()),
+            (LOCKED, locked.as_slice()),
+            (FLOOR_CHANGES, self.floor_changes.as_slice()),
+            (DIGESTS, self.digests.as_slice()),
+        ];
+        let fields: SmallVec<[(u64, &[u8]); 6]> = fields
+            .into_iter()
+            .filter(|(_, it)| !it.is_empty())
+            .collect();
+        put_extended(header, FrameKind::READ_ANSWER, &fields, out, |out| {
+            out.extend_from_slice(&self.body);
+        });
+    }
+}
+
+fn unless_empty<T>(list: &[T], encode: impl FnOnce(&[T]) -> Vec<u8>) -> Vec<u8> {
+    if list.is_empty() {
+        Vec::new()
+    } else {
+        encode(list)
+    }
+}

@@ -1,0 +1,86 @@
+//! Decides which forwarded reads use a witness (see `quorum::witness`), on the entry node and at the seat.
+
+use super::{Consistency, Origin, Request, Router};
+use crate::commands::is_script;
+use crate::membership::Capability;
+use crate::node::Place;
+use crate::node::replication::routing_table::{NodeIndex, Route};
+use crate::replication::codec::transaction::quorum_of;
+use crate::replication::quorum::read::{ReadQuorum, best_owner};
+use crate::replication::quorum::witness::Witness;
+use crate::session::Session;
+
+/// Whether `seat` is the seat, and it and any other owner are a read quorum.
+fn needs_one_more(route: &Route, seat: NodeIndex, quorum: ReadQuorum) -> bool {
+    quorum.r == 2
+        && !quorum.is_available
+        && route.seat == Some(seat)
+        && route.owners.contains(&seat)
+        && route.coming.is_empty()
+}
+
+impl Router<'_> {
+    /// Asks a witness, if the request that goes to `to` is the first attempt at a plain read of one key.
+    pub(super) fn ask_witness(
+        &mut self,
+        session: &Session,
+        request: &Request<'_>,
+        to: NodeIndex,
+    ) -> Option<Witness> {
+        let (plane, places) = (&*self.plane, &self.command.places);
+        let Request::Command(command, argv) = *request else {
+            return None;
+        };
+        let is_first =
+            !self.hop.is_from_peer() && !self.attempt.was_refused && !self.attempt.compared;
+        if places.write
+            || !is_first
+            || places.consistency != Consistency::Quorum
+            || is_script(command)
+            || !plane.view.supports(Capability::Witnesses)
+            // A second attempt would cost more time than the witness saves.
+            || plane.has_long_links()
+            // The witness would answer before it has an earlier write of this pipeline.
+            || self.pending.order.is_overtaken(0, &places.partitions)
+        {
+            return None;
+        }
+        let mut keys = command.keys(argv);
+        let key = keys.next().filter(|_| keys.next().is_none())?;
+        let (keyspace, partition) = (&plane.node.keyspace, *places.partitions.first()?);
+        let route = plane.view.route(partition);
+        let quorum = ReadQuorum::of(
+            &plane.view,
+            quorum_of(session),
+            &keyspace.policies.load(),
+            key,
+        );
+        if route.mine || !needs_one_more(route, to, quorum) {
+            return None;
+        }
+        let witness =
+            best_owner(plane, route, &[to]).filter(|it| !plane.lags(*it) && !plane.is_full(*it))?;
+        let token = keyspace.token_of(key);
+        // The read may run again, so a later write of the key must wait.
+        self.pending.order.reads(token);
+        let at = (session.database, Place { partition, token });
+        Some(Witness::ask(self.plane, witness, at, key))
+    }
+
+    /// Whether the entry node can confirm this read with its witness.
+    #[inline]
+    pub(super) fn is_witnessed(&self, route: &Route, quorum: ReadQuorum) -> bool {
+        let places = &self.command.places;
+        self.hop.is_brief
+            && !places.write
+            && places.to == Some(NodeIndex::ME)
+            && self.hop.origin == Origin::Forwarded
+            && places.consistency == Consistency::Quorum
+            && needs_one_more(route, NodeIndex::ME, quorum)
+    }
+
+    /// The digest that must accompany the reply, if the entry node has to confirm it.
+    pub(crate) fn unconfirmed(&self) -> Option<u64> {
+        self.command.unconfirmed
+    }
+}
