@@ -62,6 +62,8 @@ pub(crate) enum Capability {
     Snapshots = 29,
     /// Seats that replay RING RESTORE for a transaction.
     StrongRestores = 30,
+    /// The replication barrier among reachable owners.
+    Horizon = 41,
     /// The policy `STRONG`.
     Strong = 32,
     /// `WRITES LOCAL` in policies and forwarded commands.
@@ -94,6 +96,7 @@ impl Capability {
         Self::DeltaIntents,
         Self::Snapshots,
         Self::StrongRestores,
+        Self::Horizon,
         Self::Strong,
         Self::LocalWrites,
         Self::Witnesses,
@@ -123,6 +126,7 @@ impl Capability {
             Self::DeltaIntents => "delta-intents",
             Self::Snapshots => "snapshots",
             Self::StrongRestores => "strong-restores",
+            Self::Horizon => "horizon",
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",
             Self::Witnesses => "witnesses",

@@ -48,8 +48,7 @@ pub(crate) struct GcState {
     begun: RefCell<Moment>,
     /// The commit group that holds the most recently logged floors.
     kept: Cell<u64>,
-    /// When the horizon's last barrier ended, or `u64::MAX` while one runs.
-    barrier_ended_ms: Cell<u64>,
+    barrier: Cell<horizon::BarrierState>,
 }
 
 impl GcState {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::period_ms;
 use super::replication_barrier::Barrier;
 use crate::env::task;
+use crate::node::Node;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::protocol::gc::retirement::{Pair, Progress};
 use crate::repair::anti_entropy::{may_compare, others};
@@ -16,40 +17,57 @@ use crate::types::{NodeId, PartitionId};
 /// The interval between barriers right after a split. Expired hash fields wait for the first that succeeds.
 const RETRY_MS: u64 = 250;
 
+/// The GC periods between barriers while no record is overdue. The horizon lags by two intervals, and a tombstone is
+/// due after [`super::PERIODS`].
+const ROUTINE_PERIODS: u64 = 2;
+
+#[derive(Clone, Copy)]
+pub(super) enum BarrierState {
+    Running,
+    Idle { since_ms: u64 },
+}
+
+impl Default for BarrierState {
+    fn default() -> Self {
+        Self::Idle { since_ms: 0 }
+    }
+}
+
+/// The pause between barriers. `None`: nothing needs the horizon to move.
+fn interval_ms(node: &Node) -> Option<u64> {
+    let (floors, period) = (&node.keyspace.floors, period_ms(&node.config.load()));
+    let horizon = floors.horizon.lock();
+    if horizon.is_split() {
+        Some(RETRY_MS.min(period))
+    } else if horizon.is_held() || floors.awaits_horizon.load(Relaxed) {
+        Some(period)
+    } else {
+        (node.keyspace.sums.dead.load(Relaxed) > 0).then_some(ROUTINE_PERIODS * period)
+    }
+}
+
 impl RepairDriver {
-    /// Starts a barrier once per GC period, while anything waits for the horizon.
+    /// Starts a barrier if one is due.
     pub(in crate::repair) fn horizon_step(self: &Rc<Self>, view: &RoutingTable) {
         let node = &self.worker.node;
         let (floors, now_ms) = (&node.keyspace.floors, node.mono_ms());
-        let (is_held, interval_ms) = {
-            let (horizon, period) = (floors.horizon.lock(), period_ms(&node.config.load()));
-            (
-                horizon.is_held(),
-                if horizon.is_split() {
-                    RETRY_MS.min(period)
-                } else {
-                    period
-                },
-            )
+        let BarrierState::Idle { since_ms } = self.gc.barrier.get() else {
+            return;
         };
         if view.alone
-            || now_ms < self.gc.barrier_ended_ms.get().saturating_add(interval_ms)
+            || interval_ms(node).is_none_or(|it| now_ms < since_ms + it)
             || node.is_split(view)
         {
             return;
         }
-        let is_awaited =
-            floors.awaits_horizon.swap(false, Relaxed) || node.keyspace.sums.dead.load(Relaxed) > 0;
-        if !is_awaited && !is_held {
-            return;
-        }
+        floors.awaits_horizon.store(false, Relaxed);
         let (now, compares) = (node.horizon_now(), may_compare(node));
         let is_compared =
             |(with, id): Pair| compares && view.route(id).mine && others(view, id).contains(&with);
         let Some(ticket) = floors.horizon.lock().begin(now, is_compared) else {
-            return self.gc.barrier_ended_ms.set(now_ms);
+            return self.gc.barrier.set(BarrierState::Idle { since_ms: now_ms });
         };
-        self.gc.barrier_ended_ms.set(u64::MAX);
+        self.gc.barrier.set(BarrierState::Running);
         let (this, within) = (
             Rc::clone(self),
             Duration::from_millis(view.request_timeout_ms),
@@ -65,7 +83,8 @@ impl RepairDriver {
                     .lock()
                     .confirm(ticket, || pairs(&view));
             }
-            this.gc.barrier_ended_ms.set(node.mono_ms());
+            let since_ms = node.mono_ms();
+            this.gc.barrier.set(BarrierState::Idle { since_ms });
         });
     }
 

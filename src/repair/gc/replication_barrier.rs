@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::period_ms;
 use crate::env::clock::sleep;
+use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::rpc::{self, Level};
 use crate::types::Hlc;
@@ -93,8 +94,10 @@ impl Barrier<'_> {
         let view = self.0.node.view.load_full();
         let is_excused = |member| !view.is_reachable(member);
         let reached = |level| self.reached_except(is_excused, level, within);
+        // The members that lack the capability may be the unreachable ones.
         reached(Level::Peers).await
-            && (reached(Level::ReachableOwners).await || reached(Level::Owners).await)
+            && (reached(Level::ReachableOwners).await
+                || !view.supports(Capability::Horizon) && reached(Level::Owners).await)
     }
 
     /// Whether every member has reached the level. False if one is unreachable, because it
