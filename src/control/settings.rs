@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::Control;
 use crate::commands::acl;
+use crate::membership::staged::least_w_fact;
 use crate::membership::{Change, Input, Key, LifecycleInput, Namespace};
 use crate::node::clients::functions::PART_PREFIX;
 use crate::node::control::activation::active_fact;
@@ -41,6 +42,18 @@ impl Control {
                 self.activate_at_once();
             }
             self.node.facts.kept(ticket);
+        }
+    }
+
+    /// Gossips that clients of this node have lowered W. The other members then keep their tombstones while it is
+    /// unreachable, because it may be acknowledging writes.
+    pub(super) fn announce_least_w(&mut self) {
+        let (floors, me) = (&self.node.keyspace.floors, self.node.id);
+        let chosen = floors.chosen_w_below(self.node.view.load().w);
+        let announced = floors.announced_ws.lock().get(&me).copied();
+        // The writes of an earlier incarnation may be undelivered until a barrier has succeeded.
+        if chosen != announced && (chosen.is_some() || !floors.horizon.lock().is_held()) {
+            self.set_fact(least_w_fact(me, chosen));
         }
     }
 

@@ -7,6 +7,7 @@
 //!   staged/<node>/zone      =name
 //!   drained/<node>          warms | 1 | stop
 //!   refuses/<node>          1
+//!   least-w/<node>          number
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,6 +141,20 @@ pub fn refuses_fact(of: NodeId, refuses: bool) -> (Bytes, Bytes) {
 /// The read-only members.
 pub fn refuses(facts: &Facts) -> BTreeSet<NodeId> {
     about(facts, REFUSES_PREFIX).map(|(of, _)| of).collect()
+}
+
+/// The fact with the least W that a member's clients have chosen.
+pub(crate) fn least_w_fact(of: NodeId, w: Option<u8>) -> (Bytes, Bytes) {
+    let value = w.map(|w| w.to_string()).unwrap_or_default();
+    (format!("least-w/{of}").into(), value.into())
+}
+
+/// The members whose clients have chosen a W, each with the least.
+pub(crate) fn least_ws(facts: &Facts) -> BTreeMap<NodeId, u8> {
+    let parsed = |value: &[u8]| std::str::from_utf8(value).ok()?.parse::<u8>().ok();
+    about(facts, b"least-w/")
+        .map(|(of, value)| (of, parsed(value).unwrap_or(1)))
+        .collect()
 }
 
 #[cfg(test)]

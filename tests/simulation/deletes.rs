@@ -1,4 +1,4 @@
-//! Tests deleting a large collection whose owners have elements that the delete has not seen.
+//! Tests deletes that meet writes which they have not seen.
 
 use dynamo::sim::script;
 
@@ -71,4 +71,31 @@ fn a_delete_with_a_context_leaves_what_was_added_since() {
 fn add(key: &str, name: &str, count: usize) -> String {
     let members = (0..count).map(|number| format!("{name}{number}"));
     format!("SADD {key} {}", members.collect::<Vec<_>>().join(" "))
+}
+
+/// Regression: only the isolated node knew that its client had lowered W, so the others collected the tombstone.
+#[test]
+fn a_delete_outranks_an_earlier_write_of_an_isolated_client_with_w_1() {
+    script(3, |cluster| async move {
+        let mut client = cluster.connect(0);
+        assert_eq!(
+            client.ask_all(&["QUORUM W 1", "SET k old"]).await,
+            ["OK"; 2]
+        );
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster.part(&[0]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(
+            client.ask_all(&["SET k isolated", "SET kept 1"]).await,
+            ["OK"; 2]
+        );
+        cluster.wait_ms(1_000).await;
+        assert_eq!(cluster.ask(1, "DEL k").await, "1");
+        cluster.wait_ms(15_000).await;
+        cluster.heal();
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        for node in 0..3 {
+            assert_eq!(cluster.ask(node, "MGET k kept").await, "[(nil), 1]");
+        }
+    });
 }

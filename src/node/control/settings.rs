@@ -236,6 +236,7 @@ impl Node {
     pub fn learn(&self, facts: &membership::Facts, summary: u64) {
         let staged = membership::staged(facts).len() as u64;
         self.facts.staged.store(staged, Ordering::Relaxed);
+        *self.keyspace.floors.announced_ws.lock() = membership::staged::least_ws(facts);
         let one_at_a_time = self.changing.lock();
         let before = self.config.load_full();
         let mut config = (*before).clone();

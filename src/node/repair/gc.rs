@@ -14,6 +14,7 @@ mod horizon;
 pub(crate) mod retirement;
 pub(crate) mod tombstones;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
@@ -25,7 +26,7 @@ use crate::node::keyspace::locked::Locked;
 use crate::node::storage::wal::barrier::{FloorLimits, Moment};
 use crate::protocol::gc;
 use crate::record::Record;
-use crate::types::{ActorIndex, Hlc, PartitionId, WallMs};
+use crate::types::{ActorIndex, Hlc, NodeId, PartitionId, WallMs};
 use crate::version::Floor;
 
 /// The node-wide state of tombstone GC.
@@ -58,6 +59,8 @@ pub struct Floors {
     pub(crate) awaits_horizon: AtomicBool,
     /// The least W that a client of this node has chosen. Clients of an unreachable node may do the same.
     least_chosen_w: AtomicU8,
+    /// The same for each member, as far as gossip has brought it.
+    pub(crate) announced_ws: Mutex<BTreeMap<NodeId, u8>>,
 }
 
 impl Floors {
@@ -74,6 +77,11 @@ impl Floors {
     /// Records a W that a client has chosen with QUORUM.
     pub(crate) fn note_chosen_w(&self, w: u8) {
         self.least_chosen_w.fetch_min(w, Ordering::Relaxed);
+    }
+
+    /// The least W that a client has chosen since the start, if it is below `usual`.
+    pub(crate) fn chosen_w_below(&self, usual: u8) -> Option<u8> {
+        Some(self.least_chosen_w.load(Ordering::Relaxed)).filter(|w| *w < usual)
     }
 
     /// Records that the node is no longer alone: other nodes have copies from now on.

@@ -83,7 +83,11 @@ impl Node {
             .iter()
             .skip(1)
             .filter(|it| it.linked && !it.gone && !it.reachable);
-        absent.count() >= usize::from(least_w.max(1))
+        let announced = self.keyspace.floors.announced_ws.lock();
+        let theirs = absent
+            .clone()
+            .filter_map(|it| announced.get(&it.id).copied());
+        absent.count() >= usize::from(theirs.fold(least_w, u8::min).max(1))
     }
 
     /// The present time, later than every write that this node has seen.
