@@ -270,6 +270,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             own.step(&node);
         }
         node.observe_horizon();
+        node.observe_outage();
         let all_there = calm.have_all_heard(&node);
         let floors = &node.keyspace.floors;
         floors.all_there.store(all_there, Ordering::Relaxed);

@@ -165,3 +165,82 @@ fn the_limit_holds_on_both_sides_of_a_network_partition_and_afterwards() {
         assert!(existing(&cluster, 0, "after", 100).await >= 80);
     });
 }
+
+/// Regression: the tombstones of later evictions displaced those that the other side needed. With five nodes, both
+/// sides delete and evict.
+#[test]
+fn deleted_keys_stay_gone_after_a_cut_that_outlasts_the_tombstones() {
+    const KEYS: usize = 30;
+    for (nodes, side, writers) in [(3, vec![0], vec![2]), (5, vec![0, 1], vec![0, 2])] {
+        script_in_memory(nodes, move |cluster| async move {
+            configure(&cluster, "volatile-lru", &vec![40_000; nodes.into()]).await;
+            for command in [
+                "SET kept# 1",
+                "SET 0:# old",
+                "SET 2:# old EX 900",
+                "HSET h# old 1",
+            ] {
+                each(&cluster, 0, KEYS, command).await;
+            }
+            cluster.part(&side);
+            cluster.wait_ms(NOTICED_MS).await;
+            // A side without an owner of the key refuses its DEL.
+            let mut deletes = vec![(
+                "HEXISTS h# old".to_owned(),
+                each(&cluster, 2, KEYS, "DEL h#").await,
+            )];
+            for &node in &writers {
+                deletes.push((
+                    format!("EXISTS {node}:#"),
+                    each(&cluster, node, KEYS, &format!("DEL {node}:#")).await,
+                ));
+                let churn = format!("SET churn{node}:# {} EX 900", "x".repeat(300));
+                assert_eq!(each(&cluster, node, 600, &churn).await, ["OK"; 600]);
+            }
+            each(&cluster, 2, KEYS, "HSET h# new 1").await;
+            cluster.heal();
+            cluster.wait_ms(2 * NOTICED_MS).await;
+            for node in 0..nodes {
+                assert_eq!(existing(&cluster, node, "kept", KEYS).await, KEYS);
+                for (read, deleted) in &deletes {
+                    let found = each(&cluster, node, KEYS, read).await;
+                    let found: Vec<_> =
+                        found.iter().zip(deleted).filter(|it| it.1 == "1").collect();
+                    assert!(
+                        found.len() > KEYS / 2 && found.iter().all(|it| it.0 == "0"),
+                        "{read}: {found:?}"
+                    );
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn pinned_tombstones_of_small_keys_leave_room_and_go_after_the_outage() {
+    const SMALL: u64 = 20_000;
+    script_in_memory(3, |cluster| async move {
+        configure(&cluster, "allkeys-lru", &[SMALL; 3]).await;
+        let mut counts: Vec<u64> = Vec::new();
+        for phase in ["a", "b", "c"] {
+            if phase == "b" {
+                cluster.part(&[0]);
+            } else {
+                cluster.heal();
+            }
+            cluster.wait_ms(2 * NOTICED_MS).await;
+            assert_eq!(
+                each(&cluster, 1, 800, &format!("SET {phase}# 1")).await,
+                ["OK"; 800]
+            );
+            cluster.wait_ms(2_000).await;
+            assert!(used(&cluster, 1).await <= SMALL * 3 / 2);
+            counts.push(cluster.ask(1, "DBSIZE").await.parse().unwrap());
+        }
+        assert!(
+            counts[1] > counts[0] / 8 && counts[2] > counts[0] * 3 / 4,
+            "{counts:?}"
+        );
+        assert!(used(&cluster, 1).await <= SMALL);
+    });
+}

@@ -4,6 +4,7 @@
 //! leaves no tombstone and breaks the record's history, so the next write of the key supersedes nothing else
 //! (counterexample F1c). A cluster evicts on all owners instead: see `replicated`.
 
+pub(super) mod pins;
 pub(crate) mod replicated;
 pub mod victims;
 
@@ -159,7 +160,7 @@ fn forget_oldest(
     };
     let ids = (first..partitions).chain(0..first).map(PartitionId);
     ids.take(asked)
-        .any(|id| forget_first(keyspace, stage, id, Hlc(u64::MAX)))
+        .any(|id| forget_first(keyspace, stage, id, Hlc(u64::MAX), None))
 }
 
 fn evict_one(

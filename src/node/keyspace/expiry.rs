@@ -17,6 +17,7 @@ use super::locked::Locked;
 use super::partition::Space;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
+use crate::protocol::gc::outage::OutageId;
 use crate::protocol::transaction::LockId;
 use crate::record::{self, Peek, Record};
 use crate::store::table::{Entry, entry};
@@ -207,18 +208,29 @@ fn reap(
     gone
 }
 
-/// Updates the tombstone count in the keyspace's totals.
+/// Updates the tombstone counts in the keyspace's totals. Unpins tombstones if their outage has ended.
 pub fn count_dead(keyspace: &Keyspace) {
-    let mut dead = 0;
+    let pressure = &keyspace.eviction.pressure;
+    let (mut queued, mut pinned, mut pinned_bytes) = (0, 0, 0);
     for id in keyspace.partition_ids() {
-        let Ok(partition) = keyspace.lock_unless_busy(id) else {
+        let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
             return;
         };
-        for (_, space) in partition.spaces() {
-            dead += space.dead.len() as u64;
+        for (_, space) in partition.spaces_mut() {
+            if let Some(pins) = &space.pins {
+                if pressure.outages.lock().current().is_some() {
+                    pinned += pins.count;
+                    pinned_bytes += pins.bytes;
+                } else {
+                    space.unpin();
+                }
+            }
+            queued += space.dead.len() as u64;
         }
     }
-    keyspace.sums.dead.store(dead, Ordering::Relaxed);
+    keyspace.sums.dead.store(queued + pinned, Ordering::Relaxed);
+    pressure.queued.store(queued, Ordering::Relaxed);
+    pressure.pinned_bytes.store(pinned_bytes, Ordering::Relaxed);
 }
 
 /// Drops tombstones that the floor covers or, with eviction on, that all owners have. Examines up to `budget`, and
@@ -298,12 +310,14 @@ pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: 
     looked
 }
 
-/// Drops a partition's oldest tombstone, even if some owner lacks it. Returns false if it finds none up to `until`.
+/// Drops a partition's oldest tombstone, even if some owner lacks it, or pins it for an `outage`. Returns false if it
+/// finds none up to `until`.
 pub(super) fn forget_first(
     keyspace: &Keyspace,
     stage: &mut WriteBatch,
     id: PartitionId,
     until: Hlc,
+    outage: Option<OutageId>,
 ) -> bool {
     /// The most queue entries to check per database. The queue also holds keys that have been written again.
     const CHECKED_ENTRIES_MAX: usize = 8;
@@ -317,6 +331,9 @@ pub(super) fn forget_first(
             && looked < CHECKED_ENTRIES_MAX
             && let Some(token) = space.dead.pop(until)
         {
+            if outage.is_some_and(|outage| space.pin(token, outage)) {
+                return true;
+            }
             looked += 1;
             for key in space.table.keys_of(token) {
                 match forget_one(space, stage, token, &key, |it| it.history().last() <= until) {

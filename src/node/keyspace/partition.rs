@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use super::blocked::Waiting;
 use super::cold_filter::ColdFilter;
 use super::collection::slab::Collections;
+use super::eviction::pins::Pins;
 use super::expiry::fields::FieldChecks;
 use super::expiry::index::Deadlines;
 use super::lazy_free::free;
@@ -48,6 +49,8 @@ pub struct Space {
     pub(in crate::node) field_checks: FieldChecks,
     /// The queue of deleted and expired keys whose records can be dropped once the floor covers them.
     pub dead: Dead,
+    /// The tombstones that a full cache keeps for unreachable members. They are not in the queue.
+    pub(in crate::node) pins: Option<Box<Pins>>,
     /// The clients blocked on these keys.
     pub waiting: Waiting,
     /// The fingerprints of the most recently watched collections. See `rewrites`.

@@ -56,6 +56,7 @@
 
 pub(crate) mod horizon;
 mod machine;
+pub(crate) mod outage;
 pub(crate) mod retirement;
 
 pub use machine::{Due, Floors, Rising};

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
@@ -21,6 +22,7 @@ use crate::node::keyspace::expiry::{count_dead, forget_first};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::transaction::{Key, LedgerView};
 use crate::node::{Locked, Node, Place, WriteBatch};
+use crate::protocol::gc::outage::Outages;
 use crate::protocol::seat::Standing;
 use crate::protocol::transaction::LockId;
 use crate::record::Record;
@@ -44,6 +46,12 @@ const HEALTHY_DEAD_SHARE: u64 = 16;
 /// Surplus tombstones are dropped in passes with these minimum ages. A younger one may not have reached all owners.
 const TOMBSTONE_AGES_MS: [u64; 3] = [60_000, 4_000, 250];
 
+/// Pinned tombstones leave `limit / LIVE_SHARE` bytes to the other keys. Beyond that, they exceed the limit.
+const LIVE_SHARE: u64 = 4;
+
+/// The failure detector has marked a silent peer as down long before this time.
+const SILENCE_MAX_MS: u64 = 3_000;
+
 /// The state that writing workers share with the eviction task.
 #[derive(Debug, Default)]
 pub(crate) struct Pressure {
@@ -53,6 +61,11 @@ pub(crate) struct Pressure {
     is_exhausted: AtomicBool,
     /// A moving average of the victims' key lengths. A tombstone keeps its key.
     key_bytes: AtomicU64,
+    /// Take no other lock while holding this one.
+    pub(in crate::node) outages: Mutex<Outages>,
+    /// The number of tombstones that are not pinned.
+    pub(in crate::node) queued: AtomicU64,
+    pub(in crate::node) pinned_bytes: AtomicU64,
 }
 
 /// A seat's answer for one nominee. The discriminant is its byte on the wire.
@@ -95,12 +108,16 @@ impl<'a> Evictor<'a> {
             && view.supports(Capability::SeatEviction)
             && !is_planted(Wrong::SeatEvictsAlone);
         let view = applies.then(|| Arc::clone(view))?;
+        let (bound, pinned) = (
+            eviction.bound.load(Relaxed),
+            eviction.pressure.pinned_bytes.load(Relaxed),
+        );
         Some(Self {
             node,
             view,
             sampler: Sampler::seeded(stage.sampler.bits()),
             stage,
-            limit: eviction.bound.load(Relaxed),
+            limit: bound.max(pinned + bound / LIVE_SHARE),
         })
     }
 
@@ -118,10 +135,19 @@ impl<'a> Evictor<'a> {
     pub(crate) fn admit(&mut self, length: usize) -> Room {
         let keyspace = &self.node.keyspace;
         let pressure = &keyspace.eviction.pressure;
+        if self.excess() == 0 {
+            return Room::Enough;
+        }
         pressure.is_over.notify_one();
         // The keys or the policy may have changed since the last round.
         if pressure.is_exhausted.load(Relaxed) && self.choose(1).is_empty() {
-            return Room::Full;
+            let allowed =
+                keyspace.eviction.bound.load(Relaxed) + pressure.pinned_bytes.load(Relaxed);
+            return if used_bytes(keyspace, self.stage) > allowed {
+                Room::Full
+            } else {
+                Room::Enough
+            };
         }
         if length == 0 || !self.overflows() {
             return Room::Growing;
@@ -134,7 +160,8 @@ impl<'a> Evictor<'a> {
             };
             freed += victim.bytes;
             if self.surplus_tombstones() > 0 {
-                forget_first(keyspace, self.stage, victim.id, self.aged(0));
+                let (until, outage) = (self.aged(0), self.node.observe_outage());
+                forget_first(keyspace, self.stage, victim.id, until, outage);
             }
         }
         Room::Growing
@@ -288,33 +315,51 @@ impl<'a> Evictor<'a> {
     /// The number of tombstones beyond their share of the limit.
     fn surplus_tombstones(&self) -> u64 {
         let keyspace = &self.node.keyspace;
-        let share = if keyspace.floors.have_all_heard() {
-            HEALTHY_DEAD_SHARE
-        } else {
-            DEAD_SHARE
-        };
-        keyspace
-            .sums
-            .dead
+        let pressure = &keyspace.eviction.pressure;
+        // In an outage, pins protect the tombstones that matter.
+        let share =
+            if keyspace.floors.have_all_heard() || pressure.outages.lock().current().is_some() {
+                HEALTHY_DEAD_SHARE
+            } else {
+                DEAD_SHARE
+            };
+        pressure
+            .queued
             .load(Relaxed)
             .saturating_sub(self.limit / share / self.tombstone_bytes())
     }
 
-    /// The latest timestamp that has this age.
+    /// The longest time for which a reachable peer has owed an answer. Its outage may have begun unnoticed.
+    fn silence_ms(&self) -> u64 {
+        let peers = (1..self.view.nodes.len() as u16).map(NodeIndex);
+        let pulses = peers
+            .filter(|it| self.view.is_reachable(*it))
+            .map(|it| self.node.pulses.of(it));
+        let owed = pulses.filter(|(asked_us, heard_us)| asked_us > heard_us);
+        let silences =
+            owed.map(|(asked_us, _)| self.node.mono_us().saturating_sub(asked_us) / 1_000);
+        silences
+            .filter(|it| *it < SILENCE_MAX_MS)
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// The latest timestamp that had this age when all reachable peers still answered.
     fn aged(&self, age_ms: u64) -> Hlc {
         let now = self.node.keyspace.tick(self.node.clock.wall());
-        match age_ms {
+        match age_ms + self.silence_ms() {
             0 => now,
-            _ => Hlc::from_wall(WallMs(now.wall().0.saturating_sub(age_ms))),
+            age_ms => Hlc::from_wall(WallMs(now.wall().0.saturating_sub(age_ms))),
         }
     }
 
-    /// Drops up to `count` of the oldest tombstones. Returns `count` minus the number dropped.
+    /// Drops or pins up to `count` of the oldest tombstones. Returns `count` minus their number.
     fn drop_tombstones(&mut self, count: u64, of_any_age: bool) -> u64 {
         /// Exceeds `ROUND_KEYS`, because the rounds of several nodes create tombstones on this node.
         const ROUND_TOMBSTONES: u64 = 8 * ROUND_KEYS as u64;
         let keyspace = &self.node.keyspace;
         let (most, mut dropped) = (count.min(ROUND_TOMBSTONES), 0);
+        let outage = self.node.observe_outage();
         for age_ms in TOMBSTONE_AGES_MS.into_iter().chain(of_any_age.then_some(0)) {
             let (until, mut ids) = (
                 self.aged(age_ms),
@@ -325,7 +370,7 @@ impl<'a> Evictor<'a> {
             while dropped < most && !ids.is_empty() {
                 ids.retain(|id| {
                     let is_dropped =
-                        dropped < most && forget_first(keyspace, self.stage, *id, until);
+                        dropped < most && forget_first(keyspace, self.stage, *id, until, outage);
                     dropped += u64::from(is_dropped);
                     is_dropped
                 });

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::Floors;
 use crate::node::Node;
-use crate::node::replication::routing_table::RoutingTable;
+use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::protocol::gc::horizon::Time;
 use crate::record::{Kind, Record};
 use crate::types::WallMs;
@@ -61,6 +61,14 @@ impl Floors {
     }
 }
 
+impl RoutingTable {
+    /// The unreachable members that may return.
+    pub(in crate::node) fn absent_members(&self) -> impl Iterator<Item = &NodeInfo> + Clone {
+        let peers = self.nodes.iter().skip(1);
+        peers.filter(|it| it.linked && !it.gone && !it.reachable)
+    }
+}
+
 impl Node {
     /// Whether the unreachable members are enough to acknowledge a write. Any W nodes are, through fallbacks.
     pub(crate) fn is_split(&self, view: &RoutingTable) -> bool {
@@ -78,11 +86,7 @@ impl Node {
                 .filter_map(|(_, policy)| policy.w)
                 .fold(view.w.min(chosen), u8::min)
         };
-        let absent = view
-            .nodes
-            .iter()
-            .skip(1)
-            .filter(|it| it.linked && !it.gone && !it.reachable);
+        let absent = view.absent_members();
         let announced = self.keyspace.floors.announced_ws.lock();
         let theirs = absent
             .clone()

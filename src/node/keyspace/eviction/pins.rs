@@ -1,0 +1,103 @@
+//! Pins the tombstones that an unreachable member of a memory cache needs.
+//!
+//! That member can hold only the keys that existed when its outage began. Their tombstones stay until it has received
+//! them, and take about as much memory as those keys did at most. All other tombstones may still be dropped.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::node::Node;
+use crate::node::keyspace::partition::Space;
+use crate::protocol::gc::outage::OutageId;
+use crate::store::table::entry;
+use crate::types::{Hlc, Token};
+
+/// Pinned tombstones are given up at this multiple of the limit. One outage cannot reach it.
+const PINNED_FACTOR_MAX: u64 = 2;
+
+/// The keys that one space had in an outage, before it dropped any tombstone.
+#[derive(Debug)]
+pub(in crate::node) struct Pins {
+    outage: OutageId,
+    /// Sorted. Each has the size of its tombstone when it was pinned, or 0.
+    tokens: Box<[(Token, u64)]>,
+    pub(in crate::node) count: u64,
+    pub(in crate::node) bytes: u64,
+}
+
+impl Pins {
+    /// Records the size of a key's tombstone. Returns false if the key is newer than the outage.
+    fn set(&mut self, token: Token, bytes: u64) -> bool {
+        let at = self.tokens.binary_search_by_key(&token, |it| it.0);
+        let Some((_, size)) = at.ok().and_then(|at| self.tokens.get_mut(at)) else {
+            return false;
+        };
+        let before = std::mem::replace(size, bytes);
+        self.bytes = self.bytes + bytes - before;
+        self.count = self.count + u64::from(bytes > 0) - u64::from(before > 0);
+        true
+    }
+
+    fn pinned(&self) -> impl Iterator<Item = (Token, u64)> {
+        self.tokens.iter().copied().filter(|it| it.1 > 0)
+    }
+}
+
+impl Space {
+    /// Pins a tombstone that has left the queue. Returns false if there is none, or if no member needs it.
+    pub(in crate::node::keyspace) fn pin(&mut self, token: Token, outage: OutageId) -> bool {
+        if self.pins.as_ref().is_none_or(|it| it.outage != outage) {
+            let mut tokens: Box<[(Token, u64)]> =
+                self.table.iter().map(|slot| (slot.token, 0)).collect();
+            tokens.sort_unstable();
+            let mut pins = Pins {
+                outage,
+                tokens,
+                count: 0,
+                bytes: 0,
+            };
+            for (token, bytes) in self.pins.iter().flat_map(|it| it.pinned()) {
+                pins.set(token, bytes);
+            }
+            self.pins = Some(Box::new(pins));
+        }
+        let dead = self
+            .table
+            .slots_of(token)
+            .filter(|slot| !slot.entry.is(entry::COUNTED));
+        let bytes: u64 = dead.map(|slot| slot.entry.bytes() as u64).sum();
+        self.pins.as_mut().is_some_and(|it| it.set(token, bytes)) && bytes > 0
+    }
+
+    /// Returns the pinned tombstones to the queue.
+    pub(in crate::node::keyspace) fn unpin(&mut self) {
+        if let Some(pins) = self.pins.take() {
+            for (token, _) in pins.pinned() {
+                self.dead.push(Hlc(0), token);
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Updates and returns the outage for which tombstones are pinned.
+    pub(crate) fn observe_outage(&self) -> Option<OutageId> {
+        let (eviction, floors) = (&self.keyspace.eviction, &self.keyspace.floors);
+        let horizon = floors.stable_until(self.clock.wall()).hlc;
+        let mut outages = eviction.pressure.outages.lock();
+        let absent = self.view.load().absent_members().map(|it| it.id).collect();
+        outages.observe(absent, self.keyspace.clock.last(), horizon);
+        if eviction.is_on() {
+            floors
+                .awaits_horizon
+                .fetch_or(outages.is_healing(), Relaxed);
+            let pinned = eviction.pressure.pinned_bytes.load(Relaxed);
+            if pinned / PINNED_FACTOR_MAX > eviction.bound.load(Relaxed) && outages.abandon() {
+                tracing::warn!(
+                    "no memory for the deletes that other members have missed; restart those members, or deleted \
+                     keys can return"
+                );
+            }
+        }
+        outages.current()
+    }
+}
