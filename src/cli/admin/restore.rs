@@ -2,6 +2,7 @@
 
 mod outcome;
 mod sender;
+mod space;
 
 use std::path::PathBuf;
 
@@ -43,6 +44,9 @@ pub(in crate::cli) struct RestoreArgs {
     /// Report what would be restored, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Restore even if the keys seem to exceed a node's memory or disk limit.
+    #[arg(long)]
+    no_space_check: bool,
     /// A base of an incremental backup, if it has moved. May be repeated.
     #[arg(long, value_name = "BACKUP")]
     base: Vec<PathBuf>,
@@ -85,6 +89,9 @@ pub(super) fn restore(
     let bulk_bytes = check_bulk_limit(client, &chain)?;
     if args.mode() == Mode::Merge {
         check_strong_keys(client, &chain, args)?;
+    }
+    if !args.no_space_check {
+        space::check(client, &chain, args)?;
     }
     let (mut saved_users, mut strong) = (Vec::new(), Vec::new());
     for command in found

@@ -183,6 +183,28 @@ impl SavedValue {
             .is_some_and(is_single)
     }
 
+    /// The names and values of the elements, or the values of a string.
+    pub(crate) fn contents(&self) -> impl Iterator<Item = &[u8]> {
+        self.record.cells().iter().flat_map(|cell| {
+            let values = cell.versions.iter().filter_map(|it| it.value.as_deref());
+            values.chain([&*cell.element])
+        })
+    }
+
+    /// A small record with a collection's history, its TTL and one element. It is only for a dry run, because a merge
+    /// would delete the other elements.
+    pub(crate) fn outline(&self) -> Result<Vec<u8>, NotPortable> {
+        let cells = || self.record.cells().iter();
+        let element = cells().find(|cell| {
+            !is_single(cell.kind) && cell.versions.iter().any(|it| it.value.is_some())
+        });
+        let kept = cells().filter(|cell| is_single(cell.kind)).chain(element);
+        encode(
+            &record_of(self.record.history().clone(), kept.cloned().collect()),
+            &self.actors,
+        )
+    }
+
     /// When a collection expires.
     pub(crate) fn deadline(&self, now: WallMs) -> Option<WallMs> {
         if let Some(collection) = self.record.ruled_in_part(&self.actors) {

@@ -324,14 +324,14 @@ impl Locked<'_> {
         all
     }
 
-    /// Empties databases with all partitions locked. If `logged`, raises their markers, so that earlier writes in the
-    /// tree, the log or an old copy stay deleted.
-    pub fn flush(&mut self, databases: &[Database], logged: bool) {
+    /// Empties databases with all partitions locked. If `marks`, raises their markers, so that earlier writes in the
+    /// tree, the log, an old copy or a backup stay deleted.
+    pub fn flush(&mut self, databases: &[Database], marks: bool) {
         if self.is_unlocked() {
             self.lock_all();
         }
         let keyspace = self.keyspace();
-        if logged {
+        if marks {
             let (last, actors) = (keyspace.clock.last(), keyspace.actors.lock().len());
             let mut flushed = keyspace.flushed.load().as_ref().clone();
             for database in databases {

@@ -413,3 +413,68 @@ fn a_backup_without_a_zone_that_writes_is_incomplete() {
         "\"incomplete\":[0,1,2,",
     );
 }
+
+/// Regression: the slices before the one with the TTL looked live, so the newer key expired with them.
+#[test]
+fn an_expired_collection_in_slices_leaves_a_newer_key_alone() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let [source, target] =
+        ["source", "target"].map(|name| Launch::memory(Path::new(&path(name))).start());
+    let wire = &mut source.connect();
+    // On a busy machine, the key can expire before the backup has read it.
+    let backup = [1, 4, 16].into_iter().find_map(|seconds: u64| {
+        repeat(wire, 600, &format!("HSET h # {}", "x".repeat(2_000)));
+        run(wire, &format!("EXPIRE h {seconds}"));
+        let backup = path(&seconds.to_string());
+        says(source.port, &["backup", &backup], 0);
+        (run(wire, "EXISTS h") == "1").then(|| {
+            sleep(Duration::from_secs(seconds));
+            backup
+        })
+    });
+    let wire = &mut target.connect();
+    run(wire, "CONFIG SET client.max_bulk_bytes 1mb; HSET h new 1");
+    says(target.port, &["restore", &backup.unwrap()], 0);
+    assert_eq!(run(wire, "HKEYS h; TTL h"), "new -1");
+}
+
+#[test]
+fn a_restore_that_cannot_fit_changes_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let backup = path("backup").display().to_string();
+    let source = Launch::memory(&path("source")).start();
+    let (wire, mut random) = (&mut source.connect(), dynamo::env::rng::Sampler::seeded(1));
+    for key in 0..30_u8 {
+        let value: Vec<u8> = (0..6_000)
+            .flat_map(|_| random.bits().to_le_bytes())
+            .collect();
+        assert_eq!(wire.call(&[b"SET", &[key], &value]).unwrap(), Reply::ok());
+    }
+    says(source.port, &["backup", &backup], 0);
+    let single = Launch::memory(&path("single")).start();
+    let cluster = Cluster::start_with(&path("cluster"), 2, FEW_PARTITIONS);
+    // On the cluster, the limit is that of another node.
+    for (port, mut wire, setting) in [
+        (single.port, single.connect(), "storage.max_memory"),
+        (cluster.address(0).1, cluster.wire(1), "storage.max_disk"),
+    ] {
+        run(
+            &mut wire,
+            &format!("QUORUM TIMEOUT 20000; CONFIG SET {setting} 1mb"),
+        );
+        has(&says(port, &["restore", &backup], 1), setting);
+        assert_eq!(run(&mut wire, "DBSIZE"), "0");
+        says(
+            port,
+            &["restore", &backup, "--dry-run", "--no-space-check"],
+            0,
+        );
+    }
+    // The keys that a first run has stored do not count twice.
+    run(&mut single.connect(), "CONFIG SET storage.max_memory 2mb");
+    for result in ["Restored 30 ", "Restored 0 "] {
+        has(&says(single.port, &["restore", &backup], 0), result);
+    }
+}

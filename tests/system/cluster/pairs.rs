@@ -179,11 +179,6 @@ impl Subject {
         data::assert_holds(&mut self.wire(), expected);
     }
 
-    /// A single node in memory keeps no FLUSHDB marker, so a merge can bring flushed keys back.
-    fn remembers_flushes(&self) -> bool {
-        self.cluster.len() > 1 || self.cluster.engine == Engine::Fjall
-    }
-
     fn settle(&self) {
         until_changed(&self.cluster, self.cluster.running().len());
         self.cluster.until_settled();

@@ -44,6 +44,7 @@ pub(super) struct Sender<'c> {
     client: &'c mut Client,
     bulk_bytes: usize,
     slice_bytes: usize,
+    has_dry_run: bool,
     /// The time that an incremental backup covers.
     period: Option<Range<WallMs>>,
     /// The selected database.
@@ -75,6 +76,7 @@ impl<'c> Sender<'c> {
             client,
             bulk_bytes,
             period,
+            has_dry_run: is_current,
             slice_bytes: if can_slice {
                 SLICE_BYTES.min(bulk_bytes / 2)
             } else {
@@ -198,6 +200,14 @@ impl<'c> Sender<'c> {
         value: SavedValue,
         option: &[&[u8]],
     ) -> anyhow::Result<Value> {
+        // The seat skips an expired record whose TTL would end a newer key. It cannot tell that from a slice.
+        if self.has_dry_run && !value.is_live(Clock::System.wall()) {
+            let outline = [value.outline()?];
+            let reply = self.call(&restore_words(key, &outline, &[b"DRYRUN"]))?;
+            if reply.plain() == "known" {
+                return Ok(reply);
+            }
+        }
         let mut replies = Vec::new();
         for slice in value.merge_slices(self.slice_bytes)? {
             replies.push(self.call(&restore_words(key, &[slice], option))?);

@@ -312,7 +312,7 @@ impl Node {
                 .map(Database)
                 .collect(),
         };
-        locked.flush(&databases, self.is_logged());
+        locked.flush(&databases, true);
         if let Some(durable) = &self.durable {
             durable.log_flush(&databases, &[]).map_err(|_| LOG_FAILED)?;
         }

@@ -46,8 +46,7 @@ pub(super) const TRANSFERS: &[Row] = &[
         let backup = it.save(it.port(), &["backup"]);
         it.write(["FLUSHALL"]);
         it.fill(New);
-        let code = if it.remembers_flushes() { 2 } else { 0 };
-        has(&it.admin(&["restore", &backup], code), "Restored 0 ");
+        has(&it.admin(&["restore", &backup], 2), "Restored 0 ");
         has(&it.admin(&["restore", &backup, "--anew"], 0), "Restored 0 ");
         it.holds(&it.new);
         it.admin(&["restore", &backup, "--replace"], 0);
@@ -55,22 +54,18 @@ pub(super) const TRANSFERS: &[Row] = &[
     }),
     ("restore of a flushed backup over newer keys", |it| {
         // The new keys know nothing of the other cluster's writes. Only the seat's marker says that those are deleted.
-        if it.remembers_flushes() {
-            let backup = it.save(it.source().port, &["backup"]);
-            it.admin(&["restore", &backup], 0);
-            it.write(["FLUSHALL"]);
-            it.fill(New);
-            it.admin(&["restore", &backup], 2);
-            it.holds(&it.new);
-        }
+        let backup = it.save(it.source().port, &["backup"]);
+        it.admin(&["restore", &backup], 0);
+        it.write(["FLUSHALL"]);
+        it.fill(New);
+        it.admin(&["restore", &backup], 2);
+        it.holds(&it.new);
     }),
     ("flush and restore --anew", |it| {
         let backup = it.save(it.source().port, &["backup"]);
         it.admin(&["restore", &backup], 0);
         it.write(["FLUSHDB"]);
-        if it.remembers_flushes() {
-            has(&it.admin(&["restore", &backup], 2), "Restored 0 ");
-        }
+        has(&it.admin(&["restore", &backup], 2), "Restored 0 ");
         it.holds(&Dump::new());
         it.admin(&["restore", &backup, "--anew"], 0);
         it.holds(&it.old);

@@ -1,0 +1,182 @@
+//! Refuses a restore that cannot fit the limit of a node that does not evict, before it changes anything.
+//!
+//! The estimate of the keys is low, so that the backup of a nearly full cluster passes.
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+
+use super::{Mode, RestoreArgs, saved};
+use crate::cli::admin::archive::Chain;
+use crate::cli::admin::copies;
+use crate::cli::admin::progress::size;
+use crate::cli::client::{Client, request};
+use crate::commands::ring::report::{Field as _, Replies, Status, Usage, info_field};
+use crate::env::Clock;
+use crate::node::backup::{Position, SavedValue};
+use crate::rdb;
+use crate::resp::Value;
+use crate::store::table::entry::SLOT_BYTES;
+
+/// The most keys, and about the most bytes, that are looked up and compressed together.
+const BATCH_KEYS: usize = 512;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The space that keys take in each engine.
+#[derive(Clone, Copy, Default)]
+struct Footprint {
+    memory: u64,
+    disk: u64,
+}
+
+impl Footprint {
+    fn add<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
+        let contents: Vec<&[u8]> = keys.map(|it| it.contents.as_slice()).collect();
+        let joined = contents.concat();
+        self.memory += (joined.len() + contents.len() * SLOT_BYTES) as u64;
+        if !joined.is_empty() {
+            // DUMP compresses about as well as the LSM tree does.
+            self.disk += rdb::dump_string(&joined).len() as u64;
+        }
+    }
+}
+
+struct Key {
+    position: Position,
+    contents: Vec<u8>,
+}
+
+/// The footprint of the selected live keys, and of those that the cluster does not have.
+#[derive(Default)]
+struct Estimate {
+    all: Footprint,
+    missing: Footprint,
+}
+
+impl Estimate {
+    fn of(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> anyhow::Result<Self> {
+        let (mut estimate, mut batch, mut bytes) = (Self::default(), Vec::<Key>::new(), 0);
+        let (has_repeats, mut seen) = (chain.newest.found.instant.is_none(), BTreeSet::new());
+        chain.for_each_key(|mut key| {
+            if !args.selects(&key)
+                || has_repeats && !seen.insert(copies::hash(&saved(&key.position, &[])))
+            {
+                return Ok(());
+            }
+            let value = SavedValue::of(&[key.take_record()?])?;
+            if value.is_live(Clock::System.wall()) {
+                let (mut contents, position) = (key.position.key.to_vec(), key.position);
+                value
+                    .contents()
+                    .for_each(|it| contents.extend_from_slice(it));
+                bytes += contents.len();
+                batch.push(Key { position, contents });
+            }
+            if batch.len() >= BATCH_KEYS || bytes >= BATCH_BYTES {
+                bytes = 0;
+                estimate.add(client, &std::mem::take(&mut batch))?;
+            }
+            Ok(())
+        })?;
+        estimate.add(client, &batch)?;
+        Ok(estimate)
+    }
+
+    fn add(&mut self, client: &mut Client, batch: &[Key]) -> anyhow::Result<()> {
+        let mut missing = Vec::new();
+        for keys in batch.chunk_by(|one, next| one.position.database == next.position.database) {
+            let database = keys.first().map_or(0, |it| it.position.database.0);
+            client.ask(&["SELECT", database.to_string().as_str()])?;
+            let lookups = keys
+                .iter()
+                .flat_map(|it| request(&[&b"EXISTS"[..], &it.position.key[..]]));
+            client.send(&lookups.collect::<Vec<u8>>())?;
+            for key in keys {
+                if client.receive()? == Value::Integer(0) {
+                    missing.push(key);
+                }
+            }
+        }
+        self.all.add(batch.iter());
+        self.missing.add(missing.into_iter());
+        Ok(())
+    }
+}
+
+/// The limit at which a node refuses writes.
+struct Limit {
+    setting: &'static str,
+    bytes: u64,
+    used: u64,
+    counted: fn(Footprint) -> u64,
+}
+
+impl Limit {
+    fn of(info: &str) -> Option<Self> {
+        let number = |name| info_field(info, name).parse::<u64>().unwrap_or(0);
+        let limit = if number("aof_enabled") == 0 {
+            Self {
+                setting: "storage.max_memory",
+                bytes: number("maxmemory"),
+                used: number("table_bytes"),
+                counted: |it| it.memory,
+            }
+        } else {
+            let usage = Usage::of(info);
+            Self {
+                setting: "storage.max_disk",
+                bytes: number("max_disk"),
+                // The files of flushed keys are reclaimed near the limit.
+                used: if usage.keys == 0 { 0 } else { usage.disk_bytes },
+                counted: |it| it.disk,
+            }
+        };
+        (limit.bytes > 0 && info_field(info, "maxmemory_policy") == "noeviction").then_some(limit)
+    }
+}
+
+/// Checks the nodes that report a limit. A user who may not read the reports relies on the nodes' own refusals.
+pub(super) fn check(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> anyhow::Result<()> {
+    let Some(status) = Status::read(&client.call(&["RING", "STATUS"])?) else {
+        return Ok(());
+    };
+    let own = client.call(&["INFO", "memory", "persistence", "keyspace", "dynamo"])?;
+    let others = client.call(&[
+        "RING",
+        "OTHERS",
+        "INFO",
+        "memory",
+        "persistence",
+        "keyspace",
+        "dynamo",
+    ])?;
+    let infos = Replies::<String>::read((status.node.as_str(), &own), &others).answered;
+    let limits = status.nodes.iter().filter_map(|node| {
+        let (_, info) = infos.iter().find(|it| it.0 == node.name)?;
+        Some((node, Limit::of(info)?))
+    });
+    let limits: Vec<_> = limits.collect();
+    if limits.is_empty() {
+        return Ok(());
+    }
+    let Estimate { all, missing } = Estimate::of(client, chain, args)?;
+    for (node, limit) in limits {
+        let share = |keys: Footprint| (limit.counted)(keys) * node.owned / status.partitions.max(1);
+        let replaced = if args.mode() == Mode::Replace {
+            share(all)
+        } else {
+            0
+        };
+        let needed = replaced.max(limit.used + share(missing));
+        ensure!(
+            needed <= limit.bytes.max(limit.used),
+            "nothing was restored: {} would hold {} or more, and its {} is {}; raise the limit, select fewer keys \
+             with --match, or add --no-space-check",
+            node.name,
+            size(needed),
+            limit.setting,
+            size(limit.bytes)
+        );
+    }
+    Ok(())
+}
