@@ -51,8 +51,24 @@ impl Value {
     }
 }
 
+/// What reads a payload.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    Restore,
+    /// An RDB file of Redis 7.0, which has no place for a stream's idempotent producers.
+    File,
+}
+
 /// Serializes a key's value in DUMP format. Returns `None` for a missing key.
 pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    dump_for(Target::Restore, keys, key)
+}
+
+pub(super) fn dump_for(
+    target: Target,
+    keys: &mut Locked<'_>,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, Refusal> {
     Ok(match keys.kind(key)? {
         None => None,
         Some(Kind::List) => keys.list(key)?.map(|list| rdb::dump_list(list.iter())),
@@ -64,7 +80,10 @@ pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>,
             .sorted_set(key)?
             .map(|set| rdb::dump_sorted_set(set.iter())),
         Some(Kind::Stream) => {
-            let dumped = keys.stream(key)?.map(stream::payload::dump).transpose();
+            let dumped = keys
+                .stream(key)?
+                .map(|it| stream::payload::dump(it, target))
+                .transpose();
             dumped.map_err(|_| CodecError::Unreadable)?
         }
         Some(Kind::String | Kind::HyperLogLog | Kind::Deadline) => {

@@ -12,6 +12,8 @@
 //! is written only to pass that state on. In the fifth, each group ends with the pending entries that XNACK has
 //! released. They go to a consumer with an empty name, from which any other can claim them.
 //!
+//! DUMP puts the producers into a *trailer* behind the second form. RESTORE in Redis ignores such bytes.
+//!
 //! Unlike Redis, a stream here can have several entries with one ID. They are written into one node, because the
 //! nodes' IDs must differ.
 
@@ -33,6 +35,9 @@ const FORM_5: u8 = 27;
 
 /// Redis's `stream-idmp-duration` and `stream-idmp-maxsize`.
 const DEFAULT_WINDOW: [u64; 2] = [100, 100];
+
+/// The first bytes of a trailer.
+const TRAILER: &[u8] = b"IDMP";
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
@@ -179,6 +184,14 @@ fn last_in_order(least: Id, entries: &[(Id, Texts)]) -> Option<Id> {
     is_sound.then(|| entries.last().map_or(least, |(id, _)| *id))
 }
 
+/// Reads the bytes that follow a stream in a payload. `None`: they are a damaged trailer.
+pub(super) fn read_trailer(mut stream: Stream, rest: &[u8]) -> Option<Stream> {
+    if let Some(mut rest) = rest.strip_prefix(TRAILER) {
+        stream.producers = Some(Box::new(read_producers(&mut rest)?));
+    }
+    Some(stream)
+}
+
 fn read_producers<'a>(input: &mut impl Input<'a>) -> Option<Producers> {
     let mut producers = Producers {
         window: [read_number(input)?, read_number(input)?],
@@ -317,6 +330,15 @@ pub(crate) fn dump(stream: &Stream) -> Vec<u8> {
     } else {
         FORM_2
     };
+    dump_as(form, stream)
+}
+
+/// A payload that Redis 7.0 restores. If the stream has producers, it cannot be part of a file.
+pub(crate) fn dump_with_trailer(stream: &Stream) -> Vec<u8> {
+    dump_as(FORM_2, stream)
+}
+
+fn dump_as(form: u8, stream: &Stream) -> Vec<u8> {
     let mut payload = Payload::new(form);
     let nodes = nodes(&stream.entries);
     payload.length(nodes.len());
@@ -354,6 +376,9 @@ pub(crate) fn dump(stream: &Stream) -> Vec<u8> {
         }
     }
     if let Some(producers) = &stream.producers {
+        if form < FORM_4 {
+            payload.bytes.extend_from_slice(TRAILER);
+        }
         payload.producers(producers);
     }
     payload.seal()

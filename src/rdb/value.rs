@@ -118,6 +118,9 @@ impl Value {
             Dialect::Redis
         };
         match read((kind, dialect), &mut body, pieces) {
+            Some(Decoded::Value(Self::Stream(value))) => Ok(Self::Stream(
+                stream::read_trailer(value, body).ok_or(RestoreError::Format)?,
+            )),
             Some(Decoded::Value(value)) => Ok(value),
             Some(Decoded::Skipped(what)) => Err(PayloadError::Unsupported(what)),
             // In an earlier version, an unknown type can only be damage.

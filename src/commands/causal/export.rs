@@ -37,7 +37,7 @@ pub(crate) fn export_key(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Exp
         // Unlike DUMP, this shows the winner under every policy.
         keys.peek(key)?.map(|shown| rdb::dump_string(shown.value))
     } else {
-        payload::dump(keys, key)?
+        payload::dump_for(payload::Target::File, keys, key)?
     };
     let Some(payload) = payload else {
         return Ok(None);

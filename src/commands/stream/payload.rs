@@ -1,16 +1,16 @@
 //! Converts between a stream's elements and its DUMP payload.
 
-use crate::commands::payload::origin;
+use crate::commands::payload::{Target, origin};
 use crate::datatypes::stream::Id;
 use crate::node::Change;
 use crate::rdb::stream as rdb;
-use crate::record::stream::producers::{Counts, Message, Window};
+use crate::record::stream::producers::{Counts, Message, Producers, Window};
 use crate::record::stream::{
     Consumer, Entry, EntryKey, Group, Header, Pending, Read, Run, Stream, name,
 };
 
 /// The payload of a stream that is in memory.
-pub(in crate::commands) fn dump(stream: Stream<'_>) -> Read<Vec<u8>> {
+pub(in crate::commands) fn dump(stream: Stream<'_>, target: Target) -> Read<Vec<u8>> {
     let (totals, entries) = (
         stream.totals()?,
         stream.entries((Id::ZERO, Id::MAX), false, usize::MAX)?,
@@ -26,8 +26,10 @@ pub(in crate::commands) fn dump(stream: Stream<'_>) -> Read<Vec<u8>> {
         max_deleted: totals.max_deleted,
         added: totals.added,
         groups: [].into(),
-        // The format needs the names of producers and messages, and a stream stores only their fingerprints.
-        producers: None,
+        producers: match target {
+            Target::Restore => dump_producers(Producers::of(stream)?),
+            Target::File => None,
+        },
     };
     for (name, group) in stream.groups()? {
         let saved = dumped.groups.entry(name.to_vec()).or_default();
@@ -51,7 +53,22 @@ pub(in crate::commands) fn dump(stream: Stream<'_>) -> Read<Vec<u8>> {
             }
         }
     }
-    Ok(rdb::dump(&dumped))
+    Ok(rdb::dump_with_trailer(&dumped))
+}
+
+fn dump_producers(producers: Producers<'_>) -> Option<Box<rdb::Producers>> {
+    let (window, Counts { added, duplicates }) = (producers.window(), producers.counts());
+    let mut saved = rdb::Producers {
+        window: [window.seconds, window.messages],
+        messages: [].into(),
+        added,
+        duplicates,
+    };
+    for (message, id) in producers.messages() {
+        let [producer, name] = message.saved();
+        saved.messages.entry(producer).or_default().push((name, id));
+    }
+    producers.are_used().then(|| Box::new(saved))
 }
 
 /// Fills a new stream.
@@ -110,7 +127,7 @@ fn restore_producers(change: &mut Change<'_, '_>, saved: &rdb::Producers) {
     }
     for (producer, messages) in &saved.messages {
         for (message, id) in messages {
-            for name in Message::new(producer, message).elements(*id) {
+            for name in Message::restored(producer, message).elements(*id) {
                 change.put_encoded(&name, b"".as_slice().into());
             }
         }

@@ -170,3 +170,27 @@ fn a_forwarded_attempt_without_entries_writes_at_most_once_a_second() {
         assert_eq!(bench.stage.writes > before, writes, "after {passed_ms} ms");
     }
 }
+
+#[test]
+fn a_retry_is_recognised_after_dump_and_restore() {
+    let mut bench = Bench::new();
+    let retries = [
+        ("XADD x IDMP p m * f v", "1700000000000-0"),
+        ("XADD x IDMPAUTO p * f w", "1700000000000-1"),
+    ];
+    bench.run("XGROUP CREATE x g 0 MKSTREAM");
+    bench.run("XCFGSET x IDMP-DURATION 900");
+    bench.check(&retries);
+    let reply = bench.run_bytes(&[b"DUMP", b"x"]);
+    let (reply, _) = crate::resp::Value::parse(&reply).unwrap();
+    let payload = reply.as_bulk().unwrap();
+    assert_eq!(payload[0], 19, "the form of Redis 7.0");
+    assert_eq!(
+        bench.run_bytes(&[b"RESTORE", b"x", b"0", payload, b"REPLACE"]),
+        b"+OK\r\n"
+    );
+    bench.pass(800_000);
+    bench.check(&retries);
+    let exported = bench.run_bytes(&[b"DUMPKEY", b"x"]);
+    assert!(exported.starts_with(b"*3") && !exported.windows(4).any(|it| it == b"IDMP"));
+}

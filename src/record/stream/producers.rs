@@ -27,6 +27,9 @@ const COUNTS: u8 = 1;
 const BY_NAME: u8 = 2;
 const BY_ENTRY: u8 = 3;
 
+/// Precedes a fingerprint that takes the place of a name in a payload.
+const SAVED_PREFIX: &[u8] = b"\0dynamo:";
+
 /// Each new message checks this many stored ones for expiry. That removes the messages of inactive producers.
 const SWEPT: u64 = 4;
 
@@ -75,6 +78,22 @@ impl Message {
             producer: fingerprint([producer]),
             name: fingerprint([name]),
         }
+    }
+
+    /// The names that stand for the producer and the message in a payload.
+    pub(crate) fn saved(self) -> [Vec<u8>; 2] {
+        [self.producer, self.name].map(|it| [SAVED_PREFIX, it.to_be_bytes().as_slice()].concat())
+    }
+
+    /// Like [`Self::new`], for the names in a payload: real ones, or those of [`Self::saved`].
+    pub(crate) fn restored(producer: &[u8], name: &[u8]) -> Self {
+        let [producer, name] = [producer, name].map(|word| {
+            let saved = word
+                .strip_prefix(SAVED_PREFIX)
+                .and_then(|it| <[u8; 16]>::try_from(it).ok());
+            saved.map_or_else(|| fingerprint([word]), u128::from_be_bytes)
+        });
+        Self { producer, name }
     }
 
     /// The names of the two elements which record that this message was added as the entry `id`.
