@@ -10,7 +10,9 @@
 //! excessive frame is rejected before it is buffered. Memory grows with the bytes received, not with the claimed
 //! length.
 
-use super::frame::{FRAME_BYTES_MAX, FrameError, Header, SEAL_BYTES, encode, seal, write};
+use super::frame::{
+    FRAME_BYTES_MAX, FrameError, HEADER_BYTES, Header, SEAL_BYTES, encode, seal, write,
+};
 use super::kind::FrameKind;
 use crate::version::wire::{Reader, put_varint};
 
@@ -32,22 +34,41 @@ pub fn encode_long(
     if out.len() - start <= FRAME_BYTES_MAX {
         return seal(out, start).expect("the length was checked above");
     }
-    let long = out.split_off(start);
+    split_in_place(header, out, start);
+}
+
+/// Replaces the long frame at `start` with its chunks. It first moves the frame back by the size of all their headers,
+/// so that no chunk overwrites bytes that are still to be read.
+fn split_in_place(header: &Header, out: &mut Vec<u8>, start: usize) {
+    const VARINT_BYTES_MAX: usize = 10;
     let header = Header {
         kind: FrameKind::CHUNK,
         ..*header
     };
-    let pieces = long.get(SEAL_BYTES..).unwrap_or_default();
-    let mut left = pieces.len();
-    out.reserve(left + left / 1_000 + FRAME_BYTES_MAX);
-    for piece in pieces.chunks(CHUNK_BYTES) {
-        left -= piece.len();
-        let body = |out: &mut Vec<u8>| {
-            put_varint(out, left as u64);
-            out.extend_from_slice(piece);
+    let long = start + SEAL_BYTES..out.len();
+    let room = long.len().div_ceil(CHUNK_BYTES) * (HEADER_BYTES + VARINT_BYTES_MAX);
+    let (first, end) = (long.start + room, long.end + room);
+    // Small frames may follow, and must not double the buffer.
+    out.reserve_exact(room + FRAME_BYTES_MAX);
+    out.resize(end, 0);
+    out.copy_within(long, first);
+    let (mut written, mut chunk) = (start, Vec::new());
+    for from in (first..end).step_by(CHUNK_BYTES) {
+        let to = end.min(from + CHUNK_BYTES);
+        let body = |chunk: &mut Vec<u8>| {
+            put_varint(chunk, (end - to) as u64);
+            chunk.extend_from_slice(out.get(from..to).unwrap_or_default());
         };
-        encode(&header, body, out).expect("a chunk is far shorter than the longest frame");
+        chunk.clear();
+        encode(&header, body, &mut chunk).expect("a chunk is far shorter than the longest frame");
+        let free = out
+            .get_mut(written..to)
+            .and_then(|free| free.get_mut(..chunk.len()));
+        free.expect("there is room for every header")
+            .copy_from_slice(&chunk);
+        written += chunk.len();
     }
+    out.truncate(written);
 }
 
 /// A frame that is being reassembled.

@@ -300,6 +300,7 @@ impl DataPlane {
             for to in filled.drain(..) {
                 let batch = fanout.batch(to);
                 let repair_bytes = batch.repair_bytes;
+                let shared = batch.shared();
                 let (count, ops) = batch.take();
                 batch.reuse(self.link(to).take_spare());
                 let stamps = stamps(&self.view, to, &ops);
@@ -309,6 +310,9 @@ impl DataPlane {
                 }
                 let marks = (&stamps, wants_disk);
                 link.push_ops(&header, &actors, marks, (batch.last, count), ops);
+                if let Some(shared) = shared {
+                    link.retain_shared(shared);
+                }
                 link.limit_restamps(restamp_until_us);
                 link.discount(repair_bytes);
             }

@@ -22,6 +22,7 @@ use super::quorum::p99::Latency;
 use super::read_repair::DeferredAnswer;
 use super::read_repair::collections::Ahead;
 use crate::node::clients::script_cache::Name;
+use crate::node::keyspace::large_values::SharedEntries;
 use crate::node::replication::zone_lag::LinkGauge;
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::protocol::seat::Epoch;
@@ -38,7 +39,7 @@ const REBUILDING_US: u64 = 1_000_000;
 struct Retained {
     first: u64,
     last: u64,
-    ops: Vec<u8>,
+    ops: SharedEntries,
     /// The earliest deadline of the forwarded writes in the group. No operation of the group is restamped after it.
     restamp_until_us: u64,
     /// When the group was queued, or 0 if the lag is not measured.
@@ -199,15 +200,10 @@ impl Link {
         self.announce(header, actors);
         for group in &self.writes.retained {
             let (first, last) = (group.first, group.last);
-            let stamps = stamps(&group.ops);
+            let ops = group.ops.joined();
+            let stamps = stamps(&ops);
             // Any of these writes may be waiting for an fsync.
-            encode_apply(
-                header,
-                (&stamps, true),
-                (first, last),
-                &group.ops,
-                &mut self.out,
-            );
+            encode_apply(header, (&stamps, true), (first, last), &ops, &mut self.out);
         }
     }
 
@@ -222,7 +218,7 @@ impl Link {
         writes.retained_bytes = 0;
         std::mem::take(&mut writes.retained)
             .into_iter()
-            .map(|group| group.ops)
+            .map(|group| group.ops.into_joined())
             .collect()
     }
 
@@ -280,11 +276,19 @@ impl Link {
         self.writes.retained.push_back(Retained {
             first,
             last,
-            ops,
+            ops: ops.into(),
             restamp_until_us: u64::MAX,
             queued_us: 0,
             repair_bytes_before: self.writes.repair_bytes,
         });
+    }
+
+    /// Frees the copy of the group that was pushed last, and retains the same operations in this form.
+    pub(super) fn retain_shared(&mut self, ops: SharedEntries) {
+        if let Some(group) = self.writes.retained.back_mut() {
+            debug_assert_eq!(group.ops.bytes(), ops.bytes());
+            group.ops = ops;
+        }
     }
 
     /// Sends the receipts of the next group, which ends with operation `last`. They are not retained.
@@ -392,23 +396,26 @@ impl Link {
         writes.synced = writes.synced.max(ack.synced);
         writes.refused.extend(&ack.refused);
         writes.refused.extend(&ack.hidden);
-        let find = |number: &u64| {
-            let mut groups = writes.retained.iter();
+        let mut find = |number: &u64| {
+            let mut groups = writes.retained.iter_mut();
             let group = groups.find(|group| (group.first..=group.last).contains(number))?;
-            let entry = operation(&group.ops, usize::try_from(number - group.first).ok()?)?;
+            let entry = operation(
+                group.ops.join(),
+                usize::try_from(number - group.first).ok()?,
+            )?;
             Some((*number, entry.to_vec(), group.restamp_until_us))
         };
-        let back = ack.refused.iter().filter_map(find);
+        let back = ack.refused.iter().filter_map(&mut find);
         let back = back.map(|(_, entry, _)| entry).collect();
         let hidden = ack.hidden.iter().filter_map(find).collect();
         while let Some(group) = writes.retained.front()
             && group.last <= writes.committed
         {
-            writes.retained_bytes -= group.ops.len();
+            writes.retained_bytes -= group.ops.bytes();
             if let Some(gone) = writes.retained.pop_front()
-                && gone.ops.capacity() <= SPARE_BYTES_MAX
+                && gone.ops.buffer.capacity() <= SPARE_BYTES_MAX
             {
-                writes.spare = gone.ops;
+                writes.spare = gone.ops.buffer;
             }
         }
         while writes.refused.len() > REFUSED_KEPT

@@ -316,15 +316,24 @@ impl Pipeline {
             }
             Ok(Progress::Incomplete { missing }) => {
                 self.next_bytes = rest.len() + missing;
-                Err(Step::Read)
+                let Err(text) = self.worker.node.check_headroom(self.next_bytes, rest.len()) else {
+                    return Err(Step::Read);
+                };
+                tracing::warn!(client = session.handle.id, "closed a client: {text}");
+                Err(self.refuse_request(session, &text))
             }
             Err(error) => {
-                let text = format!("ERR Protocol error: {error}");
-                self.worker.node.stats.error(&text);
-                Reply::new(&mut self.output, session.protocol).error(&text);
-                Err(Step::Refuse)
+                Err(self.refuse_request(session, &format!("ERR Protocol error: {error}")))
             }
         }
+    }
+
+    /// Answers a request that will not be read to its end.
+    #[cold]
+    fn refuse_request(&mut self, session: &Session, text: &str) -> Step {
+        self.worker.node.stats.error(text);
+        Reply::new(&mut self.output, session.protocol).error(text);
+        Step::Refuse
     }
 
     fn limits(&self, session: &Session) -> Limits {

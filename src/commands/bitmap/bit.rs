@@ -17,6 +17,8 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let on = bits::parse_bit(argv.get(3).unwrap_or_default()).map_err(text)?;
     let at = (offset / 8) as usize;
     let shown = context.keys.get(key)?;
+    let length = shown.as_ref().map_or(0, |shown| shown.value.len());
+    context.node.check_headroom(at.saturating_sub(length), 0)?;
     let byte = shown.and_then(|shown| shown.value.get(at).copied());
     let (changed, before) = bits::set(byte.unwrap_or(0), offset, on);
     // Skip the write if nothing changes.

@@ -3,6 +3,8 @@
 //! The memtable, the log and the peer links share one copy of a large record, which is made before the partition is
 //! locked. Encoded entries omit the record and remember its offset. It is inserted when the entries are written out.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use crate::record::{self, Plain, Simple};
@@ -84,7 +86,7 @@ impl Ahead {
 }
 
 /// The large records omitted from a buffer of encoded entries, with their offsets.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::node) struct OmittedRecords(Vec<(usize, Bytes)>);
 
 impl OmittedRecords {
@@ -108,15 +110,67 @@ impl OmittedRecords {
         if self.0.is_empty() {
             return entries;
         }
-        let mut whole = Vec::with_capacity(entries.len() + self.bytes());
-        let mut from = 0;
-        for (at, record) in self.0.drain(..) {
-            whole.extend_from_slice(entries.get(from..at).unwrap_or_default());
-            whole.extend_from_slice(&record);
-            from = at;
+        std::mem::take(self).parts(&entries).concat()
+    }
+
+    /// The slices of `entries` and the omitted records, in order.
+    pub(in crate::node) fn parts<'a>(&'a self, entries: &'a [u8]) -> Vec<&'a [u8]> {
+        let (mut parts, mut from) = (Vec::<&[u8]>::new(), 0);
+        for (at, record) in &self.0 {
+            parts.push(entries.get(from..*at).unwrap_or_default());
+            parts.push(record);
+            from = *at;
         }
-        whole.extend_from_slice(entries.get(from..).unwrap_or_default());
-        whole
+        parts.push(entries.get(from..).unwrap_or_default());
+        parts
+    }
+
+    /// Like [`Self::insert_omitted`], and keeps the records.
+    #[inline]
+    pub(in crate::node) fn joined<'a>(&self, entries: &'a [u8]) -> Cow<'a, [u8]> {
+        if self.is_empty() {
+            Cow::Borrowed(entries)
+        } else {
+            Cow::Owned(self.parts(entries).concat())
+        }
+    }
+}
+
+/// Encoded entries that hold their large records by reference.
+#[derive(Debug)]
+pub(crate) struct SharedEntries {
+    pub(crate) buffer: Vec<u8>,
+    pub(in crate::node) omitted: OmittedRecords,
+}
+
+impl From<Vec<u8>> for SharedEntries {
+    fn from(buffer: Vec<u8>) -> Self {
+        let omitted = OmittedRecords::default();
+        Self { buffer, omitted }
+    }
+}
+
+impl SharedEntries {
+    /// The length of [`Self::joined`].
+    pub(crate) fn bytes(&self) -> usize {
+        self.buffer.len() + self.omitted.bytes()
+    }
+
+    /// The entries with their records.
+    pub(crate) fn joined(&self) -> Cow<'_, [u8]> {
+        self.omitted.joined(&self.buffer)
+    }
+
+    /// Like [`Self::joined`], and keeps the result for further calls.
+    pub(crate) fn join(&mut self) -> &[u8] {
+        self.buffer = self
+            .omitted
+            .insert_omitted(std::mem::take(&mut self.buffer));
+        &self.buffer
+    }
+
+    pub(crate) fn into_joined(mut self) -> Vec<u8> {
+        self.omitted.insert_omitted(self.buffer)
     }
 }
 

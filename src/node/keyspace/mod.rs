@@ -23,7 +23,7 @@ pub(super) mod fixture;
 pub mod flushdb;
 mod hlc;
 pub(super) mod inspect;
-pub(super) mod large_values;
+pub(crate) mod large_values;
 pub(super) mod lazy_free;
 pub(super) mod locked;
 pub(crate) mod long_scripts;

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::routing_table::{NodeIndex, RoutingTable};
 use crate::node::keyspace::Place;
-use crate::node::keyspace::large_values::OmittedRecords;
+use crate::node::keyspace::large_values::{OmittedRecords, SharedEntries};
 use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
 };
@@ -66,6 +66,15 @@ impl Batch {
         let place = (named.partition, named.database, named.token);
         append_record_head(&mut self.ops, flags, place, named.key, record.len());
         self.left_out.add(self.ops.len(), record.clone());
+    }
+
+    /// The queued operations, if they hold a large record by reference.
+    #[inline]
+    pub(crate) fn shared(&self) -> Option<SharedEntries> {
+        (!self.left_out.is_empty()).then(|| SharedEntries {
+            buffer: self.ops.clone(),
+            omitted: self.left_out.clone(),
+        })
     }
 
     /// Takes the number of queued operations and their bytes.

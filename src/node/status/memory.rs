@@ -61,7 +61,7 @@ fn allocator() -> Option<(u64, u64, u64)> {
     None
 }
 
-fn resident_set() -> u64 {
+pub(super) fn resident_set() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages: u64 = statm
         .split(' ')

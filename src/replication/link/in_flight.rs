@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use smallvec::SmallVec;
 
-use crate::peer::{FrameKind, Header};
+use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header};
 use crate::replication::codec;
 use crate::replication::codec::framing::put_extended;
 
@@ -354,5 +354,6 @@ impl<T> Requests<T> {
         });
         self.pending_count = 0;
         self.pending.clear();
+        self.pending.shrink_to(FRAME_BYTES_MAX);
     }
 }

@@ -38,6 +38,7 @@ pub use entry::{
     append_opaque, append_record, append_record_head, append_record_parts, append_record_with,
 };
 pub use format::{MAX_GROUP_BYTES, VERSION};
+pub(crate) use pieces::pieces_of;
 pub use pieces::{Pieces, pieces};
 pub use recovery::Recovery;
 pub use report::{Report, SegmentReport, report};

@@ -15,8 +15,15 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// Splits a payload into piece entries. Each must be appended as its own group.
 pub fn pieces(payload: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    let (whole, mut left) = (payload.len(), payload.len());
-    payload.chunks(PIECE_BYTES).map(move |bytes| {
+    pieces_of(vec![payload])
+}
+
+/// Like [`pieces`], for a payload in several parts.
+pub(crate) fn pieces_of(parts: Vec<&[u8]>) -> impl Iterator<Item = Vec<u8>> {
+    let whole: usize = parts.iter().map(|part| part.len()).sum();
+    let mut left = whole;
+    let chunks = parts.into_iter().flat_map(|part| part.chunks(PIECE_BYTES));
+    chunks.map(move |bytes| {
         left -= bytes.len();
         let mut piece = Vec::with_capacity(bytes.len() + 16);
         append_varint(&mut piece, whole as u64);

@@ -5,6 +5,7 @@
 
 mod faults;
 mod health;
+mod large_values;
 mod max_disk;
 mod max_memory;
 mod model;

@@ -1,5 +1,6 @@
 //! Collects the dirty records of a partition, in the key order of the LSM tree.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -15,13 +16,28 @@ use crate::store::table::entry;
 use crate::store::tree::Change;
 use crate::types::PartitionId;
 
-/// The dirty records taken from a partition. Large records are copied and cells are encoded later, without the
-/// partition's lock.
+/// A change to flush. A large record stays shared with the memtable until the LSM tree takes it.
+pub(in crate::node::storage) struct Collected {
+    pub(super) change: Change,
+    /// The rest of the change's value.
+    pub(super) shared: Option<Bytes>,
+}
+
+impl Collected {
+    pub(super) fn into_change(mut self) -> Change {
+        if let (Some(value), Some(record)) = (&mut self.change.1, &self.shared) {
+            value.extend_from_slice(record);
+        }
+        self.change
+    }
+}
+
+/// The dirty records taken from a partition. Cells are encoded later, without the partition's lock.
 #[derive(Default)]
 pub(in crate::node::storage) struct Taken {
     pub(in crate::node::storage) changes: Vec<Change>,
-    /// Large records still to be copied: the index in `changes`, the key and the record.
-    shared: Vec<(usize, Box<[u8]>, Bytes)>,
+    /// Large records that `changes` omits, by their key in the tree.
+    shared: BTreeMap<Vec<u8>, Bytes>,
     cells: Vec<TakenCells>,
     /// The partition's release number, if the LSM tree still has records from before its release.
     given_up: Option<u64>,
@@ -45,14 +61,17 @@ impl DiskEngine {
         absent: &mut Vec<Absent>,
         sweep: &mut bool,
         collected: &mut i64,
-    ) -> Vec<Change> {
-        let taken = self.take_dirty(id, epoch, absent, sweep, collected);
-        let given_up = taken.given_up;
+    ) -> impl Iterator<Item = Collected> + use<> {
+        let mut taken = self.take_dirty(id, epoch, absent, sweep, collected);
+        let (given_up, mut shared) = (taken.given_up, std::mem::take(&mut taken.shared));
         let mut changes = taken.into_changes(&self.name_key);
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.delete_released(id, given_up, &mut changes);
-        changes
+        changes.into_iter().map(move |change| Collected {
+            shared: shared.remove(&change.0),
+            change,
+        })
     }
 
     /// The step of [`Self::collect`] that holds the partition's lock.
@@ -107,12 +126,13 @@ impl DiskEngine {
                     });
                 } else {
                     *sweep |= !is_permanent(found.record());
+                    let mut copied = found.record();
                     if let Some(record) = found.shared() {
-                        shared.push((changes.len(), key.into(), record.clone()));
-                        return changes.push((name, None));
+                        shared.insert(name.clone(), record.clone());
+                        copied = &[];
                     }
-                    let mut value = Vec::with_capacity(found.record().len());
-                    append_record_value(&mut value, key, found.record());
+                    let mut value = Vec::with_capacity(copied.len());
+                    append_record_value(&mut value, key, copied);
                     changes.push((name, Some(value)));
                 }
             });
@@ -126,18 +146,8 @@ impl Taken {
     /// Encodes everything as tree entries, unsorted.
     pub(in crate::node::storage) fn into_changes(self, name_key: &[u8; 16]) -> Vec<Change> {
         let Self {
-            mut changes,
-            shared,
-            cells,
-            ..
+            mut changes, cells, ..
         } = self;
-        for (place, key, record) in shared {
-            let mut value = Vec::with_capacity(key.len() + record.len() + 8);
-            append_record_value(&mut value, &key, &record);
-            if let Some((_, change)) = changes.get_mut(place) {
-                *change = Some(value);
-            }
-        }
         for taken in cells {
             let of = (&*taken.name, taken.generation);
             let (changed, indexed) = (taken.changed.into_iter(), taken.indexed.into_iter());

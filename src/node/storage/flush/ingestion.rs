@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::dirty::Collected;
 use super::flusher::Absent;
 use super::retained::Retained;
 use crate::node::storage::disk_full::NO_ROOM;
@@ -86,7 +87,7 @@ impl DiskEngine {
         &self,
         flush: &mut Flush,
         id: PartitionId,
-    ) -> Vec<Change> {
+    ) -> impl Iterator<Item = Collected> + use<> {
         let Flush {
             epoch,
             absent,
@@ -100,9 +101,13 @@ impl DiskEngine {
     /// Writes the collected records to the LSM tree. The ingestion commits only after `log_first` has succeeded.
     pub(in crate::node::storage) fn ingest_logged(
         &self,
-        changes: impl Iterator<Item = Change>,
+        changes: impl Iterator<Item = Collected>,
     ) -> Result<u64, String> {
         let log_first = std::iter::from_fn(|| Some(self.abort_ingestion(&self.log_first().err()?)));
+        let log_first = log_first.map(|change| Collected {
+            change,
+            shared: None,
+        });
         let ingested = self.ingest(changes.chain(log_first))?;
         self.compactor.note(ingested);
         Ok(ingested)
@@ -144,12 +149,14 @@ impl DiskEngine {
     }
 
     /// Ingests the changes, and starts over if the disk fills up meanwhile.
-    fn ingest(&self, mut changes: impl Iterator<Item = Change>) -> Result<u64, String> {
+    fn ingest(&self, mut changes: impl Iterator<Item = Collected>) -> Result<u64, String> {
         let mut retained = Retained::default();
         self.retry_while_full(|| {
             let mut later = Retained::default();
             let rest = changes.by_ref().inspect(|change| later.push(change));
-            let ingested = self.tree.ingest(&mut retained.iter().chain(rest));
+            let ingested = self
+                .tree
+                .ingest(&mut retained.iter().chain(rest).map(Collected::into_change));
             retained.append(later);
             ingested
         })

@@ -1,7 +1,11 @@
 //! A copy of the changes of the ingestion under way. Collecting a change clears its dirty mark, so an ingestion that
 //! finds the disk full can be repeated only from this copy.
 
-use crate::store::tree::Change;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::dirty::Collected;
 
 /// Changes are packed into blocks of this size, to avoid two allocations for each.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -16,10 +20,13 @@ struct Block {
     bytes: Vec<u8>,
     /// The lengths of each key and its value. A delete has no value.
     lengths: Vec<(usize, Option<usize>)>,
+    /// Large records, by their index in `lengths`.
+    shared: BTreeMap<usize, Bytes>,
 }
 
 impl Retained {
-    pub(in crate::node::storage) fn push(&mut self, (key, value): &Change) {
+    pub(in crate::node::storage) fn push(&mut self, collected: &Collected) {
+        let (key, value) = &collected.change;
         let bytes = value.as_deref().unwrap_or_default();
         let length = key.len() + bytes.len();
         let fits = |block: &Block| block.bytes.capacity() - block.bytes.len() >= length;
@@ -27,17 +34,21 @@ impl Retained {
             self.blocks.push(Block {
                 bytes: Vec::with_capacity(length.max(BLOCK_BYTES)),
                 lengths: Vec::new(),
+                shared: BTreeMap::new(),
             });
         }
         if let Some(block) = self.blocks.last_mut() {
             block.bytes.extend_from_slice(key);
             block.bytes.extend_from_slice(bytes);
+            if let Some(record) = &collected.shared {
+                block.shared.insert(block.lengths.len(), record.clone());
+            }
             let value_length = value.as_ref().map(Vec::len);
             block.lengths.push((key.len(), value_length));
         }
     }
 
-    pub(in crate::node::storage) fn iter(&self) -> impl Iterator<Item = Change> {
+    pub(in crate::node::storage) fn iter(&self) -> impl Iterator<Item = Collected> {
         self.blocks.iter().flat_map(|block| {
             let mut rest = block.bytes.as_slice();
             let mut take = move |length: usize| {
@@ -45,8 +56,11 @@ impl Retained {
                 rest = left;
                 taken.to_vec()
             };
-            let lengths = block.lengths.iter();
-            lengths.map(move |(key, value)| (take(*key), value.map(&mut take)))
+            let lengths = block.lengths.iter().enumerate();
+            lengths.map(move |(index, (key, value))| Collected {
+                change: (take(*key), value.map(&mut take)),
+                shared: block.shared.get(&index).cloned(),
+            })
         })
     }
 
@@ -63,11 +77,16 @@ mod tests {
     fn changes_come_back_as_they_were_pushed() {
         let lengths = [Some(0), None, Some(BLOCK_BYTES), Some(7), None, Some(9)];
         let change = |(key, length): (u8, Option<usize>)| (vec![key], length.map(|n| vec![key; n]));
-        let changes: Vec<Change> = (0..).zip(lengths).map(change).collect();
+        let changes = (0..).zip(lengths).map(change).map(|change| Collected {
+            shared: (change.0 == [5]).then(|| Bytes::from_static(b"large")),
+            change,
+        });
+        let changes: Vec<Collected> = changes.collect();
         let (mut retained, mut later) = (Retained::default(), Retained::default());
         changes[..4].iter().for_each(|one| retained.push(one));
         changes[4..].iter().for_each(|one| later.push(one));
         retained.append(later);
-        assert!(retained.iter().eq(changes));
+        let pushed = changes.into_iter().map(Collected::into_change);
+        assert!(retained.iter().map(Collected::into_change).eq(pushed));
     }
 }

@@ -15,7 +15,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use self::install::{flush, put, put_back};
+use self::install::{content, flush, put, put_back};
 use self::lost_actors::LostActors;
 use self::states::{counted, is_after, joined};
 use crate::env::rng::Sampler;
@@ -81,7 +81,6 @@ pub(in crate::node::storage) struct Replay {
     /// Reassembles a large group that was written in pieces.
     pieces: Pieces,
     partitions: u16,
-    scratch: Vec<u8>,
 }
 
 impl Replay {
@@ -119,7 +118,6 @@ impl Replay {
             beside: false,
             pieces: Pieces::default(),
             partitions: config.partitions,
-            scratch: Vec::new(),
         }
     }
 
@@ -279,13 +277,10 @@ impl Replay {
             space.stale |= self.cells;
             return;
         };
-        self.scratch.clear();
-        if !joined(found.record(), bytes, &self.settled, &mut self.scratch) {
-            return;
+        if let Some(merged) = joined(found.record(), bytes, &self.settled) {
+            found.hold(content(&merged));
+            found.change_state(counted(&merged), entry::COUNTED & !counted(&merged));
         }
-        let scratch = &self.scratch;
-        found.set_record(scratch.len(), |to| to.copy_from_slice(scratch));
-        found.change_state(counted(scratch), entry::COUNTED & !counted(scratch));
     }
 
     fn delta(&mut self, delta: &DeltaRef<'_>, change: i8) {

@@ -9,7 +9,7 @@ use super::batch::{Change, WriteBatch};
 use super::commit::Committed;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES, Writer};
-use crate::store::log::{EntryKind, LogError, append_opaque, pieces};
+use crate::store::log::{EntryKind, LogError, append_opaque, pieces_of};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, PartitionId};
 
@@ -19,7 +19,6 @@ const ROTATION_WAIT: Duration = Duration::from_millis(100);
 impl DiskEngine {
     /// Commits one worker's group, as durably as the settings say.
     pub async fn commit(&self, stage: &mut WriteBatch) -> Committed {
-        stage.complete();
         let sequence = match self.append(stage) {
             Ok(sequence) => {
                 stage.logged_group();
@@ -53,12 +52,14 @@ impl DiskEngine {
     }
 
     /// Appends a group in one write, or in pieces if it is large enough to delay other workers.
-    fn append(&self, stage: &WriteBatch) -> Result<u64, LogError> {
+    fn append(&self, stage: &mut WriteBatch) -> Result<u64, LogError> {
+        let omitted = stage.take_omitted();
+        let bytes = stage.log.len() + omitted.bytes();
         let mut sequence = None;
-        if stage.log.len() > LARGE_GROUP_BYTES
+        if bytes > LARGE_GROUP_BYTES
             && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATION_WAIT)
         {
-            let mut pieces = pieces(&stage.log).peekable();
+            let mut pieces = pieces_of(omitted.parts(&stage.log)).peekable();
             while let Some(piece) = pieces.next() {
                 // The group takes effect with its last piece.
                 let is_last = pieces.peek().is_none();
@@ -68,16 +69,16 @@ impl DiskEngine {
         }
         let (sequence, is_written) = match sequence {
             Some(sequence) => sequence,
-            None => self.append_group(stage.entries, &stage.log, &stage.changes)?,
+            None => {
+                self.append_group(stage.entries, &omitted.joined(&stage.log), &stage.changes)?
+            }
         };
         self.appended.fetch_max(sequence, Ordering::AcqRel);
-        self.applier.note(stage.log.len());
+        self.applier.note(bytes);
         // A fast writer could fill a small disk between two of the checks that run every second.
-        let unwatched = self
-            .unwatched
-            .fetch_add(stage.log.len() as u64, Ordering::Relaxed);
+        let unwatched = self.unwatched.fetch_add(bytes as u64, Ordering::Relaxed);
         if unwatched > self.reserve_bytes / 16
-            || unwatched + stage.log.len() as u64 > self.disk_limit.check_bytes()
+            || unwatched + bytes as u64 > self.disk_limit.check_bytes()
         {
             self.unwatched.store(0, Ordering::Relaxed);
             self.watch_disk();

@@ -259,11 +259,9 @@ impl WriteBatch {
         true
     }
 
-    /// Copies the large records into `log`. Call this before appending it.
-    pub(in crate::node) fn complete(&mut self) {
-        if !self.left_out.is_empty() {
-            self.log = self.left_out.insert_omitted(std::mem::take(&mut self.log));
-        }
+    /// Takes the large records that belong into `log`.
+    pub(super) fn take_omitted(&mut self) -> OmittedRecords {
+        std::mem::take(&mut self.left_out)
     }
 
     /// Adds a changed key, as a record or a delta.

@@ -2,21 +2,32 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
+
 use super::states::counted;
+use crate::node::AHEAD_BYTES;
 use crate::node::keyspace::collection::slab::{Lent, pack};
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::cells::DecodeContext;
 use crate::record;
-use crate::store::table::{Entry, entry};
+use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Token};
 use crate::version::{ActorTable, Floor};
 
 /// Inserts a dirty record whose key is not in the memtable.
 pub(super) fn put(space: &mut Space, token: Token, key: &[u8], bytes: &[u8]) {
     let state = entry::DIRTY | counted(bytes);
-    let fill = |to: &mut [u8]| to.copy_from_slice(bytes);
-    let entry = Entry::new(key, state, bytes.len(), fill);
-    space.table.insert(token, entry);
+    space
+        .table
+        .insert(token, Entry::holding(key, state, content(bytes)));
+}
+
+/// A large record gets its own buffer, which a flush can share.
+pub(super) fn content(bytes: &[u8]) -> Content<impl FnOnce(&mut [u8])> {
+    if bytes.len() > AHEAD_BYTES {
+        return Content::Shared(Bytes::copy_from_slice(bytes));
+    }
+    Content::Written(bytes.len(), move |to: &mut [u8]| to.copy_from_slice(bytes))
 }
 
 /// Returns a borrowed collection to the memtable, as a plain record if it has no elements left.

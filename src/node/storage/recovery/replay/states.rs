@@ -1,5 +1,7 @@
 //! Combines two logged states of one key.
 
+use std::borrow::Cow;
+
 use crate::record::{self, Peek};
 use crate::store::table::entry;
 use crate::types::Hlc;
@@ -22,8 +24,12 @@ pub(super) fn counted(bytes: &[u8]) -> u8 {
     if value { entry::COUNTED } else { 0 }
 }
 
-/// Merges two states into `out`. Returns false if `present` already includes the other.
-pub(super) fn joined(present: &[u8], bytes: &[u8], settled: &Floor, out: &mut Vec<u8>) -> bool {
+/// Merges two states. Returns `None` if `present` already includes the other.
+pub(super) fn joined<'b>(
+    present: &[u8],
+    bytes: &'b [u8],
+    settled: &Floor,
+) -> Option<Cow<'b, [u8]>> {
     if let (Ok(Peek::Simple(old)), Ok(Peek::Simple(new))) =
         (record::peek(present), record::peek(bytes))
         && old.dot.actor == new.dot.actor
@@ -31,16 +37,13 @@ pub(super) fn joined(present: &[u8], bytes: &[u8], settled: &Floor, out: &mut Ve
         // With one actor and no gaps, the later state includes the earlier. For equal dots, the state whose expired
         // value was dropped is the later one.
         let newer = new.dot.hlc > old.dot.hlc || (new.dot == old.dot && new.value.is_none());
-        if newer {
-            out.extend_from_slice(bytes);
-        }
-        return newer;
+        return newer.then_some(Cow::Borrowed(bytes));
     }
     let (Ok(mut old), Ok(new)) = (record::decode(present), record::decode(bytes)) else {
-        out.extend_from_slice(bytes);
-        return true;
+        return Some(Cow::Borrowed(bytes));
     };
     old.merge_into(settled, new, settled);
-    record::encode(&old, out);
-    true
+    let mut merged = Vec::new();
+    record::encode(&old, &mut merged);
+    Some(Cow::Owned(merged))
 }

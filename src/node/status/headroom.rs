@@ -1,0 +1,59 @@
+//! Refuses a large value whose copies would exceed the memory limit of the process.
+//!
+//! Nothing is reserved. A request is checked again as its bytes arrive, so concurrent requests see each other's buffers,
+//! and a client that only announces a length takes no room.
+
+use rustix::process::{Resource, getrlimit};
+
+use super::doctor::words::size;
+use super::memory::resident_set;
+use crate::config::machine_memory;
+use crate::node::Node;
+
+/// Smaller values are not checked, because the check takes several system calls.
+const CHECKED_BYTES: usize = 4 << 20;
+
+/// The request and the record.
+const BASE_COPIES: u64 = 2;
+
+/// The LSM tree's value and its block. A flush can overlap with this request or the next.
+const FLUSH_COPIES: u64 = 2;
+
+impl Node {
+    /// Checks that a value of `bytes` fits in memory, of which `buffered` are there already. The error is the reply.
+    #[inline]
+    pub(crate) fn check_headroom(&self, bytes: usize, buffered: usize) -> Result<(), String> {
+        if bytes < CHECKED_BYTES {
+            return Ok(());
+        }
+        self.check_large(bytes as u64, buffered as u64)
+    }
+
+    #[cold]
+    fn check_large(&self, bytes: u64, buffered: u64) -> Result<(), String> {
+        let view = self.view.load();
+        // One frame for each other owner, and the buffer from which it is encoded.
+        let sent = if view.alone { 0 } else { u64::from(view.n) };
+        let flushed = if self.is_logged() { FLUSH_COPIES } else { 0 };
+        let (needed, limit) = (bytes * (BASE_COPIES + flushed + sent), resident_limit());
+        let free = limit.saturating_sub(resident_set().saturating_sub(buffered));
+        if needed <= free {
+            return Ok(());
+        }
+        let [bytes, needed, free, limit] = [bytes, needed, free, limit].map(size);
+        Err(format!(
+            "OOM a value of {bytes} needs {needed} of memory, and only {free} of this process's {limit} are free; \
+             nothing was written"
+        ))
+    }
+}
+
+/// How much of the process may be resident. `ulimit -d` and `-v` also count stacks, the spare capacity of buffers and
+/// the address ranges that the allocator keeps, so only half of them is usable.
+fn resident_limit() -> u64 {
+    let limits = [Resource::Data, Resource::As].into_iter();
+    let limits = limits.filter_map(|resource| getrlimit(resource).current);
+    limits
+        .map(|bytes| bytes / 2)
+        .fold(machine_memory(), u64::min)
+}
