@@ -328,6 +328,10 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
 fn reap(worker: &Worker, stage: &mut WriteBatch, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
     let mut overdue = Vec::new();
+    if keyspace.tracking.is_on() {
+        // The routing table decides which replica reports an expiry.
+        worker.plane.borrow_mut().refresh(stage);
+    }
     let reaped = reap_due(keyspace, stage, now, BUDGET, &mut overdue);
     let mut ended = 0;
     if !overdue.is_empty() {

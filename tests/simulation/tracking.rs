@@ -86,6 +86,39 @@ fn a_healthy_cluster_invalidates_each_write_once() {
     });
 }
 
+/// Regression: every replica reported it.
+#[test]
+fn a_healthy_cluster_invalidates_each_expiry_once() {
+    settled(|cluster| async move {
+        let key = key(&cluster);
+        let cache = Cache::broadcast(4, 4).await.unwrap();
+        for write in ["SET", "SADD"] {
+            cluster.ask(0, &format!("{write} {key} v")).await;
+            cluster.ask(0, &format!("PEXPIRE {key} 12000")).await;
+            assert_eq!(cluster.ask(1, &format!("EXISTS {key}")).await, "1");
+            cluster.wait_ms(100).await;
+            cache.heard();
+            cluster.wait_ms(13_000).await;
+            assert_eq!(cache.heard(), [&*key], "{write}");
+        }
+    });
+}
+
+/// The client reads from a replica with a slow clock after the seat has reported the expiry.
+#[test]
+fn a_replica_invalidates_what_it_has_shown_after_the_seats_expiry() {
+    catches(Wrong::LaggingReplicaIsSilent, |cluster| async move {
+        let key = key(&cluster);
+        let mut cache = Cache::broadcast(4, 1).await.unwrap();
+        cluster.set_clock(1, -2_000);
+        set(&cluster, 0, &key, "old PX 500").await;
+        cluster.wait_ms(1_000).await;
+        assert_eq!(cache.get(&key).await, "old");
+        cluster.wait_ms(2_000).await;
+        cache.get(&key).await.replace("(nil)", "new")
+    });
+}
+
 #[test]
 fn a_cache_never_hides_its_own_write() {
     settled(|cluster| async move {

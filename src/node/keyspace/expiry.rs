@@ -15,6 +15,7 @@ use super::Keyspace;
 use super::events::EXPIRED;
 use super::locked::Locked;
 use super::partition::Space;
+use crate::node::replication::routing_table::NodeIndex;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
 use crate::protocol::gc::outage::OutageId;
@@ -57,6 +58,7 @@ pub fn reap_due(
                     skipped.push((at, token));
                     continue;
                 }
+                let mark = stage.notices.mark();
                 for key in space.table.keys_of(token) {
                     if let Some(since) = space.overdue_since(token, &key, now) {
                         // The collection is rechecked until the seat deletes it. Notify clients only the first time.
@@ -80,6 +82,9 @@ pub fn reap_due(
                     };
                     reaped += usize::from(reap(keyspace, space, stage, &place, now));
                 }
+                if is_left_to_seat(keyspace, stage, (id, token), at) {
+                    stage.notices.withdraw(mark);
+                }
             }
             for due in skipped {
                 space.expiring.insert(due);
@@ -101,11 +106,21 @@ pub fn reap_due(
             break;
         }
     }
-    keyspace
-        .sums
-        .expired_keys
-        .fetch_add(reaped as u64, Ordering::Relaxed);
+    let expired = &keyspace.sums.expired_keys;
+    expired.fetch_add(reaped as u64, Ordering::Relaxed);
     reaped
+}
+
+/// Whether only the key's seat, which is another node, must report this expiry to tracking clients.
+fn is_left_to_seat(
+    keyspace: &Keyspace,
+    stage: &WriteBatch,
+    (id, token): (PartitionId, Token),
+    expiry: WallMs,
+) -> bool {
+    let fanout = stage.fanout.as_ref().filter(|_| keyspace.tracking.is_on());
+    let seat = fanout.and_then(|it| it.view.route(id).seat);
+    seat.is_some_and(|it| it != NodeIndex::ME) && !keyspace.tracking.may_have_shown(token, expiry)
 }
 
 impl Locked<'_> {

@@ -185,6 +185,9 @@ impl Router<'_> {
                 }
                 continue;
             }
+            if view.route(place.partition).seat != Some(NodeIndex::ME) {
+                self.plane.node.note_replica_read(place.token);
+            }
             let before = waits.asked_keys();
             let found = keys.digest_at(place, key, &self.plane.actors);
             // A corrupt record compares as missing, so read repair replaces it.

@@ -10,9 +10,9 @@ mod notices;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -25,13 +25,16 @@ use crate::protocol::tracking::{Feed, Notice};
 use crate::record::Record;
 use crate::session::Session;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Hlc, MonoMs, NodeId, WallMs};
+use crate::types::{Hlc, MonoMs, NodeId, Token, WallMs};
 
 /// How far the clock of a seat may be ahead of this node's when this node answers an unconfirmed read.
 const SKEW_MS: u64 = 10_000;
 
 /// The limit on entries in `Tracking::expiring`. Above it, the node clears them and invalidates all keys.
 const EXPIRING_MAX: usize = 100_000;
+
+/// The length of `Tracking::shown_until`. Keys that share a slot cause only extra invalidations.
+const SHOWN_SLOTS: usize = 1 << 16;
 
 /// A peer whose feed this node reads.
 #[derive(Debug, Default)]
@@ -56,6 +59,8 @@ pub(crate) struct Tracking {
     /// Normally only the seat reports a write. This replica also reports writes with timestamps up to this one: see
     /// `Node::note_unconfirmed_read`.
     echoes_until: AtomicU64,
+    /// The same for expiry times, by token: see `Node::note_replica_read`.
+    shown_until: OnceLock<Box<[AtomicU64]>>,
     table: Mutex<Table>,
     feed: Mutex<Option<Feed>>,
     /// Keys that were read with siblings, by the first expiry time among those.
@@ -75,6 +80,24 @@ impl Tracking {
     #[inline]
     pub(crate) fn has_clients(&self) -> bool {
         self.has_clients.load(Relaxed)
+    }
+
+    fn shown_slot(&self, token: Token) -> &AtomicU64 {
+        let slots = self
+            .shown_until
+            .get_or_init(|| (0..SHOWN_SLOTS).map(|_| AtomicU64::new(0)).collect());
+        slots
+            .get(token.0 as usize % SHOWN_SLOTS)
+            .expect("the index is below the length")
+    }
+
+    /// Whether this replica may have shown a key after the seat reported its expiry.
+    pub(crate) fn may_have_shown(&self, token: Token, expiry: WallMs) -> bool {
+        let until = self
+            .shown_slot(token)
+            .load(Relaxed)
+            .max(self.echoes_until.load(Relaxed));
+        Hlc::from_wall(expiry).0 <= until && !is_planted(Wrong::LaggingReplicaIsSilent)
     }
 
     /// Sets `tracking-table-max-keys`.
@@ -257,10 +280,25 @@ impl Node {
         if !tracking.is_on() || is_planted(Wrong::LaggingReplicaIsSilent) {
             return;
         }
+        self.extend_reports(&tracking.echoes_until);
+    }
+
+    /// Records that this node reads a key without being its seat. The seat's clock may have passed the key's expiry
+    /// time already, so this node reports an expiry that follows soon. The caller holds the partition lock.
+    #[inline]
+    pub(crate) fn note_replica_read(&self, token: Token) {
+        let tracking = &self.keyspace.tracking;
+        if tracking.is_on() {
+            self.extend_reports(tracking.shown_slot(token));
+        }
+    }
+
+    /// Raises `until` to the latest time that a seat's clock can show now.
+    fn extend_reports(&self, until: &AtomicU64) {
         let now = self.keyspace.clock.last().wall().0.max(self.clock.wall().0);
-        let until = Hlc::from_wall(WallMs(now + SKEW_MS));
-        if tracking.echoes_until.load(Relaxed) < until.0 {
-            tracking.echoes_until.fetch_max(until.0, Relaxed);
+        let latest = Hlc::from_wall(WallMs(now + SKEW_MS));
+        if until.load(Relaxed) < latest.0 {
+            until.fetch_max(latest.0, Relaxed);
         }
     }
 }
