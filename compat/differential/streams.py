@@ -241,6 +241,8 @@ class Comparison:
             self.history = [f"(blocks of {entries} entries and {size} bytes)"]
             value = self.random.choice(["7", "70000", "x" * self.random.randrange(1, 900)])
             self.run(f"XADD a MAXLEN ~ 5 {n * 50}-{n % 3} f{n % 5 // 4} {value};XLEN a")
+            if n % 17 == 0:
+                self.run(f"XTRIM a MAXLEN {n % 5}")
 
     def blocked(self, read: str, writes: str) -> None:
         """A client blocks on the last node until another one writes."""

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use super::clients::functions::Functions;
 use super::clients::isolation::Isolation;
 use super::clients::slot_map::Handovers;
+use super::clients::trimmed_blocks::TrimmedBlocks;
 use super::control::fault_injection::Faults;
 use super::control::heartbeats::Pulses;
 use super::identity::{Identity, IdentityError};
@@ -166,6 +167,7 @@ impl Node {
             handovers: Handovers::default(),
             isolation: Isolation::default(),
             writes_at_flush: parking_lot::Mutex::default(),
+            trimmed_blocks: TrimmedBlocks::default(),
             functions: Functions::default(),
             scripts: super::clients::script_cache::Scripts::default(),
             slowlog: SlowLog::default(),

@@ -164,6 +164,8 @@ pub struct Node {
     pub latency: Events,
     /// The script cache, for EVALSHA.
     pub scripts: clients::script_cache::Scripts,
+    /// For trims with `~`.
+    pub(crate) trimmed_blocks: clients::trimmed_blocks::TrimmedBlocks,
     /// The function libraries, for FCALL.
     pub(crate) functions: clients::functions::Functions,
     /// Locks and counters of transactions across partitions.

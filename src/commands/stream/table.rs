@@ -46,7 +46,7 @@ pub(super) const REFERENCES: Arg = Arg::one_of(
 pub(super) const IDS: Arg = Arg::block("ids", &[Arg::integer("numids"), ID.many()]).with("IDS");
 
 const BLOCKS: &str =
-    "`~` counts blocks from the first entry, so after XDEL or an exact trim they end elsewhere.";
+    "`~` can keep another length after XDEL, XADD's exact trim, or a restart since an exact XTRIM.";
 
 pub(super) const VARIES: &[&str] = &["nondeterministic_output"];
 

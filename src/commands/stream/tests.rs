@@ -87,6 +87,21 @@ fn consumers_are_seen_when_they_ask_and_active_when_they_get_entries() {
     ]);
 }
 
+/// Regression: the blocks were counted from the first remaining entry.
+#[test]
+fn an_exact_trim_does_not_move_the_ends_of_blocks() {
+    let mut bench = Bench::new();
+    for _ in 0..1_000 {
+        bench.run("XADD x * f v");
+    }
+    bench.check(&[
+        ("XTRIM x MAXLEN 666", ":334"),
+        ("XTRIM x MAXLEN 555", ":111"),
+        ("XTRIM x MAXLEN ~ 444", ":55"),
+        ("XTRIM x MAXLEN ~ 400", ":100"),
+    ]);
+}
+
 #[test]
 fn long_names_of_groups_and_consumers_are_refused() {
     let mut bench = Bench::new();

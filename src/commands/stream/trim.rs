@@ -3,9 +3,12 @@
 //! With `~`, Redis removes only entire listpack blocks. Streams here have no blocks, so the trim computes where those
 //! of Redis would end.
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::delete::{Groups, References};
 use crate::datatypes::encoding::packed_bytes;
 use crate::datatypes::stream::Id;
+use crate::node::clients::trimmed_blocks::Block;
 use crate::node::{Change, Node};
 use crate::record::stream::{Entry, Read, Run, Stream, name};
 
@@ -82,7 +85,13 @@ impl Trim {
 
     /// Trims the stream, and returns the number of entries removed.
     pub(super) fn apply(self, node: &Node, change: &mut Change<'_, '_>) -> Read<usize> {
-        Ok(self.remove_entries(node, change)?.len())
+        let length = change.stream().length()?;
+        let removed = self.remove_entries(node, change)?;
+        let may_cut_block = !self.is_by_blocks() && self.references != References::Acknowledged;
+        if may_cut_block && removed.len() < length {
+            remember_cut(node, &removed);
+        }
+        Ok(removed.len())
     }
 
     /// Like [`Self::apply`], for XADD. It also drops the runs that the trim has passed.
@@ -106,7 +115,10 @@ impl Trim {
                 .min(self.limit.unwrap_or(DEFAULT_BLOCKS * blocks.entries));
             let successor = self.successor(change.stream(), &doomed)?;
             doomed.extend(successor);
-            doomed.truncate(blocks.whole(&doomed, most));
+            let cut = doomed
+                .first()
+                .and_then(|first| node.trimmed_blocks.before(first));
+            doomed.truncate(blocks.whole(cut, &doomed, most));
         }
         if doomed.is_empty() {
             return Ok(doomed);
@@ -117,6 +129,20 @@ impl Trim {
         self.references
             .clear(change, doomed.iter().map(|entry| entry.key.id))?;
         Ok(doomed)
+    }
+}
+
+/// Records how much of their last block the removed entries have filled.
+fn remember_cut(node: &Node, removed: &[Entry]) {
+    let blocks = Blocks::configured(node);
+    let earlier = removed
+        .first()
+        .and_then(|first| node.trimmed_blocks.before(first));
+    let cut = removed
+        .iter()
+        .fold(earlier, |block, entry| Some(blocks.append(block, entry)));
+    if let Some((last, cut)) = removed.last().zip(cut) {
+        node.trimmed_blocks.insert(last.key, cut);
     }
 }
 
@@ -137,61 +163,63 @@ impl Blocks {
         }
     }
 
-    /// The greatest number of entries, up to `most`, that make whole blocks.
-    fn whole(self, entries: &[Entry], most: usize) -> usize {
-        let mut count = 0;
-        while let Some(length) = entries
-            .get(count..)
-            .and_then(|rest| self.first_length(rest))
-            && count + length <= most
-        {
-            count += length;
+    /// The greatest number of entries, up to `most`, that make whole blocks. They continue the block `cut`.
+    fn whole(self, cut: Option<Block>, entries: &[Entry], most: usize) -> usize {
+        if entries.len() <= most {
+            return entries.len();
         }
-        count
+        // Most XADDs leave less than a block to trim, and a rough size shows that.
+        let rough = entries.iter().chain(entries.first()).map(bytes_at_most);
+        if cut.is_none() && entries.len() <= self.entries && rough.sum::<usize>() < self.bytes {
+            return 0;
+        }
+        let (mut block, mut whole) = (cut, 0);
+        for (count, entry) in entries.iter().enumerate().take(most + 1) {
+            let grown = self.append(block, entry);
+            if grown.entries == 1 {
+                whole = count;
+            }
+            block = Some(grown);
+        }
+        whole
     }
 
-    /// The number of entries in the first block. `rdb/stream.rs` describes the listpack whose size this adds up.
-    fn first_length(self, entries: &[Entry]) -> Option<usize> {
+    /// Adds an entry to the block, or to a new one if it does not fit. `rdb/stream.rs` describes the listpack whose size
+    /// this adds up.
+    fn append(self, block: Option<Block>, entry: &Entry) -> Block {
         /// The listpack's header and end, and the block's two counts and terminator.
         const EMPTY_BYTES: usize = 7 + 3 * 2;
         const FLAGS_BYTES: usize = 2;
-        let first = entries.first()?;
-        // Most XADDs leave less than a block to trim, and a rough size shows that.
-        if entries.len() <= self.entries
-            && entries
-                .iter()
-                .chain([first])
-                .map(bytes_at_most)
-                .sum::<usize>()
-                < self.bytes
-        {
-            return Some(entries.len());
+        let (mut pairs, mut fields, mut raw_bytes, mut value_bytes) = (0, 0, 0, 0);
+        let mut words = entry.words();
+        while let Some((field, value)) = words.next().zip(words.next()) {
+            pairs += 1;
+            fields = xxh3_64_with_seed(field, fields);
+            raw_bytes += field.len() + value.len();
+            value_bytes += packed_bytes(value);
         }
-        let shared: Vec<&[u8]> = first.words().step_by(2).collect();
-        let shared_bytes = integer_bytes(shared.len() as u64)
-            + shared.iter().copied().map(packed_bytes).sum::<usize>();
-        let (mut bytes, mut words) = (EMPTY_BYTES + shared_bytes, Vec::<&[u8]>::new());
-        for (count, entry) in entries.iter().enumerate() {
-            words.clear();
-            words.extend(entry.words());
-            let raw_bytes: usize = words.iter().map(|word| word.len()).sum();
-            if count > 0 && (count >= self.entries || bytes + raw_bytes >= self.bytes) {
-                return Some(count);
-            }
-            let (id, base, pairs) = (entry.key.id, first.key.id, words.len() as u64 / 2);
-            bytes += FLAGS_BYTES
-                + integer_bytes(id.ms().wrapping_sub(base.ms()))
-                + integer_bytes(id.sequence().wrapping_sub(base.sequence()));
-            bytes += if words.iter().step_by(2).eq(&shared) {
-                let values = words.iter().skip(1).step_by(2);
-                values.copied().map(packed_bytes).sum::<usize>() + integer_bytes(pairs + 3)
-            } else {
-                words.iter().copied().map(packed_bytes).sum::<usize>()
-                    + integer_bytes(pairs)
-                    + integer_bytes(2 * pairs + 4)
-            };
-        }
-        Some(entries.len())
+        let field_bytes =
+            || integer_bytes(pairs) + entry.words().step_by(2).map(packed_bytes).sum::<usize>();
+        let id = entry.key.id;
+        let open =
+            block.filter(|it| it.entries < self.entries && it.bytes + raw_bytes < self.bytes);
+        let mut block = open.unwrap_or_else(|| Block {
+            first: id,
+            fields,
+            entries: 0,
+            bytes: EMPTY_BYTES + field_bytes(),
+        });
+        block.entries += 1;
+        block.bytes += FLAGS_BYTES
+            + integer_bytes(id.ms().wrapping_sub(block.first.ms()))
+            + integer_bytes(id.sequence().wrapping_sub(block.first.sequence()))
+            + value_bytes;
+        block.bytes += if fields == block.fields {
+            integer_bytes(pairs + 3)
+        } else {
+            field_bytes() + integer_bytes(2 * pairs + 4)
+        };
+        block
     }
 }
 

@@ -7,6 +7,7 @@
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
 //! - `departures`: clients that left while their writes were held.
+//! - `trimmed_blocks`: where XTRIM has cut the blocks of streams.
 //! - `functions`: function libraries.
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
 
@@ -21,4 +22,5 @@ pub(crate) mod script_traits;
 pub(crate) mod sentinel;
 pub(crate) mod slot_map;
 pub(crate) mod tracking;
+pub(crate) mod trimmed_blocks;
 pub(crate) mod users;

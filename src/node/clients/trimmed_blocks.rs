@@ -1,0 +1,45 @@
+//! Remembers where XTRIM has cut a block of a stream, so that a later trim with `~` ends the block where Redis does.
+//!
+//! This is a cache. XTRIM must store nothing in the stream, because that would survive a concurrent DEL. After a miss,
+//! the block begins at the first entry, which `~` allows too.
+
+use std::collections::BTreeMap;
+
+use parking_lot::RwLock;
+
+use crate::datatypes::stream::Id;
+use crate::record::stream::{Entry, EntryKey};
+
+/// They take under 1 MB.
+const BLOCKS_MAX: usize = 4_096;
+
+/// The first entries of one of Redis's listpacks, as far as they decide where it ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Block {
+    pub(crate) first: Id,
+    /// A hash of the first entry's field names.
+    pub(crate) fields: u64,
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+}
+
+/// The removed part of each block, by its last entry. The random number of the entry's run identifies the stream.
+#[derive(Debug, Default)]
+pub(crate) struct TrimmedBlocks(RwLock<BTreeMap<EntryKey, Block>>);
+
+impl TrimmedBlocks {
+    /// Evicts the entry with the smallest ID if necessary, which is usually the oldest.
+    pub(crate) fn insert(&self, last: EntryKey, block: Block) {
+        let mut blocks = self.0.write();
+        if blocks.len() >= BLOCKS_MAX {
+            blocks.pop_first();
+        }
+        blocks.insert(last, block);
+    }
+
+    /// What was removed just before this entry.
+    pub(crate) fn before(&self, entry: &Entry) -> Option<Block> {
+        let (id, run) = (entry.previous(), entry.key.run);
+        self.0.read().get(&EntryKey { id, run }).copied()
+    }
+}
