@@ -80,6 +80,22 @@ async fn converges(cluster: &Cluster, node: u8, command: &str, wanted: &str, sin
 }
 
 #[test]
+fn a_lone_site_scans_its_local_keys() {
+    sites(PAIR, async |cluster| {
+        cluster.part(&[0]);
+        cluster.wait_ms(5_000).await;
+        expect(cluster, 0, "SET l:a v; KEYS l:*", "[l:a]").await;
+        expect(cluster, 0, "QUORUM WRITES LOCAL; KEYS *", "[l:a]").await;
+        cluster.ask(0, "POLICY SET l:global: LWW").await;
+        expect(cluster, 0, "SCAN 0 MATCH l:a* COUNT 1000", "[0, [l:a]]").await;
+        for scan in ["SCAN 0", "KEYS l*", "KEYS l:*"] {
+            let reply = cluster.ask(0, scan).await;
+            assert!(reply.starts_with("-NOQUORUM"), "{scan}: {reply}");
+        }
+    });
+}
+
+#[test]
 fn every_zone_serves_through_a_cut_and_converges() {
     for layout @ (nodes, zones) in [PAIR, TWO_BY_TWO, THREE_ZONES, WITH_NON_OWNERS] {
         sites(layout, async move |cluster| {

@@ -142,6 +142,12 @@ impl Policies {
         }
     }
 
+    /// Whether every key that starts with `prefix` is local.
+    pub(crate) fn are_local(&self, prefix: &[u8], asked: Option<Writes>) -> bool {
+        let mut longer = self.by_prefix.keys().filter(|it| it.starts_with(prefix));
+        self.is_local(prefix, asked) && longer.all(|it| self.is_local(it, asked))
+    }
+
     fn summarize(&mut self) {
         let all = || self.by_prefix.values();
         self.has_strong = all().any(|policy| policy.strong);

@@ -23,7 +23,7 @@ use crate::replication::rpc;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Value};
 use crate::server::retry::RETRY;
 use crate::server::suspend::{CLIENT_GONE, is_client_gone};
-use crate::types::{PartitionId, Token};
+use crate::types::{PartitionId, Token, Writes};
 
 /// The most steps in one SCAN. An owner's range can be short, and a single step would often return nothing.
 const STEPS_MAX: usize = 32;
@@ -125,7 +125,7 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
     let deadline = sub.deadline();
     let (mut asked, mut pages) = (Vec::new(), Vec::new());
     loop {
-        let r = read_quorum(sub);
+        let r = read_quorum(sub, partition, options);
         let left = r.saturating_sub(pages.len());
         let mut nodes = owners_up(sub, partition);
         nodes.retain(|owner| !asked.contains(owner));
@@ -157,10 +157,27 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
     }
 }
 
-/// The client's R.
-fn read_quorum(sub: &Subrequests<'_>) -> usize {
-    let view = &sub.worker.plane.borrow().view;
-    usize::from(sub.session.quorum.r.unwrap_or(view.r).min(view.n)).max(1)
+/// The client's R. A scan that can list only local keys does without the unreachable owners of other zones.
+fn read_quorum(sub: &Subrequests<'_>, partition: PartitionId, options: &[&[u8]]) -> usize {
+    let (view, quorum) = (&sub.worker.plane.borrow().view, &sub.session.quorum);
+    let mut r = usize::from(quorum.r.unwrap_or(view.r).min(view.n));
+    let policies = sub.worker.node.keyspace.policies.load();
+    if view.may_be_local(quorum.writes) && policies.are_local(prefix_of(options), quorum.writes) {
+        let in_zone = view.route_for(Writes::Local, partition).owners.len();
+        r = r.min(owners_up(sub, partition).len().max(in_zone));
+    }
+    r.max(1)
+}
+
+/// The literal start of the last MATCH pattern.
+fn prefix_of<'o>(options: &[&'o [u8]]) -> &'o [u8] {
+    let prefix = options.chunks(2).rev().find_map(|pair| match *pair {
+        [name, pattern] if name.eq_ignore_ascii_case(b"match") => {
+            pattern.split(|byte| b"*?[\\".contains(byte)).next()
+        }
+        _ => None,
+    });
+    prefix.unwrap_or_default()
 }
 
 /// Merges the owners' pages, hides the keys that the client may not see, and checks doubtful keys with quorum reads.
