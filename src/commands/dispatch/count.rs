@@ -70,11 +70,12 @@ pub(crate) fn show(node: &Node, session: &Session, command: &Command, argv: Argv
     }
 }
 
-/// Whether a command looks as if it takes a lock (SET NX) or a job (a blocking pop, a move between lists, XREADGROUP).
+/// Whether a command looks as if it takes a lock (SET NX) or a job (a pop, a move between lists, XREADGROUP).
 fn is_claim(command: &Command, argv: Argv<'_>) -> bool {
     let has_nx = || argv.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"NX"));
     command.write
         && match command.spec.group {
+            _ if command.is(Trait::Claims) => true,
             Group::String => command.only_key.is_some() && has_nx(),
             Group::List => command.waits || command.only_key.is_none(),
             _ => command.waits,

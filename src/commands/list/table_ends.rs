@@ -1,7 +1,7 @@
 //! Command table for list pops, moves and conditional pushes.
 
 use super::ends;
-use crate::commands::{Arg, Cells, CommandSpec, Dependence, Flag, Group, KeySpec};
+use crate::commands::{Arg, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Trait};
 
 pub(in crate::commands) const ENDS: &[CommandSpec] = &[
     CommandSpec {
@@ -42,6 +42,7 @@ pub(in crate::commands) const ENDS: &[CommandSpec] = &[
             Arg::key("key"),
             Arg::integer("count").maybe().since("6.2.0"),
         ],
+        traits: &[Trait::Claims],
         run: ends::lpop,
         ..CommandSpec::update(Group::List, "1.0.0")
     },
@@ -57,6 +58,7 @@ pub(in crate::commands) const ENDS: &[CommandSpec] = &[
             Arg::key("key"),
             Arg::integer("count").maybe().since("6.2.0"),
         ],
+        traits: &[Trait::Claims],
         run: ends::rpop,
         ..CommandSpec::update(Group::List, "1.0.0")
     },

@@ -80,4 +80,6 @@ pub enum Trait {
     ShowsGroups,
     /// Writes a record of a backup.
     Restores,
+    /// Is commonly used to take a lock or a job, although it does not block.
+    Claims,
 }

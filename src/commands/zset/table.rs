@@ -192,6 +192,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::integer("count").maybe()],
 
         cells: Cells::Reach(pop::reach_of_count),
+        traits: &[Trait::Claims],
         run: pop::zpopmin,
         ..CommandSpec::update(Group::SortedSet, "5.0.0")
     },
@@ -205,6 +206,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::integer("count").maybe()],
 
         cells: Cells::Reach(pop::reach_of_count),
+        traits: &[Trait::Claims],
         run: pop::zpopmax,
         ..CommandSpec::update(Group::SortedSet, "5.0.0")
     },
@@ -223,6 +225,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         cells: Cells::Reach(pop::reach_of_count),
+        traits: &[Trait::Claims],
         run: pop::zmpop,
         ..CommandSpec::update(Group::SortedSet, "7.0.0")
     },

@@ -413,18 +413,23 @@ fn the_doctor_names_locks_and_queues_if_both_sides_of_a_split_can_write() {
     change(&cluster, "ACL SETUSER u on >pw ~own:* +@all");
     let doctor = |wire: &mut Wire| flattened(wire.ask("RING DOCTOR").unwrap());
     let wire = &mut cluster.wire(0);
-    until("both are named", || {
+    until("all are named", || {
         for command in [
             "SET page:1 nx",
             "SET lock:1 me NX PX 9",
             "RPUSH jobs:a x",
             "BRPOP jobs:a 1",
+            "SETNX mutex:1 me",
+            "LPOP mail:a",
+            "ZPOPMIN due:a",
         ] {
             wire.ask(command).unwrap();
         }
         let found = doctor(wire);
         assert!(!found.contains("page:"), "{found}");
-        found.contains("'lock:'") && found.contains("'jobs:'")
+        ["'lock:'", "'jobs:'", "'mutex:'", "'mail:'", "'due:'"]
+            .iter()
+            .all(|it| found.contains(it))
     });
     assert!(!doctor(&mut login(&cluster, 0, "u")).contains("lock:"));
     ok(wire, "CONFIG SET cluster.w 3");
