@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::acl::Reason;
 use crate::commands::{Context, Flow, Outcome, Registry};
 use crate::config::machine_memory;
+use crate::env::service;
 use crate::node::REDIS_VERSION;
 use crate::node::clients::sentinel::reported_master;
 use crate::node::status::cluster_stats::Report;
@@ -108,7 +109,7 @@ fn server(context: &mut Context<'_>, out: &mut String) {
         "arch_bits" => usize::BITS,
         "multiplexing_api" => "epoll",
         "process_id" => std::process::id(),
-        "process_supervised" => "no",
+        "process_supervised" => if service::is_supervised() { "systemd" } else { "no" },
         "run_id" => context.node.run_id,
         "tcp_port" => config.client_port(),
         "server_time_usec" => context.node.clock.wall_micros(),
@@ -116,6 +117,7 @@ fn server(context: &mut Context<'_>, out: &mut String) {
         "uptime_in_days" => up / 86_400,
         "hz" => 10,
         "configured_hz" => 10,
+        "executable" => std::env::current_exe().unwrap_or_default().display(),
         "config_file" => config.file.as_deref().map_or(String::new(), |f| f.display().to_string()),
         "io_threads_active" => u8::from(context.node.stats.serving_workers.load(Relaxed) > 1),
     );
@@ -140,6 +142,7 @@ fn clients(context: &mut Context<'_>, out: &mut String) {
         "blocked_clients" => blocked,
         "tracking_clients" => context.node.keyspace.tracking.counts()[0],
         "pubsub_clients" => pubsub,
+        "watching_clients" => all.iter().filter(|it| it.watched.load(Relaxed) > 0).count(),
         "clients_in_timeout_table" => 0,
     );
 }
@@ -148,8 +151,7 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
     let figures = memory::figures(context.node);
     let config = context.node.config.load();
     let human = |bytes: u64| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
-    let ratio = figures.rss as f64 / figures.allocated.max(1) as f64;
-    let fragments = figures.active as f64 / figures.allocated.max(1) as f64;
+    let ratio = |bytes: u64, to: u64| format!("{:.2}", bytes as f64 / to.max(1) as f64);
     let percent = |part: u64, of: u64| format!("{:.2}%", 100.0 * part as f64 / of.max(1) as f64);
     let excess = |bytes: u64, over: u64| i128::from(bytes) - i128::from(over);
     let buffers = context.node.clients.all();
@@ -157,6 +159,9 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
         .iter()
         .map(|handle| handle.output_bytes.load(Relaxed))
         .sum();
+    let (scripts, script_bytes) = context.node.scripts.size();
+    let libraries = context.node.functions.libraries();
+    let library_bytes: usize = libraries.values().map(|it| it.code.len()).sum();
     fields!(out, "Memory",
         "used_memory" => figures.allocated,
         "used_memory_human" => human(figures.allocated),
@@ -170,7 +175,13 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
         "used_memory_dataset" => figures.table,
         "used_memory_dataset_perc" => percent(figures.table, figures.allocated),
         "used_memory_lua" => 0,
-        "number_of_cached_scripts" => context.node.scripts.size().0,
+        "number_of_cached_scripts" => scripts,
+        "number_of_functions" => libraries.values().map(|it| it.functions.len()).sum::<usize>(),
+        "number_of_libraries" => libraries.len(),
+        "used_memory_scripts_eval" => script_bytes,
+        "used_memory_functions" => library_bytes,
+        "used_memory_scripts" => script_bytes + library_bytes,
+        "used_memory_scripts_human" => human((script_bytes + library_bytes) as u64),
         "total_system_memory" => machine_memory(),
         "total_system_memory_human" => human(machine_memory()),
         "maxmemory" => config.storage.max_memory,
@@ -179,8 +190,10 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
         "allocator_allocated" => figures.allocated,
         "allocator_active" => figures.active,
         "allocator_resident" => figures.resident,
-        "allocator_frag_ratio" => format!("{fragments:.2}"),
-        "mem_fragmentation_ratio" => format!("{ratio:.2}"),
+        "allocator_frag_ratio" => ratio(figures.active, figures.allocated),
+        "allocator_rss_ratio" => ratio(figures.resident, figures.active),
+        "rss_overhead_ratio" => ratio(figures.rss, figures.resident),
+        "mem_fragmentation_ratio" => ratio(figures.rss, figures.allocated),
         "allocator_frag_bytes" => excess(figures.active, figures.allocated),
         "allocator_rss_bytes" => excess(figures.resident, figures.active),
         "rss_overhead_bytes" => excess(figures.rss, figures.resident),
@@ -203,6 +216,11 @@ fn persistence(context: &mut Context<'_>, out: &mut String) {
         .durable
         .as_ref()
         .is_some_and(|durable| durable.failure().is_some());
+    let report = node
+        .durable
+        .as_ref()
+        .map(|it| it.report())
+        .unwrap_or_default();
     fields!(out, "Persistence",
         "loading" => 0,
         "async_loading" => 0,
@@ -212,6 +230,7 @@ fn persistence(context: &mut Context<'_>, out: &mut String) {
         "rdb_last_bgsave_status" => if failed { "err" } else { "ok" },
         "rdb_last_bgsave_time_sec" => -1,
         "rdb_current_bgsave_time_sec" => -1,
+        "rdb_saves" => report.drains,
         "aof_enabled" => i32::from(node.is_logged()),
         "aof_rewrite_in_progress" => 0,
         "aof_rewrite_scheduled" => 0,
@@ -219,6 +238,8 @@ fn persistence(context: &mut Context<'_>, out: &mut String) {
         "aof_current_rewrite_time_sec" => -1,
         "aof_last_bgrewrite_status" => "ok",
         "aof_last_write_status" => if failed { "err" } else { "ok" },
+        "aof_current_size" => report.tree_bytes + report.log_bytes,
+        "aof_base_size" => report.tree_bytes,
     );
 }
 
@@ -239,7 +260,10 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "instantaneous_output_kbps" => kilobytes(written),
         "rejected_connections" => stats.rejected_connections.load(Relaxed),
         "sync_full" => 0,
+        "sync_partial_ok" => 0,
+        "sync_partial_err" => 0,
         "expired_keys" => sums.expired_keys.load(Relaxed),
+        "evicted_clients" => 0,
         "evicted_keys" => sums.evicted_keys.load(Relaxed),
         "keyspace_hits" => stats.sum(|worker| &worker.hits),
         "keyspace_misses" => stats.sum(|worker| &worker.misses),
@@ -253,6 +277,7 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "tracking_total_prefixes" => prefixes,
         "server_log_dropped_lines" => crate::env::log::dropped_lines(),
         "total_error_replies" => stats.errors().iter().map(|(_, count)| count).sum::<u64>(),
+        "slowlog_commands_count" => context.node.slowlog.total(),
         "acl_access_denied_auth" => context.node.users.denials.get(Reason::Auth),
         "acl_access_denied_cmd" => context.node.users.denials.get(Reason::Command),
         "acl_access_denied_key" => context.node.users.denials.get(Reason::Key),

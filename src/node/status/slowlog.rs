@@ -46,6 +46,11 @@ impl SlowLog {
         self.0.lock().1.len()
     }
 
+    /// The number of commands that were ever logged.
+    pub(crate) fn total(&self) -> u64 {
+        self.0.lock().0
+    }
+
     /// Is it empty?
     pub fn is_empty(&self) -> bool {
         self.len() == 0
