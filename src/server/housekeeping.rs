@@ -246,7 +246,6 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         node.record_traffic();
         node.clients.follow_lines();
         node.watch_isolation();
-        node.watch_obstacles();
         node.watch_policies();
         announce_sentinel_clients(&worker);
         let now = node.clock.wall();

@@ -122,6 +122,7 @@ pub async fn take_part(
     task::thread("control", run)?;
     let (events, has_users) = events.await.map_err(std::io::Error::other)?;
     hear(node, workers, events, listener);
+    task::local("obstacles", Arc::clone(node).watch_obstacles());
     task::local("seed check", second_cluster::watch_seeds(Arc::clone(node)));
     has_users.await.map_err(std::io::Error::other)
 }

@@ -3,10 +3,13 @@
 //! RING STATUS, the doctor, the console, the metrics and the server log all report from this one list.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::protocol::disk_limit::Admission;
 
@@ -137,8 +140,15 @@ impl Node {
         OBSTACLES.iter().filter(|it| it.is_present(self))
     }
 
-    /// Times and logs the obstacles. Runs periodically.
-    pub(crate) fn watch_obstacles(&self) {
+    /// Times and logs the obstacles. It must not run on a worker, which a stalled disk can block.
+    pub(crate) async fn watch_obstacles(self: Arc<Self>) {
+        loop {
+            sleep(Duration::from_millis(100)).await;
+            self.note_obstacles();
+        }
+    }
+
+    fn note_obstacles(&self) {
         let (state, now_ms) = (&self.stats.obstacles, self.mono_ms());
         for obstacle in OBSTACLES {
             let reason = obstacle.name;

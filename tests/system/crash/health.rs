@@ -44,6 +44,7 @@ fn flood(port: u16) {
 #[test]
 fn each_obstacle_shows_in_status_doctor_console_metrics_and_log() {
     let (fsync, merges) = (Some("fsync_eio"), Some("stall_merges"));
+    let hang = Some("stall_fsync");
     let cases = [
         ("max_disk", "max_disk=4mb", None, "limit-reached"),
         ("max_memory", "max_memory=2mb", None, "limit-reached"),
@@ -51,6 +52,7 @@ fn each_obstacle_shows_in_status_doctor_console_metrics_and_log() {
         ("log_failed", "durability=always", fsync, "log-failed"),
         ("flush_behind", "dirty_bytes=32kb", merges, "writes-stalled"),
         ("evicting", "max_disk=8mb", merges, "writes-stalled"),
+        ("disk_stalled", "durability=always", hang, "writes-stalled"),
         ("paused", "durability=os", None, "writes-stalled"),
     ];
     admit();
@@ -69,6 +71,7 @@ fn provoke(reason: &str, setting: &str, shim: Option<&str>, finding: &str) {
         "evicting" => Launch::fjall(&data, "os")
             .set("storage.eviction=allkeys-lru")
             .environment("STALL_MERGES_THREAD", "compact"),
+        "disk_stalled" => Launch::fjall(&data, "os").environment("STALL_FSYNC_SLOW", "1"),
         _ => Launch::fjall(&data, "os"),
     };
     if let Some(name) = shim {
@@ -83,6 +86,10 @@ fn provoke(reason: &str, setting: &str, shim: Option<&str>, finding: &str) {
     });
     let metric = format!("requests_blocked{{reason=\"{reason}\"}} 1");
     assert!(reason == "disk_full" || !get("/metrics").contains(&metric));
+    if reason == "disk_stalled" {
+        // After a slow fsync, the worker leaves the next one to another thread.
+        ask(wire, "SET slow 1");
+    }
     std::fs::write(&flag, b"").unwrap();
     if reason == "paused" {
         ask(wire, "CLIENT PAUSE 600000 WRITE");
@@ -102,6 +109,49 @@ fn provoke(reason: &str, setting: &str, shim: Option<&str>, finding: &str) {
             && get("/api/v1/overview").contains(r#""verdict":"critical""#)
             && server.output().contains(&format!("reason=\"{reason}\""))
     });
+}
+
+/// Regression: the worker that hung in the fsync was also the one to log it.
+#[test]
+fn a_disk_that_blocks_the_worker_shows_in_metrics_and_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let flag = directory.path().join("flag");
+    let server = Launch::fjall(&directory.path().join("data"), "always")
+        .environment("LD_PRELOAD", compile_shim(directory.path(), "stall_fsync"))
+        .environment("STALL_FSYNC_WHEN", &flag)
+        .set("node.workers=1")
+        .set("http.enabled=true")
+        .start();
+    std::fs::write(&flag, b"").unwrap();
+    flood(server.port);
+    server.expect_output("reason=\"disk_stalled\"");
+    let get = |path| page(server.port + 2_000, path);
+    assert!(get("/metrics").1.contains("{reason=\"disk_stalled\"} 1"));
+    assert_eq!(get("/readyz").0, 503);
+}
+
+#[test]
+fn the_doctor_warns_before_the_disk_limit_refuses_a_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::fjall(directory.path(), "os")
+        .set("storage.max_disk=4mb")
+        .start();
+    let (wire, mut random) = (&mut server.connect(), Sampler::seeded(3));
+    let mut written = 0;
+    while !ask(wire, "RING DOCTOR").contains("disk-near-limit") {
+        // A flush briefly counts its data twice, so keep each one small.
+        let count = if written < 900 { 75 } else { 8 };
+        for _ in 0..count {
+            let value = noise(&mut random);
+            assert_eq!(
+                wire.call(&[b"SET", &value[..8], &value]).unwrap(),
+                Reply::ok()
+            );
+        }
+        written += count;
+        ask(wire, "SAVE");
+    }
+    assert!(written > 900, "it warned after {written} values");
 }
 
 #[test]
