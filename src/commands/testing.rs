@@ -124,7 +124,9 @@ impl Bench {
             let now = self.node.clock.wall();
             let mut locked = Locked::new(keyspace, self.session.database, now, &mut self.stage);
             locked.lock_all();
-            let taken = if is_delta {
+            let taken = if is_delta && crate::record::Patch::is(record) {
+                locked.absorb_patch(&incoming)
+            } else if is_delta {
                 locked.absorb_delta(&incoming)
             } else {
                 locked.absorb_at_once(&incoming)

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use super::bits::{BitError, check_offset};
-use super::string::{StringError, parse_integer};
+use super::string::{StringError, coalesced, parse_integer};
 
 /// The widest integer.
 const MAX_WIDTH: u8 = 64;
@@ -82,6 +82,71 @@ impl Operation {
     pub fn writes(&self) -> bool {
         self.action != Action::Get
     }
+
+    fn bytes(&self) -> Range<usize> {
+        let last = self.offset + u64::from(self.field.width) - 1;
+        (self.offset >> 3) as usize..(last >> 3) as usize + 1
+    }
+}
+
+/// Copies of the parts of a string that one command uses, in order.
+#[derive(Debug)]
+pub(crate) struct Windows(Vec<Window>);
+
+#[derive(Debug)]
+struct Window {
+    start: usize,
+    before: Vec<u8>,
+    after: Vec<u8>,
+}
+
+impl Windows {
+    /// Fields with at most this many bytes between them share a window, and so a write.
+    const GAP_BYTES: usize = 2_048;
+
+    /// Each write may have to replicate the whole string, so one command makes at most this many.
+    const COUNT_MAX: usize = 16;
+
+    /// `read` returns the bytes of a range, as far as the string reaches.
+    pub(crate) fn of(
+        operations: &[Operation],
+        mut read: impl FnMut(Range<usize>) -> Vec<u8>,
+    ) -> Self {
+        let mut gap = Self::GAP_BYTES;
+        let mut ranges = coalesced(operations.iter().map(Operation::bytes).collect(), gap);
+        while ranges.len() > Self::COUNT_MAX && operations.iter().any(Operation::writes) {
+            gap *= 2;
+            ranges = coalesced(ranges, gap);
+        }
+        let windows = ranges.into_iter().map(|range| {
+            let (start, before) = (range.start, read(range));
+            Window {
+                start,
+                after: before.clone(),
+                before,
+            }
+        });
+        Self(windows.collect())
+    }
+
+    /// Like [`run`], for one of the operations.
+    pub(crate) fn run(&mut self, mut operation: Operation) -> Option<i64> {
+        let behind = self
+            .0
+            .partition_point(|it| it.start <= operation.bytes().start);
+        let window = self.0.get_mut(behind.checked_sub(1)?)?;
+        operation.offset -= 8 * window.start as u64;
+        if operation.writes() && window.after.len() < operation.bytes().end {
+            window.after.resize(operation.bytes().end, 0);
+        }
+        run_one(&mut window.after, &operation)
+    }
+
+    /// The offset and the bytes of each window that has changed.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        let changed = self.0.iter().filter(|it| it.before != it.after);
+        changed.map(|it| (it.start, it.after.as_slice()))
+    }
 }
 
 /// Parses the arguments after the key. `longest` is the maximum string length in bytes.
@@ -155,10 +220,7 @@ pub fn run(value: &mut Vec<u8>, operations: &[Operation]) -> Vec<Option<i64>> {
 /// The byte range that the operations may change. Empty if none writes.
 pub fn written(operations: &[Operation]) -> Range<usize> {
     let writes = operations.iter().filter(|operation| operation.writes());
-    let bytes = writes.map(|write| {
-        let last = write.offset + u64::from(write.field.width) - 1;
-        (write.offset >> 3) as usize..(last >> 3) as usize + 1
-    });
+    let bytes = writes.map(Operation::bytes);
     let all = bytes.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
     all.unwrap_or(0..0)
 }

@@ -146,13 +146,8 @@ pub fn set(byte: u8, offset: u64, on: bool) -> (u8, bool) {
 
 /// How many bits are set, in the whole value or in a part of it.
 pub fn count(value: &[u8], range: Option<Range>) -> u64 {
-    match range {
-        None => count_bytes(value),
-        Some(range) => match clamp(value, range) {
-            Some((first, last)) => count_between(value, first, last),
-            None => 0,
-        },
-    }
+    Window::of_count(value.len(), range)
+        .map_or(0, |it| it.count(value.get(it.bytes()).unwrap_or_default()))
 }
 
 /// The offset of the first bit that is `wanted`, or -1.
@@ -160,21 +155,65 @@ pub fn count(value: &[u8], range: Option<Range>) -> u64 {
 /// If a range without an end has no clear bit, the result is the first offset past the string. An empty string has no
 /// bits at all. A missing key counts as all zeros, so the caller must reply 0 for a clear bit.
 pub fn position(value: &[u8], wanted: bool, range: Option<Range>) -> i64 {
-    let whole = Range {
+    Window::of_position(value.len(), range).map_or(-1, |it| {
+        it.position(value.get(it.bytes()).unwrap_or_default(), wanted)
+    })
+}
+
+/// The bits that BITCOUNT or BITPOS reads. There is at least one.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Window {
+    first: u64,
+    last: u64,
+    /// Clear bits follow the string.
+    is_padded: bool,
+}
+
+impl Window {
+    const WHOLE: Range = Range {
         start: 0,
         end: None,
         unit: Unit::Byte,
     };
-    let range = range.unwrap_or(whole);
-    // Unlike BITCOUNT, BITPOS has no special case for two negative indexes in reverse order. In a short string, both
-    // are clamped to the start and become equal.
-    let Some((first, last)) = clamp_each(value, range) else {
-        return -1;
-    };
-    match find(value, wanted, first, last) {
-        Some(found) => found as i64,
-        None if !wanted && range.end.is_none() => last as i64 + 1,
-        None => -1,
+
+    pub(crate) fn of_count(length: usize, range: Option<Range>) -> Option<Self> {
+        let (first, last) = clamp(length, range.unwrap_or(Self::WHOLE))?;
+        Some(Self {
+            first,
+            last,
+            is_padded: false,
+        })
+    }
+
+    /// Unlike BITCOUNT, BITPOS has no special case for two negative indexes in reverse order. In a short string, both
+    /// are clamped to the start and become equal.
+    pub(crate) fn of_position(length: usize, range: Option<Range>) -> Option<Self> {
+        let range = range.unwrap_or(Self::WHOLE);
+        let (first, last) = clamp_each(length, range)?;
+        Some(Self {
+            first,
+            last,
+            is_padded: range.end.is_none(),
+        })
+    }
+
+    /// The bytes of the string that the other methods need.
+    pub(crate) fn bytes(self) -> std::ops::Range<usize> {
+        (self.first >> 3) as usize..(self.last >> 3) as usize + 1
+    }
+
+    pub(crate) fn count(self, bytes: &[u8]) -> u64 {
+        let origin = self.first & !7;
+        count_between(bytes, self.first - origin, self.last - origin)
+    }
+
+    pub(crate) fn position(self, bytes: &[u8], wanted: bool) -> i64 {
+        let origin = self.first & !7;
+        match find(bytes, wanted, self.first - origin, self.last - origin) {
+            Some(found) => (origin + found) as i64,
+            None if !wanted && self.is_padded => self.last as i64 + 1,
+            None => -1,
+        }
     }
 }
 
@@ -228,10 +267,10 @@ fn mask(offset: u64) -> u8 {
 }
 
 /// The first and last bit of a range, if it has any.
-fn clamp(value: &[u8], range: Range) -> Option<(u64, u64)> {
+fn clamp(bytes: usize, range: Range) -> Option<(u64, u64)> {
     let length = match range.unit {
-        Unit::Byte => value.len(),
-        Unit::Bit => value.len() * 8,
+        Unit::Byte => bytes,
+        Unit::Bit => bytes * 8,
     };
     let (first, last) = clamp_range(length, range.start, range.end.unwrap_or(-1))?;
     Some(match range.unit {
@@ -241,21 +280,21 @@ fn clamp(value: &[u8], range: Range) -> Option<(u64, u64)> {
 }
 
 /// Like [`clamp`], without the rule that two negative indexes in reverse order give an empty range.
-fn clamp_each(value: &[u8], range: Range) -> Option<(u64, u64)> {
+fn clamp_each(bytes: usize, range: Range) -> Option<(u64, u64)> {
     let first = Range { end: None, ..range };
     let end = range.end.unwrap_or(-1);
     if range.start >= 0 || end >= 0 || range.start <= end {
-        return clamp(value, range);
+        return clamp(bytes, range);
     }
     let only_first = clamp(
-        value,
+        bytes,
         Range {
             end: Some(0),
             ..first
         },
     )?;
     let last = Range { start: 0, ..range };
-    let (_, last) = clamp(value, last)?;
+    let (_, last) = clamp(bytes, last)?;
     (only_first.0 <= last).then_some((only_first.0, last))
 }
 

@@ -1,5 +1,7 @@
 //! Strings as bytes and as integers: GETRANGE, SETRANGE, APPEND and the INCR family.
 
+use std::ops::Range;
+
 use crate::resp::number::parse_i64;
 
 /// The maximum string length: Redis's default for `proto-max-bulk-len`.
@@ -30,10 +32,27 @@ pub enum StringError {
 /// As in Redis, an `end` before the start of the string is clamped to the first byte, unless `start` is also negative
 /// and greater than `end`.
 pub fn get_range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    let Some((start, end)) = clamp_range(value.len(), start, end) else {
-        return &[];
-    };
-    value.get(start..=end).unwrap_or_default()
+    value
+        .get(byte_range(value.len(), start, end))
+        .unwrap_or_default()
+}
+
+/// The offsets of [`get_range`] in a string of this length.
+pub(crate) fn byte_range(length: usize, start: i64, end: i64) -> Range<usize> {
+    clamp_range(length, start, end).map_or(0..0, |(first, last)| first..last + 1)
+}
+
+/// Sorts ranges, and joins those with at most `gap` bytes between them.
+pub(crate) fn coalesced(mut ranges: Vec<Range<usize>>, gap: usize) -> Vec<Range<usize>> {
+    ranges.sort_unstable_by_key(|range| range.start);
+    ranges.dedup_by(|next, last| {
+        let joins = next.start <= last.end.saturating_add(gap);
+        if joins {
+            last.end = last.end.max(next.end);
+        }
+        joins
+    });
+    ranges
 }
 
 /// Clamps an inclusive range of indexes to `length` items, as Redis does. `None` if the result is empty.

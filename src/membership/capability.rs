@@ -68,6 +68,8 @@ pub(crate) enum Capability {
     Strong = 32,
     /// `WRITES LOCAL` in policies and forwarded commands.
     LocalWrites = 33,
+    /// Transactions that copy parts of long strings and of pending lists, and write patches.
+    PartialCopies = 47,
     /// Owners that report their digests to the entry node of a forwarded read.
     Witnesses = 40,
 }
@@ -99,6 +101,7 @@ impl Capability {
         Self::Horizon,
         Self::Strong,
         Self::LocalWrites,
+        Self::PartialCopies,
         Self::Witnesses,
     ];
 
@@ -129,6 +132,7 @@ impl Capability {
             Self::Horizon => "horizon",
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",
+            Self::PartialCopies => "partial-copies",
             Self::Witnesses => "witnesses",
         }
     }

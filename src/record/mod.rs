@@ -40,6 +40,7 @@ pub use counter::Counts;
 pub use flush::unflushed;
 pub use merge::merge;
 pub use patch::Patch;
+pub(crate) use patch::{Piece, length_with, write_pieces};
 pub use view::{SIBLINGS_MAX, SIBLINGS_WARN};
 pub use write::Payload;
 

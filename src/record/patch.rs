@@ -3,15 +3,18 @@
 //!
 //! ```text
 //! | 3 | changed: actor 4, hlc 8 | made: actor 4, hlc 8 | head length | head | value length | at | bytes ... |
+//! | 4 | the same up to the value length | size of the pieces | piece: at, length, bytes ... | at | bytes ... |
 //! ```
 //!
 //! *Changed* is the dot of the version that the receiver must have, and *made* is the dot of the new version. The head
-//! is the new record up to its value, which comes last in a single-version record. `tests/fixtures/patch_v1.hex`
-//! freezes the format.
+//! is the new record up to its value, which comes last in a single-version record. The second form changes several
+//! ranges, and needs the capability `partial-copies`. `tests/fixtures/patch_v*.hex` freeze both.
 
 use std::ops::Range;
 
-use super::codec::{CodecError, Peek, Simple, peek, plain};
+use smallvec::SmallVec;
+
+use super::codec::{CodecError, Peek, Plain, Simple, peek, plain};
 use crate::datatypes::string::MAX_LENGTH;
 use crate::types::{ActorIndex, Hlc};
 use crate::version::Dot;
@@ -20,11 +23,44 @@ use crate::version::wire::{Reader, put_varint};
 /// The first byte, which distinguishes a patch from a collection's delta.
 const FORMAT: u8 = 3;
 
+/// The first byte of a patch with several pieces.
+const SEVERAL: u8 = 4;
+
 /// The longest value that a patch may produce. A BITFIELD field must start within the maximum string length, but can
 /// end up to eight bytes past it.
 const VALUE_BYTES_MAX: usize = MAX_LENGTH + 8;
 
-/// A change to one byte range of a string.
+/// An offset in a string, and the bytes to write there.
+pub(crate) type Piece<'a> = (usize, &'a [u8]);
+
+/// The length of a string after these pieces are written.
+pub(crate) fn length_with(length: usize, pieces: &[Piece<'_>]) -> usize {
+    pieces
+        .iter()
+        .map(|(at, bytes)| at + bytes.len())
+        .fold(length, usize::max)
+}
+
+/// Overwrites parts of a string, and extends it with zeroes if necessary.
+pub(crate) fn write_pieces(value: &mut Vec<u8>, pieces: &[Piece<'_>]) {
+    value.resize(length_with(value.len(), pieces), 0);
+    write_within(value, pieces);
+}
+
+fn write_within(value: &mut [u8], pieces: &[Piece<'_>]) {
+    for &(at, bytes) in pieces {
+        if let Some(place) = value.get_mut(at..at + bytes.len()) {
+            place.copy_from_slice(bytes);
+        }
+    }
+}
+
+fn take_piece<'a>(reader: &mut Reader<'a>) -> Result<Piece<'a>, CodecError> {
+    let (at, length) = (reader.varint()?, reader.varint()?);
+    Ok((at as usize, reader.bytes(length)?))
+}
+
+/// A change to some byte ranges of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patch<'a> {
     /// The version that the patch applies to.
@@ -33,6 +69,8 @@ pub struct Patch<'a> {
     pub made: Dot,
     head: &'a [u8],
     value_len: usize,
+    /// The encoded pieces before the last.
+    earlier: &'a [u8],
     at: usize,
     bytes: &'a [u8],
 }
@@ -40,7 +78,7 @@ pub struct Patch<'a> {
 impl<'a> Patch<'a> {
     /// Whether `bytes` hold a patch, rather than a collection's delta.
     pub fn is(bytes: &[u8]) -> bool {
-        bytes.first() == Some(&FORMAT)
+        matches!(bytes.first(), Some(&(FORMAT | SEVERAL)))
     }
 
     /// Builds the patch for an encoded record whose value differs from version `changed` only in `part` and in length.
@@ -53,15 +91,48 @@ impl<'a> Patch<'a> {
             made: version.dot,
             head: record.get(..record.len() - value.len())?,
             value_len: value.len(),
+            earlier: &[],
             at: part.start,
             bytes: value.get(part.clone())?,
         })
     }
 
+    /// Encodes the patch that turns the version `changed` into the hollow record `new`.
+    pub(crate) fn between(
+        changed: Dot,
+        new: &Plain<'_>,
+        value_len: usize,
+        pieces: &[Piece<'_>],
+    ) -> Vec<u8> {
+        let (mut earlier, mut out) = (Vec::new(), Vec::new());
+        let mut pieces = pieces.iter().copied();
+        let (at, bytes) = pieces.next_back().unwrap_or_default();
+        for (at, bytes) in pieces {
+            put_varint(&mut earlier, at as u64);
+            put_varint(&mut earlier, bytes.len() as u64);
+            earlier.extend_from_slice(bytes);
+        }
+        let patch = Patch {
+            changed,
+            made: new.version.dot,
+            head: &new.head(value_len),
+            value_len,
+            earlier: &earlier,
+            at,
+            bytes,
+        };
+        patch.encode(&mut out);
+        out
+    }
+
     /// Appends the encoded patch.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(64 + self.head.len() + self.bytes.len());
-        out.push(FORMAT);
+        out.push(if self.earlier.is_empty() {
+            FORMAT
+        } else {
+            SEVERAL
+        });
         for dot in [self.changed, self.made] {
             out.extend_from_slice(&dot.actor.0.to_le_bytes());
             out.extend_from_slice(&dot.hlc.0.to_le_bytes());
@@ -69,6 +140,10 @@ impl<'a> Patch<'a> {
         put_varint(out, self.head.len() as u64);
         out.extend_from_slice(self.head);
         put_varint(out, self.value_len as u64);
+        if !self.earlier.is_empty() {
+            put_varint(out, self.earlier.len() as u64);
+            out.extend_from_slice(self.earlier);
+        }
         put_varint(out, self.at as u64);
         out.extend_from_slice(self.bytes);
     }
@@ -76,7 +151,8 @@ impl<'a> Patch<'a> {
     /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
-        if reader.byte()? != FORMAT {
+        let format = reader.byte()?;
+        if !Self::is(bytes) {
             return Err(CodecError::Unknown);
         }
         let mut dot = || -> Result<Dot, CodecError> {
@@ -87,10 +163,24 @@ impl<'a> Patch<'a> {
         let (changed, made) = (dot()?, dot()?);
         let length = reader.varint()?;
         let head = reader.bytes(length)?;
-        let (value_len, at) = (reader.varint()?, reader.varint()?);
+        let value_len = reader.varint()?;
+        let size = if format == SEVERAL {
+            reader.varint()?
+        } else {
+            0
+        };
+        let (earlier, at) = (reader.bytes(size)?, reader.varint()?);
+        let mut pieces = Reader::new(earlier);
+        while !pieces.is_empty() {
+            let (at, bytes) = take_piece(&mut pieces)?;
+            if at.saturating_add(bytes.len()) as u64 > value_len {
+                return Err(CodecError::NotCanonical);
+            }
+        }
         let bytes = reader.rest();
         // An out-of-range length means corruption. Reject it before `apply` allocates that much.
         if value_len > VALUE_BYTES_MAX as u64
+            || format == SEVERAL && size == 0
             || at > value_len
             || bytes.len() as u64 > value_len - at
         {
@@ -101,6 +191,7 @@ impl<'a> Patch<'a> {
             made,
             head,
             value_len: value_len as usize,
+            earlier,
             at: at as usize,
             bytes,
         })
@@ -114,17 +205,29 @@ impl<'a> Patch<'a> {
         }
     }
 
+    /// The new record with an empty value.
+    pub(crate) fn hollow(&self) -> Result<Plain<'static>, CodecError> {
+        Plain::from_head(self.head, self.value_len)
+    }
+
+    /// All that the patch writes.
+    pub(crate) fn pieces(&self) -> SmallVec<[Piece<'a>; 1]> {
+        let mut reader = Reader::new(self.earlier);
+        let earlier = std::iter::from_fn(|| take_piece(&mut reader).ok());
+        earlier.chain([(self.at, self.bytes)]).collect()
+    }
+
     /// How long the new value is.
     pub fn value_len(&self) -> usize {
         self.value_len
     }
 
-    /// The bytes that the patch writes.
+    /// The bytes of the last piece.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// Which part of the value it changes.
+    /// Which part of the value the last piece changes.
     pub fn part(&self) -> Range<usize> {
         self.at..self.at + self.bytes.len()
     }
@@ -136,10 +239,7 @@ impl<'a> Patch<'a> {
         let kept = value.len().min(self.value_len);
         record.extend_from_slice(value.get(..kept).unwrap_or_default());
         record.resize(self.head.len() + self.value_len, 0);
-        let part = self.head.len() + self.at..self.head.len() + self.at + self.bytes.len();
-        if let Some(part) = record.get_mut(part) {
-            part.copy_from_slice(self.bytes);
-        }
+        write_within(record.split_at_mut(self.head.len()).1, &self.pieces());
         record
     }
 }
@@ -150,7 +250,6 @@ mod tests {
 
     use super::*;
     use crate::datatypes::bitfield;
-    use crate::record::Plain;
     use crate::types::hex;
     use crate::version::{History, Interval};
 
@@ -200,6 +299,8 @@ mod tests {
             let mut bytes = bytes;
             bytes.insert(0, FORMAT);
             let _ = Patch::decode(&bytes);
+            bytes[0] = SEVERAL;
+            let _ = Patch::decode(&bytes);
         }
     }
 
@@ -219,6 +320,20 @@ mod tests {
             patch.encode(&mut encoded);
             assert_eq!(Patch::decode(&encoded).is_ok(), is_possible);
         }
+    }
+
+    #[test]
+    fn version_2_still_opens() {
+        let whole = record(b"aXcdef\0YZ", 20, true);
+        let new = plain(&whole).unwrap().unwrap().hollow();
+        let pieces = [(1, &b"X"[..]), (7, &b"YZ"[..])];
+        let encoded = Patch::between(Dot::new(ActorIndex(1), Hlc(10)), &new, 9, &pieces);
+        assert_eq!(
+            hex(&encoded),
+            include_str!("../../tests/fixtures/patch_v2.hex").trim()
+        );
+        let patch = Patch::decode(&encoded).unwrap();
+        assert_eq!((patch.hollow(), patch.apply(b"abcdef")), (Ok(new), whole));
     }
 
     #[test]

@@ -10,6 +10,8 @@
 )]
 
 mod activation;
+#[cfg(feature = "jemalloc")]
+mod costs;
 mod deadlines;
 mod deletes;
 mod disk_limit;
@@ -20,6 +22,7 @@ mod large_cluster;
 mod late_applies;
 mod late_writes;
 mod local_writes;
+mod long_strings;
 mod long_transactions;
 mod lost_writes;
 mod merges;

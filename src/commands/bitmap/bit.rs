@@ -2,7 +2,7 @@
 
 use crate::commands::args::integer;
 use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::datatypes::bits::{self, Operator, Range, Unit};
+use crate::datatypes::bits::{self, Operator, Range, Unit, Window};
 use crate::node::Deadline;
 use crate::resp::Argv;
 
@@ -16,10 +16,7 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let offset = bits::parse_offset(offset, context.longest_string()).map_err(text)?;
     let on = bits::parse_bit(argv.get(3).unwrap_or_default()).map_err(text)?;
     let at = (offset / 8) as usize;
-    let shown = context.keys.get(key)?;
-    let length = shown.as_ref().map_or(0, |shown| shown.value.len());
-    context.node.check_headroom(at.saturating_sub(length), 0)?;
-    let byte = shown.and_then(|shown| shown.value.get(at).copied());
+    let byte = context.keys.string(key)?.unwrap_or_default().byte(at);
     let (changed, before) = bits::set(byte.unwrap_or(0), offset, on);
     // Skip the write if nothing changes.
     if byte.is_none() || before != on {
@@ -33,8 +30,9 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 pub(super) fn getbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let offset = argv.get(2).unwrap_or_default();
     let offset = bits::parse_offset(offset, context.longest_string()).map_err(text)?;
-    let shown = context.keys.get(argv.get(1).unwrap_or_default())?;
-    let bit = shown.is_some_and(|shown| bits::get(shown.value, offset));
+    let string = context.keys.string(argv.get(1).unwrap_or_default())?;
+    let byte = string.unwrap_or_default().byte((offset / 8) as usize);
+    let bit = bits::get(byte.as_slice(), offset % 8);
     context.reply.integer(i64::from(bit));
     Ok(Flow::Done)
 }
@@ -58,7 +56,7 @@ fn unit(name: Option<&[u8]>) -> Result<Unit, CommandError> {
 /// Validates in the order of Redis 7.0: a missing key returns 0 before the range is parsed, and a reversed range of
 /// negative indexes returns 0 before the unit is parsed.
 pub(super) fn bitcount(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let Some(shown) = context.keys.get(argv.get(1).unwrap_or_default())? else {
+    let Some(mut string) = context.keys.string(argv.get(1).unwrap_or_default())? else {
         context.reply.integer(0);
         return Ok(Flow::Done);
     };
@@ -76,15 +74,15 @@ pub(super) fn bitcount(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
         _ => return Err(CommandError::Syntax),
     };
-    context
-        .reply
-        .integer(bits::count(shown.value, range) as i64);
+    let window = Window::of_count(string.len(), range);
+    let count = window.map_or(0, |it| it.count(&string.read(it.bytes())));
+    context.reply.integer(count as i64);
     Ok(Flow::Done)
 }
 
 pub(super) fn bitpos(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let wanted = bits::parse_wanted(argv.get(2).unwrap_or_default()).map_err(text)?;
-    let Some(shown) = context.keys.get(argv.get(1).unwrap_or_default())? else {
+    let Some(mut string) = context.keys.string(argv.get(1).unwrap_or_default())? else {
         context.reply.integer(if wanted { -1 } else { 0 });
         return Ok(Flow::Done);
     };
@@ -101,9 +99,9 @@ pub(super) fn bitpos(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         (4 | 5, Some(start)) => Some(range(start, argv.get(4))?),
         _ => return Err(CommandError::Syntax),
     };
-    context
-        .reply
-        .integer(bits::position(shown.value, wanted, range));
+    let window = Window::of_position(string.len(), range);
+    let position = window.map_or(-1, |it| it.position(&string.read(it.bytes()), wanted));
+    context.reply.integer(position);
     Ok(Flow::Done)
 }
 

@@ -9,25 +9,17 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
     let key = argv.get(1).unwrap_or_default();
     let operations = fields::parse(argv.from(2).iter(), read_only, context.longest_string())
         .map_err(|error| CommandError::from(error.to_string()))?;
-    let results = if operations.iter().any(fields::Operation::writes) {
-        let mut value = context
-            .keys
-            .get(key)?
-            .map_or_else(Vec::new, |shown| shown.value.to_vec());
-        let written = fields::written(&operations);
-        let before = value.get(written.clone()).map(<[u8]>::to_vec);
-        let results = fields::run(&mut value, &operations);
-        // Skip the write if the operations failed or changed nothing.
-        if before.as_deref() != value.get(written.clone()) {
-            context.keys.set_part(key, &value, written)?;
-            context.notify(('$', "setbit"), key);
-        }
-        results
-    } else {
-        let shown = context.keys.get(key)?;
-        looked_up(context.stats, shown.is_some());
-        fields::run_reads(shown.map_or(&[][..], |shown| shown.value), &operations)
-    };
+    let string = context.keys.string(key)?;
+    if !operations.iter().any(fields::Operation::writes) {
+        looked_up(context.stats, string.is_some());
+    }
+    let mut string = string.unwrap_or_default();
+    let mut windows = fields::Windows::of(&operations, |range| string.read(range).into_owned());
+    let results: Vec<_> = operations.iter().map(|it| windows.run(*it)).collect();
+    for (at, bytes) in windows.changes() {
+        context.keys.put_part(key, at, bytes)?;
+    }
+    context.notify_if(windows.changes().next().is_some(), ('$', "setbit"), key);
     context.reply.array(results.len());
     for result in results {
         match result {

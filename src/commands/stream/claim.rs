@@ -6,7 +6,7 @@ use super::{
     Delivery, NEW_CONSUMER, change, checked_name, ids, no_key_or_group, quoting, reach, touch,
     write_entries,
 };
-use crate::commands::args::Args;
+use crate::commands::args::{Args, has_word};
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::stream::Id;
 use crate::node::Change;
@@ -136,9 +136,16 @@ fn claimed_ids(argv: Argv<'_>) -> impl Iterator<Item = Id> {
 }
 
 pub(super) fn reach_of_xclaim(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let group = Args::new(asking.argv, 2).bytes()?;
     reach(asking, |stream| {
         stream.length()?;
-        claimed_ids(asking.argv).try_for_each(|id| stream.with_id(id).map(drop))
+        if has_word(asking.argv, 5, "lastid") {
+            stream.require_all_pending()?;
+        }
+        claimed_ids(asking.argv).try_for_each(|id| {
+            stream.with_id(id)?;
+            stream.require_pending(group, id, 1)
+        })
     })
 }
 
@@ -221,7 +228,10 @@ pub(super) fn reach_of_xautoclaim(asking: Asking<'_>) -> Result<Reach, CommandEr
         parse_scan(asking.argv, 0)?,
     );
     reach(asking, |stream| match stream.group(name)? {
-        Some(group) => candidates(stream, (name, &group), scan).map(drop),
+        Some(group) => {
+            stream.require_pending(name, scan.0, scan.1 * ATTEMPTS_FACTOR + 1)?;
+            candidates(stream, (name, &group), scan).map(drop)
+        }
         None => Ok(()),
     })
 }

@@ -200,9 +200,15 @@ fn parse(argv: Argv<'_>, has_group: bool) -> Result<(References, Argv<'_>), Comm
 pub(super) fn reach_of_listed<const HAS_GROUP: bool>(
     asking: Asking<'_>,
 ) -> Result<Reach, CommandError> {
-    let ids = ids::all(parse(asking.argv, HAS_GROUP)?.1).unwrap_or_default();
+    let (references, words) = parse(asking.argv, HAS_GROUP)?;
+    let ids = ids::all(words).unwrap_or_default();
     reach(asking, |stream| {
-        stream.length()?;
+        for (group, _) in stream.groups()? {
+            if references != References::Keep || HAS_GROUP && asking.argv.get(2) == Some(group) {
+                ids.iter()
+                    .try_for_each(|id| stream.require_pending(group, *id, 1))?;
+            }
+        }
         ids.iter().try_for_each(|id| stream.with_id(*id).map(drop))
     })
 }

@@ -1,14 +1,15 @@
 //! XGROUP: creates, moves and removes groups and consumers.
 
 use super::pending::OpenGroup;
-use super::{NEW_CONSUMER, change, check_capability, checked_name, ids, no_group, touch};
+use super::{NEW_CONSUMER, change, check_capability, checked_name, ids, no_group, reach, touch};
 use crate::commands::args::Args;
 use crate::commands::dispatch::wrong_subcommand;
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::stream::Id;
 use crate::node::Change;
 use crate::record::Kind;
-use crate::record::stream::{Group, Header, name};
+use crate::record::collection::Reach;
+use crate::record::stream::{Group, Header, Stream, name};
 use crate::resp::Argv;
 
 const NO_KEY: CommandError = CommandError::text(
@@ -80,6 +81,22 @@ pub(super) fn moved(
         change.remove(&name::pending(name, key));
     }
     group.moved(start, entries_read)
+}
+
+/// The reach of a subcommand that reads all pending entries of its group.
+pub(super) fn reach_of_group(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let [_, name, _] = names(asking.argv);
+    reach(asking, |stream| {
+        stream.require_matching((name, Id::ZERO), usize::MAX, |_, _| true)
+    })
+}
+
+pub(super) fn reach_of_create(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let [_, name, _] = names(asking.argv);
+    if Stream(asking.collection).has_group(name) == Ok(true) {
+        return Ok(Reach::Head);
+    }
+    reach_of_group(asking)
 }
 
 pub(super) fn create(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

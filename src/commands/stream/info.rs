@@ -90,7 +90,9 @@ pub(super) fn xinfo_consumers(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
 
 pub(super) fn reach_of_groups(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, |stream| {
-        stream.length().and_then(|_| stream.first_id())
+        stream
+            .require_all_pending()
+            .and_then(|()| stream.first_id())
     })
 }
 
@@ -132,6 +134,9 @@ pub(super) fn reach_of_stream(asking: Asking<'_>) -> Result<Reach, CommandError>
     let full = parse_full(asking.argv)?;
     reach(asking, |stream| {
         stream.length()?;
+        if full.is_some() {
+            stream.require_all_pending()?;
+        }
         stream.entries((Id::ZERO, Id::MAX), false, full.unwrap_or(1))?;
         stream.end(full.is_none())
     })

@@ -61,8 +61,13 @@ fn reach_of<T>(read: Read<T>) -> Reach {
         .map_or(Reach::Head, |lack| Reach::Lacked(vec![lack]))
 }
 
-/// The reach of a command that needs the length or the groups, and no entry.
+/// The reach of a command that may need everything except the entries.
 fn reach_of_state(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach(asking, Stream::require_all_pending)
+}
+
+/// The reach of a command that needs only the length, the groups and the consumers.
+fn reach_of_length(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, Stream::length)
 }
 

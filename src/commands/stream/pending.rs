@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use super::{change, ids, no_key_or_group};
+use super::{change, ids, no_key_or_group, reach};
 use crate::commands::args::Args;
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::brief::Brief;
 use crate::datatypes::stream::Id;
 use crate::node::Change;
+use crate::record::collection::Reach;
 use crate::record::stream::{EntryKey, Group, Pending, Read, Run, name};
 use crate::resp::{Argv, Reply};
 
@@ -94,6 +95,16 @@ impl<'n> OpenGroup<'n> {
     }
 }
 
+pub(super) fn reach_of_xack(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let group = Args::new(asking.argv, 2).bytes()?;
+    let ids = ids::all(asking.argv.from(3)).unwrap_or_default();
+    reach(asking, |stream| {
+        stream.length()?;
+        ids.iter()
+            .try_for_each(|id| stream.require_pending(group, *id, 1))
+    })
+}
+
 pub(super) fn xack(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (mut args, mut acknowledged) = (Args::new(argv, 1), 0);
     if let Some(mut change) = change(context, args.bytes()?)?
@@ -145,6 +156,23 @@ impl<'a> Filter<'a> {
 /// The milliseconds since `then_ms`, or 0 if another node's clock has put it in the future.
 pub(super) fn since(now_ms: u64, then_ms: u64) -> i64 {
     now_ms.saturating_sub(then_ms) as i64
+}
+
+pub(super) fn reach_of_xpending(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let group = Args::new(asking.argv, 2).bytes()?;
+    let filter = (asking.argv.len() > 3)
+        .then(|| Filter::parse(asking.argv))
+        .transpose()?;
+    reach(asking, |stream| match filter {
+        None => stream.require_all_pending(),
+        // The time is unknown here, so no entry counts as idle.
+        Some(filter) => {
+            stream.require_matching((group, filter.range.0), filter.count, |key, one| {
+                key.id > filter.range.1
+                    || filter.idle_ms <= 0 && filter.consumer.is_none_or(|it| one.belongs_to(it))
+            })
+        }
+    })
 }
 
 pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

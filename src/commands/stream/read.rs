@@ -195,6 +195,7 @@ impl<'a> Request<'a> {
         let Some(min_idle_ms) = self.min_idle_ms else {
             return Ok(Vec::new());
         };
+        stream.require_all_pending()?;
         let all = stream.pending(group, Id::ZERO);
         let mut idle: Vec<_> = all
             .filter(|(_, it)| it.is_idle(self.now_ms, min_idle_ms))
@@ -222,9 +223,12 @@ impl<'a> Request<'a> {
             (Some(group), Some(Position::Undelivered)) => {
                 stream.first_id()?;
                 self.claimable(stream, (name, &group), count)?;
-                group.undelivered(stream, count).map(drop)
+                let entries = group.undelivered(stream, count)?;
+                stream.require_names(entries.iter().map(|entry| name::pending(name, entry.key)))
             }
             (Some(group), Some(Position::Behind(id))) => {
+                let first = id.next().unwrap_or(id);
+                stream.require_matching((name, first), count, |_, it| it.belongs_to(consumer))?;
                 history(stream, (name, &group), (consumer, id), count).map(drop)
             }
             _ => Ok(()),

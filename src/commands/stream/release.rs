@@ -70,7 +70,7 @@ pub(super) fn reach_of_xnack(asking: Asking<'_>) -> Result<Reach, CommandError> 
     let forced = Release::parse(asking.argv).ok().filter(|it| it.forces);
     let ids = forced.map(|it| it.ids).unwrap_or_default();
     reach(asking, |stream| {
-        stream.length()?;
+        stream.require_all_pending()?;
         ids.iter().try_for_each(|id| stream.with_id(*id).map(drop))
     })
 }

@@ -116,6 +116,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "xcfgset",
         since: "8.6.0",
+        cells: Cells::Reach(super::reach_of_length),
         arity: -2,
         summary: "Sets how long a stream remembers the messages of idempotent producers.",
         complexity: "O(N) where N is the number of remembered messages.",
@@ -145,6 +146,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "xlen",
         arity: 2,
+        cells: Cells::Reach(super::reach_of_length),
         flags: &[Flag::Readonly, Flag::Fast],
         keys: KeySpec::one(1, &["RO"]),
         summary: "Returns the number of entries in a stream.",

@@ -62,6 +62,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "create",
         arity: -5,
+        cells: Cells::Reach(group::reach_of_create),
         summary: "Creates a consumer group that delivers the entries after an ID.",
         args: &[
             KEY,
@@ -76,6 +77,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "createconsumer",
         since: "6.2.0",
+        cells: Cells::Reach(super::reach_of_length),
         arity: 5,
         summary: "Adds a consumer to a group.",
         args: &[KEY, GROUP, CONSUMER],
@@ -85,6 +87,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "delconsumer",
         arity: 5,
+        cells: Cells::Reach(group::reach_of_group),
         summary: "Removes a consumer and its pending entries, and returns their number.",
         args: &[KEY, GROUP, CONSUMER],
         run: group::delete_consumer,
@@ -93,6 +96,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "destroy",
         arity: 4,
+        cells: Cells::Reach(group::reach_of_group),
         summary: "Removes a consumer group.",
         args: &[KEY, GROUP],
         run: group::destroy,
@@ -105,6 +109,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "setid",
         arity: -5,
+        cells: Cells::Reach(group::reach_of_group),
         keys: KeySpec::one(2, &["RW", "update"]),
         summary: "Sets the last delivered ID of a group.",
         args: &[KEY, GROUP, POSITION, ENTRIES_READ],
@@ -123,6 +128,7 @@ const XINFO: &[CommandSpec] = &[
     CommandSpec {
         name: "consumers",
         arity: 4,
+        cells: Cells::Reach(group::reach_of_group),
         summary: "Lists the consumers of a group.",
         args: &[KEY, GROUP],
         tips: VARIES,
@@ -168,6 +174,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
     CommandSpec {
         name: "xack",
         arity: -4,
+        cells: Cells::Reach(pending::reach_of_xack),
         summary: "Removes entries from a group's pending entries, and returns how many there were.",
         complexity: "O(log(N)) for each ID.",
         args: &[KEY, GROUP, ID.many()],
@@ -271,6 +278,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
     CommandSpec {
         name: "xpending",
         arity: -3,
+        cells: Cells::Reach(pending::reach_of_xpending),
         summary: "Summarises or lists the pending entries of a group.",
         complexity: ALL_PENDING,
         args: &[KEY, GROUP, Arg::block("filters", FILTERS).maybe()],

@@ -37,6 +37,9 @@ pub(super) struct Trim {
 impl Trim {
     /// Tries the reads of a trim after `coming` more entries are added, to find out what must be loaded.
     pub(super) fn probe(self, stream: Stream<'_>, coming: usize) -> Read<()> {
+        if self.references != References::Keep {
+            stream.require_all_pending()?;
+        }
         let excess = self.excess(stream, coming, false)?;
         self.successor(stream, &excess).map(drop)
     }

@@ -12,7 +12,7 @@ fn text(error: impl std::fmt::Display) -> CommandError {
 
 /// The value's length, or 0 for a missing key.
 fn length(context: &mut Context<'_>, key: &[u8]) -> Result<usize, CommandError> {
-    Ok(context.keys.get(key)?.map_or(0, |shown| shown.value.len()))
+    Ok(context.keys.string(key)?.unwrap_or_default().len())
 }
 
 pub(super) fn append(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

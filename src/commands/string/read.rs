@@ -18,10 +18,7 @@ pub(super) fn get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn strlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let length = context
-        .keys
-        .peek(argv.get(1).unwrap_or_default())?
-        .map_or(0, |shown| shown.value.len());
+    let length = context.keys.string_len(argv.get(1).unwrap_or_default())?;
     context.reply.integer(length as i64);
     Ok(Flow::Done)
 }
@@ -29,9 +26,12 @@ pub(super) fn strlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 pub(super) fn getrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let start = integer(argv.get(2).unwrap_or_default())?;
     let end = integer(argv.get(3).unwrap_or_default())?;
-    let shown = context.keys.get(argv.get(1).unwrap_or_default())?;
-    let value = shown.map_or(&[][..], |shown| shown.value);
-    context.reply.bulk(string::get_range(value, start, end));
+    let mut value = context
+        .keys
+        .string(argv.get(1).unwrap_or_default())?
+        .unwrap_or_default();
+    let range = string::byte_range(value.len(), start, end);
+    context.reply.bulk(&value.read(range));
     Ok(Flow::Done)
 }
 

@@ -6,6 +6,7 @@ use super::Bench;
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::Locked;
 use crate::node::transaction::{Direct, DryRun, Effect, Unmerged, merge_deltas, new_owner};
+use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::deltas::Deltas;
 use crate::types::{Database, Hlc, PartitionId};
@@ -35,7 +36,7 @@ impl Intents {
                 (keys, &mut room),
                 effects.iter().map(|it| (it, Direct)),
                 now,
-                |keys, replies| run.finish(keys, id, None, replies),
+                |keys, replies| run.finish(keys, id, Some(Epoch::forgotten(Hlc(1))), replies),
             );
             all.push((at, deltas));
         }

@@ -23,7 +23,8 @@ use crate::commands::scratch::Again;
 use crate::commands::{Command, Context, Group};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    Call, Copies, Draft, Effect, Key, Parts, Query, Replica, Snapshot, Sources, Text, Want,
+    Call, Copies, Draft, Effect, Key, LackedRanges, Parts, Query, Replica, Snapshot, Sources, Text,
+    Want,
 };
 use crate::node::{Keyspace, Locked, Node, Refusal, WriteBatch, is_as_it_was};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply};
@@ -190,6 +191,8 @@ pub(crate) struct Workspace {
     pub(crate) audiences: BTreeMap<Text, i64>,
     /// The clock reading and random seed of all runs, and the parts of collections that earlier runs lacked.
     again: Again,
+    /// The parts of long strings that earlier runs lacked.
+    ranges: BTreeMap<Key, LackedRanges>,
     /// Commands that the current run has begun.
     commands_begun: u64,
     /// A divisible job runs only its first command.
@@ -199,12 +202,11 @@ pub(crate) struct Workspace {
 impl Workspace {
     /// The first request for a key.
     pub(crate) fn first_want(replica: Option<&Replica>, key: Key) -> Want {
-        let parts = if replica.is_some_and(|replica| replica.has(&key)) {
-            Parts::Digest
-        } else {
-            Parts::Listed {
-                lacks: Text::default(),
-            }
+        let (lacks, ranges) = (Text::default(), Vec::new());
+        let parts = match replica {
+            Some(replica) if replica.has(&key) => replica.parts(),
+            Some(replica) if replica.has_partial_copies() => Parts::Touched { lacks, ranges },
+            _ => Parts::Listed { lacks },
         };
         Want { key, parts }
     }
@@ -221,6 +223,7 @@ impl Workspace {
             guesses: BTreeMap::new(),
             audiences: BTreeMap::new(),
             again: Again::for_transaction(node),
+            ranges: BTreeMap::new(),
             commands_begun: 0,
             must_divide: false,
         }
@@ -374,27 +377,46 @@ impl Workspace {
         mut lacking: BTreeSet<Key>,
         result: Option<RunResult>,
     ) -> Result<Trial, Refusal> {
-        let sources = draft.sources;
-        sources.failure.map_or(Ok(()), Err)?;
+        let mut sources = draft.sources;
+        sources.failure.take().map_or(Ok(()), Err)?;
         let result = result.filter(|_| sources.needed.is_empty());
-        lacking.extend(sources.needed);
-        self.guesses = sources.guesses;
+        lacking.append(&mut sources.needed);
+        self.guesses = std::mem::take(&mut sources.guesses);
         Ok(Trial::Ran {
-            wanted: self.wanted(lacking),
+            wanted: self.wanted(lacking, &sources),
             guessed: draft.guessed,
             result,
         })
     }
 
     /// Asks for the guessed keys, and for the content of the `lacking` ones.
-    fn wanted(&self, lacking: BTreeSet<Key>) -> Vec<Want> {
+    fn wanted(&mut self, lacking: BTreeSet<Key>, sources: &Sources) -> Vec<Want> {
         let guessed = self.guesses.keys().filter(|key| !lacking.contains(key));
         let mut wanted: Vec<Want> = guessed
             .map(|key| Self::first_want(self.replica.as_ref(), key.clone()))
             .collect();
+        let is_partial = self
+            .replica
+            .as_ref()
+            .is_some_and(Replica::has_partial_copies);
         wanted.extend(lacking.into_iter().map(|key| {
             let lacks = self.again.lacked(key.database, &key.name).map(Text::from);
-            let parts = lacks.map_or(Parts::All, |lacks| Parts::Listed { lacks });
+            let parts = match lacks {
+                None => Parts::All,
+                Some(lacks) if !is_partial || sources.versioned.contains(&key) => {
+                    Parts::Listed { lacks }
+                }
+                Some(lacks) => {
+                    let ranges = sources
+                        .strings
+                        .get(&key)
+                        .map(|it| self.ranges.entry(key.clone()).or_default().request(it));
+                    Parts::Touched {
+                        lacks,
+                        ranges: ranges.unwrap_or_default(),
+                    }
+                }
+            };
             Want { key, parts }
         }));
         wanted

@@ -125,7 +125,14 @@ impl Locked<'_> {
             hasher.write_u64(actor);
             hasher.write_u64(version.hlc.0);
         };
-        let live = if let Ok(Peek::Simple(simple)) = record::peek(bytes) {
+        let only = match record::peek(bytes) {
+            Ok(Peek::Simple(simple)) => Some(simple),
+            _ => record::plain(bytes)
+                .ok()
+                .flatten()
+                .map(|plain| plain.version),
+        };
+        let live = if let Some(simple) = only {
             simple.dots().for_each(|dot| note(&dot));
             simple.value.is_some() && simple.expiry.is_none_or(|at| now < at)
         } else {
@@ -200,6 +207,9 @@ impl Locked<'_> {
 
     /// The bytes that a key takes in memory, including its collection, for MEMORY USAGE.
     pub fn memory(&mut self, key: &[u8]) -> Option<usize> {
+        if let Some((excerpt, _)) = self.string_excerpt(key) {
+            return Some(key.len() + excerpt.len() + crate::store::table::entry::SLOT_BYTES);
+        }
         let place = self.place(key);
         let space = self.partition(place.partition).space(self.database)?;
         let found = space.table.get(place.token, key)?;

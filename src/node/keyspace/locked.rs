@@ -6,6 +6,7 @@
 mod excerpts;
 mod read;
 mod residency;
+mod string_parts;
 mod unless_busy;
 
 use parking_lot::MutexGuard;

@@ -299,11 +299,11 @@ impl Locked<'_> {
         }
     }
 
-    pub(super) fn floor_covers(&self, place: Place, dot: Dot) -> bool {
+    pub(in crate::node) fn floor_covers(&self, place: Place, dot: Dot) -> bool {
         self.partition(place.partition).floor.covers(dot)
     }
 
-    pub(super) fn is_flushed_dot(&self, dot: Dot) -> bool {
+    pub(in crate::node) fn is_flushed_dot(&self, dot: Dot) -> bool {
         self.keyspace
             .flushed_by(self.database, |marker| marker.covers(dot))
     }

@@ -24,7 +24,7 @@ use super::large_values::AHEAD_BYTES;
 use super::locked::{Locked, Refusal};
 use crate::node::transaction::ReservedDots;
 use crate::record::{self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple};
-use crate::store::table::{Content, Edit, entry};
+use crate::store::table::{Content, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, PartitionId, WallMs};
 use crate::version::{Dot, History, Mint, may_extend, mint};
@@ -40,6 +40,13 @@ pub enum Deadline {
     Keep,
     /// At this wall-clock time.
     At(WallMs),
+}
+
+impl Deadline {
+    /// This expiry time or none, whatever the key and its policy have.
+    pub(in crate::node) fn exactly(expiry: Option<WallMs>) -> Self {
+        expiry.map_or(Self::Never, Self::At)
+    }
 }
 
 impl Locked<'_> {
@@ -195,21 +202,8 @@ impl Locked<'_> {
         Ok(())
     }
 
-    /// Stores a simple record by editing the existing one in place.
-    pub(super) fn put_edited(
-        &mut self,
-        place: Place,
-        key: &[u8],
-        simple: &Simple<'_>,
-        mine: bool,
-        edit: Edit,
-    ) {
-        let write = self.write_of(place, key, simple, mine);
-        self.enter(&write, Content::<fn(&mut [u8])>::Edited(edit));
-    }
-
     #[inline]
-    fn enter(&mut self, write: &Write<'_>, content: Content<impl FnOnce(&mut [u8])>) {
+    fn enter(&mut self, write: &Write<'_>, content: impl install::NewRecord) {
         self.changing(write.place, write.key);
         let (partition, stage) = self.partition_and_stage(write.place.partition);
         write.apply(partition, stage, content);

@@ -54,7 +54,18 @@ pub(super) fn apply(
     match operation {
         Operation::Delete => drop(keys.delete(key)?),
         Operation::Set { value, expiry } => {
-            keys.set(key, value, expiry.map_or(Deadline::Never, Deadline::At))?;
+            keys.set(key, value, Deadline::exactly(*expiry))?;
+        }
+        Operation::Patch { pieces, expiry } if pieces.is_empty() => {
+            keys.set_expiry(key, *expiry)?;
+        }
+        Operation::Patch { pieces, expiry } => {
+            let (deadline, captured) = (Deadline::exactly(*expiry), keys.stage.captured.as_ref());
+            if captured.is_some_and(|it| it.is_hollow(keys.database, key)) {
+                keys.set(key, b"", deadline)?;
+            } else {
+                keys.put_pieces(key, &super::patches::borrowed(pieces), deadline)?;
+            }
         }
         Operation::Remove { kind, names } => {
             if let Some(mut change) = keys.change_there(key, *kind)? {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::elements::element_operations;
-use super::{Replica, Sources, own_actor, select};
+use super::{Replica, Sources, StringExcerpt, own_actor, select};
 use crate::env::rng::Sampler;
 use crate::node::{Founding, Keyspace, Locked, WriteBatch};
 use crate::protocol::transaction::Key;
@@ -118,6 +118,11 @@ impl Draft {
     /// A value or a tombstone has replaced the whole key.
     #[cold]
     pub(in crate::node) fn replaced(&mut self, database: Database, name: &[u8]) {
+        if !self.sources.strings.is_empty()
+            && let Some(excerpt) = self.sources.strings.get_mut(&Key::new(database, name))
+        {
+            excerpt.is_replaced = true;
+        }
         *self.marks(database, name) = Marks {
             is_replaced: true,
             ..Marks::default()
@@ -203,6 +208,8 @@ impl Copies<'_, '_> {
 
     /// Installs the copy of a key that a command is about to use. True: this is its first use.
     pub(crate) fn uses(&mut self, key: Key) -> bool {
+        // A script may loop on the zeroes of a range that is not at hand.
+        self.draft().sources.check_string(&key);
         let is_first = !self.draft().keys.contains_key(&key);
         if is_first {
             self.unrecorded(|draft, keys| {
@@ -272,7 +279,8 @@ impl Copies<'_, '_> {
         let Some(mut tracked) = self.draft().keys.remove(key) else {
             return;
         };
-        let effect = effect_of(self.0, key, &mut tracked);
+        // A run that flushes has the record of the key, or does not count.
+        let effect = effect_of(self.0, key, &mut tracked, None);
         let draft = self.draft();
         draft.effects.extend(effect);
         draft.keys.insert(key.clone(), tracked);
@@ -306,7 +314,8 @@ impl Copies<'_, '_> {
         let mut effects = std::mem::take(&mut draft.effects);
         for (key, tracked) in &mut draft.keys {
             let before = tracked.base.fingerprint;
-            match effect_of(self.0, key, tracked) {
+            draft.sources.check_string(key);
+            match effect_of(self.0, key, tracked, draft.sources.strings.get(key)) {
                 Some(effect) => effects.push(effect),
                 None => draft.has_transient_key |= tracked.base.fingerprint != before,
             }
@@ -316,7 +325,12 @@ impl Copies<'_, '_> {
 }
 
 /// Turns the changes since `tracked.base` into an effect, then advances the base and clears the marks.
-fn effect_of(keys: &mut Locked<'_>, key: &Key, tracked: &mut Tracked) -> Option<Effect> {
+fn effect_of(
+    keys: &mut Locked<'_>,
+    key: &Key,
+    tracked: &mut Tracked,
+    excerpt: Option<&StringExcerpt>,
+) -> Option<Effect> {
     let name = select(keys, key);
     let state = State::of(keys, name);
     let before = std::mem::replace(&mut tracked.base, state);
@@ -337,6 +351,13 @@ fn effect_of(keys: &mut Locked<'_>, key: &Key, tracked: &mut Tracked) -> Option<
         Some(value) if marks.is_replaced => {
             let expiry = state.expiry;
             vec![Operation::Set { value, expiry }]
+        }
+        Some(value) if excerpt.is_some() && *value == *StringExcerpt::PLACEHOLDER => {
+            let pieces = excerpt.map(StringExcerpt::pieces).unwrap_or_default();
+            vec![Operation::Patch {
+                pieces,
+                expiry: state.expiry,
+            }]
         }
         _ if !state.exists && (marks.is_replaced || marks.elements.is_empty()) => {
             vec![Operation::Delete]

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::patches::Hollowed;
 use super::reservations::Reservation;
 use super::select;
 use crate::node::Locked;
@@ -18,7 +19,7 @@ use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::message::Replies;
 use crate::protocol::transaction::{Key, LockId, TransactionId};
 use crate::record::collection::delta::Delta;
-use crate::record::{self, Record};
+use crate::record::{self, Patch, Record};
 use crate::store::table::{Content, Entry, entry};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, Token, WallMs};
 
@@ -31,6 +32,8 @@ pub(in crate::node) struct Captured {
     writes: Vec<Write>,
     /// The last dot of each key.
     keys: BTreeMap<LockId, Hlc>,
+    /// The long strings whose copies lack their values.
+    hollowed: BTreeMap<Key, Hollowed>,
 }
 
 impl Captured {
@@ -49,6 +52,10 @@ impl Captured {
             is_silent: false,
             bytes: bytes.into(),
         });
+    }
+
+    pub(super) fn is_hollow(&self, database: Database, name: &[u8]) -> bool {
+        self.hollowed.contains_key(&Key::new(database, name))
     }
 
     /// The last write has changed nothing that a client can see.
@@ -84,22 +91,23 @@ impl DryRun {
         then: WallMs,
     ) -> Self {
         let (now, mut spaces) = (keys.now, Vec::<(Database, Space)>::with_capacity(1));
+        let mut captured = Box::<Captured>::default();
         // Only a key with a replayed command has several effects. That command needs all of the key, so it goes first.
         let replays = effects.iter().filter(|it| it.replays());
         for effect in replays.chain(effects) {
             let database = effect.key.database;
             keys.now = effect.time(then, now);
             if let Some((_, copies)) = spaces.iter_mut().find(|it| it.0 == database) {
-                copy_key(keys, effect, copies);
+                copy_key(keys, effect, copies, &mut captured);
             } else {
                 let mut copies = Space::default();
-                copy_key(keys, effect, &mut copies);
+                copy_key(keys, effect, &mut copies, &mut captured);
                 spaces.push((database, copies));
             }
         }
         keys.now = now;
         debug_assert!(keys.stage.captured.is_none(), "dry runs do not nest");
-        keys.stage.captured = Some(Box::default());
+        keys.stage.captured = Some(captured);
         let mut run = Self {
             partition,
             began: keys.tick(),
@@ -123,13 +131,22 @@ impl DryRun {
         replies: Replies,
     ) -> Deltas {
         self.swap(keys);
-        let captured = *keys.stage.captured.take().unwrap_or_default();
+        let mut captured = *keys.stage.captured.take().unwrap_or_default();
+        let mut bases = BTreeMap::new();
+        for write in &mut captured.writes {
+            if let Some(hollowed) = captured.hollowed.get(&write.key)
+                && let Some(base) = hollowed.complete(keys, write, epoch.is_some())
+            {
+                bases.insert(write.key.clone(), base);
+            }
+        }
         let reservation = Reservation {
             id,
             actor: keys.keyspace().actor(),
             prepared: self.began,
             epoch,
             keys: captured.keys,
+            bases,
         };
         keys.partition_mut(self.partition)
             .reservations
@@ -155,8 +172,12 @@ impl DryRun {
 }
 
 /// Copies what an effect needs of its key, unless `copies` has the key already.
-fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space) {
+fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured: &mut Captured) {
     let name = select(keys, &effect.key);
+    // This also lets the copy of any long string share its record.
+    let hollowed = keys
+        .share_long_string(name)
+        .and_then(|(base, value)| Hollowed::of(effect, base, value));
     let place = keys.place(name);
     let space = keys.partition(place.partition).space(keys.database);
     let found = space.and_then(|space| space.table.get(place.token, name));
@@ -180,6 +201,10 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space) {
         holding(&record::collection_mark(
             copies.collections.add(Box::new(copy)),
         ))
+    } else if let Some(hollowed) = hollowed {
+        let copy = holding(&hollowed.record());
+        captured.hollowed.insert(effect.key.clone(), hollowed);
+        copy
     } else if let Some(shared) = found.shared() {
         Entry::holding(
             name,
@@ -192,9 +217,11 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space) {
     copies.table.insert(place.token, copy);
 }
 
-/// The record that a write leaves on an empty replica.
+/// The record that a write leaves on an empty replica. That of a patch lacks its value.
 pub(in crate::node) fn record_of(write: &Write) -> Option<Record> {
-    if write.is_delta {
+    if write.is_patch() {
+        record::decode(&Patch::decode(&write.bytes).ok()?.hollow().ok()?.head(0)).ok()
+    } else if write.is_delta {
         let Delta { history, cells } = Delta::decode(&write.bytes).ok()?;
         Some(Record::from_parts(history, cells))
     } else {

@@ -5,14 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use super::select;
+use super::{patches, select};
 use crate::node::keyspace::merge::{translated_delta, translated_record};
+use crate::node::keyspace::write::patch::{LONG_BYTES, Outline, translated_patch};
 use crate::node::replication::outbox::Named;
 use crate::node::sim_hooks::observer;
 use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed};
 use crate::protocol::transaction::deltas::{Deltas, Write};
 use crate::protocol::transaction::{Branch, Key};
-use crate::record::CodecError;
+use crate::record::{CodecError, Patch};
 use crate::store::table::entry;
 use crate::types::ActorIndex;
 use crate::types::planted::has_injected_bug;
@@ -43,15 +44,17 @@ pub(crate) fn merge_deltas(
     let actors = localize(node, deltas)?;
     let is_replicating = keys.stage.set_replicating(false);
     let mut cold = BTreeSet::new();
-    let merged: Result<(), NotAbsorbed> = deltas.writes.iter().try_for_each(|write| {
+    let merged: Result<(), NotAbsorbed> = deltas.writes.iter_mut().try_for_each(|write| {
         observer::committed(id, &write.key);
-        if !cold.contains(&write.key) && merge(keys, write, &actors, is_isolated)? == Absorbed::Cold
+        if !cold.contains(&write.key)
+            && merge(keys, id.at(partition), write, &actors, is_isolated)? == Absorbed::Cold
         {
             cold.insert(write.key.clone());
         }
         Ok(())
     });
     keys.stage.set_replicating(is_replicating);
+    deltas.writes.retain(|write| !write.bytes.is_empty());
     merged?;
     if !cold.is_empty() {
         return Err(Unmerged::Cold(cold));
@@ -94,7 +97,9 @@ fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerge
     }
     deltas.actors.sort_unstable();
     for write in deltas.writes.iter_mut().filter(|_| !is_local) {
-        write.bytes = if write.is_delta {
+        write.bytes = if write.is_patch() {
+            translated_patch(&write.bytes, &table)?.into()
+        } else if write.is_delta {
             let mut bytes = Vec::new();
             translated_delta(&write.bytes, &table)?.encode(&mut bytes);
             bytes.into()
@@ -107,10 +112,21 @@ fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerge
 
 fn merge(
     keys: &mut Locked<'_>,
-    write: &Write,
+    branch: Branch,
+    write: &mut Write,
     actors: &[ActorIndex],
     is_isolated: bool,
 ) -> Result<Absorbed, NotAbsorbed> {
+    if write.is_patch() {
+        let key = select(keys, &write.key);
+        if keys.first_cold(std::iter::once(key)).is_some() {
+            return Ok(Absorbed::Cold);
+        }
+        patches::resolve(keys, branch, write)?;
+        if write.bytes.is_empty() {
+            return Ok(Absorbed::Known);
+        }
+    }
     let key = select(keys, &write.key);
     let incoming = Incoming {
         place: keys.place(key),
@@ -120,7 +136,9 @@ fn merge(
     };
     // Without the locks, a client may have removed the member that this write adds again.
     let before = (write.is_silent && is_isolated).then(|| keys.before_write(key));
-    let absorbed = if write.is_delta {
+    let absorbed = if write.is_patch() {
+        keys.absorb_patch(&incoming)?
+    } else if write.is_delta {
         keys.absorb_delta(&incoming)?
     } else {
         keys.absorb_at_once(&incoming)?
@@ -148,9 +166,19 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
         token: place.token,
         key,
     };
-    match &mut keys.stage.fanout {
-        Some(fanout) if write.is_delta => fanout.delta(named, &write.bytes),
-        Some(fanout) => fanout.record(named, &write.bytes),
-        None => {}
+    let Some(fanout) = keys.stage.fanout.as_mut().filter(|it| it.on) else {
+        return;
+    };
+    let long_string = if write.is_delta {
+        fanout.delta(named, &write.bytes);
+        Patch::decode(&write.bytes).ok().map(|patch| patch.made)
+    } else {
+        fanout.record(named, &write.bytes);
+        let long = Some(&*write.bytes).filter(|it| it.len() >= LONG_BYTES);
+        long.and_then(Outline::of).map(|it| it.dot())
+    };
+    if let Some(version) = long_string {
+        let (of, table) = ((place.partition, database, place.token), fanout.view.number);
+        keys.stage.parts.note_sent(of, version, table);
     }
 }

@@ -8,11 +8,13 @@
 //! | `snapshot` | copies a key from its seat to the executor |
 //! | `replica` | copies a key from the executor's own replica |
 //! | `sources` | chooses between those two for each key of a run |
+//! | `string_excerpt` | the copy of a long string |
 //! | `draft` | records what commands do to such copies, and turns it into effects |
 //! | `apply` | applies effects at the seat |
 //! | `dry_run` | turns effects into the finished deltas of an intent |
 //! | `reservations` | protects the dots that exist only in an intent |
 //! | `merge` | merges the deltas of a committed intent |
+//! | `patches` | the deltas of long strings, which need their base version |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
 
 mod apply;
@@ -22,10 +24,12 @@ mod ledger;
 pub(crate) mod legacy;
 mod locks;
 mod merge;
+mod patches;
 mod replica;
 mod reservations;
 mod snapshot;
 mod sources;
+mod string_excerpt;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -45,6 +49,7 @@ pub(crate) use self::reservations::Reservations;
 pub(in crate::node) use self::reservations::ReservedDots;
 pub(crate) use self::snapshot::snapshot;
 pub(crate) use self::sources::Sources;
+pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
 use super::{Keyspace, Locked, Node};
 // The data that this module's functions take and return.
 pub(crate) use crate::protocol::transaction::Key;

@@ -7,6 +7,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
+
 use super::snapshot::{digest_of, local_excerpt, snapshot_of};
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
@@ -15,7 +17,7 @@ use crate::node::replication::routing_table::RoutingTable;
 use crate::node::{Keyspace, Locked, Node, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot};
-use crate::record::collection::{LEAST_CELLS, Lack, Lacking, MOST_CELLS};
+use crate::record::collection::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, PendingEntries};
 use crate::record::{Collection, Kind, Record};
 use crate::types::{Hlc, WallMs};
 use crate::version::ActorTable;
@@ -61,19 +63,44 @@ impl Replica {
         }
     }
 
+    /// Whether all seats understand [`Parts::Outline`] and [`Parts::Touched`].
+    pub(crate) fn has_partial_copies(&self) -> bool {
+        self.view.supports(Capability::PartialCopies)
+    }
+
+    /// The request for a key that this replica has.
+    pub(crate) fn parts(&self) -> Parts {
+        if self.has_partial_copies() {
+            Parts::Outline
+        } else {
+            Parts::Digest
+        }
+    }
+
+    /// A reference to the value of a long string. `None`: this replica lacks the version with that fingerprint.
+    pub(super) fn string(&self, key: &Key, fingerprint: u64, now: WallMs) -> Option<Bytes> {
+        self.read(key, now, |keys| {
+            let (_, value) = keys.share_long_string(&key.name)?;
+            (keys.fingerprint(&key.name) == fingerprint).then_some(value)
+        })
+    }
+
     /// No version that has been read is later than this.
     pub(super) fn latest(&self) -> Hlc {
         self.keyspace.clock.last()
     }
 
-    /// Returns the snapshot with which a seat that has the same versions would answer [`Parts::Digest`], and the key's
+    /// Returns the snapshot with which a seat that has the same versions would answer [`Self::parts`], and the key's
     /// data. `None`: the local replica cannot supply the key.
     pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<(Snapshot, LocalCopy)> {
         self.read(key, now, |keys| {
             let (name, place) = (&*key.name, keys.place(&key.name));
-            let snapshot = snapshot_of(keys, name, &Parts::Digest).ok()??;
-            let copy = if snapshot.content == Content::Missing {
-                LocalCopy::Encoded(Content::Missing)
+            let snapshot = snapshot_of(keys, name, &self.parts()).ok()??;
+            let copy = if matches!(
+                snapshot.content,
+                Content::Missing | Content::LongString { .. }
+            ) {
+                LocalCopy::Encoded(snapshot.content.clone())
             } else if let Some(excerpt) = local_excerpt(keys, name).ok()? {
                 LocalCopy::Encoded(excerpt)
             } else if let Some(Cow::Owned(packed)) = keys.collection_at(place, name) {
@@ -117,7 +144,7 @@ impl Replica {
                 _ => {}
             }
             let mut items = Vec::new();
-            collection.put_items(kind, &[lack], &mut items);
+            collection.put_items(kind, &[lack], PendingEntries::Split, &mut items);
             Some(items)
         })
     }

@@ -1,15 +1,16 @@
 //! Copies a key from its seat to the executor of a transaction.
 //!
-//! A string or a small collection travels as its record, with all versions. A large collection travels as an excerpt.
+//! A small key travels as its record, with all versions. A long string or a large collection travels as an excerpt.
 //! An executor that has a replica of a collection needs only its digest.
 
 use super::select;
+use super::string_excerpt::EXCERPT_BYTES_MIN;
 use crate::node::backup::portable::{self, Portable};
 use crate::node::keyspace::merge::translated;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
-use crate::record::collection::{Lack, Lacking, Reach};
+use crate::record::collection::{Lack, Lacking, PendingEntries, Reach};
 use crate::record::{CodecError, Collection, Kind, Record};
 use crate::types::{Actor, ActorIndex};
 
@@ -48,23 +49,52 @@ pub(super) fn snapshot_of(
         Some(Content::Record { bytes })
     } else if !keys.touch(name)? {
         Some(Content::Missing)
-    } else if let Parts::Listed { lacks } = parts {
+    } else if let Some(content) = string_parts(keys, name, parts) {
+        Some(content)
+    } else if let Parts::Listed { lacks } | Parts::Touched { lacks, .. } = parts {
         let lacks = Lack::decode(lacks)?;
         let collection = keys.shown_collection(name)?;
         let excerpt = collection.and_then(|collection| remote_excerpt(collection, lacks));
-        content_of(keys, name, excerpt)?
-    } else if *parts == Parts::Digest
+        let pending = match parts {
+            Parts::Touched { .. } => PendingEntries::Split,
+            _ => PendingEntries::Together,
+        };
+        content_of(keys, name, excerpt, pending)?
+    } else if matches!(parts, Parts::Digest | Parts::Outline)
         && let Some(digest) = digest_of(keys, name)
     {
         let writer = keys.stream_writer(name);
         Some(Content::Digest { digest, writer })
     } else {
-        content_of(keys, name, None)?
+        content_of(keys, name, None, PendingEntries::Together)?
     };
     Ok(content.map(|content| Snapshot {
         fingerprint,
         content,
     }))
+}
+
+/// `None`: the key is no long string, or the executor needs its record.
+fn string_parts(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option<Content> {
+    let ranges: &[(u64, u64)] = match parts {
+        Parts::Outline => &[],
+        Parts::Touched { ranges, .. } => ranges,
+        Parts::All | Parts::Listed { .. } | Parts::Digest => return None,
+    };
+    let length = keys
+        .long_string(name)
+        .filter(|it| it.length >= EXCERPT_BYTES_MIN)?
+        .length as u64;
+    let shown = keys.peek(name).ok()??;
+    let pieces = ranges.iter().filter_map(|&(start, end)| {
+        let bytes = shown.value.get(start as usize..end.min(length) as usize)?;
+        Some((start, Text::from(bytes)))
+    });
+    Some(Content::LongString {
+        length,
+        expiry: shown.expiry,
+        pieces: pieces.collect(),
+    })
 }
 
 /// `None`: the key has no collection.
@@ -88,7 +118,12 @@ pub(super) fn local_excerpt(
         return Ok(None);
     };
     let front = (kind == Kind::Stream).then(|| end(kind, false, STREAM_FRONT_CELLS));
-    content_of(keys, name, Some((kind, Vec::from_iter(front))))
+    content_of(
+        keys,
+        name,
+        Some((kind, Vec::from_iter(front))),
+        PendingEntries::Split,
+    )
 }
 
 /// Encodes an excerpt, or else the whole record. `None`: more of the key must be loaded first.
@@ -96,6 +131,7 @@ fn content_of(
     keys: &mut Locked<'_>,
     name: &[u8],
     excerpt: Option<(Kind, Vec<Lack>)>,
+    pending: PendingEntries,
 ) -> Result<Option<Content>, Refusal> {
     let reach = excerpt
         .as_ref()
@@ -107,7 +143,7 @@ fn content_of(
     let excerpt = excerpt.and_then(|(kind, lacks)| {
         Some(
             keys.visible(keys.tree_at(place, name)?)
-                .excerpt(kind, &lacks)
+                .excerpt_with(kind, &lacks, pending)
                 .into(),
         )
     });

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | the key's content | that content | always |
 //! | a digest | the local replica | if the replica has that digest |
+//! | parts of a long string | the local replica, or else those parts | if it has lacked no byte |
 //! | nothing yet | the local replica; without one the key is assumed to be missing | if the seat later confirms the guess |
 //!
 //! A run that cannot count continues all the same, to find the other keys that the next run will need.
@@ -11,8 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::replica::{LocalCopy, Replica};
-use super::{select, snapshot};
+use super::{StringExcerpt, select, snapshot};
 use crate::node::storage::wal::batch::Shape;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::Key;
@@ -43,6 +46,10 @@ pub(crate) struct Sources {
     pub(crate) guesses: BTreeMap<Key, Snapshot>,
     /// Keys whose content must come from their seats. If there is one, the run does not count.
     pub(crate) needed: BTreeSet<Key>,
+    /// Those of them that a command needs with their causal history.
+    pub(crate) versioned: BTreeSet<Key>,
+    /// The copies of long strings.
+    pub(crate) strings: BTreeMap<Key, StringExcerpt>,
     /// A copy did not decode.
     pub(crate) failure: Option<Refusal>,
 }
@@ -73,8 +80,20 @@ impl Sources {
     /// Requires the seat's copy of a key, because the run needs its causal history. Replicas with the same versions can
     /// have different histories.
     pub(crate) fn require_seat(&mut self, key: Key) {
-        if self.local.contains_key(&key) {
+        if self.local.contains_key(&key) || self.strings.contains_key(&key) {
+            self.versioned.insert(key.clone());
             self.needed.insert(key);
+        }
+    }
+
+    /// Requires the seat's help if the run has read bytes of this key that were not at hand.
+    pub(crate) fn check_string(&mut self, key: &Key) {
+        if self
+            .strings
+            .get(key)
+            .is_some_and(|it| !it.lacked.is_empty())
+        {
+            self.needed.insert(key.clone());
         }
     }
 
@@ -82,8 +101,13 @@ impl Sources {
     pub(super) fn install(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<Writer> {
         let snapshots = Arc::clone(&self.snapshots);
         let sent = snapshots.get(key).map(|snapshot| &snapshot.content);
-        if let Some(content) = sent.filter(|content| content.digest().is_none()) {
-            self.put(copies, key, content);
+        if let Some(Snapshot {
+            fingerprint,
+            content,
+        }) = snapshots.get(key)
+            && content.digest().is_none()
+        {
+            self.put(copies, key, content, *fingerprint);
             return content.writer();
         }
         let replica = self.replica.as_ref();
@@ -104,7 +128,7 @@ impl Sources {
                 Shape::Delta(&[]),
             ),
             LocalCopy::Record(record) => copies.put(place, name, &record, record.last(), false),
-            LocalCopy::Encoded(content) => self.put(copies, key, &content),
+            LocalCopy::Encoded(content) => self.put(copies, key, &content, seen.fingerprint),
         }
         let (digest, writer) = (
             seen.content.digest(),
@@ -135,10 +159,27 @@ impl Sources {
         copies.extend_excerpt(name, &items).ok()
     }
 
-    fn put(&mut self, copies: &mut Locked<'_>, key: &Key, content: &Content) {
+    fn put(&mut self, copies: &mut Locked<'_>, key: &Key, content: &Content, fingerprint: u64) {
         let name = select(copies, key);
         let put = match content {
             Content::Missing | Content::Digest { .. } => Ok(()),
+            Content::LongString {
+                length,
+                expiry,
+                pieces,
+            } => {
+                let replica = self.replica.as_ref();
+                let stored = match replica.and_then(|it| it.string(key, fingerprint, copies.now)) {
+                    Some(value) => BTreeMap::from([(0, value)]),
+                    None => pieces
+                        .iter()
+                        .map(|(at, it)| (*at as usize, Bytes::copy_from_slice(it)))
+                        .collect(),
+                };
+                self.strings
+                    .insert(key.clone(), StringExcerpt::new(*length as usize, stored));
+                copies.overwrite(name, Some(StringExcerpt::PLACEHOLDER), *expiry, None)
+            }
             Content::Excerpt { bytes, expiry }
             | Content::Stream {
                 bytes,

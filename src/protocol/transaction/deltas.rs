@@ -6,17 +6,24 @@ use super::Key;
 use super::codec::wire_struct;
 use super::effect::Text;
 use super::message::Replies;
+use crate::record::Patch;
 use crate::types::Actor;
 
 /// One replicated write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Write {
     pub(crate) key: Key,
-    /// `bytes` hold the delta of a collection. Otherwise they hold a whole record.
+    /// `bytes` hold the delta of a collection, or the patch of a string. Otherwise they hold a whole record.
     pub(crate) is_delta: bool,
     /// It only writes existing members again, so WATCH and tracking clients must not notice it.
     pub(crate) is_silent: bool,
     pub(crate) bytes: Text,
+}
+
+impl Write {
+    pub(crate) fn is_patch(&self) -> bool {
+        self.is_delta && Patch::is(&self.bytes)
+    }
 }
 
 wire_struct!(Write {

@@ -11,6 +11,9 @@ use crate::types::WallMs;
 /// A name or a value.
 pub(crate) type Text = Box<[u8]>;
 
+/// Parts of a string, with their offsets.
+pub(crate) type Pieces = Vec<(u64, Text)>;
+
 /// One operation on one key. Element values have their stored encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
@@ -54,6 +57,12 @@ pub(crate) enum Operation {
         value: Option<Text>,
         at: Option<WallMs>,
     },
+    /// Overwrites parts of a long string, if there are any, and sets its expiry time. It is the only operation on its
+    /// key. Needs the capability `partial-copies`.
+    Patch {
+        pieces: Pieces,
+        expiry: Option<WallMs>,
+    },
 }
 
 wire_enum!(Operation {
@@ -65,6 +74,7 @@ wire_enum!(Operation {
     5 => Expire { at, is_changed },
     6 => Replay { number, protocol, words },
     7 => ExpireField { name, value, at },
+    8 => Patch { pieces, expiry },
 });
 
 /// All that a transaction did to one key.
@@ -107,6 +117,10 @@ impl Effect {
         )
     }
 
+    pub(crate) fn patches(&self) -> bool {
+        matches!(*self.operations, [Operation::Patch { .. }])
+    }
+
     pub(crate) fn increments(&self) -> bool {
         let mut operations = self.operations.iter();
         operations.any(|one| matches!(one, Operation::Increment { .. }))
@@ -123,6 +137,10 @@ impl Effect {
         const ELEMENT_BYTES: usize = 32;
         let each = self.operations.iter().map(|operation| match operation {
             Operation::Set { value, .. } => value.len(),
+            Operation::Patch { pieces, .. } => pieces
+                .iter()
+                .map(|(_, bytes)| bytes.len() + ELEMENT_BYTES)
+                .sum(),
             Operation::Remove { names: words, .. } | Operation::Replay { words, .. } => {
                 words.iter().map(|word| word.len() + ELEMENT_BYTES).sum()
             }

@@ -3,7 +3,7 @@
 //! Frozen by `tests/fixtures/transaction_v1.hex`.
 
 use super::codec::{wire_enum, wire_struct};
-use super::effect::{Effect, Text};
+use super::effect::{Effect, Pieces, Text};
 use super::ledger::{Decision, Participants};
 use super::{Branch, Key, Owner, TransactionId, Verdict};
 use crate::record::stream::Writer;
@@ -61,7 +61,7 @@ pub(crate) struct Want {
 
 wire_struct!(Want { key, parts });
 
-/// How much of a large collection the executor needs.
+/// How much of a large key the executor needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Parts {
     All,
@@ -72,12 +72,23 @@ pub(crate) enum Parts {
     /// Only the digest, even of a small collection, because the executor has a replica. Needs the capability
     /// `local-copies`.
     Digest,
+    /// Like `Digest`, but a long string comes without its bytes. This and the next need the capability
+    /// `partial-copies`.
+    Outline,
+    /// Like `Listed`, but a stream comes with only the listed pending entries, and a long string with only these
+    /// ranges, each given by its start and its end.
+    Touched {
+        lacks: Text,
+        ranges: Vec<(u64, u64)>,
+    },
 }
 
 wire_enum!(Parts {
     0 => All {},
     1 => Listed { lacks },
     2 => Digest {},
+    3 => Outline {},
+    4 => Touched { lacks, ranges },
 });
 
 /// What a key holds.
@@ -106,6 +117,12 @@ pub(crate) enum Content {
         digest: u64,
         writer: Option<Writer>,
     },
+    /// Parts of a long string that has one version.
+    LongString {
+        length: u64,
+        expiry: Option<WallMs>,
+        pieces: Pieces,
+    },
 }
 
 impl Content {
@@ -113,6 +130,7 @@ impl Content {
     pub(crate) fn bytes_repeated_by(&self, effect: &Effect) -> usize {
         match self {
             Self::Record { bytes } if !effect.replaces() => bytes.len(),
+            Self::LongString { length, .. } if effect.patches() => *length as usize,
             _ => 0,
         }
     }
@@ -155,6 +173,7 @@ wire_enum!(Content {
     2 => Excerpt { bytes, expiry },
     3 => Stream { bytes, is_excerpt, expiry, writer },
     4 => Digest { digest, writer },
+    5 => LongString { length, expiry, pieces },
 });
 
 /// A key as its seat had it under the lock.
@@ -180,7 +199,8 @@ impl Snapshot {
     /// string's fingerprint is a hash of its dots.
     pub(crate) fn has_same_versions(&self, other: &Self) -> bool {
         match (&self.content, &other.content) {
-            (Content::Record { .. }, Content::Record { .. }) => {
+            (Content::Record { .. }, Content::Record { .. })
+            | (Content::LongString { .. }, Content::LongString { .. }) => {
                 self.fingerprint == other.fingerprint
             }
             (ours, theirs) => ours == theirs,

@@ -771,6 +771,29 @@ fn parts_and_digests_keep_their_encoding() {
 }
 
 #[test]
+fn the_parts_of_long_strings_keep_their_encoding() {
+    let (pieces, expiry) = (vec![(2_u64, Box::<[u8]>::from([7]))], Some(WallMs(5)));
+    let touched = Parts::Touched {
+        lacks: [9].into(),
+        ranges: vec![(2, 3)],
+    };
+    let content = Content::LongString {
+        length: 6,
+        expiry,
+        pieces: pieces.clone(),
+    };
+    let all = (
+        (Parts::Outline, touched),
+        (content, Operation::Patch { pieces, expiry }),
+    );
+    assert_eq!(
+        hex(&encode(&all)),
+        "0103040109010203050601050102010708010201070105"
+    );
+    assert_eq!(decode(&encode(&all)), Ok(all));
+}
+
+#[test]
 fn damaged_bytes_are_refused() {
     let bytes = encode(&request());
     let read = |bytes: &[u8]| decode::<(Terms, Steps)>(bytes);

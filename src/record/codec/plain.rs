@@ -3,6 +3,7 @@
 //! merges, comparisons and reads need no full decode.
 
 use super::{CodecError, Peek, Simple, general, peek, simple_head};
+use crate::version::wire::put_varint;
 use crate::version::{Dot, History};
 
 /// A string with one version and no counter state.
@@ -34,8 +35,57 @@ pub fn plain_dot(bytes: &[u8]) -> Option<Dot> {
 
 impl Plain<'_> {
     /// Whether the history fits the simple form.
-    pub(super) fn is_simple(&self) -> bool {
+    pub(crate) fn is_simple(&self) -> bool {
         self.history.len() == 1 && self.history == History::up_to(self.version.dot)
+    }
+
+    /// The same record with an empty value.
+    pub(crate) fn hollow(self) -> Plain<'static> {
+        let Simple {
+            dot,
+            stamp,
+            expiry,
+            counted,
+            ..
+        } = self.version;
+        Plain {
+            history: self.history,
+            version: Simple {
+                dot,
+                stamp,
+                expiry,
+                value: Some(&[]),
+                counted,
+            },
+        }
+    }
+
+    /// The bytes that precede a value of this length in the encoding of a hollow record.
+    pub(crate) fn head(&self, value_len: usize) -> Vec<u8> {
+        debug_assert!(self.version.value.is_some_and(<[u8]>::is_empty));
+        let mut head = Vec::with_capacity(64);
+        self.begin(&mut head);
+        if !self.is_simple() {
+            head.pop();
+            put_varint(&mut head, value_len as u64);
+        }
+        head
+    }
+
+    /// The inverse of [`Self::head`].
+    pub(crate) fn from_head(head: &[u8], value_len: usize) -> Result<Plain<'static>, CodecError> {
+        let mut encoded = head.to_vec();
+        if peek(head)? == Peek::General {
+            let mut length = Vec::new();
+            put_varint(&mut length, value_len as u64);
+            let rest = head
+                .strip_suffix(length.as_slice())
+                .ok_or(CodecError::NotCanonical)?;
+            encoded.truncate(rest.len());
+            encoded.push(0);
+        }
+        let found = plain(&encoded)?.filter(|it| it.version.value.is_some_and(<[u8]>::is_empty));
+        found.map(Plain::hollow).ok_or(CodecError::NotCanonical)
     }
 
     /// Appends the record's canonical encoding.

@@ -14,12 +14,14 @@
 //!          | 5 | back | members | mark | mark |   in lacks: a request for a score range
 //!          | 6 | name | deadline | value |        a hash field with a TTL
 //!          | 7 | count | first | last |           all fields with a TTL; it is the first item
+//!          | 8 | count |                          all pending entries; the first item of a split excerpt
 //! ```
 //!
 //! Names and values are length-prefixed, and a requested name is also preceded by its kind. No DUMP payload starts
 //! with 255. `tests/fixtures/excerpt_v1.hex` freezes the format.
 
 use super::expiry::field_index::{FieldIndex, Summary};
+use super::loading::pending::PendingEntries;
 use super::loading::ranks::Landmarks;
 use super::loading::reach::{Lack, Lacking};
 use super::stored::{Head, encode_versions};
@@ -41,6 +43,7 @@ const STRETCH: u8 = 4;
 const SPAN: u8 = 5;
 const EXPIRING: u8 = 6;
 const DEADLINES: u8 = 7;
+const PENDING: u8 = 8;
 
 /// Changed elements with their new values. `None` means a removal.
 pub type Changes<'b> = Vec<(&'b [u8], Option<Value>)>;
@@ -120,6 +123,16 @@ impl Collection {
 
     /// Encodes the excerpt that answers `lacks`. The requested cells must be loaded (`Reach::Lacked`).
     pub fn excerpt(&self, kind: Kind, lacks: &[Lack]) -> Vec<u8> {
+        self.excerpt_with(kind, lacks, PendingEntries::Together)
+    }
+
+    /// Like [`Self::excerpt`], with a choice for streams.
+    pub(crate) fn excerpt_with(
+        &self,
+        kind: Kind,
+        lacks: &[Lack],
+        pending: PendingEntries,
+    ) -> Vec<u8> {
         let mut out = [&BEGINNING[..], &[kind as u8]].concat();
         put_varint(&mut out, self.count(kind) as u64);
         self.landmarks().encode(&mut out);
@@ -127,12 +140,23 @@ impl Collection {
             out.push(DEADLINES);
             summary.encode(&mut out);
         }
-        self.put_items(kind, lacks, &mut out);
+        if let Some(count) = self.pending_to_split(pending) {
+            out.push(PENDING);
+            put_varint(&mut out, count as u64);
+        }
+        self.put_items(kind, lacks, pending, &mut out);
         out
     }
 
     /// Appends the items of an excerpt that supply `lacks`.
-    pub(crate) fn put_items(&self, kind: Kind, lacks: &[Lack], out: &mut Vec<u8>) {
+    pub(crate) fn put_items(
+        &self,
+        kind: Kind,
+        lacks: &[Lack],
+        pending: PendingEntries,
+        out: &mut Vec<u8>,
+    ) {
+        let is_split = self.pending_to_split(pending).is_some();
         // The key may have changed type since a request was made.
         for lack in lacks {
             match lack {
@@ -142,22 +166,30 @@ impl Collection {
                     }
                 }
                 Lack::Stretch(lacking) if lacking.kind == kind => {
-                    self.put_stretch(lacking, out);
+                    self.put_stretch(lacking, is_split, out);
                 }
                 Lack::Scores(span) if kind == Kind::SortedSet => self.put_span(span, out),
-                Lack::Scores(span) if span.is_of_deadlines() => self.put_deadlines(span, out),
+                Lack::Scores(span) if is_split => self.put_pending(span, out),
+                Lack::Scores(span) if kind != Kind::Stream && span.is_of_deadlines() => {
+                    self.put_deadlines(span, out);
+                }
                 Lack::Stretch(_) | Lack::Scores(_) | Lack::All => {}
             }
         }
     }
 
     /// Appends the elements of a requested range of places, and then the bounds within which they are complete.
-    fn put_stretch(&self, lacking: &Lacking, out: &mut Vec<u8>) {
+    fn put_stretch(&self, lacking: &Lacking, is_split: bool, out: &mut Vec<u8>) {
         let kind = lacking.kind;
         let ranks = |places| self.ranks_between(kind, places);
         let last = last_of(ranks(lacking.places(None)), lacking.is_back, lacking.cells);
         let last = last.and_then(|rank| self.element_at(kind, rank));
-        let (from, to) = lacking.places(last.map(Element::prefix));
+        let places = lacking.places(last.map(Element::prefix));
+        let (from, to) = if is_split {
+            lacking.short_of_pending(places)
+        } else {
+            places
+        };
         for element in self.elements(kind, ranks((from, to))) {
             put_element(out, element.element(), Some(element));
         }
@@ -185,6 +217,17 @@ impl Collection {
                 one.member(),
                 self.element(Kind::SortedSet, one.member()),
             );
+        }
+        out.push(MARKS);
+        from.encode(out);
+        to.encode(out);
+    }
+
+    /// Like [`Self::put_span`], for the pending entries of a stream.
+    fn put_pending(&self, span: &Span, out: &mut Vec<u8>) {
+        let (from, to) = self.pending_bounds(span);
+        for element in self.elements(Kind::Stream, self.pending_between(&from, &to)) {
+            put_element(out, element.element(), Some(element));
         }
         out.push(MARKS);
         from.encode(out);
@@ -257,6 +300,10 @@ impl Collection {
                 NAME => self.learn((kind, take_bytes(reader)?), None, actors)?,
                 DEADLINES => {
                     self.field_index = Some(FieldIndex::unloaded(Summary::decode(reader)?));
+                }
+                PENDING if kind == Kind::Stream => {
+                    let count = (reader.varint()? as usize).min(self.unloaded_count(kind));
+                    self.rest.as_mut().ok_or(CodecError::Unknown)?.pending = Some(count);
                 }
                 item @ (ELEMENT | EXPIRING) => {
                     let name = take_bytes(reader)?;

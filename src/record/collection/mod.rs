@@ -35,6 +35,7 @@ use crate::version::{ActorTable, History, Mint};
 use expiry::field_index::FieldIndex;
 pub(crate) use expiry::field_index::{FIELD_DEADLINE_MAX, indexed_kind};
 use loading::partial::Unloaded;
+pub(crate) use loading::pending::PendingEntries;
 pub use loading::reach::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, Reach, STEP_BITS};
 use loading::scores::Index;
 pub use loading::scores::{Indexed, MARK_BYTES, Mark, Span, marked};

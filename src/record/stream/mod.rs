@@ -14,6 +14,7 @@
 
 mod delivery;
 pub(crate) mod name;
+mod pending;
 pub(crate) mod producers;
 mod spans;
 mod value;

@@ -22,6 +22,9 @@ pub(super) const CONSUMER: u8 = 3;
 pub(super) const PENDING: u8 = 4;
 pub(super) const ENTRY: u8 = 5;
 
+/// The place of all pending entries.
+pub(crate) const PENDING_PLACE: u64 = place_of_tag(PENDING);
+
 /// With five bytes, the name of an entry needs no allocation.
 const RUN_BYTES: usize = 5;
 
@@ -129,10 +132,10 @@ pub(crate) fn place(name: &[u8]) -> u64 {
 }
 
 /// All elements with one tag share a place, and so are loaded together. The header is loaded with the runs.
-pub(super) fn place_of_tag(tag: u8) -> u64 {
+pub(super) const fn place_of_tag(tag: u8) -> u64 {
     match tag {
         HEADER | RUN => 0,
-        _ => u64::from(tag) << 32,
+        _ => (tag as u64) << 32,
     }
 }
 

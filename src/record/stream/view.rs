@@ -56,6 +56,11 @@ impl<'c> Stream<'c> {
         }
     }
 
+    /// Checks that the groups and consumers are in memory, and that the number of pending entries is known.
+    fn require_groups(self) -> Read<()> {
+        self.require(self.0.unloaded_pending().map_or(PENDING, |_| CONSUMER))
+    }
+
     /// How many elements in memory have a smaller name.
     pub(super) fn rank(self, name: &[u8]) -> usize {
         let bound = (name::place(name), name);
@@ -118,11 +123,12 @@ impl<'c> Stream<'c> {
         Ok(totals)
     }
 
-    /// The number of entries. The collection counts the other elements too, so those must be in memory.
+    /// The number of entries. The collection counts the other elements too, so their number must be known.
     pub(crate) fn length(self) -> Read<usize> {
-        self.require(PENDING)?;
+        self.require_groups()?;
         let first = name::place_of_entry(Id::ZERO);
-        Ok(self.0.count(KIND) - self.0.elements_before(KIND, |at, _| at < first))
+        let others = self.0.elements_before(KIND, |at, _| at < first);
+        Ok((self.0.count(KIND) - others).saturating_sub(self.0.unloaded_pending().unwrap_or(0)))
     }
 
     /// The ranks of the consecutive loaded entries between two IDs, starting at `first`, or at `last` if `is_back`.
@@ -200,40 +206,47 @@ impl<'c> Stream<'c> {
         self.entries((id, id), false, usize::MAX)
     }
 
+    /// Checks that these elements are in memory, or known to be missing.
+    pub(crate) fn require_names(self, names: impl Iterator<Item = name::Name>) -> Read<()> {
+        let unknown = names
+            .filter(|name| !self.0.knows(KIND, name))
+            .take(MOST_CELLS);
+        let unknown: Vec<_> = unknown.map(|name| (KIND, Box::from(&*name))).collect();
+        if unknown.is_empty() {
+            Ok(())
+        } else {
+            Err(Lack::Cells(unknown))
+        }
+    }
+
     /// The entry of each key, if it exists.
     pub(crate) fn find(
         self,
         keys: impl Iterator<Item = EntryKey> + Clone,
     ) -> Read<Vec<Option<Entry>>> {
         let names = keys.map(name::entry);
-        let unknown = names.clone().filter(|name| !self.0.knows(KIND, name));
-        let unknown: Vec<_> = unknown
-            .take(MOST_CELLS)
-            .map(|name| (KIND, Box::from(&*name)))
-            .collect();
-        if !unknown.is_empty() {
-            return Err(Lack::Cells(unknown));
-        }
+        self.require_names(names.clone())?;
         Ok(names
             .map(|name| self.0.element(KIND, &name).map(entry_of))
             .collect())
     }
 
-    /// Reads a group. Success guarantees that all consumers and pending entries are in memory too.
+    /// Reads a group. Success guarantees that all consumers are in memory too. For its pending entries, see
+    /// [`Self::require_pending`].
     pub(crate) fn group(self, group: &[u8]) -> Read<Option<Group>> {
-        self.require(PENDING)?;
+        self.require_groups()?;
         Ok(self.value(&name::group(group)).map(Group::decode))
     }
 
     /// Whether a group exists. Requires the same elements as [`Self::group`].
     pub(crate) fn has_group(self, group: &[u8]) -> Read<bool> {
-        self.require(PENDING)?;
+        self.require_groups()?;
         Ok(self.value(&name::group(group)).is_some())
     }
 
     /// All groups, sorted by name. Requires the same elements as [`Self::group`].
     pub(crate) fn groups(self) -> Read<Vec<(&'c [u8], Group)>> {
-        self.require(PENDING)?;
+        self.require_groups()?;
         let named = |one: &'c Element| {
             (
                 one.element().split_at(1).1,
@@ -271,6 +284,13 @@ impl<'c> Stream<'c> {
         group: &[u8],
         first: Id,
     ) -> impl Iterator<Item = (EntryKey, Pending)> + use<'c> {
+        debug_assert!(
+            self.has_all_pending()
+                || self
+                    .0
+                    .knows(KIND, &name::pending(group, EntryKey::first(first))),
+            "the reach of a command requires the pending entries that it reads"
+        );
         let shared = name::within(PENDING, group).len();
         let all = self.starting(name::pending(group, EntryKey::first(first)), shared);
         all.map(|one| {

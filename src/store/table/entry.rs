@@ -35,6 +35,9 @@ pub(crate) const HAS_CELLS: u8 = 0x40;
 const FIXED: usize = 7;
 const LONG_KEY: u8 = 255;
 
+/// A spliced record's header can grow by this much before the value moves. That fits a TTL and a few more actors.
+const HEAD_ROOM: usize = 64;
+
 /// Key, record and their bookkeeping.
 #[derive(Debug)]
 pub struct Entry(Form);
@@ -51,6 +54,8 @@ struct Separate {
     /// Everything but the record.
     head: Box<[u8]>,
     record: Bytes,
+    /// The allocation that ends with `record`, if it has room for a longer header.
+    buffer: Option<Bytes>,
 }
 
 /// The source of an entry's new record.
@@ -77,14 +82,50 @@ pub struct Edit {
     pub len: usize,
 }
 
-impl Edit {
-    fn make(&self, record: &mut [u8]) {
-        let parts = [(0, &self.head), (self.at, &self.bytes)];
-        for (at, bytes) in parts {
-            if let Some(place) = record.get_mut(at..at + bytes.len()) {
+/// Replaces the header of a record, and overwrites or extends the value that follows it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Splice<'a> {
+    pub(crate) head: &'a [u8],
+    pub(crate) old_value_len: usize,
+    pub(crate) value_len: usize,
+    /// The new bytes, with their offsets in the value.
+    pub(crate) pieces: &'a [(usize, &'a [u8])],
+}
+
+impl Splice<'_> {
+    /// Writes into a record that has its new length, and the old value in its new place.
+    fn write(&self, record: &mut [u8]) {
+        let (head, value) = record.split_at_mut(self.head.len());
+        head.copy_from_slice(self.head);
+        for &(at, bytes) in self.pieces {
+            if let Some(place) = value.get_mut(at..at + bytes.len()) {
                 place.copy_from_slice(bytes);
             }
         }
+    }
+
+    /// Returns a writable buffer that ends with the old value. Copies the value only if `buffer` has other references
+    /// or too little room.
+    fn make_room(&self, buffer: Bytes) -> BytesMut {
+        let start = buffer.len() - self.old_value_len;
+        let old = match buffer.try_into_mut() {
+            Ok(own) if self.head.len() <= start && start + self.value_len <= own.capacity() => {
+                return own;
+            }
+            Ok(own) => own.freeze(),
+            Err(shared) => shared,
+        };
+        // A value that grows is likely to grow again.
+        let spare = if self.value_len > self.old_value_len {
+            self.old_value_len / 8
+        } else {
+            0
+        };
+        let room = HEAD_ROOM + self.head.len();
+        let mut new = BytesMut::with_capacity(room + self.value_len + spare);
+        new.resize(room, 0);
+        new.extend_from_slice(old.split_at(start).1);
+        new
     }
 }
 
@@ -130,7 +171,11 @@ impl Entry {
 
     fn separate(key: &[u8], state: u8, record: Bytes) -> Self {
         match Self::marker(key, state).0 {
-            Form::Inline(head) => Self(Form::Separate(Box::new(Separate { head, record }))),
+            Form::Inline(head) => Self(Form::Separate(Box::new(Separate {
+                head,
+                record,
+                buffer: None,
+            }))),
             separate @ Form::Separate(_) => Self(separate),
         }
     }
@@ -228,34 +273,56 @@ impl Entry {
         *self = next;
     }
 
-    /// Modifies the record in place.
     #[cold]
     fn edit(&mut self, edit: &Edit) {
-        if let Form::Separate(separate) = &mut self.0 {
-            if separate.record.len() >= edit.len {
-                // Copy the record only if its buffer has other references.
-                let record = std::mem::take(&mut separate.record).try_into_mut();
-                let mut record = record.unwrap_or_else(|shared| BytesMut::from(&*shared));
-                edit.make(&mut record);
-                separate.record = record.freeze();
-                return;
-            }
-            let whole = [&*separate.head, &separate.record].concat();
-            self.0 = Form::Inline(whole.into_boxed_slice());
+        let head_len = edit.head.len();
+        self.splice(&Splice {
+            head: &edit.head,
+            old_value_len: self.record().len() - head_len,
+            value_len: edit.len - head_len,
+            pieces: &[(edit.at - head_len, edit.bytes.as_slice())],
+        });
+    }
+
+    /// Modifies the record in place.
+    pub(crate) fn splice(&mut self, splice: &Splice<'_>) {
+        let ((_, from), len) = (self.key_range(), splice.head.len() + splice.value_len);
+        if let Form::Inline(bytes) = &mut self.0
+            && splice.value_len == splice.old_value_len
+            && bytes.len() == from + len
+        {
+            return splice.write(bytes.split_at_mut(from).1);
         }
+        let separate = self.make_separate();
+        let record = std::mem::take(&mut separate.record);
+        let mut buffer = splice.make_room(separate.buffer.take().unwrap_or(record));
+        let from = buffer.len() - splice.old_value_len - splice.head.len();
+        buffer.resize(from + len, 0);
+        splice.write(buffer.split_at_mut(from).1);
+        let buffer = buffer.freeze();
+        separate.record = buffer.slice(from..);
+        separate.buffer = Some(buffer);
+    }
+
+    /// A reference to the record, without a copy. While it exists, a splice must copy the record.
+    pub(crate) fn share(&mut self) -> Bytes {
+        self.make_separate().record.clone()
+    }
+
+    fn make_separate(&mut self) -> &mut Separate {
         let (_, from) = self.key_range();
-        let Form::Inline(bytes) = &mut self.0 else {
-            return;
-        };
-        let more = (from + edit.len).saturating_sub(bytes.len());
-        if more > 0 {
-            // Reserve no excess. The allocator can usually grow a large block without copying it.
-            let mut grown = std::mem::take(bytes).into_vec();
-            grown.reserve_exact(more);
-            grown.resize(from + edit.len, 0);
-            *bytes = grown.into_boxed_slice();
+        if let Form::Inline(bytes) = &mut self.0 {
+            let buffer = Bytes::from(std::mem::take(bytes));
+            self.0 = Form::Separate(Box::new(Separate {
+                head: buffer.split_at(from).0.into(),
+                record: buffer.slice(from..),
+                buffer: Some(buffer),
+            }));
         }
-        edit.make(bytes.get_mut(from..).unwrap_or_default());
+        match &mut self.0 {
+            Form::Separate(separate) => separate,
+            Form::Inline(_) => unreachable!("it was converted above"),
+        }
     }
 
     /// Prefetches the start of the entry, which is all of a small one.
@@ -352,6 +419,28 @@ mod tests {
             assert_eq!(change(edit(7, b"f", 8)), "HaXcde\0f");
             assert!(before.is_none_or(|before| before == "habc"));
         }
+    }
+
+    #[test]
+    fn a_splice_moves_the_value_only_while_it_is_shared() {
+        let mut entry = Entry::new(b"key", MINE, 801, |record| record.fill(b'v'));
+        let append = |entry: &mut Entry, head: &[u8], at: usize| {
+            entry.splice(&Splice {
+                head,
+                old_value_len: at,
+                value_len: at + 2,
+                pieces: &[(at + 1, &b"x"[..])],
+            });
+            assert!(entry.record().starts_with(&[head, &[b'v'; 800]].concat()));
+            assert_eq!(&entry.record()[head.len() + at..], b"\0x");
+            entry.record()[head.len()..].as_ptr()
+        };
+        let address = append(&mut entry, b"h", 800);
+        assert_eq!(append(&mut entry, b"a longer header", 802), address);
+        assert_eq!(append(&mut entry, b"short", 804), address);
+        let (copy, shared) = (entry.record().to_vec(), entry.share());
+        assert_ne!(append(&mut entry, b"other", 806), address);
+        assert_eq!(shared, copy);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod deltas;
 mod field_expiry;
+mod long_strings;
 mod replica;
 mod stopped;
 mod streams;
@@ -32,6 +33,18 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
 
 fn split<'l>(lines: &[&'l str]) -> Vec<Vec<&'l str>> {
     lines.iter().map(|line| line.split(' ').collect()).collect()
+}
+
+/// One of the templates, with any number below `size` for each `#`, and one near half of it for each `%`.
+fn from_templates(templates: &str, size: usize, rng: &mut crate::env::rng::Sampler) -> String {
+    let all: Vec<&str> = templates.split('|').collect();
+    let template = all[rng.below(all.len())];
+    let filled = template.chars().map(|it| match it {
+        '#' => rng.below(size).to_string(),
+        '%' => (size / 2 + rng.below(20)).to_string(),
+        other => other.to_string(),
+    });
+    filled.collect()
 }
 
 fn read(bench: &mut Bench, wanted: Vec<Want>) -> BTreeMap<Key, Snapshot> {

@@ -15,10 +15,18 @@ impl Locked<'_> {
     /// A key as GET shows it. Errors: CONFLICT under policy `siblings` or if a merge function fails, WRONGTYPE.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Shown<'_>>, Refusal> {
+        if self.string_excerpt(key).is_some() {
+            let found = self.string_excerpt(key);
+            return Ok(found.map(|(excerpt, expiry)| Shown {
+                value: excerpt.whole(),
+                expiry,
+            }));
+        }
         self.show(key, true, true)
     }
 
-    /// A key as STRLEN, TTL and TYPE show it: CONFLICT only if a merge function fails.
+    /// A key as TTL and TYPE show it: CONFLICT only if a merge function fails. In a transaction, the value of a long
+    /// string is a placeholder.
     pub fn peek(&mut self, key: &[u8]) -> Result<Option<Shown<'_>>, Refusal> {
         self.show(key, false, false)
     }

@@ -4,14 +4,50 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::slab::Collections;
 use crate::node::keyspace::eviction::victims::Use;
 use crate::node::keyspace::expiry::index::Deadlines;
+use crate::node::keyspace::large_values::AHEAD_BYTES;
 use crate::node::keyspace::lazy_free::{free, free_collection, is_long};
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::record::collection::packed_deadline;
 use crate::record::{self, Peek, Simple};
+use crate::store::table::entry::Splice;
 use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Hlc, Token, WallMs};
+
+/// The source of an entry's new record.
+pub(in crate::node) trait NewRecord {
+    fn replace_in(self, entry: &mut Entry);
+
+    fn into_entry(self, key: &[u8], state: u8) -> Entry;
+}
+
+impl<F: FnOnce(&mut [u8])> NewRecord for Content<F> {
+    #[inline]
+    fn replace_in(self, entry: &mut Entry) {
+        // Keep a large old value to free it in the background.
+        let long = entry.shared().filter(|old| is_long(old)).cloned();
+        entry.hold(self);
+        if let Some(long) = long {
+            free(long);
+        }
+    }
+
+    #[inline]
+    fn into_entry(self, key: &[u8], state: u8) -> Entry {
+        Entry::holding(key, state, self)
+    }
+}
+
+impl NewRecord for Splice<'_> {
+    fn replace_in(self, entry: &mut Entry) {
+        entry.splice(&self);
+    }
+
+    fn into_entry(self, _: &[u8], _: u8) -> Entry {
+        unreachable!("a splice is made from the key's record, under the same lock")
+    }
+}
 
 /// The parameters for storing one record.
 pub(in crate::node) struct Write<'k> {
@@ -34,7 +70,7 @@ impl Write<'_> {
         &self,
         partition: &mut Partition,
         stage: &mut WriteBatch,
-        content: Content<impl FnOnce(&mut [u8])>,
+        content: impl NewRecord,
     ) {
         let space = partition.space_mut(self.database);
         self.install(
@@ -56,7 +92,7 @@ impl Write<'_> {
         &self,
         space: &mut Space,
         stage: &mut WriteBatch,
-        (content, state): (Content<impl FnOnce(&mut [u8])>, u8),
+        (content, state): (impl NewRecord, u8),
         [old_digest, new_digest]: [Option<u64>; 2],
         note: impl FnOnce(&mut WriteBatch, &Entry, i8),
     ) {
@@ -91,15 +127,7 @@ impl Write<'_> {
                 space.hashes.toggle_known(token, found.record(), old_digest);
             }
             self.used.write(found);
-            // Keep a large old value to free it in the background. An in-place edit needs the only reference.
-            let long = found
-                .shared()
-                .filter(|old| is_long(old) && !matches!(content, Content::Edited(_)));
-            let long = long.cloned();
-            found.hold(content);
-            if let Some(long) = long {
-                free(long);
-            }
+            content.replace_in(found);
             space.hashes.toggle_known(token, found.record(), new_digest);
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
@@ -110,7 +138,7 @@ impl Write<'_> {
             }
             note(stage, found, change);
         } else {
-            let mut entry = Entry::holding(self.key, set, content);
+            let mut entry = content.into_entry(self.key, set);
             entry.set_used(self.used.first());
             space.hashes.toggle_known(token, entry.record(), new_digest);
             stage.table_bytes += entry.bytes() as isize;
@@ -127,7 +155,7 @@ impl Write<'_> {
     #[inline]
     fn note(&self, stage: &mut WriteBatch, entry: &Entry, change: i8) {
         let (Place { partition, token }, database) = (self.place, self.database);
-        if let Some(record) = entry.shared() {
+        if let Some(record) = entry.shared().filter(|it| it.len() > AHEAD_BYTES) {
             let place = (partition, database, token);
             return stage.shared(place, self.key, record, change, self.hlc);
         }
@@ -196,10 +224,13 @@ pub(in crate::node) fn unindex(expiring: &mut Deadlines, entry: &Entry, token: T
             }
         }
         Ok(Peek::General) => {
-            if let Some(at) = record::decode(entry.record())
-                .ok()
-                .and_then(|r| r.last_expiry())
-            {
+            let expiry = match record::plain(entry.record()) {
+                Ok(Some(plain)) => plain.version.expiry,
+                _ => record::decode(entry.record())
+                    .ok()
+                    .and_then(|it| it.last_expiry()),
+            };
+            if let Some(at) = expiry {
                 expiring.remove(&(at, token));
             }
         }

@@ -99,6 +99,17 @@ impl Locked<'_> {
         Ok(Some(Absorbed::Changed { hidden: false }))
     }
 
+    /// The history to store for a plain record whose previous version was above the floor.
+    #[inline]
+    pub(super) fn trimmed(&self, place: Place, history: History) -> History {
+        if !self.trims_history(&history) {
+            return history;
+        }
+        let trimmed = history.without_floor(&self.floor_at(place.partition));
+        self.note_trimmed(place, &trimmed);
+        trimmed
+    }
+
     fn put_plain(
         &mut self,
         place: Place,
@@ -110,13 +121,7 @@ impl Locked<'_> {
         /// Enough for a history of three actors and a version's header.
         const HEAD_BYTES: usize = 64;
         let last = history.last().max(version.dot.hlc);
-        let history = if self.trims_history(&history) {
-            let trimmed = history.without_floor(&self.floor_at(place.partition));
-            self.note_trimmed(place, &trimmed);
-            trimmed
-        } else {
-            history
-        };
+        let history = self.trimmed(place, history);
         let (plain, shown) = (
             Plain { history, version },
             (version.value.is_some(), version.expiry),

@@ -24,6 +24,9 @@ impl Locked<'_> {
         {
             return Ok(true);
         }
+        if self.edit(key, &[], super::Deadline::exactly(expiry)) {
+            return Ok(true);
+        }
         match self.kind(key)? {
             Some(kind) if kind != Kind::String => {
                 self.change(key, kind)?.set_deadline(expiry);
@@ -75,7 +78,7 @@ impl Locked<'_> {
         let (value, stamp) = (only.value.clone(), only.stamp);
         let stamp = Some(stamp).filter(|_| !is_planted(Wrong::ExpireIsAWrite));
         let length = value.as_ref().map_or(0, Bytes::len);
-        self.with_part(key, length, 0..0, |locked| {
+        self.with_part(key, length, &[], |locked| {
             locked.overwrite(key, value.as_deref(), expiry, stamp)
         })?;
         Ok(true)

@@ -6,12 +6,13 @@
 use bytes::Bytes;
 
 use super::barrier::Groups;
+use super::patches::{Parts, Patched};
 use crate::env::rng::Sampler;
 use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::blocked::Waiter;
 use crate::node::keyspace::events::Event;
 use crate::node::keyspace::large_values::{Ahead, OmittedRecords};
-use crate::node::keyspace::write::patch::{LONG_BYTES, Parts, Patched};
+use crate::node::keyspace::write::patch::LONG_BYTES;
 use crate::node::replication::outbox::{Fanout, Named};
 use crate::node::transaction::{Captured, Draft};
 use crate::resp::OwnedArgv;

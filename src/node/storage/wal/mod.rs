@@ -4,4 +4,5 @@ pub(super) mod append;
 pub(in crate::node) mod barrier;
 pub(in crate::node) mod batch;
 pub(in crate::node) mod commit;
+pub(crate) mod patches;
 pub(super) mod syncer;

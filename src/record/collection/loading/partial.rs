@@ -17,6 +17,7 @@ use crate::record::codec::CodecError;
 use crate::record::collection::expiry::field_index::FieldIndex;
 use crate::record::collection::stored::{DIGESTED_CELLS, Head, decode_versions};
 use crate::record::collection::{Collection, Element, ElementKey, is_single, marked, score_prefix};
+use crate::record::stream::name::PENDING_PLACE;
 use crate::version::{ActorTable, Floor, History};
 
 /// Tracks the unloaded part of a collection.
@@ -30,6 +31,8 @@ pub(in crate::record::collection) struct Unloaded {
     pub(in crate::record::collection) known: LoadedRanges,
     /// The ranges of scores that are fully loaded.
     pub(in crate::record::collection) scores: LoadedScores,
+    /// The number of unloaded pending entries, in a [split excerpt](super::pending) of a stream.
+    pub(in crate::record::collection) pending: Option<usize>,
     /// The number of unloaded cells before each landmark.
     pub(in crate::record::collection) landmarks: Landmarks,
     /// The state of random sampling.
@@ -53,6 +56,7 @@ impl Unloaded {
             absent: BTreeSet::new(),
             known: LoadedRanges::default(),
             scores: LoadedScores::default(),
+            pending: None,
             landmarks,
             deck: Deck::new(serial),
             serial,
@@ -213,6 +217,7 @@ impl Collection {
             || self.element(kind, name).is_some()
             || rest.absent.contains(&(kind, Box::from(name)))
             || rest.known.around(kind, self.prefix(kind, name)).is_some()
+            || self.has_pending_range(name)
     }
 
     /// Adds a cell that was read from disk, or records its absence if `bytes` is `None`. Ignores a cell that is already
@@ -242,6 +247,9 @@ impl Collection {
         };
         if let Some((_, count)) = rest.counts.iter_mut().find(|(of, _)| *of == kind) {
             *count -= 1;
+        }
+        if let Some(count) = rest.pending.as_mut().filter(|_| prefix == PENDING_PLACE) {
+            *count = count.saturating_sub(1);
         }
         rest.landmarks.read(match kind {
             Kind::SortedSet => (score_prefix(element.value().score()), marked(name)),

@@ -174,6 +174,10 @@ impl Collection {
                 (!cells.is_empty()).then_some(Lack::Cells(cells))
             }
             Lack::Stretch(of) => self.lacking_from(of.kind, (of.place, of.is_back), of.cells),
+            // Only a split excerpt can get pending entries by range, and it asks only for those that it lacks.
+            Lack::Scores(span) if self.count(Kind::Stream) > 0 => {
+                self.unloaded_pending().map(|_| Lack::Scores(span))
+            }
             Lack::Scores(span) => self.lacking_scores(span),
             Lack::All => self.lacking(Reach::All),
         }

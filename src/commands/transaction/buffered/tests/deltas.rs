@@ -36,7 +36,7 @@ pub(super) fn commit(bench: &mut Bench, commands: &[Vec<&str>]) -> Vec<String> {
 }
 
 /// Two nodes of a cluster that both have these writes of the first.
-fn replicas(lines: &[&str]) -> [Bench; 2] {
+pub(super) fn replicas(lines: &[&str]) -> [Bench; 2] {
     let mut pair = Bench::apart();
     for bench in &pair {
         bench.node.keyspace.floors.have_company();

@@ -5,7 +5,11 @@ use crate::commands::{hash, stream};
 use crate::env::rng::Sampler;
 
 /// Runs commands at an executor that has the data of `replica`. Returns their replies, and the number of runs.
-fn run(seat: &mut Bench, replica: Option<&Node>, commands: &[Vec<&str>]) -> (Vec<String>, usize) {
+pub(super) fn run(
+    seat: &mut Bench,
+    replica: Option<&Node>,
+    commands: &[Vec<&str>],
+) -> (Vec<String>, usize) {
     let jobs = [job(seat, commands)];
     let replica = replica.map(|node| Replica::of(node).unwrap());
     let (mut complete, runs) = draft_with(seat, replica, &jobs);

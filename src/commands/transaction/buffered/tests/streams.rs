@@ -31,6 +31,44 @@ fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
     }
 }
 
+/// `#` stands for the number of a pending entry, and `%` for one of a few neighbours.
+const ON_PENDING: &str = "XACK x g #-1 %-1 %-1|XACK x h #-1 0-1|XLEN x|XPENDING x g # + 3|XPENDING x g % # 200 d|\
+    XPENDING x h IDLE 1 # + 2|XCLAIM x g d 0 #-1 %-1 FORCE|XAUTOCLAIM x g d 0 % COUNT 2|XDEL x %-1|\
+    XREADGROUP GROUP g d COUNT 2 STREAMS x #|XREADGROUP GROUP h c COUNT 3 STREAMS x >|XACKDEL x g ACKED IDS 1 %-1|\
+    XDELEX x DELREF IDS 1 #-1|XGROUP CREATE x g# 0|XREVRANGE x 5 -|XINFO STREAM x";
+
+#[test]
+fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
+    for is_current in [true, false] {
+        let (mut pair, mut rng) = ([filled(1_500), filled(1_500)], Sampler::seeded(3));
+        for bench in &mut pair {
+            bench.run("XGROUP SETID x g 0");
+            bench.run("XGROUP CREATE x h 0");
+            bench.run("XREADGROUP GROUP g c COUNT 700 STREAMS x >");
+            bench.run("XREADGROUP GROUP h c COUNT 300 STREAMS x >");
+            bench.run("XGROUP SETID x h 280");
+        }
+        let [seat, model] = &mut pair;
+        let node = if is_current {
+            Arc::clone(&seat.node)
+        } else {
+            Arc::clone(&Bench::new().node)
+        };
+        for _ in 0..50 {
+            let lines = [
+                from_templates(ON_PENDING, 700, &mut rng),
+                from_templates(ON_PENDING, 700, &mut rng),
+                random_command(1_500, &mut rng),
+            ];
+            let lines = lines.each_ref().map(String::as_str);
+            let (replies, _) = replica::run(seat, Some(&*node), &split(&lines));
+            assert_eq!(replies, lines.map(|line| model.run(line)), "{lines:?}");
+        }
+        let all = "XINFO STREAM x FULL COUNT 0";
+        assert_eq!(seat.run(all), model.run(all));
+    }
+}
+
 /// With a run for each transaction, a stream would grow without end and every XADD would get slower.
 #[test]
 fn transactions_continue_the_run_of_the_seat() {

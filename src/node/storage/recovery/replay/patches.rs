@@ -1,10 +1,10 @@
 //! Replays partial writes of long strings (`node::keyspace::write::patch`).
 
 use super::{Named, Replay};
-use crate::node::keyspace::write::patch::edit_of;
+use crate::node::keyspace::write::patch::Outline;
 use crate::node::storage::cells::Found;
 use crate::record::{self, Collection, Kind, Patch};
-use crate::store::table::Content;
+use crate::store::table::entry::Splice;
 use crate::version::Dot;
 
 impl Replay {
@@ -24,9 +24,15 @@ impl Replay {
         let spaces = self.spaces.get_mut(&partition);
         let space = spaces.and_then(|of| of.get_mut(&database));
         if let Some(found) = space.and_then(|space| space.table.get_mut(token, key, true))
-            && let Some((_, edit)) = edit_of(&patch, found.record(), (patch.changed, patch.made))
+            && let Some(old) = Outline::of(found.record())
+            && let Some(new) = old.after(&patch)
         {
-            found.hold(Content::<fn(&mut [u8])>::Edited(edit));
+            found.splice(&Splice {
+                head: &new.hollow.head(new.length),
+                old_value_len: old.length,
+                value_len: new.length,
+                pieces: &patch.pieces(),
+            });
             self.counts.change(partition, database, i64::from(change));
             return;
         }

@@ -1,0 +1,85 @@
+//! Reads parts of a string. Unlike [`Locked::get`], these reads do not make a transaction fetch the whole value.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::{Locked, Refusal};
+use crate::node::transaction::{Key, StringExcerpt};
+use crate::types::WallMs;
+
+/// The value of a string key.
+#[derive(Debug)]
+pub(crate) enum StringView<'v> {
+    Stored(&'v [u8]),
+    Excerpt(&'v mut StringExcerpt),
+}
+
+/// A missing key reads as the empty string.
+impl Default for StringView<'_> {
+    fn default() -> Self {
+        Self::Stored(&[])
+    }
+}
+
+impl StringView<'_> {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Stored(value) => value.len(),
+            Self::Excerpt(excerpt) => excerpt.len(),
+        }
+    }
+
+    /// The bytes of a range, as far as the string reaches.
+    pub(crate) fn read(&mut self, range: Range<usize>) -> Cow<'_, [u8]> {
+        let range = range.start.min(self.len())..range.end.min(self.len());
+        match self {
+            Self::Stored(value) => Cow::Borrowed(value.get(range).unwrap_or_default()),
+            Self::Excerpt(excerpt) => Cow::Owned(excerpt.read(range)),
+        }
+    }
+
+    pub(crate) fn byte(&mut self, at: usize) -> Option<u8> {
+        self.read(at..at + 1).first().copied()
+    }
+}
+
+impl Locked<'_> {
+    /// Like [`Self::get`], for a command that needs only the length or some bytes.
+    pub(crate) fn string(&mut self, key: &[u8]) -> Result<Option<StringView<'_>>, Refusal> {
+        if self.string_excerpt(key).is_some() {
+            return Ok(self
+                .string_excerpt(key)
+                .map(|(it, _)| StringView::Excerpt(it)));
+        }
+        Ok(self
+            .show(key, true, true)?
+            .map(|shown| StringView::Stored(shown.value)))
+    }
+
+    /// STRLEN. It fails like [`Self::peek`].
+    pub(crate) fn string_len(&mut self, key: &[u8]) -> Result<usize, Refusal> {
+        if let Some((excerpt, _)) = self.string_excerpt(key) {
+            return Ok(excerpt.len());
+        }
+        Ok(self.peek(key)?.map_or(0, |shown| shown.value.len()))
+    }
+
+    /// The excerpt that a transaction's copy of this key stands for, and the key's expiry time.
+    #[inline]
+    pub(in crate::node) fn string_excerpt(
+        &mut self,
+        key: &[u8],
+    ) -> Option<(&mut StringExcerpt, Option<WallMs>)> {
+        if self.stage.draft.as_ref()?.sources.strings.is_empty() {
+            return None;
+        }
+        let expiry = self
+            .peek(key)
+            .ok()?
+            .filter(|it| it.value == StringExcerpt::PLACEHOLDER)?
+            .expiry;
+        let strings = &mut self.stage.draft.as_mut()?.sources.strings;
+        let excerpt = strings.get_mut(&Key::new(self.database, key))?;
+        (!excerpt.is_replaced).then_some((excerpt, expiry))
+    }
+}

@@ -1,0 +1,112 @@
+//! Decides whether a worker may log and send a partial write of a long string as a [`Patch`].
+//!
+//! The receiver must have the base version. That holds if the same worker staged it: a worker's log entries are
+//! ordered, and so are its messages under one routing table. An owner that lacks the base anyway refuses the patch, and
+//! later gets the full record as a missed write.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::record::{self, Patch, Piece};
+use crate::types::{Database, PartitionId, Token};
+use crate::version::Dot;
+
+/// The most long strings that a worker tracks. Each takes under 100 bytes.
+const KNOWN_MAX: usize = 4_096;
+
+/// Where a key lives.
+type Named = (PartitionId, Database, Token);
+
+/// A version that this worker has staged.
+#[derive(Clone, Copy, Debug)]
+struct StagedVersion {
+    version: Dot,
+    /// The number of the routing table under which it was sent to the other owners, if it was sent.
+    sent: Option<u64>,
+}
+
+/// What the current write changes.
+#[derive(Debug)]
+struct Changed {
+    base: Dot,
+    ranges: SmallVec<[Range<usize>; 1]>,
+}
+
+/// The long strings that a worker has staged recently, and the ranges that the current write changes.
+#[derive(Debug, Default)]
+pub struct Parts {
+    known: BTreeMap<Named, StagedVersion>,
+    changed: Option<Changed>,
+    /// The keyspace's reset count at the last check.
+    resets: u64,
+}
+
+/// A patch that can replace the full record in the log.
+pub(super) struct Patched {
+    pub(super) bytes: Vec<u8>,
+    /// It can be sent to the other owners too.
+    pub(super) is_sent: bool,
+}
+
+impl Parts {
+    /// Tracks a long record that is being staged, and sent under routing table `sent`. Returns a patch if this worker
+    /// also staged its base version.
+    pub(super) fn note(&mut self, of: Named, record: &[u8], sent: Option<u64>) -> Option<Patched> {
+        let new = record::plain(record).ok()??;
+        let (version, value) = (new.version.dot, new.version.value?);
+        if self.known.len() == KNOWN_MAX && !self.known.contains_key(&of) {
+            // Tokens are hashes, so the next key is a random one.
+            let (&victim, _) = self.known.range(of..).chain(&self.known).next()?;
+            self.known.remove(&victim);
+        }
+        let before = self.known.insert(of, StagedVersion { version, sent })?;
+        let changed = self.changed.take().filter(|it| it.base == before.version)?;
+        let pieces: SmallVec<[Piece<'_>; 1]> = changed
+            .ranges
+            .into_iter()
+            .map(|range| Some((range.start, value.get(range)?)))
+            .collect::<Option<_>>()?;
+        Some(Patched {
+            bytes: Patch::between(changed.base, &new.hollow(), value.len(), &pieces),
+            is_sent: sent.is_some() && before.sent == sent,
+        })
+    }
+
+    /// Records that a staged version has now been sent under this routing table.
+    pub(in crate::node) fn note_sent(&mut self, of: Named, version: Dot, table: u64) {
+        if let Some(known) = self.known.get_mut(&of).filter(|it| it.version == version) {
+            known.sent = Some(table);
+        }
+    }
+
+    pub(in crate::node) fn has_sent(&self, of: Named, version: Dot, table: u64) -> bool {
+        self.known
+            .get(&of)
+            .is_some_and(|it| it.version == version && it.sent == Some(table))
+    }
+
+    /// Sets the base version and the pieces of the next write. After a reset, all tracked versions are dropped, because
+    /// replay may no longer find them.
+    pub(in crate::node) fn begin(&mut self, base: Dot, pieces: &[Piece<'_>], resets: u64) {
+        if self.resets != resets {
+            self.forget();
+        }
+        let ranges = pieces
+            .iter()
+            .map(|&(at, bytes)| at..at + bytes.len())
+            .collect();
+        (self.changed, self.resets) = (Some(Changed { base, ranges }), resets);
+    }
+
+    /// Ends that write.
+    pub(in crate::node) fn end(&mut self) {
+        self.changed = None;
+    }
+
+    /// Drops all tracked versions. An owner that has refused an operation may lack them.
+    pub fn forget(&mut self) {
+        self.known.clear();
+    }
+}
