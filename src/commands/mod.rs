@@ -64,7 +64,9 @@ pub use spec::{
     KeySpec, Plan, Scan, Semantics, Trait,
 };
 pub(crate) use stream::check_capability as check_stream_capability;
-pub(crate) use transaction::buffered::{Complete, Executed, Job, RunResult, Trial, Workspace};
+pub(crate) use transaction::buffered::{
+    Complete, Executed, Footprint, Job, RunResult, Trial, Workspace,
+};
 pub(crate) use transaction::effects::{ReplayRoom, apply_effects};
 pub(crate) use transaction::resolve;
 pub use transaction::{answer_at_once, queued};

@@ -70,6 +70,8 @@ pub(crate) enum Capability {
     LocalWrites = 33,
     /// Transactions that copy parts of long strings and of pending lists, and write patches.
     PartialCopies = 47,
+    /// The commit in one round: its steps, and terms and commit records in ledgers.
+    OneRound = 49,
     /// Owners that report their digests to the entry node of a forwarded read.
     Witnesses = 40,
 }
@@ -102,6 +104,7 @@ impl Capability {
         Self::Strong,
         Self::LocalWrites,
         Self::PartialCopies,
+        Self::OneRound,
         Self::Witnesses,
     ];
 
@@ -133,6 +136,7 @@ impl Capability {
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",
             Self::PartialCopies => "partial-copies",
+            Self::OneRound => "one-round",
             Self::Witnesses => "witnesses",
         }
     }

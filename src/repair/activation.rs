@@ -18,7 +18,6 @@ use crate::protocol::activation::{Basis, Leader, Reports, Step, Task};
 use crate::protocol::gc::retirement::Pair;
 use crate::protocol::partition_sync::{Input, Purpose};
 use crate::protocol::transaction::TransactionId;
-use crate::protocol::transaction::ledger::Field;
 use crate::replication::rpc::{self, Level};
 use crate::types::{Database, PartitionId};
 use crate::worker::Worker;
@@ -213,9 +212,8 @@ fn intents(node: &Node, id: PartitionId) -> Option<Vec<TransactionId>> {
         node.load_soon(Database::INTERNAL, keyspace.ledger_key(id));
         return None;
     }
-    let ids = ledger.entries().filter_map(|(field, _)| match field {
-        Field::Intent { id } => Some(id),
-        Field::Decision { .. } => None,
-    });
+    let ids = ledger
+        .entries()
+        .filter_map(|(field, value)| field.writer(value));
     Some(ids.collect())
 }

@@ -81,6 +81,7 @@ fn serve(
             }
             Fingerprint::reply(&(locked.watch(&key) as i64), out);
         }
+        Request::Attempts(()) => Attempts::reply(&node.transactions.attempts.all(), out),
         Request::Audience(channels) => {
             let counts = channels.iter().map(|it| node.pubsub.audience(it) as u64);
             Audience::reply(&counts.collect(), out);

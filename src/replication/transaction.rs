@@ -9,6 +9,7 @@
 
 mod steps;
 mod strong;
+pub(crate) mod term;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::protocol::seat::{Epoch, Standing};
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Step, Terms, UNANSWERED};
+use crate::protocol::transaction::one_round::Proposal;
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
 use crate::resp::{Protocol, Reply};
@@ -104,6 +106,7 @@ pub(crate) struct Participant {
     awaited: Option<steps::intent::Awaited>,
     /// The answer of a `Resolve` step whose deltas have W. Only the removal of the intent is left.
     merged: Option<Answer>,
+    written: steps::one_round::Written,
     unconfirmed: Option<steps::legacy::UnconfirmedApply>,
     /// Whether to release the transaction's locks in this partition once the answer is final.
     releases: bool,
@@ -124,7 +127,8 @@ pub(crate) struct StepContext<'a> {
 impl Participant {
     pub(crate) fn new(partition: PartitionId, step: Step, deadline_us: Option<u64>) -> Self {
         Self {
-            deadline_us: deadline_us.filter(|_| matches!(step, Step::Commit { .. })),
+            deadline_us: deadline_us
+                .filter(|_| matches!(step, Step::Commit { .. } | Step::Record { .. })),
             partition,
             step,
             answer: None,
@@ -134,6 +138,7 @@ impl Participant {
             tenure: None,
             awaited: None,
             merged: None,
+            written: steps::one_round::Written::Nothing,
             unconfirmed: None,
             releases: false,
             ticket: None,
@@ -177,14 +182,16 @@ impl Participant {
         } = step_context;
         let (node, view) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
         let mut router = Router::new(plane, pending);
-        router.set_deadline(self.deadline_us);
+        // A `Record` step checks its deadline itself, after its dry run.
+        let proposes = matches!(self.step, Step::Record { .. }) && !self.written.may_commit();
+        router.set_deadline(self.deadline_us.filter(|_| !proposes));
         self.confirmation.is_pending = false;
         stage.fan_out(true);
         let refusal = self.admit((&node, &view), &router, stage, terms);
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
-            if matches!(self.step, Step::Lock { .. }) {
+            if proposes || matches!(self.step, Step::Lock { .. }) {
                 keys.lock_unless_stuck(self.partition)
                     .map_err(|_| Wait::Hold)?;
             } else {
@@ -192,7 +199,9 @@ impl Participant {
                 keys.lock_at(self.partition);
             }
             // Checked under the lock, so that a snapshot finds every decision that precedes its pause.
-            if matches!(self.step, Step::Decide { .. }) && node.is_paused_for_snapshot() {
+            if (proposes || matches!(self.step, Step::Decide { .. }))
+                && node.is_paused_for_snapshot()
+            {
                 return Err(Wait::Hold);
             }
             let intent = match self.intent_to_apply(&mut keys, terms) {
@@ -252,18 +261,30 @@ impl Participant {
             return Some(Ok(Answer::retry(UNANSWERED)));
         }
         let refusal = match &self.step {
-            Step::Lock { .. } | Step::Validate { .. } | Step::Release => None,
+            Step::Lock { .. } | Step::Validate { .. } | Step::Release | Step::Inquire { .. } => {
+                None
+            }
+            Step::Record { proposal }
+                if self.written.may_commit() || proposal.writes.effects.is_empty() =>
+            {
+                None
+            }
             // The seat will move, because this node takes no writes.
             _ if node.refuses_writes() && !keeps_seat_for_deletes(node, self.partition) => {
                 let error = node.may_write(true, 0, stage).err();
                 Some(Answer::retry(error.unwrap_or(SEAT_MOVING)))
             }
-            Step::Commit { .. } | Step::Pop { .. } | Step::Prepare { .. }
+            Step::Commit { .. } | Step::Pop { .. } | Step::Prepare { .. } | Step::Record { .. }
                 if node.holds(true, false) =>
             {
                 return Some(Err(Wait::Hold));
             }
-            Step::Commit { writes } | Step::Pop { writes, .. } | Step::Prepare { writes, .. } => {
+            Step::Commit { writes }
+            | Step::Pop { writes, .. }
+            | Step::Prepare { writes, .. }
+            | Step::Record {
+                proposal: Proposal { writes, .. },
+            } => {
                 let length = writes.effects.iter().map(Effect::bytes).sum();
                 let refused = router
                     .refusal(self.partition, terms.w)
@@ -320,6 +341,7 @@ impl Participant {
         let named: Vec<&Key> = match &self.step {
             Step::Lock { keys } => keys.iter().map(|want| &want.key).collect(),
             Step::Validate { reads, .. } => reads.iter().map(|(key, _)| key).collect(),
+            Step::Record { proposal } if !self.written.may_commit() => proposal.keys().collect(),
             Step::Revoke { effects } => effects.iter().map(|effect| &effect.key).collect(),
             Step::Commit { writes } | Step::Pop { writes, .. } | Step::Prepare { writes, .. } => {
                 writes.reads.iter().map(|(key, _)| key).collect()
@@ -410,6 +432,7 @@ impl Participant {
                 apply.acknowledged(&plane.node, &view, one.partition);
             }
             one.settle_awaited(&plane.node, terms);
+            one.settle_written();
             if std::mem::take(&mut one.releases) {
                 plane
                     .node
@@ -427,6 +450,7 @@ impl Participant {
 
     /// The final answer. A step that has none by now has written nothing.
     pub(crate) fn into_answer(self) -> (PartitionId, Answer) {
+        debug_assert!(!self.written.may_commit(), "`end_record` comes first");
         let error = match &self.ticket {
             Some(ticket) if ticket.has_met_orphan() => CONTENDED,
             Some(_) => HELD,

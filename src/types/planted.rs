@@ -133,6 +133,14 @@ wrong! {
     SurvivorsLoseTtl "increments and elements that survive a concurrent delete lose their key's TTL"
     PersistCoversWrites "a concurrent TTL ends the elements that a node adds after its own PERSIST"
     WitnessIsIgnored "a forwarded read counts a second owner, whatever its digest"
+    RecordIsMergedAtOnce "a seat merges a commit record before it is durable"
+    SeatServesUnfenced "a seat serves transactions before it has ended the earlier terms"
+    RecordOutlivesTerm "a seat adopts a commit record whose term has ended"
+    AdoptionIsNotStored "a seat merges an earlier commit record without storing it under its own epoch"
+    ProposalOutlivesEpoch "a seat accepts a proposal that was meant for another epoch"
+    AbortedProposalIsAccepted "a seat accepts a late proposal that it has reported as aborted"
+    AbortIsUnconfirmed "a seat reports a proposal as aborted without confirming its epoch"
+    StubGoesEarly "a seat removes a stub while its executor may still ask for the verdict"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -3,16 +3,21 @@
 //! A *job* is one client's transaction. The executor runs several jobs together as a *batch*.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, oneshot};
 
-use crate::commands::{Executed, Job};
+use crate::commands::{Executed, Footprint, Job};
 use crate::node::transaction::Query;
+use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::batches::Batches;
-use crate::protocol::transaction::{Branch, Key};
-use crate::types::PartitionId;
+use crate::protocol::transaction::{Branch, Key, LockId};
+use crate::replication::transaction::term::MergedRecord;
+use crate::types::{MonoMs, PartitionId};
+
+/// How often a worker tries again to guess keys that were contended.
+const CONTENDED_MS: u64 = 1_000;
 
 /// The quorums and the timeout of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,8 @@ pub(crate) struct Class {
     /// For a blocking pop, its first partition. This keeps other writes out of its batch, because they would force a
     /// two-phase commit.
     pub(crate) pops_at: Option<PartitionId>,
+    /// Keeps the jobs that can commit in one round apart from those that would prevent it.
+    pub(crate) footprint: Footprint,
 }
 
 /// How a job leaves the executor.
@@ -51,6 +58,8 @@ pub(crate) struct Queued {
     pub(crate) job: Job,
     /// The keys that it declares.
     pub(crate) keys: Vec<Key>,
+    /// Its first run may use this node's replica without locks.
+    pub(crate) may_skip_locks: bool,
     pub(crate) quorums: Quorums,
     /// No attempt begins after this.
     pub(crate) deadline: Instant,
@@ -88,4 +97,27 @@ pub(crate) struct TransactionQueue {
     pub(crate) finished: Notify,
     /// Strong keys that have expired, or have expired fields, and wait for their transaction.
     pub(crate) expired: RefCell<BTreeSet<Key>>,
+    pub(crate) contended: RefCell<Contended>,
+    /// For a partition whose seat has refused a proposal: this node's promise at that time, and the seat's epoch.
+    pub(crate) epochs: RefCell<BTreeMap<PartitionId, (Epoch, Epoch)>>,
+    /// Commit records that wait to become stubs, and whether a task is running for them.
+    pub(crate) merged: RefCell<Vec<MergedRecord>>,
+    pub(crate) is_stubbing: Cell<bool>,
+}
+
+/// The keys whose guesses have failed lately.
+#[derive(Debug, Default)]
+pub(crate) struct Contended {
+    keys: BTreeSet<LockId>,
+    until: MonoMs,
+}
+
+impl Contended {
+    pub(crate) fn at(&mut self, now: MonoMs) -> &mut BTreeSet<LockId> {
+        if now >= self.until {
+            self.keys.clear();
+            self.until = MonoMs(now.0 + CONTENDED_MS);
+        }
+        &mut self.keys
+    }
 }

@@ -17,6 +17,7 @@ mod compat;
 mod crash;
 mod demo;
 mod hostile;
+mod models;
 mod peer_port;
 mod redis_rs;
 mod release;

@@ -1,4 +1,4 @@
-//! Decides which pipelined scripts and commands on strong keys may share the transaction of the request before them.
+//! Decides which pipelined scripts, safe writes and commands on strong keys share the previous request's transaction.
 //!
 //! Such a request skips dispatch. So it joins only if dispatch would accept it, and it can run as a transaction.
 //! Any other request ends the batch, and dispatch handles it as usual.
@@ -9,7 +9,7 @@ use crate::commands::{
 };
 use crate::node::Node;
 use crate::resp::Argv;
-use crate::session::{ReplyMode, Session};
+use crate::session::{Quorum, ReplyMode, Session};
 
 /// Whether other scripts may join this request, which dispatch has routed as a multi-node command.
 pub(crate) fn may_batch(node: &Node, session: &Session, argv: Argv<'_>) -> bool {
@@ -20,7 +20,11 @@ pub(crate) fn may_batch(node: &Node, session: &Session, argv: Argv<'_>) -> bool 
         && !session.is_reported
         && !session.handle.is_cluster_client;
     is_plain
-        && resolve(argv).is_some_and(|command| is_script(command) || is_strong(node, command, argv))
+        && resolve(argv).is_some_and(|command| {
+            is_script(command)
+                || is_strong(node, command, argv)
+                || is_safe_write(node, session, command, argv)
+        })
         && node.view.load().has_transactions()
         && !node.holds(true, true)
 }
@@ -48,6 +52,8 @@ pub(crate) fn admit_to_batch(
         is_strong(node, command, argv)
             && ring::merged_key(command, argv).is_some()
                 == ring::merged_key(leader, first).is_some()
+    } else if is_safe_write(node, session, leader, first) {
+        is_safe_write(node, session, command, argv)
     } else {
         is_script(command)
             && is_script(leader)
@@ -96,4 +102,19 @@ fn is_strong(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
         && !command.waits
         && (command.spec.group != Group::Dynamo || command.is(Trait::Restores))
         && has_only_strong_keys(node, command, argv)
+}
+
+/// Whether `client.safe_writes = "all"` makes a write of ordinary keys a transaction that can share a commit.
+fn is_safe_write(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
+    let policies = node.keyspace.policies.load();
+    command.write
+        && node.has_only_safe_writes()
+        && matches!(command.spec.plan, Plan::Keyed | Plan::PerKey(_))
+        && !command.waits
+        && command.spec.group != Group::Dynamo
+        && session.quorum == Quorum::default()
+        && command.keys(argv).next().is_some()
+        && !command
+            .keys(argv)
+            .any(|key| policies.is_strong(key) || policies.is_local(key, None))
 }

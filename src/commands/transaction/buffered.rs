@@ -9,6 +9,7 @@
 //! A script that the server stops must write nothing. Its job records the error, and the next run skips the script.
 
 mod call;
+mod footprint;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(in crate::commands) use self::call::{Interrupt, call};
+pub(crate) use self::footprint::Footprint;
 use super::exec::{answer_at_once, in_databases, resolve};
 use crate::commands::blocking::is_blocking_pop;
 use crate::commands::dispatch::{Ended, named};
@@ -44,7 +46,7 @@ pub(crate) struct Job {
     pub(crate) commands: Vec<OwnedArgv>,
     /// The commands are separate requests. The run may stop after any of them, and the result then has fewer entries.
     pub(crate) is_divisible: bool,
-    /// The job commits in two phases even if it has only one partition.
+    /// The job's writes enter no record before they are decided, even if it has only one partition.
     pub(crate) wants_intents: bool,
     pub(crate) watched: Vec<Watched>,
     pub(crate) database: Database,
@@ -184,9 +186,9 @@ pub(crate) enum Trial {
 #[derive(Debug)]
 pub(crate) struct Workspace {
     pub(crate) snapshots: Arc<BTreeMap<Key, Snapshot>>,
-    replica: Option<Replica>,
+    pub(crate) replica: Option<Replica>,
     /// The last run's guesses about keys that were not locked.
-    guesses: BTreeMap<Key, Snapshot>,
+    pub(crate) guesses: BTreeMap<Key, Snapshot>,
     /// The number of subscribers on all nodes, for each channel that has been counted.
     pub(crate) audiences: BTreeMap<Text, i64>,
     /// The clock reading and random seed of all runs, and the parts of collections that earlier runs lacked.
@@ -232,6 +234,18 @@ impl Workspace {
     /// The transaction's clock reading.
     pub(crate) fn now(&self) -> WallMs {
         WallMs(self.again.since_us / 1_000)
+    }
+
+    /// About how many bytes the intents of these effects hold.
+    pub(crate) fn intent_bytes(&self, effects: &[Effect]) -> usize {
+        let bytes = |effect: &Effect| {
+            let snapshot = self
+                .snapshots
+                .get(&effect.key)
+                .or_else(|| self.guesses.get(&effect.key));
+            effect.bytes() + snapshot.map_or(0, |it| it.content.bytes_repeated_by(effect))
+        };
+        effects.iter().map(bytes).sum()
     }
 
     /// Takes more snapshots. True: they confirm all guesses of the last run.

@@ -217,6 +217,7 @@ impl Node {
         Ok(Answer::Paused { seats, decided })
     }
 
+    /// The intents and decisions of a ledger, and the commit records that this node has not merged.
     async fn ledger_fields(&self, id: u64, at: PartitionId) -> Result<Vec<Field>, String> {
         let keyspace = &self.keyspace;
         loop {
@@ -227,7 +228,10 @@ impl Node {
                     return Err("the transaction records of a partition cannot be read".to_owned());
                 }
                 if !matches!(ledger, LedgerView::Cold) {
-                    return Ok(ledger.entries().map(|(field, _)| field).collect());
+                    let open = ledger.entries().filter(|(field, value)| {
+                        field.term().is_none() || ledger.unapplied(*field, value).is_some()
+                    });
+                    return Ok(open.map(|(field, _)| field).collect());
                 }
             }
             self.paused_seats(id)?;
@@ -243,7 +247,8 @@ impl Node {
     ) -> Result<Answer, String> {
         let seats = self.paused_seats(id)?;
         let is_awaited = |field: &Field| {
-            matches!(field, Field::Intent { id } if decided.contains(id))
+            (matches!(field, Field::Intent { id } if decided.contains(id))
+                || matches!(field, Field::Record { .. }))
                 && !is_planted(Wrong::SnapshotIgnoresIntents)
         };
         for partition in &seats {

@@ -20,6 +20,7 @@ use crate::node::backup::Snapshots;
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::repair::gc::tombstones::Dead;
 use crate::node::transaction::Reservations;
+use crate::protocol::transaction::one_round::TermState;
 use crate::record::collection::Lack;
 use crate::record::{self, Collection, Kind, Peek};
 use crate::store::table::{Directory, Entry, entry};
@@ -121,6 +122,7 @@ pub struct Partition {
     pub last_dropped: Option<Hlc>,
     /// The dots that this node has assigned in intents, and has not merged.
     pub(in crate::node) reservations: Reservations,
+    pub(crate) term: TermState,
     /// The memtable holds every record of the partition, so a lookup never needs the LSM tree.
     pub complete: bool,
     /// The filter of keys that may be only in the LSM tree. It applies while `complete` is false.
@@ -144,6 +146,7 @@ impl Partition {
             floor,
             last_dropped: None,
             reservations: Reservations::default(),
+            term: TermState::default(),
             complete,
             cold: ColdFilter::default(),
             hashed: false,

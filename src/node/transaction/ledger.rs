@@ -9,6 +9,7 @@ use crate::protocol::codec::{self, Malformed, Wire};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent};
 use crate::protocol::transaction::locks::Scope;
+use crate::protocol::transaction::one_round::TermState;
 use crate::protocol::transaction::{LockId, TransactionId, Verdict};
 use crate::record::{self, Collection, Kind};
 use crate::types::{Database, PartitionId, Token};
@@ -53,7 +54,7 @@ pub(crate) enum LedgerView<'p> {
     Cold,
     /// It has entries, but loading them has failed.
     Unreadable,
-    Here(&'p Collection),
+    Here(&'p Collection, &'p TermState),
 }
 
 impl<'p> LedgerView<'p> {
@@ -72,7 +73,9 @@ impl<'p> LedgerView<'p> {
         let (name, token) = keyspace.ledgers.of(keyspace, id);
         match partition.look(Database::INTERNAL, token, name) {
             Known::Here(found) if record::peek(found.record()).is_err() => Self::Unreadable,
-            Known::Here(found) => space.standing_for(found).map_or(Self::Empty, Self::Here),
+            Known::Here(found) => space
+                .standing_for(found)
+                .map_or(Self::Empty, |it| Self::Here(it, &partition.term)),
             Known::Absent => Self::Empty,
             Known::Partly(_) | Known::Cold | Known::Loading => Self::Cold,
         }
@@ -86,7 +89,7 @@ impl<'p> LedgerView<'p> {
     /// The ledger's entries with their encoded values. Skips fields in a later format version.
     pub(crate) fn entries(self) -> impl Iterator<Item = (Field, &'p [u8])> {
         let collection = match self {
-            Self::Here(collection) => Some(collection),
+            Self::Here(collection, _) => Some(collection),
             Self::Empty | Self::Cold | Self::Unreadable => None,
         };
         let all = collection.into_iter();
@@ -97,6 +100,19 @@ impl<'p> LedgerView<'p> {
     /// Whether the ledger may hold an intent.
     pub(crate) fn may_lock_keys(self) -> bool {
         self.blocks(&Scope::Partition, &[])
+    }
+
+    /// Whether it has an intent of a transaction, or a commit record that is no stub.
+    pub(crate) fn holds_deltas_of(self, id: TransactionId) -> bool {
+        self.entries()
+            .any(|(field, value)| field.writer(value) == Some(id))
+    }
+
+    /// The transaction of an entry that locks its keys: an intent, or a commit record that this node has not merged.
+    pub(crate) fn unapplied(self, field: Field, value: &[u8]) -> Option<TransactionId> {
+        field
+            .writer(value)
+            .filter(|id| !matches!(self, Self::Here(_, term) if term.has_merged(*id)))
     }
 
     /// The encoded intent of a transaction.
@@ -135,7 +151,7 @@ impl<'p> LedgerView<'p> {
     fn locks(self) -> Result<BTreeSet<LockId>, Malformed> {
         let mut locks = BTreeSet::new();
         for (field, value) in self.entries() {
-            if matches!(field, Field::Intent { .. }) {
+            if field.writer(value).is_some() {
                 for lock in Intent::locks(value)? {
                     locks.insert(lock?);
                 }
@@ -148,9 +164,9 @@ impl<'p> LedgerView<'p> {
     /// the intents whose keys recovery has unlocked.
     pub(in crate::node) fn blocks(self, scope: &Scope, opened: &[TransactionId]) -> bool {
         self.is_unknown()
-            || self.entries().any(|(field, value)| match field {
-                Field::Intent { id } => !opened.contains(&id) && Intent::may_lock(value, scope),
-                Field::Decision { .. } => false,
+            || self.entries().any(|(field, value)| {
+                self.unapplied(field, value)
+                    .is_some_and(|id| !opened.contains(&id) && Intent::may_lock(value, scope))
             })
     }
 }

@@ -15,6 +15,7 @@
 //! | `reservations` | protects the dots that exist only in an intent |
 //! | `merge` | merges the deltas of a committed intent |
 //! | `patches` | the deltas of long strings, which need their base version |
+//! | `term` | writes the terms and records of the commit in one round |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
 
 mod apply;
@@ -30,6 +31,7 @@ mod reservations;
 mod snapshot;
 mod sources;
 mod string_excerpt;
+mod term;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -50,7 +52,9 @@ pub(in crate::node) use self::reservations::ReservedDots;
 pub(crate) use self::snapshot::snapshot;
 pub(crate) use self::sources::Sources;
 pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
+pub(crate) use self::term::{Attempts, Term, is_fenced};
 use super::{Keyspace, Locked, Node};
+use crate::membership::Capability;
 // The data that this module's functions take and return.
 pub(crate) use crate::protocol::transaction::Key;
 pub(crate) use crate::protocol::transaction::effect::{Effect, Operation, Text};
@@ -63,6 +67,8 @@ use crate::types::{Actor, Database, Hlc, WallMs};
 pub(crate) struct TransactionStats {
     /// Commands, scripts and EXECs that this node has run as transactions to their end.
     pub(crate) committed: AtomicU64,
+    /// Those that have written in one round. A pipeline that shares a commit counts once.
+    pub(crate) one_round: AtomicU64,
     /// Times that one of them started again.
     pub(crate) restarts: AtomicU64,
     /// Those that ended with an error of the protocol.
@@ -85,6 +91,7 @@ pub(crate) struct TransactionStats {
 #[derive(Debug)]
 pub(crate) struct Transactions {
     pub(crate) locks: Locks,
+    pub(crate) attempts: Attempts,
     pub(crate) stats: TransactionStats,
     /// Wakes the recovery task: a request waits for an intent that has lost its executor.
     pub(crate) orphaned: Notify,
@@ -100,6 +107,7 @@ impl Transactions {
     pub(in crate::node) fn new(partitions: u16) -> Self {
         Self {
             locks: Locks::new(partitions),
+            attempts: Attempts::default(),
             stats: TransactionStats::default(),
             orphaned: Notify::new(),
             rerouted_ms: AtomicU64::new(0),
@@ -147,4 +155,14 @@ pub(crate) fn select<'k>(keys: &mut Locked<'_>, key: &'k Key) -> &'k [u8] {
     keys.database = key.database;
     keys.forget_places();
     &key.name
+}
+
+impl Node {
+    /// Whether `client.safe_writes = "all"` is in full force: at the seat too, and for MSET, DEL and large writes.
+    pub(crate) fn has_only_safe_writes(&self) -> bool {
+        self.config.load().client.safe_writes.covers(false) && {
+            let view = self.view.load();
+            !view.alone && view.supports(Capability::OneRound)
+        }
+    }
 }

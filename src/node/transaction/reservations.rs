@@ -20,6 +20,7 @@ use crate::node::{Keyspace, Locked, Node, Place};
 use crate::protocol::codec;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Field, Intent};
+use crate::protocol::transaction::one_round::CommitRecord;
 use crate::protocol::transaction::{Branch, Key, LockId, TransactionId};
 use crate::record;
 use crate::types::planted::{Wrong, is_planted};
@@ -157,7 +158,7 @@ impl Node {
         for at in self.keyspace.partition_ids() {
             self.with_ledger(at, |ledger, reservations| {
                 let ids = reservations.open.iter().map(|it| it.id);
-                let gone = ids.filter(|id| ledger.intent(*id).is_none());
+                let gone = ids.filter(|id| !ledger.holds_deltas_of(*id));
                 abandoned.extend(gone.map(|id| id.at(at)));
             });
         }
@@ -172,6 +173,9 @@ impl Node {
                 for (field, value) in ledger.entries() {
                     if matches!(field, Field::Intent { .. }) {
                         actors.push(codec::decode::<Intent>(value).map(|it| it.actor));
+                    } else if matches!(field, Field::Record { .. }) {
+                        let record = codec::decode::<CommitRecord>(value);
+                        actors.extend(record.map(|it| it.writes.map(|it| it.actor)).transpose());
                     }
                 }
             });

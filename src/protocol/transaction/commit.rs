@@ -45,6 +45,8 @@ pub(crate) struct Plan {
     pub(crate) may_revoke: bool,
     /// A single remote partition is prepared even if no other needs a round.
     pub(crate) wants_intents: bool,
+    /// So is a local or a large one (`client.safe_writes = "all"`).
+    pub(crate) always_prepares: bool,
     /// The batch consists of blocking pops.
     pub(crate) is_blocking_pop: bool,
 }
@@ -127,6 +129,7 @@ impl Commit {
         let needs_intents = match plan.effects.len() {
             0 => false,
             1 if plan.is_strong => !is_planted(Wrong::StrongCommitsInOnePhase),
+            1 if plan.always_prepares && !plan.is_sloppy => true,
             1 if is_revocable || plan.is_sloppy || is_local(home) => false,
             1 => {
                 (plan.wants_intents || plan.reads.len() > 1) && bytes() <= OPTIONAL_INTENT_BYTES_MAX

@@ -8,12 +8,15 @@
 //!            version 2 | Intent without effects | Deltas
 //! ```
 //!
+//! [`one_round`](super::one_round) adds terms and commit records.
+//!
 //! Frozen by `tests/fixtures/transaction_v1.hex` and `tests/fixtures/intent_v2.hex`.
 
 use super::codec::{self, Malformed, Wire, wire_enum, wire_struct};
 use super::deltas::Deltas;
 use super::effect::{Effect, Text};
 use super::locks::Scope;
+use super::one_round::CommitRecord;
 use super::{LockId, TransactionId, Verdict};
 use crate::protocol::seat::Epoch;
 use crate::types::{Actor, Hlc, PartitionId, WallMs};
@@ -30,9 +33,35 @@ pub(crate) enum Field {
         id: TransactionId,
         epoch: Epoch,
     },
+    /// The records of this epoch count. This field and the next need the capability `one-round`.
+    Term {
+        epoch: Epoch,
+    },
+    /// A [commit record](super::one_round::CommitRecord), or its stub.
+    Record {
+        id: TransactionId,
+        epoch: Epoch,
+    },
 }
 
 impl Field {
+    /// The term that the field belongs to.
+    pub(crate) fn term(self) -> Option<Epoch> {
+        match self {
+            Self::Term { epoch } | Self::Record { epoch, .. } => Some(epoch),
+            Self::Intent { .. } | Self::Decision { .. } => None,
+        }
+    }
+
+    /// The transaction whose writes the field holds with this value: that of an intent, or of a record that is no stub.
+    pub(crate) fn writer(self, value: &[u8]) -> Option<TransactionId> {
+        match self {
+            Self::Intent { id } => Some(id),
+            Self::Record { id, .. } if !CommitRecord::is_stub(value) => Some(id),
+            _ => None,
+        }
+    }
+
     /// The field of a verdict that is known to be final. Its epoch is above that of every seat.
     pub(crate) fn conclusion(id: TransactionId) -> Self {
         let epoch = Epoch::forgotten(Hlc(u64::MAX));
@@ -43,6 +72,8 @@ impl Field {
 wire_enum!(Field {
     0 => Intent { id },
     1 => Decision { id, epoch },
+    2 => Term { epoch },
+    3 => Record { id, epoch },
 });
 
 /// The written partitions of a transaction.

@@ -5,7 +5,9 @@
 use super::codec::{wire_enum, wire_struct};
 use super::effect::{Effect, Pieces, Text};
 use super::ledger::{Decision, Participants};
+use super::one_round::Proposal;
 use super::{Branch, Key, Owner, TransactionId, Verdict};
+use crate::protocol::seat::Epoch;
 use crate::record::stream::Writer;
 use crate::types::{PartitionId, WallMs};
 
@@ -267,6 +269,10 @@ pub(crate) enum Step {
     Conclude { decision: Decision },
     /// Write the whole ledger to a majority, so that no later seat finds the transaction's removed intent.
     Seal,
+    /// Validate, commit in one round and release. This step and the next need the capability `one-round`.
+    Record { proposal: Proposal },
+    /// Get the verdict on a `Record` for this epoch that was not acknowledged.
+    Inquire { epoch: Epoch },
 }
 
 wire_enum!(Step {
@@ -282,6 +288,8 @@ wire_enum!(Step {
     9 => Revoke { effects },
     20 => Conclude { decision },
     21 => Seal {},
+    30 => Record { proposal },
+    31 => Inquire { epoch },
 });
 
 /// The replies of replayed commands, by their numbers.
@@ -319,6 +327,10 @@ pub(crate) enum Answer {
     Presumed {
         verdict: Verdict,
     },
+    /// Nothing was written, because the seat has this epoch and the proposal names another.
+    OtherEpoch {
+        epoch: Epoch,
+    },
 }
 
 wire_enum!(Answer {
@@ -331,6 +343,7 @@ wire_enum!(Answer {
     6 => Unreplicated {},
     7 => Lost {},
     20 => Presumed { verdict },
+    30 => OtherEpoch { epoch },
 });
 
 /// The client's error when a transaction or a command could not get its locks in time.

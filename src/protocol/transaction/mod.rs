@@ -11,6 +11,7 @@
 //! | `lease` | how long a lease an executor asks for, and when it renews it |
 //! | `batches` | which waiting transactions an executor runs together |
 //! | `commit` | the executor's side of the commit |
+//! | `one_round` | the commit of a transaction in one partition |
 //! | `recovery` | what a seat does with intents and decisions that an executor has left behind |
 //! | `effect`, `ledger`, `message` | the data that is stored and sent |
 
@@ -22,6 +23,7 @@ pub(crate) mod lease;
 pub(crate) mod ledger;
 pub(crate) mod locks;
 pub(crate) mod message;
+pub(crate) mod one_round;
 pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;

@@ -44,6 +44,10 @@ pub(crate) enum Entry {
     },
     /// An orphan whose home is unknown. It stays for a seat that can decode it.
     UndecodableIntent,
+    /// A commit record that waits for a takeover, which needs no other partition.
+    Record {
+        is_cut_off: bool,
+    },
     Decision(Decision),
 }
 
@@ -53,9 +57,12 @@ impl Entry {
         match self {
             Self::Orphan {
                 is_cut_off: true, ..
-            } => Some(OPEN_CUT_OFF_MS),
+            }
+            | Self::Record { is_cut_off: true } => Some(OPEN_CUT_OFF_MS),
             Self::Orphan { participants, .. } if participants.is_sloppy => Some(OPEN_SLOPPY_MS),
-            Self::Orphan { .. } | Self::UndecodableIntent => Some(OPEN_ANYWAY_MS),
+            Self::Orphan { .. } | Self::UndecodableIntent | Self::Record { .. } => {
+                Some(OPEN_ANYWAY_MS)
+            }
             Self::Decision(_) => None,
         }
     }
@@ -130,7 +137,7 @@ impl Recovery {
                 actions.push((id, Action::Open));
             }
             let action = match entry {
-                Entry::UndecodableIntent => None,
+                Entry::UndecodableIntent | Entry::Record { .. } => None,
                 Entry::Orphan { participants, .. } => {
                     let is_due = !participants.is_sloppy || healthy_ms >= SLOPPY_ORPHAN_KEPT_MS;
                     is_due.then_some(Action::Decide(participants))

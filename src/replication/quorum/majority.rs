@@ -11,7 +11,7 @@ use crate::types::planted::{Wrong, is_planted};
 const UNMET: &str = "NOQUORUM W=majority not met; the write may still become visible";
 
 /// A step's writes in one partition, while they wait for their majority.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Majority {
     pub(in crate::replication) partition: PartitionId,
     /// The epoch under which this node has written.
@@ -19,6 +19,8 @@ pub(crate) struct Majority {
     pub(in crate::replication) copies: Copies,
     /// This node's copy is fsynced, or it has no disk.
     pub(in crate::replication) is_durable: bool,
+    /// A copy counts only once it is fsynced. The commit record of an ordinary transaction does without.
+    pub(in crate::replication) needs_disk: bool,
 }
 
 impl Majority {
@@ -34,7 +36,9 @@ impl Majority {
                 let oldest = newest + 1 - u64::from(self.copies.count);
                 plane.link_of(*to).is_some_and(|link| {
                     link.may_vote_for(oldest, *newest)
-                        && (link.has_durably(*newest) || counts_pending && view.is_reachable(*to))
+                        && (link.has_durably(*newest)
+                            || !self.needs_disk && link.has(*newest, false)
+                            || counts_pending && view.is_reachable(*to))
                 })
             });
             view.is_majority(self.partition, others.map(|(to, _)| *to).chain(own))

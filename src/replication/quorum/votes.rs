@@ -6,6 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::is_fenced;
 use crate::node::{Locked, Place, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
@@ -165,7 +166,9 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
     };
     let locks = &plane.node.transactions.locks;
     let now = MonoMs(plane.batch_us / 1_000);
-    (!locks.blocks_strong(keys, (place.partition, lock), now)).then_some(epoch)
+    (is_fenced(keys, place.partition, epoch)
+        && !locks.blocks_strong(keys, (place.partition, lock), now))
+    .then_some(epoch)
 }
 
 /// Whether a digest read asks for a vote.

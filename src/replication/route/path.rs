@@ -196,7 +196,7 @@ impl Chooser<'_> {
             Path::AwaitEarlier
         } else if places.is_unreachable {
             Path::AwaitOwner
-        } else if places.must_split || is_remote_write && self.is_safe_write() {
+        } else if places.must_split || places.write && self.is_safe_write(is_remote_write) {
             self.split_on_entry_node()
         } else if is_from_peer && places.write && order.has_refused(partitions) {
             Path::HandBack
@@ -238,7 +238,12 @@ impl Chooser<'_> {
             }
             Request::Command(command, argv) => match command.spec.plan {
                 // One commit serves all keys. This also runs the strong parts of a command that has been split.
-                Plan::PerKey(_) => has_only_strong_keys(&self.plane.node, command, argv),
+                Plan::PerKey(_) => {
+                    has_only_strong_keys(&self.plane.node, command, argv)
+                        || command.write
+                            && !self.plane.names_strong(command, argv)
+                            && self.is_safe_write(false)
+                }
                 Plan::Keyed => !self.plane.names_local(self.session, command, argv),
                 _ => false,
             },

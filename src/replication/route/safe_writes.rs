@@ -1,6 +1,6 @@
-//! Chooses the writes that run as two-phase transactions instead of being forwarded (`client.safe_writes`).
+//! Chooses the writes that run as transactions instead of in place (`client.safe_writes`).
 //!
-//! A forwarded write has an unknown outcome if its seat fails before another owner has it. An intent changes nothing
+//! A forwarded write has an unknown outcome if its seat fails before another owner has it. A transaction changes nothing
 //! until it is decided, so the client's node can finish or restart it at the next seat.
 
 use super::{Chooser, Request, quorum_of};
@@ -11,25 +11,32 @@ use crate::resp::Argv;
 use crate::session::Quorum;
 
 impl Chooser<'_> {
-    /// Whether a write for another seat runs as a transaction.
+    /// Whether a write runs as a transaction. At its own seat, only the setting `all` makes it one.
     #[inline]
-    pub(super) fn is_safe_write(&self) -> bool {
+    pub(super) fn is_safe_write(&self, is_remote: bool) -> bool {
         let load = || self.plane.node.config.load().client.safe_writes;
         let setting = self.batch.safe_writes.get_or_init(load);
-        setting.covers(self.session.consumer_writes > 0) && self.can_be_transaction()
+        setting.covers(is_remote && self.session.consumer_writes > 0)
+            && self.can_be_transaction(is_remote)
     }
 
     /// Whether a transaction can replace this request with no other change. It cannot if the client has chosen its own
     /// quorums or versions, or must not wait for another zone. Nor can it under NOLOOP, which transactions ignore.
-    fn can_be_transaction(&self) -> bool {
+    fn can_be_transaction(&self, is_remote: bool) -> bool {
         let policies = self.plane.node.keyspace.policies.load();
         let is_special = |command: &Command, argv: Argv<'_>| {
             command.spec.group == Group::Dynamo
                 || command.keys(argv).any(|key| policies.is_local(key, None))
         };
-        // For a blocking pop, `client.safe_pops` has already decided.
-        let has_own_plan = |it: &Command| is_blocking_pop(it) || it.spec.plan != Plan::Keyed;
-        !self.hop.is_from_peer()
+        let covers_all = self.plane.node.has_only_safe_writes();
+        let has_own_plan = |it: &Command| match it.spec.plan {
+            // For a blocking pop, `client.safe_pops` has already decided.
+            Plan::Keyed => is_blocking_pop(it) && !covers_all,
+            Plan::PerKey(_) => !covers_all,
+            _ => true,
+        };
+        (is_remote || covers_all)
+            && !self.hop.is_from_peer()
             && self.attempt.repeat.is_none()
             && self.plane.view.supports(Capability::DeltaIntents)
             && quorum_of(self.session) == Quorum::default()

@@ -131,6 +131,41 @@ impl Router<'_> {
         self.push(Waits::Votes(votes));
     }
 
+    /// Ends the writes of a step in one partition, and returns the wait for their majority under `epoch`.
+    pub(in crate::replication) fn take_majority(
+        &mut self,
+        keys: &mut Locked<'_>,
+        epoch: Epoch,
+        needs_disk: bool,
+    ) -> Option<Majority> {
+        let needs_disk = needs_disk && !is_planted(Wrong::StrongSkipsFsync);
+        let write = keys.stage.fanout.as_ref().and_then(|fanout| {
+            debug_assert!(fanout.touched.len() <= 1, "a step writes in one partition");
+            Some(Majority {
+                partition: fanout.touched.first()?.partition,
+                epoch,
+                copies: copies_of(fanout).pop()?,
+                is_durable: !needs_disk || !self.plane.node.is_logged(),
+                needs_disk,
+            })
+        });
+        self.wrote(keys, Some(1), Some(0));
+        write
+    }
+
+    /// Makes a step wait for that majority.
+    pub(in crate::replication) fn await_majority(
+        &mut self,
+        keys: &mut Locked<'_>,
+        epoch: Epoch,
+        needs_disk: bool,
+    ) {
+        if let Some(write) = self.take_majority(keys, epoch, needs_disk) {
+            self.plane.wants_disk |= write.needs_disk;
+            self.push(Waits::Majority(write));
+        }
+    }
+
     /// Like [`Self::wrote`], for a step of a strong transaction. `w` and `dw` count only if they exceed a majority.
     pub(in crate::replication) fn wrote_strong(&mut self, keys: &mut Locked<'_>, w: u8, dw: u8) {
         if let Some(fanout) = &keys.stage.fanout {
@@ -142,6 +177,7 @@ impl Router<'_> {
                     epoch: self.plane.view.seats.promised(touched.partition),
                     copies,
                     is_durable: !wants_disk || !self.plane.node.is_logged(),
+                    needs_disk: true,
                 };
                 self.push(Waits::Majority(write));
             }

@@ -12,8 +12,8 @@ use crate::membership::Capability;
 use crate::node::keyspace::flushdb::Fixed;
 use crate::protocol::anti_entropy::Row;
 use crate::protocol::gc::retirement::Presence;
-use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
+use crate::protocol::transaction::{Key, TransactionId};
 use crate::protocol::{activation, copies, receipts, snapshot};
 use crate::resp::Reply;
 use crate::types::{Actor, PartitionId};
@@ -78,6 +78,8 @@ macro_rules! rpcs {
 rpcs! {
     /// Runs steps of a transaction.
     Transaction "txn": (Terms, Steps) => Answers, Urgent, Transactions;
+    /// Lists the attempts of the receiver's executors that have not ended.
+    Attempts "attempts": () => Vec<TransactionId>, Batch, OneRound;
     /// Counts the subscribers of each channel.
     Audience "audience": Vec<Box<[u8]>> => Vec<u64>, Batch, Transactions;
     /// Returns a key's fingerprint for WATCH.

@@ -5,6 +5,7 @@
 
 pub(super) mod intent;
 pub(super) mod legacy;
+pub(super) mod one_round;
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -101,6 +102,8 @@ impl<'a> Seat<'a> {
                     .release(self.terms.branch(partition));
                 return Ok(answer);
             }
+            Step::Record { .. } => return self.record(one, (keys, room), router),
+            &mut Step::Inquire { epoch } => return self.inquire(one, &mut keys, router, epoch),
             Step::Revoke { effects } => {
                 let effects = effects.clone();
                 return self.revoke(one, &mut keys, router, &effects);
@@ -194,6 +197,7 @@ impl<'a> Seat<'a> {
         (partition, ticket): (PartitionId, &mut Option<Ticket>),
         wanted: &[Want],
     ) -> Tried {
+        self.await_fence(keys, partition)?;
         self.acquire(keys, (partition, ticket), wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         for want in wanted {

@@ -32,7 +32,7 @@ impl Participant {
 }
 
 impl Confirmation {
-    fn ask(&mut self, router: &mut Router<'_>, partition: PartitionId, epoch: Epoch) {
+    pub(super) fn ask(&mut self, router: &mut Router<'_>, partition: PartitionId, epoch: Epoch) {
         (self.epoch, self.is_pending) = (Some(epoch), true);
         router.confirm_epoch(partition, epoch);
     }
@@ -104,6 +104,7 @@ impl Seat<'_> {
                 | Step::Prepare { writes, .. } => {
                     writes.effects.iter().any(|effect| is_strong(&effect.key))
                 }
+                Step::Record { proposal } => proposal.keys().any(is_strong),
                 Step::Revoke { effects } => effects.iter().any(|effect| is_strong(&effect.key)),
                 _ => false,
             }

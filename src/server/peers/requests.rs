@@ -150,12 +150,12 @@ impl<'a> Requests<'a> {
         while self.served.owes(self.served.merged()) {
             let (merged, wants_disk) = (self.served.merged(), self.served.take_wants_disk());
             let mut synced = 0;
-            let needs_barrier =
-                std::mem::take(&mut self.served.has_duplicate) && worker.plane.borrow().has_strong;
+            // An fsync also vouches for earlier operations that asked for none, such as the merge of a commit record.
+            let needs_barrier = (wants_disk || worker.node.fsyncs_each_group())
+                && std::mem::take(&mut self.served.has_duplicate)
+                && worker.plane.borrow().has_strong;
             if worker.node.is_logged() {
-                if !self.commit().await?
-                    || needs_barrier && wants_disk && !Box::pin(worker.persist_all()).await
-                {
+                if !self.commit().await? || needs_barrier && !Box::pin(worker.persist_all()).await {
                     // Without an answer, the operations would pile up at the sender until it refuses writes.
                     self.served.refuse_through(merged);
                 } else if worker.node.fsyncs_each_group() {

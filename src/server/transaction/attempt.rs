@@ -1,10 +1,13 @@
 //! One attempt of a batch of transactions: lock and read, run until nothing is missing, then commit.
 
+mod one_round;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(super) use self::one_round::Approach;
 use super::transport::{BRIEF_WAIT_MS, send};
 use crate::commands::{Complete, RunResult, Trial, Workspace};
 use crate::env::clock::sleep;
@@ -60,6 +63,20 @@ enum Setback {
     Fault,
 }
 
+/// A run that can commit.
+struct Drafted {
+    workspace: Workspace,
+    complete: Complete,
+    commit: CommitKind,
+}
+
+enum CommitKind {
+    /// The seats have yet to confirm the guesses about these keys.
+    OneRound { unlocked: Vec<Want> },
+    /// As [`Commit`] decides.
+    Stepwise,
+}
+
 /// One attempt to run and commit a batch.
 pub(super) struct Attempt {
     worker: Rc<Worker>,
@@ -78,6 +95,7 @@ pub(super) struct Attempt {
     pub(super) running: Duration,
     /// It has sent a [`Step::Pop`].
     has_popped: bool,
+    approach: Approach,
 }
 
 impl Attempt {
@@ -94,14 +112,24 @@ impl Attempt {
             failed_partitions: BTreeSet::new(),
             running: Duration::ZERO,
             has_popped: false,
+            approach: Approach::TwoPhases,
         }
     }
 
     /// Runs and commits the jobs. A job gets its result and leaves `jobs` if it commits, or if it first needs the reply
     /// to a query. The others stay for the caller to retry or fail.
-    pub(super) async fn run(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
+    ///
+    /// It changes `approach` to that of the next attempt.
+    pub(super) async fn run(&mut self, jobs: &mut Vec<Queued>, approach: &mut Approach) -> Outcome {
+        let allows_one_round = self.allows_one_round(jobs);
+        if allows_one_round {
+            self.approach = *approach;
+        }
         let began = self.worker.node.clock.now();
         let outcome = self.draft_and_commit(jobs).await;
+        if allows_one_round {
+            *approach = self.approach.max(Approach::Lock);
+        }
         let now = self.worker.node.clock.now();
         if self.setback == Setback::Held
             || self.setback == Setback::Harmless && now >= began + LONG_ATTEMPT
@@ -115,25 +143,35 @@ impl Attempt {
     }
 
     async fn draft_and_commit(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
-        let (workspace, complete) = match self.draft(jobs).await {
+        let Drafted {
+            workspace,
+            mut complete,
+            commit,
+        } = match self.draft(jobs).await {
             Ok(drafted) => drafted,
             Err(outcome) => {
                 self.release();
                 return outcome;
             }
         };
+        if is_planted(Wrong::AnEffectIsMissed) {
+            complete.effects.pop();
+        }
+        if let CommitKind::OneRound { unlocked } = commit {
+            return self
+                .commit_in_one_round(jobs, (workspace, complete), unlocked)
+                .await;
+        }
         let Complete {
             results,
-            mut effects,
+            effects,
             denyoom,
         } = complete;
-        if is_planted(Wrong::AnEffectIsMissed) {
-            effects.pop();
-        }
         let plan = Plan {
             denyoom,
             is_blocking_pop: jobs.iter().all(|queued| queued.job.is_blocking_pop()),
             wants_intents: jobs.iter().any(|queued| queued.job.wants_intents),
+            always_prepares: self.worker.node.has_only_safe_writes(),
             ..Plan::default()
         };
         let outcome = self.commit(workspace, effects, plan).await;
@@ -155,11 +193,16 @@ impl Attempt {
 
     /// Locks the declared keys, and runs the jobs on copies. A run guesses the values of undeclared keys and the
     /// numbers of subscribers. This fetches the real ones, and repeats the run until it completes with no wrong guess.
-    async fn draft(&mut self, jobs: &mut Vec<Queued>) -> Result<(Workspace, Complete), Outcome> {
+    async fn draft(&mut self, jobs: &mut Vec<Queued>) -> Result<Drafted, Outcome> {
         let worker = Rc::clone(&self.worker);
         let (node, mut began) = (&worker.node, worker.node.clock.now());
-        let declared: BTreeSet<&Key> = jobs.iter().flat_map(|queued| &queued.keys).collect();
         let replica = Replica::of(node);
+        if self.may_skip_locks(jobs, replica.as_ref())
+            && let Some(drafted) = self.draft_unlocked(jobs, replica.clone())
+        {
+            return Ok(drafted);
+        }
+        let declared: BTreeSet<&Key> = jobs.iter().flat_map(|queued| &queued.keys).collect();
         let declared = declared
             .into_iter()
             .map(|key| Workspace::first_want(replica.as_ref(), key.clone()));
@@ -176,6 +219,20 @@ impl Attempt {
                 Trial::Ran {
                     wanted,
                     guessed,
+                    result: Some(RunResult::Complete(complete)),
+                } if guessed.is_empty()
+                    && self.fits_one_round(jobs, (&workspace, &complete), &wanted) =>
+                {
+                    let commit = CommitKind::OneRound { unlocked: wanted };
+                    return Ok(Drafted {
+                        workspace,
+                        complete,
+                        commit,
+                    });
+                }
+                Trial::Ran {
+                    wanted,
+                    guessed,
                     result,
                 } => {
                     let (snapshots, counted) = tokio::join!(
@@ -186,7 +243,21 @@ impl Attempt {
                     let holds = holds || is_planted(Wrong::UndeclaredKeysAreAssumed);
                     workspace.audiences.extend(counted);
                     match result.filter(|_| holds) {
-                        Some(RunResult::Complete(complete)) => return Ok((workspace, complete)),
+                        Some(RunResult::Complete(complete)) => {
+                            let commit = if self.fits_one_round(jobs, (&workspace, &complete), &[])
+                            {
+                                CommitKind::OneRound {
+                                    unlocked: Vec::new(),
+                                }
+                            } else {
+                                CommitKind::Stepwise
+                            };
+                            return Ok(Drafted {
+                                workspace,
+                                complete,
+                                commit,
+                            });
+                        }
                         Some(RunResult::Stopped(script)) => {
                             if let Some(queued) = jobs.get_mut(script.job) {
                                 script.record_in(&mut queued.job);
@@ -199,6 +270,36 @@ impl Attempt {
             }
         }
         Err(Outcome::Refused(CONTENDED.to_owned()))
+    }
+
+    /// Runs the jobs on this node's replica alone. `None`: the run cannot commit in one round, and does not count.
+    fn draft_unlocked(&mut self, jobs: &[Queued], replica: Option<Replica>) -> Option<Drafted> {
+        let (node, started) = (&self.worker.node, self.worker.node.clock.now());
+        let mut workspace = Workspace::new(node, replica, BTreeMap::new());
+        let trial = workspace.run(
+            (node, &self.worker.stats),
+            jobs.iter().map(|queued| &queued.job),
+        );
+        self.running += node.clock.now() - started;
+        if let Ok(Trial::Ran {
+            wanted,
+            guessed,
+            result: Some(RunResult::Complete(complete)),
+        }) = trial
+            && guessed.is_empty()
+            && self.fits_one_round(jobs, (&workspace, &complete), &wanted)
+        {
+            let commit = CommitKind::OneRound { unlocked: wanted };
+            return Some(Drafted {
+                workspace,
+                complete,
+                commit,
+            });
+        }
+        for queued in jobs {
+            self.avoid_guesses(queued);
+        }
+        None
     }
 
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
@@ -242,11 +343,7 @@ impl Attempt {
     async fn commit(&mut self, workspace: Workspace, effects: Vec<Effect>, plan: Plan) -> Outcome {
         let worker = Rc::clone(&self.worker);
         let keyspace = &worker.node.keyspace;
-        let bytes = |effect: &Effect| {
-            let snapshot = workspace.snapshots.get(&effect.key);
-            effect.bytes() + snapshot.map_or(0, |it| it.content.bytes_repeated_by(effect))
-        };
-        let extra_ms = travel_ms(effects.iter().map(bytes).sum());
+        let extra_ms = travel_ms(workspace.intent_bytes(&effects));
         self.terms.wait_ms = self.request_timeout_ms + self.lease.allowance_ms() + extra_ms;
         self.terms.lease_ms += extra_ms;
         let mut plan = Plan {

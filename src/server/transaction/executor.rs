@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::attempt::Attempt;
-use crate::commands::Job;
+use super::attempt::{Approach, Attempt};
 use crate::commands::unread::NO_OWNER;
+use crate::commands::{Footprint, Job};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
-use crate::node::transaction::{age, lock_id, new_owner};
+use crate::node::transaction::{age, lock_id};
 use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, STRONG_KEY, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
@@ -64,7 +64,19 @@ pub(in crate::server) async fn execute(
         .first()
         .filter(|_| job.is_blocking_pop() && !quorums.is_strong);
     let pops_at = popped.map(|key| node.keyspace.partition_of(&key.name));
-    let class = (!job.must_run_alone()).then_some(Class { quorums, pops_at });
+    let footprint = if quorums.is_strong || job.is_safe() {
+        job.footprint(node, &keys)
+    } else {
+        Footprint::Wide
+    };
+    let class = (!job.must_run_alone()).then_some(Class {
+        quorums,
+        pops_at,
+        footprint,
+    });
+    // The wait for the verdict on a lost proposal could outlast the client's own timeout.
+    let may_skip_locks =
+        footprint != Footprint::Wide && quorum.timeout_ms.is_none() && job.may_skip_locks(node);
     let (done, finished) = oneshot::channel();
     let deadline = node.clock.now() + Duration::from_millis(quorums.request_timeout_ms);
     let (grace, overtime) = match (quorum.timeout_ms, quorums.request_timeout_ms) {
@@ -72,6 +84,7 @@ pub(in crate::server) async fn execute(
         _ => (Duration::ZERO, Duration::ZERO),
     };
     let queued = Queued {
+        may_skip_locks,
         job,
         keys,
         quorums,
@@ -211,7 +224,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
     } else {
         u64::MAX
     };
-    let mut pause = RETRY;
+    let (mut pause, mut approach) = (RETRY, Approach::Guess);
     let mut is_strong = jobs.iter().any(|queued| queued.quorums.is_strong);
     loop {
         let began = node.clock.now();
@@ -235,7 +248,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
         let left_ms = (first.deadline - began).as_millis() as u64 + 1;
         let wait_ms = left_ms.min(std::mem::replace(&mut wait_max_ms, u64::MAX));
         let terms = Terms {
-            owner: new_owner(node, running.since),
+            owner: node.transactions.attempts.begin(node, running.since),
             r,
             w,
             dw,
@@ -246,7 +259,9 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
             is_strong,
         };
         let mut attempt = Attempt::new(Rc::clone(worker), terms, request_timeout_ms);
-        error = match attempt.run(&mut jobs).await {
+        let outcome = attempt.run(&mut jobs, &mut approach).await;
+        node.transactions.attempts.end(terms.owner.id);
+        error = match outcome {
             Outcome::Committed(_) => return,
             Outcome::Refused(_) | Outcome::Restart(_)
                 if is_strong
@@ -258,13 +273,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
                 return refuse(running, jobs, NO_MAJORITY);
             }
             Outcome::InDoubt => {
-                let w = if is_strong {
-                    w.max(node.view.load().n / 2 + 1)
-                } else {
-                    w
-                };
-                let error =
-                    format!("NOQUORUM W={w} not met (acked 0); the write may still become visible");
+                let error = in_doubt(node, &terms);
                 return jobs
                     .into_iter()
                     .for_each(|queued| queued.finish(Finish::Failed(error.clone())));
@@ -294,6 +303,16 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
             pause = PAUSE_MAX.min(2 * pause);
         }
     }
+}
+
+/// The client's error if the executor has got no verdict.
+pub(super) fn in_doubt(node: &Node, terms: &Terms) -> String {
+    let w = if terms.is_strong {
+        terms.w.max(node.view.load().n / 2 + 1)
+    } else {
+        terms.w
+    };
+    format!("NOQUORUM W={w} not met (acked 0); the write may still become visible")
 }
 
 /// Fails the jobs whose strong keys have no reachable majority. The others get their grace, because they cannot run

@@ -6,6 +6,7 @@
 //! | `attempt` | one attempt of a batch: lock, run, commit |
 //! | `transport` | takes steps to their seats |
 //! | `seat` | carries out steps at this node |
+//! | `terms` | finishes the records of the commit in one round |
 //! | `expiry` | deletes expired strong keys |
 //! | `recovery` | resolves what executors have left behind |
 
@@ -14,6 +15,7 @@ mod executor;
 mod expiry;
 mod recovery;
 mod seat;
+mod terms;
 mod transport;
 
 pub(super) use executor::execute;

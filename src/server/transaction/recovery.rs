@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::terms::{Chores, Upkeep};
 use super::transport::send;
 use crate::env::clock::sleep;
 use crate::env::task;
@@ -15,6 +16,7 @@ use crate::node::transaction::LedgerView;
 use crate::protocol::codec;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Step, Terms};
+use crate::protocol::transaction::one_round::CommitRecord;
 use crate::protocol::transaction::recovery::{Action, Entry, Recovery};
 use crate::protocol::transaction::{Branch, Owner, Verdict};
 use crate::types::planted::{Wrong, is_planted};
@@ -39,9 +41,10 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
         &node.transactions,
         Rc::new(RefCell::new(Recovery::default())),
     );
+    let upkeep = Rc::new(Upkeep::default());
     loop {
         sleep(SWEEP_URGENT).await;
-        if !recovery.borrow().is_urgent() {
+        if !recovery.borrow().is_urgent() && !upkeep.is_urgent.get() {
             let _ = tokio::time::timeout(SWEEP, transactions.orphaned.notified()).await;
         }
         let now = MonoMs(node.mono_ms());
@@ -55,9 +58,10 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
         {
             recovery.borrow_mut().degraded(now);
         }
-        let Ok(entries) = sweep(node, now) else {
+        let Ok((entries, chores)) = sweep(node, now) else {
             continue;
         };
+        upkeep.start(&worker, chores);
         let actions = recovery.borrow_mut().observe(entries, now);
         let (orphans, oldest_ms) = recovery.borrow().orphans(now);
         transactions.stats.orphans.store(orphans, Relaxed);
@@ -86,12 +90,13 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
 
 /// Collects the orphaned intents and the decisions in the ledgers that this node coordinates, and drops abandoned
 /// locks. Fails if a long script holds a partition.
-fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
+fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
     let (view, keyspace, locks) = (node.view.load(), &node.keyspace, &node.transactions.locks);
     let (mut entries, mut pending) = (Entries::new(), 0);
+    let mut chores = Chores::default();
     for at in keyspace.partition_ids() {
         let mut intents = Vec::new();
-        let partition = keyspace.lock_unless_busy(at)?;
+        let mut partition = keyspace.lock_unless_busy(at)?;
         let ledger = match view.route(at).seat {
             Some(NodeIndex::ME) => LedgerView::of(keyspace, at, &partition),
             _ => LedgerView::Empty,
@@ -101,8 +106,32 @@ fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
             node.load_soon(Database::INTERNAL, keyspace.ledger_key(at));
             continue;
         }
+        let (term, own) = (&partition.term, view.seats.promised(at));
+        if term.is_sealing && view.route(at).seat == Some(NodeIndex::ME)
+            || ledger
+                .entries()
+                .any(|(field, _)| field.term().is_some_and(|it| it != own))
+        {
+            chores.takeovers.insert(at);
+        }
         for (field, value) in ledger.entries() {
             match field {
+                Field::Term { .. } => chores.idle.extend(term.is_idle(now).then_some(at)),
+                Field::Record { id, .. } if CommitRecord::is_stub(value) => {
+                    if let Ok(CommitRecord { executor, .. }) = codec::decode(value) {
+                        chores.stubs.entry(executor).or_default().push(id.at(at));
+                    }
+                }
+                // Copies of several epochs are one entry.
+                Field::Record { id, .. } if intents.contains(&id) => {}
+                Field::Record { id, .. } => {
+                    intents.push(id);
+                    if !locks.is_active(id.at(at), now) && !term.expects_stub(id, now) {
+                        let is_cut_off = !view.alone && !view.reaches_majority(at);
+                        entries.push((id.at(at), Entry::Record { is_cut_off }));
+                        chores.takeovers.insert(at);
+                    }
+                }
                 Field::Intent { id } => {
                     intents.push(id);
                     if !locks.is_active(id.at(at), now) {
@@ -120,10 +149,11 @@ fn sweep(node: &Node, now: MonoMs) -> Result<Entries, Busy> {
             }
         }
         pending += intents.len() as u64;
+        partition.term.retain_merged(&intents);
         locks.sweep(at, &intents, MonoMs(now.0.saturating_sub(ABANDONED_MS)));
     }
     node.transactions.stats.intents.store(pending, Relaxed);
-    Ok(entries)
+    Ok((entries, chores))
 }
 
 fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entry {

@@ -23,7 +23,7 @@ const REMOVAL_DELAY: Duration = Duration::from_millis(3);
 pub(super) const LOAD_GRACE: Duration = Duration::from_secs(10);
 
 /// After this many rounds of loads the cache must be evicting the step's keys, so the driver pins it.
-const LOADS_UNHELD: usize = 20;
+pub(super) const LOADS_UNHELD: usize = 20;
 
 /// What another node sends along with a one-phase commit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -116,7 +116,7 @@ pub(super) async fn carry_out(
             LOAD_GRACE
         };
         if all.iter().all(Participant::is_answered) || node.clock.now() >= deadline + grace {
-            return all.into_iter().map(Participant::into_answer).collect();
+            return conclude(worker, terms, all);
         }
         if !cold.is_empty() {
             loads += 1;
@@ -137,6 +137,16 @@ pub(super) async fn carry_out(
             let _ = tokio::time::timeout(LOCK_POLL, signalled).await;
         }
     }
+}
+
+fn conclude(worker: &Rc<Worker>, terms: &Terms, mut all: Vec<Participant>) -> Answers {
+    for record in all
+        .iter_mut()
+        .filter_map(|one| one.end_record(&worker.node, terms))
+    {
+        super::terms::stub_later(worker, record);
+    }
+    all.into_iter().map(Participant::into_answer).collect()
 }
 
 async fn commit_later(worker: Rc<Worker>, group: u64) {

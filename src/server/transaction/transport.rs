@@ -35,7 +35,7 @@ struct Request {
     partitions: Vec<PartitionId>,
     /// Set for a one-phase commit that gets a receipt.
     commit: Option<LostWrite>,
-    /// The steps get a retry if the node has not run them. Only a `Resolve` and a one-phase commit need that, because
+    /// The steps get a retry if the node has not run them. Only a `Resolve` and a commit in one step need that, as
     /// their loss can fail the client. A node too old for receipts can run a commit even after it has announced
     /// its shutdown.
     may_reroute: bool,
@@ -92,6 +92,7 @@ async fn relay(
             let commits = steps
                 .iter()
                 .any(|(_, step)| matches!(step, Step::Commit { .. }));
+            let records = matches!(steps.first(), Some((_, Step::Record { .. })));
             let hops = terms.hops + 1;
             let call = rpc::Transaction::call(&(Terms { hops, ..terms }, steps));
             let hop_ms = SLACK_MS + plane.view.round_trip_ms();
@@ -99,7 +100,7 @@ async fn relay(
             time_limit = time_limit.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
             let words = call.words().into_iter();
             // With a tracer, the other owners can report the result of a commit whose seat fails.
-            let tracer = if commits {
+            let tracer = if commits || records {
                 plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pending)
             } else {
                 plane.inquire(to, words, &mut pending);
@@ -107,7 +108,7 @@ async fn relay(
             };
             asked.push(Request {
                 may_reroute: resolves || tracer.is_some(),
-                commit: tracer.map(|tracer| LostWrite {
+                commit: tracer.filter(|_| commits).map(|tracer| LostWrite {
                     seat: to,
                     tracer,
                     partitions: partitions.clone(),

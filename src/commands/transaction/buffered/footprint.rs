@@ -1,0 +1,63 @@
+//! What is known before a job runs about whether it can commit in one round.
+
+use super::Job;
+use crate::commands::scripting::is_quick;
+use crate::commands::sort::names_others;
+use crate::commands::{Group, Placement, Semantics, is_script, placement};
+use crate::node::Node;
+use crate::node::transaction::Key;
+use crate::types::PartitionId;
+
+/// The keys that a job can use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Footprint {
+    /// Only its declared keys, which are in one partition. So it is independent of jobs in other partitions.
+    DeclaredKeys,
+    /// Probably only keys of this partition.
+    Partition(PartitionId),
+    Wide,
+}
+
+impl Job {
+    /// Whether it must take effect once or never if its seat fails, even on ordinary keys.
+    pub(crate) fn is_safe(&self) -> bool {
+        self.wants_intents || self.is_blocking_pop()
+    }
+
+    /// `keys` are those of [`Self::keys`].
+    pub(crate) fn footprint(&self, node: &Node, keys: &[Key]) -> Footprint {
+        let mut partitions = keys.iter().map(|key| node.keyspace.partition_of(&key.name));
+        let Some(only) = partitions
+            .next()
+            .filter(|first| partitions.all(|it| it == *first))
+        else {
+            return Footprint::Wide;
+        };
+        let mut footprint = Footprint::DeclaredKeys;
+        for (command, argv) in self.planned() {
+            if command.spec.semantics == Semantics::Coverage || names_others(command, argv) {
+                return Footprint::Wide;
+            }
+            // A blocking command shares the batches of the scripts that feed its queue.
+            if command.waits
+                || is_script(command) && placement(node, command, argv) != Placement::Declared
+            {
+                footprint = Footprint::Partition(only);
+            }
+        }
+        footprint
+    }
+
+    /// Whether a first run without locks is likely to count, and costs little if it does not. WATCH and causal contexts
+    /// need the seat's copy, and blocked clients compete for their keys.
+    pub(crate) fn may_skip_locks(&self, node: &Node) -> bool {
+        let planned = self.planned();
+        self.watched.is_empty()
+            && planned.iter().any(|(command, _)| command.write)
+            && planned.iter().all(|(command, argv)| {
+                !command.waits
+                    && command.spec.group != Group::Dynamo
+                    && (!is_script(command) || is_quick(node, command, *argv))
+            })
+    }
+}

@@ -1,0 +1,187 @@
+//! A seat's term and commit records in the ledger of one partition (`protocol::transaction::one_round`).
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
+use super::{Ledger, LedgerView, Unmerged, merge_deltas, new_owner};
+use crate::node::{Locked, Node, Refusal};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::deltas::Deltas;
+use crate::protocol::transaction::ledger::Field;
+use crate::protocol::transaction::one_round::{CommitRecord, Opening, TermState, adoptable};
+use crate::protocol::transaction::{Owner, TransactionId};
+use crate::record::CodecError;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
+
+/// The attempts of this node's executors that have not ended. Seats keep their stubs.
+#[derive(Debug, Default)]
+pub(crate) struct Attempts(Mutex<BTreeSet<TransactionId>>);
+
+impl Attempts {
+    /// Names a new attempt. It gets its number under the lock, so a later attempt cannot miss it.
+    pub(crate) fn begin(&self, node: &Node, since: Hlc) -> Owner {
+        let mut all = self.0.lock();
+        let owner = new_owner(node, since);
+        all.insert(owner.id);
+        owner
+    }
+
+    pub(crate) fn end(&self, id: TransactionId) {
+        self.0.lock().remove(&id);
+    }
+
+    pub(crate) fn all(&self) -> Vec<TransactionId> {
+        self.0.lock().iter().copied().collect()
+    }
+}
+
+/// Whether no record of another epoch can still be adopted. `keys` holds the partition.
+pub(crate) fn is_fenced(keys: &Locked<'_>, at: PartitionId, epoch: Epoch) -> bool {
+    let partition = keys.partition(at);
+    let ledger = LedgerView::of(keys.keyspace(), at, partition);
+    let is_foreign = |(field, _)| matches!(field, Field::Term { epoch: of } if of != epoch);
+    !(partition.term.is_sealing || ledger.is_unknown() || ledger.entries().any(is_foreign))
+        || is_planted(Wrong::SeatServesUnfenced)
+}
+
+/// The term of this node's epoch, in a partition that the caller has locked and whose ledger is loaded.
+pub(crate) struct Term<'l, 'a> {
+    pub(crate) node: &'l Node,
+    pub(crate) keys: &'l mut Locked<'a>,
+    pub(crate) partition: PartitionId,
+    pub(crate) epoch: Epoch,
+}
+
+impl<'a> Term<'_, 'a> {
+    pub(crate) fn state(&mut self) -> &mut TermState {
+        &mut self.keys.partition_mut(self.partition).term
+    }
+
+    fn ledger(&mut self) -> Ledger<'_, 'a> {
+        Ledger::new(self.keys, self.partition)
+    }
+
+    pub(crate) fn view(&self) -> LedgerView<'_> {
+        let partition = self.keys.partition(self.partition);
+        LedgerView::of(self.keys.keyspace(), self.partition, partition)
+    }
+
+    fn field(&self, id: TransactionId) -> Field {
+        Field::Record {
+            id,
+            epoch: self.epoch,
+        }
+    }
+
+    /// Whether this node may end the term of an epoch. A node that is alone has no successor.
+    fn follows(&self, epoch: Epoch) -> bool {
+        epoch < self.epoch || epoch != self.epoch && self.node.view.load().alone
+    }
+
+    /// Writes the term.
+    pub(crate) fn open(&mut self) -> Result<Opening, Refusal> {
+        let (epoch, now) = (self.epoch, MonoMs(self.node.mono_ms()));
+        self.ledger().put(Field::Term { epoch }, &true)?;
+        Ok(self.state().begin_opening(epoch, now))
+    }
+
+    /// Writes a record. The same write removes the stubs of the attempts that have ended.
+    pub(crate) fn record(
+        &mut self,
+        id: TransactionId,
+        record: &CommitRecord,
+        has_ended: impl Fn(TransactionId) -> bool,
+    ) -> Result<(), Refusal> {
+        let (old, field) = (self.stubs(has_ended), self.field(id));
+        self.ledger().replace(&old, field, record)
+    }
+
+    fn stubs(&self, is_wanted: impl Fn(TransactionId) -> bool) -> Vec<Field> {
+        let stubs = self.view().entries().filter(|(field, value)| {
+            matches!(*field, Field::Record { id, epoch } if epoch == self.epoch && is_wanted(id))
+                && CommitRecord::is_stub(value)
+        });
+        stubs.map(|(field, _)| field).collect()
+    }
+
+    /// Merges and replicates the deltas of a durable record, which then locks no key here.
+    pub(crate) fn merge(&mut self, id: TransactionId, deltas: &mut Deltas) -> Result<(), Unmerged> {
+        let (branch, now) = (id.at(self.partition), MonoMs(self.node.mono_ms()));
+        let locks = &self.node.transactions.locks;
+        merge_deltas(
+            self.node,
+            self.keys,
+            branch,
+            deltas,
+            locks.is_active(branch, now),
+        )?;
+        self.state().note_merged(id, now);
+        locks.release(branch);
+        Ok(())
+    }
+
+    /// Replaces a record whose deltas are durable with its stub. An attempt of this node that has ended needs none.
+    pub(crate) fn stub(&mut self, id: TransactionId, executor: NodeId) -> Result<(), Refusal> {
+        let (field, attempts) = (self.field(id), &self.node.transactions.attempts);
+        if executor == self.node.id && !attempts.0.lock().contains(&id) {
+            self.ledger().remove(&[field])?;
+        } else {
+            self.ledger().put(field, &CommitRecord::stub(executor))?;
+        }
+        self.state().note_stub(id);
+        Ok(())
+    }
+
+    /// Writes all live records and stubs again under this epoch, and returns them.
+    pub(crate) fn adopt(&mut self) -> Result<Vec<(TransactionId, CommitRecord)>, Refusal> {
+        let entries: Vec<_> = self.view().entries().collect();
+        let live = adoptable(&entries, |it| it == self.epoch || self.follows(it));
+        let live = live.map_err(|_| CodecError::Unknown)?;
+        for (id, record) in live
+            .iter()
+            .filter(|_| !is_planted(Wrong::AdoptionIsNotStored))
+        {
+            let field = self.field(*id);
+            self.ledger().put(field, record)?;
+        }
+        Ok(live)
+    }
+
+    /// Removes the earlier terms and their records. It writes the whole ledger, because this node may have seen
+    /// removals that are not durable.
+    pub(crate) fn seal(&mut self) -> Result<(), Refusal> {
+        let fields = self.view().entries().map(|(field, _)| field);
+        let is_earlier = |field: &Field| field.term().is_some_and(|it| self.follows(it));
+        let earlier: Vec<Field> = fields.filter(is_earlier).collect();
+        self.state().is_sealing |= earlier.iter().any(|it| matches!(it, Field::Term { .. }));
+        if !earlier.is_empty() {
+            self.ledger().remove(&earlier)?;
+        }
+        if self.state().is_sealing {
+            self.ledger().rewrite()?;
+        }
+        Ok(())
+    }
+
+    /// Removes the stubs of attempts that have ended, and the term if it is idle and nothing else is left.
+    pub(crate) fn tidy(&mut self, ended: &[TransactionId]) -> Result<(), Refusal> {
+        let (mut old, now) = (
+            self.stubs(|id| ended.contains(&id)),
+            MonoMs(self.node.mono_ms()),
+        );
+        let own = Field::Term { epoch: self.epoch };
+        let stays = |(field, _): (Field, _)| {
+            field.term().is_some() && field != own && !old.contains(&field)
+        };
+        if !self.view().entries().any(stays) && self.state().is_idle(now) {
+            self.state().close();
+            old.push(own);
+        }
+        if old.is_empty() {
+            return Ok(());
+        }
+        self.ledger().remove(&old)
+    }
+}

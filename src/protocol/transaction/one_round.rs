@@ -1,0 +1,231 @@
+//! The commit in one round of a transaction in one partition. `docs/internals/one-round.md` has the rules, and
+//! `tests/models/one_round.pml` checks them.
+//!
+//! The seat stores a *commit record*, which is both the intent and the decision. A record counts only while the ledger
+//! has the *term* of its epoch. The next seat adopts the records that it finds and removes the term, which aborts all
+//! others.
+//!
+//! Frozen by `tests/fixtures/one_round_v1.hex`.
+
+use std::collections::BTreeMap;
+
+use super::codec::{self, Malformed, wire_struct};
+use super::deltas::Deltas;
+use super::ledger::{Field, Intent};
+use super::message::{Snapshot, Want, Writes};
+use super::{Key, LockId, TransactionId};
+use crate::protocol::seat::Epoch;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Actor, Hlc, MonoMs, NodeId};
+
+/// A seat closes a term that has been idle for this long. An open term gives its successor work, and the first commit
+/// after a closed one takes a round more.
+const TERM_IDLE_MS: u64 = 10_000;
+
+/// An ordinary transaction waits this long for a new seat to end the earlier terms. It then runs without that fence.
+const FENCE_WAIT_MS: u64 = 1_000;
+
+/// Recovery takes over a merged record that has not become a stub within this time.
+const STUB_DUE_MS: u64 = 1_000;
+
+/// What an executor asks a seat to commit. Without effects, the seat only confirms the reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Proposal {
+    /// The only epoch in which a seat may accept it.
+    pub(crate) epoch: Epoch,
+    pub(crate) executor: NodeId,
+    /// The numbers of the executor's earlier attempts that have not ended.
+    pub(crate) awaited: Vec<u64>,
+    /// The keys that the executor has read from its own replica, without a lock.
+    pub(crate) guesses: Vec<(Want, Snapshot)>,
+    pub(crate) writes: Writes,
+}
+
+wire_struct!(Proposal {
+    epoch,
+    executor,
+    awaited,
+    guesses,
+    writes
+});
+
+impl Proposal {
+    /// All keys that the transaction has used.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        let locked = self.writes.reads.iter().map(|(key, _)| key);
+        locked.chain(self.guesses.iter().map(|(want, _)| &want.key))
+    }
+
+    /// Whether this proposal of the attempt `own` shows that the executor will never ask about `other`.
+    pub(crate) fn outlives(&self, own: TransactionId, other: TransactionId) -> bool {
+        other.actor == own.actor
+            && other.number < own.number
+            && (!self.awaited.contains(&other.number) || is_planted(Wrong::StubGoesEarly))
+    }
+}
+
+/// The value of a [`Field::Record`]. A *stub* has neither locks nor writes. It says that the deltas are durable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CommitRecord {
+    /// The locks of the written keys. They come first, so that [`Intent::locks`] can read them.
+    pub(crate) locks: Vec<LockId>,
+    pub(crate) executor: NodeId,
+    pub(crate) writes: Option<RecordedWrites>,
+}
+
+wire_struct!(CommitRecord {
+    locks,
+    executor,
+    writes
+});
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RecordedWrites {
+    /// The seat that made the deltas, and that seat's hybrid time.
+    pub(crate) actor: Actor,
+    pub(crate) hlc: Hlc,
+    pub(crate) deltas: Deltas,
+}
+
+wire_struct!(RecordedWrites { actor, hlc, deltas });
+
+impl CommitRecord {
+    pub(crate) fn stub(executor: NodeId) -> Self {
+        Self {
+            locks: Vec::new(),
+            executor,
+            writes: None,
+        }
+    }
+
+    /// Whether an encoded record is a stub. One that does not decode is none.
+    pub(crate) fn is_stub(encoded: &[u8]) -> bool {
+        Intent::locks(encoded).is_ok_and(|mut locks| locks.next().is_none())
+    }
+}
+
+/// The records that a seat must store again under its own epoch, in the order of their writes: those whose term the
+/// ledger still has. `is_covered` tells the seat's own epoch and earlier ones from later ones.
+pub(crate) fn adoptable(
+    entries: &[(Field, &[u8])],
+    is_covered: impl Fn(Epoch) -> bool,
+) -> Result<Vec<(TransactionId, CommitRecord)>, Malformed> {
+    let has_term = |epoch| entries.iter().any(|(it, _)| *it == Field::Term { epoch });
+    let mut live = BTreeMap::new();
+    for (field, value) in entries {
+        if let Field::Record { id, epoch } = *field
+            && is_covered(epoch)
+            && (has_term(epoch) || is_planted(Wrong::RecordOutlivesTerm))
+            && !(CommitRecord::is_stub(value) && live.contains_key(&id))
+        {
+            live.insert(id, codec::decode::<CommitRecord>(value)?);
+        }
+    }
+    let mut live = Vec::from_iter(live);
+    live.sort_by_key(|(_, record)| record.writes.as_ref().map(|it| it.hlc));
+    Ok(live)
+}
+
+/// A term that a seat has written, and that may not be durable yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Opening {
+    epoch: Epoch,
+    closings: u64,
+}
+
+/// What a node knows of one partition's commits in one round, beyond the ledger. A restart may lose all of it, because
+/// the node then needs a new epoch.
+#[derive(Debug, Default)]
+pub(crate) struct TermState {
+    /// The epoch whose term is durable.
+    open: Option<Epoch>,
+    closings: u64,
+    used: MonoMs,
+    /// This node has removed earlier terms, and that is not durable yet.
+    pub(crate) is_sealing: bool,
+    /// Since when transactions have waited for the fence of this epoch.
+    unfenced: Option<(Epoch, MonoMs)>,
+    /// When this node merged each record that is no stub yet. Such a record locks no key here.
+    merged: BTreeMap<TransactionId, MonoMs>,
+    /// For each executor, the latest attempt that this seat has reported as aborted.
+    refused: BTreeMap<(Epoch, Actor), u64>,
+}
+
+impl TermState {
+    pub(crate) fn is_open(&self, epoch: Epoch) -> bool {
+        self.open == Some(epoch)
+    }
+
+    pub(crate) fn begin_opening(&mut self, epoch: Epoch, now: MonoMs) -> Opening {
+        self.used = now;
+        Opening {
+            epoch,
+            closings: self.closings,
+        }
+    }
+
+    /// The term is durable. That says nothing if the seat has closed it meanwhile.
+    pub(crate) fn finish_opening(&mut self, opening: Opening) {
+        if opening.closings == self.closings {
+            self.open = self.open.max(Some(opening.epoch));
+        }
+    }
+
+    pub(crate) fn is_idle(&self, now: MonoMs) -> bool {
+        !self.is_sealing && now.0 >= self.used.0 + TERM_IDLE_MS
+    }
+
+    pub(crate) fn close(&mut self) {
+        (self.open, self.closings) = (None, self.closings + 1);
+    }
+
+    /// Whether an ordinary transaction should still wait for the fence.
+    pub(crate) fn awaits_fence(&mut self, epoch: Epoch, now: MonoMs) -> bool {
+        self.unfenced.take_if(|(of, _)| *of != epoch);
+        let (_, since) = self.unfenced.get_or_insert((epoch, now));
+        now.0 < since.0 + FENCE_WAIT_MS
+    }
+
+    /// The removal of the earlier terms is durable.
+    pub(crate) fn finish_sealing(&mut self) {
+        (self.is_sealing, self.unfenced) = (false, None);
+    }
+
+    pub(crate) fn note_merged(&mut self, id: TransactionId, now: MonoMs) {
+        self.merged.entry(id).or_insert(now);
+        self.used = now;
+    }
+
+    pub(crate) fn has_merged(&self, id: TransactionId) -> bool {
+        self.merged.contains_key(&id)
+    }
+
+    /// Whether the worker that merged a record may still be about to make it a stub.
+    pub(crate) fn expects_stub(&self, id: TransactionId, now: MonoMs) -> bool {
+        self.merged
+            .get(&id)
+            .is_some_and(|at| now.0 < at.0 + STUB_DUE_MS)
+    }
+
+    pub(crate) fn note_stub(&mut self, id: TransactionId) {
+        self.merged.remove(&id);
+    }
+
+    /// Forgets the merges of all records but these.
+    pub(crate) fn retain_merged(&mut self, ids: &[TransactionId]) {
+        self.merged.retain(|id, _| ids.contains(id));
+    }
+
+    /// Rules out an attempt whose proposal may still arrive. The executor's earlier attempts restart too, which keeps
+    /// this state small.
+    pub(crate) fn refuse(&mut self, epoch: Epoch, id: TransactionId) {
+        self.refused.retain(|(of, _), _| *of >= epoch);
+        let latest = self.refused.entry((epoch, id.actor)).or_default();
+        *latest = id.number.max(*latest);
+    }
+
+    pub(crate) fn has_refused(&self, epoch: Epoch, id: TransactionId) -> bool {
+        self.refused.get(&(epoch, id.actor)) >= Some(&id.number)
+            && !is_planted(Wrong::AbortedProposalIsAccepted)
+    }
+}

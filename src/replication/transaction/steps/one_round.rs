@@ -1,0 +1,360 @@
+//! A seat's steps of the commit in one round (`protocol::transaction::one_round`).
+//!
+//! Invariants:
+//!
+//! - The term is durable before its first record is written, and a record before its deltas are merged.
+//! - A step that has written its record never answers that nothing was written.
+
+use super::{Seat, Tried, load};
+use crate::commands::{ReplayRoom, apply_effects};
+use crate::node::transaction::{
+    Direct, DryRun, Reservations, Term, Unmerged, is_fenced, own_actor, select, snapshot,
+};
+use crate::node::{Locked, Node};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::Verdict;
+use crate::protocol::transaction::deltas::Deltas;
+use crate::protocol::transaction::ledger::Field;
+use crate::protocol::transaction::message::{
+    Answer, CONTENDED, Replies, Step, Terms, UNANSWERED, UNSEATED,
+};
+use crate::protocol::transaction::one_round::{CommitRecord, Opening, Proposal, RecordedWrites};
+use crate::replication::route::Router;
+use crate::replication::transaction::term::MergedRecord;
+use crate::replication::transaction::{Participant, SEAT_MOVING, Wait};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{MonoMs, PartitionId};
+
+/// What a `Record` step has written last. It runs again only if that write has become durable.
+#[derive(Debug, Default)]
+pub(in crate::replication::transaction) enum Written {
+    #[default]
+    Nothing,
+    Term(Opening),
+    Record(Deltas),
+    Merge(MergedRecord),
+}
+
+impl Written {
+    pub(in crate::replication::transaction) fn may_commit(&self) -> bool {
+        matches!(self, Self::Record(_) | Self::Merge(_))
+    }
+}
+
+impl<'a> Seat<'a> {
+    fn term<'l, 'k>(&'l self, keys: &'l mut Locked<'k>, partition: PartitionId) -> Term<'l, 'k> {
+        Term {
+            node: self.node,
+            keys,
+            partition,
+            epoch: self.view.seats.promised(partition),
+        }
+    }
+
+    /// Waits until recovery has ended the terms of earlier seats. Returns false if an ordinary transaction must go on
+    /// without that.
+    pub(super) fn await_fence(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+    ) -> Result<bool, Wait> {
+        let epoch = self.view.seats.promised(partition);
+        if self.view.alone || is_fenced(keys, partition, epoch) {
+            return Ok(true);
+        }
+        self.node.transactions.orphaned.notify_one();
+        let now = MonoMs(self.node.mono_ms());
+        let waits = self.terms.is_strong
+            || self.view.reaches_majority(partition)
+                && self.term(keys, partition).state().awaits_fence(epoch, now);
+        if waits { Err(Wait::Hold) } else { Ok(false) }
+    }
+
+    /// The epoch under which this node can commit in one round.
+    fn fenced_epoch(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+    ) -> Result<Option<Epoch>, Wait> {
+        let is_able = self.await_fence(keys, partition)?
+            && !self.view.alone
+            && self.view.reaches_majority(partition);
+        Ok(self.view.seats.strong_epoch(partition).filter(|_| is_able))
+    }
+
+    /// See [`Step::Record`].
+    pub(super) fn record(
+        &self,
+        one: &mut Participant,
+        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        router: &mut Router<'_>,
+    ) -> Tried {
+        let (partition, Step::Record { proposal }) = (one.partition, &one.step) else {
+            unreachable!("the caller has matched the step");
+        };
+        if let Written::Record(deltas) = &mut one.written {
+            let Some(merged) =
+                self.merge_record(&mut keys, router, (partition, proposal), deltas)?
+            else {
+                return Ok(Answer::Unreplicated);
+            };
+            one.written = Written::Merge(merged);
+            return Ok(Answer::DONE);
+        }
+        if let Written::Term(opening) = std::mem::take(&mut one.written) {
+            self.term(&mut keys, partition)
+                .state()
+                .finish_opening(opening);
+        }
+        let Some(epoch) = self.fenced_epoch(&mut keys, partition)? else {
+            return Ok(Answer::retry(UNSEATED));
+        };
+        if epoch != proposal.epoch && !is_planted(Wrong::ProposalOutlivesEpoch) {
+            return Ok(Answer::OtherEpoch { epoch });
+        }
+        if self
+            .term(&mut keys, partition)
+            .state()
+            .has_refused(epoch, self.id())
+            || !self.holds(&mut keys, partition, proposal)?
+        {
+            return Ok(Answer::retry(CONTENDED));
+        }
+        if proposal.writes.effects.is_empty() {
+            if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
+                one.confirmation.ask(router, partition, epoch);
+            }
+            return Ok(Answer::DONE);
+        }
+        let mut term = self.term(&mut keys, partition);
+        if !term.state().is_open(epoch) {
+            match term.open() {
+                Ok(opening) => one.written = Written::Term(opening),
+                Err(refusal) => return Ok(Answer::refused(&refusal)),
+            }
+            router.await_majority(&mut keys, epoch, true);
+            return Ok(Answer::DONE);
+        }
+        load(
+            &mut keys,
+            proposal.writes.effects.iter().map(|it| (it, false)),
+        )?;
+        let deadline_us = one.deadline_us.take();
+        match self.store_record((keys, room), router, (partition, proposal), deadline_us) {
+            Ok(deltas) => one.written = Written::Record(deltas),
+            Err(answer) => return Ok(answer),
+        }
+        Ok(Answer::DONE)
+    }
+
+    /// Whether all keys are as the executor read them. If so, the transaction now has their locks.
+    fn holds(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+        proposal: &Proposal,
+    ) -> Result<bool, Wait> {
+        let Proposal {
+            writes, guesses, ..
+        } = proposal;
+        if !writes.reads.is_empty()
+            && !self.validate(keys, partition, &writes.reads, &writes.effects)
+        {
+            return Ok(false);
+        }
+        for (want, guess) in guesses {
+            match snapshot(keys, want) {
+                Ok(Some(real)) if real.has_same_versions(guess) => {}
+                Ok(None) => {
+                    return Err(Wait::Load(
+                        [(want.key.database, want.key.name.clone())].into(),
+                    ));
+                }
+                _ if is_planted(Wrong::UndeclaredKeysAreAssumed) => {}
+                _ => return Ok(false),
+            }
+            // A digest does not show that a field has expired since the run.
+            let name = select(keys, &want.key);
+            if guess.content.digest().is_some()
+                && matches!(keys.shown_collection(name), Ok(Some(it)) if it.field_deadlines().is_some())
+            {
+                return Ok(false);
+            }
+        }
+        // The locked keys too, because another seat may have left an intent on them.
+        Ok(self
+            .acquire(keys, (partition, &mut None), proposal.keys())
+            .is_ok()
+            && self.pin(partition, std::iter::empty()))
+    }
+
+    /// Turns the effects into deltas, and replicates their record.
+    fn store_record(
+        &self,
+        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        router: &mut Router<'_>,
+        (partition, proposal): (PartitionId, &Proposal),
+        deadline_us: Option<u64>,
+    ) -> Result<Deltas, Answer> {
+        let (id, writes, hlc) = (self.id(), &proposal.writes, keys.tick());
+        let epoch = self.view.seats.promised(partition);
+        let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
+        let finish = |keys: &mut Locked<'_>, replies: Replies| {
+            let record = CommitRecord {
+                locks: writes
+                    .effects
+                    .iter()
+                    .map(|it| self.lock_id(&it.key))
+                    .collect(),
+                executor: proposal.executor,
+                writes: Some(RecordedWrites {
+                    actor: own_actor(&self.node.keyspace),
+                    hlc,
+                    deltas: run.finish(keys, id, Some(epoch), replies),
+                }),
+            };
+            // Checked after the dry run, so that no timestamp follows the deadline.
+            let stored = if deadline_us.is_some_and(|at| at < self.node.mono_us()) {
+                Err(Answer::retry(UNANSWERED))
+            } else {
+                let stored = self
+                    .term(keys, partition)
+                    .record(id, &record, |it| proposal.outlives(id, it));
+                stored.map_err(|refusal| Answer::refused(&refusal))
+            };
+            stored.inspect_err(|_| Reservations::cancel(keys, id.at(partition)))?;
+            if is_planted(Wrong::RecordIsMergedAtOnce) {
+                router.wrote(keys, Some(1), Some(0));
+            }
+            router.await_majority(keys, epoch, self.terms.is_strong);
+            Ok(record.writes.expect("the record is no stub").deltas)
+        };
+        let effects = writes.effects.iter().map(|it| (it, Direct));
+        apply_effects(
+            (self.node, self.stats),
+            (keys, room),
+            effects,
+            writes.now,
+            finish,
+        )
+    }
+
+    /// Merges the deltas of a durable record. `None`: that is left to recovery.
+    fn merge_record(
+        &self,
+        keys: &mut Locked<'_>,
+        router: &mut Router<'_>,
+        (partition, proposal): (PartitionId, &Proposal),
+        deltas: &mut Deltas,
+    ) -> Result<Option<MergedRecord>, Wait> {
+        let (id, mut term) = (self.id(), self.term(keys, partition));
+        let epoch = term.epoch;
+        let is_own =
+            |(field, value)| field == Field::Record { id, epoch } && !CommitRecord::is_stub(value);
+        if !term.view().entries().any(is_own) {
+            return Ok(None);
+        }
+        match term.merge(id, deltas) {
+            Ok(()) => {}
+            Err(Unmerged::Cold(cold)) => {
+                return Err(Wait::Load(
+                    cold.into_iter()
+                        .map(|key| (key.database, key.name))
+                        .collect(),
+                ));
+            }
+            Err(error) => {
+                tracing::error!(%error, "failed to merge the commit record of a transaction");
+                return Ok(None);
+            }
+        }
+        // Every read of a strong key asks the seat. Any R owners can serve an ordinary key, so its reply waits for them.
+        let policies = self.node.keyspace.policies.load();
+        let unsynced = if self.terms.is_strong
+            && deltas
+                .writes
+                .iter()
+                .all(|it| policies.is_strong(&it.key.name))
+        {
+            router.take_majority(keys, epoch, true)
+        } else {
+            router.await_majority(keys, epoch, self.terms.is_strong);
+            None
+        };
+        Ok(Some(MergedRecord {
+            branch: id.at(partition),
+            epoch,
+            executor: proposal.executor,
+            unsynced,
+        }))
+    }
+
+    /// See [`Step::Inquire`].
+    pub(super) fn inquire(
+        &self,
+        one: &mut Participant,
+        keys: &mut Locked<'_>,
+        router: &mut Router<'_>,
+        proposed: Epoch,
+    ) -> Tried {
+        let (partition, id) = (one.partition, self.id());
+        let is_stub = |(field, value)| {
+            matches!(field, Field::Record { id: of, .. } if of == id)
+                && CommitRecord::is_stub(value)
+        };
+        if self.term(keys, partition).view().entries().any(is_stub) {
+            return Ok(Answer::Decided {
+                verdict: Verdict::Commit,
+            });
+        }
+        let Some(epoch) = self
+            .fenced_epoch(keys, partition)?
+            .filter(|it| proposed <= *it)
+        else {
+            return Ok(Answer::retry(SEAT_MOVING));
+        };
+        let mut term = self.term(keys, partition);
+        if term.view().holds_deltas_of(id) {
+            self.node.transactions.orphaned.notify_one();
+            return Err(Wait::Hold);
+        }
+        term.state().refuse(epoch, id);
+        one.releases = true;
+        if !is_planted(Wrong::AbortIsUnconfirmed) {
+            one.confirmation.ask(router, partition, epoch);
+        }
+        Ok(Answer::Decided {
+            verdict: Verdict::Abort,
+        })
+    }
+}
+
+impl Participant {
+    /// Continues a `Record` step once its answer reflects the replies of the replicas.
+    pub(in crate::replication::transaction) fn settle_written(&mut self) {
+        let is_durable = self.answer.as_ref().is_some_and(Answer::is_success);
+        match self.written {
+            Written::Term(_) | Written::Record(_) if is_durable => self.answer = None,
+            Written::Term(_) if self.answer == Some(Answer::Unreplicated) => {
+                self.answer = Some(Answer::retry(UNANSWERED));
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends a `Record` step. Returns its record if that must now become a stub.
+    pub(crate) fn end_record(&mut self, node: &Node, terms: &Terms) -> Option<MergedRecord> {
+        if !matches!(self.step, Step::Record { .. }) {
+            return None;
+        }
+        match std::mem::take(&mut self.written) {
+            Written::Merge(merged) if self.answer == Some(Answer::DONE) => return Some(merged),
+            Written::Record(_) | Written::Merge(_) => self.answer = Some(Answer::Unreplicated),
+            Written::Nothing | Written::Term(_) => {}
+        }
+        node.transactions
+            .locks
+            .release(terms.branch(self.partition));
+        None
+    }
+}

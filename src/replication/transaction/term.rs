@@ -1,0 +1,192 @@
+//! A seat's writes to its term that no executor asks for: stubs, and the takeover from earlier seats.
+//! `server/transaction/terms.rs` does the waiting.
+
+use std::sync::Arc;
+
+use super::{ColdKeys, StepContext};
+use crate::node::replication::routing_table::RoutingTable;
+use crate::node::transaction::{Ledger, Term, Unmerged};
+use crate::node::{Locked, Refusal};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::one_round::{CommitRecord, Opening};
+use crate::protocol::transaction::{Branch, TransactionId};
+use crate::record::CodecError;
+use crate::replication::pipeline::{Settled, Span, Waits};
+use crate::replication::quorum::majority::Majority;
+use crate::replication::route::Router;
+use crate::replication::{DataPlane, PendingReplies};
+use crate::types::{Database, NodeId, PartitionId};
+
+/// The epoch under which this node may write a partition's term.
+pub(crate) fn term_epoch(view: &RoutingTable, partition: PartitionId) -> Option<Epoch> {
+    if view.alone {
+        return Some(view.seats.promised(partition));
+    }
+    view.seats.strong_epoch(partition)
+}
+
+/// Why a write to a term has not finished. Every such write can be repeated.
+#[derive(Debug)]
+pub(crate) enum Halt {
+    Cold(ColdKeys),
+    /// The node has lost the epoch or takes no writes, or a long script holds the partition.
+    Unable,
+    Damaged(String),
+}
+
+impl From<Refusal> for Halt {
+    fn from(refusal: Refusal) -> Self {
+        Self::Damaged(refusal.to_string())
+    }
+}
+
+impl From<Unmerged> for Halt {
+    fn from(error: Unmerged) -> Self {
+        match error {
+            Unmerged::Cold(keys) => Self::Cold(
+                keys.into_iter()
+                    .map(|key| (key.database, key.name))
+                    .collect(),
+            ),
+            error => Self::Damaged(error.to_string()),
+        }
+    }
+}
+
+/// Whether a write asks for the fsyncs of a majority, and waits for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    Durable,
+    Lazy,
+}
+
+impl StepContext<'_> {
+    /// Runs `write` under the partition's lock, if this node still has the epoch, and replicates its writes.
+    pub(crate) fn write_term<T>(
+        self,
+        (partition, epoch): (PartitionId, Epoch),
+        urgency: Urgency,
+        write: impl FnOnce(&mut Term<'_, '_>) -> Result<T, Halt>,
+    ) -> Result<T, Halt> {
+        let (node, view) = (Arc::clone(&self.plane.node), Arc::clone(&self.plane.view));
+        let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), self.stage);
+        keys.lock_unless_stuck(partition)
+            .map_err(|_| Halt::Unable)?;
+        if term_epoch(&view, partition) != Some(epoch)
+            || term_epoch(&node.view.load(), partition) != Some(epoch)
+            || node.refuses_writes() && !node.may_merge_removal()
+        {
+            return Err(Halt::Unable);
+        }
+        if Ledger::new(&mut keys, partition).is_cold() {
+            let ledger = (
+                Database::INTERNAL,
+                node.keyspace.ledger_key(partition).into(),
+            );
+            return Err(Halt::Cold([ledger].into()));
+        }
+        if Ledger::new(&mut keys, partition).view().is_unknown() {
+            return Err(Refusal::from(CodecError::Unreadable).into());
+        }
+        keys.stage.fan_out(true);
+        let result = write(&mut Term {
+            node: &node,
+            keys: &mut keys,
+            partition,
+            epoch,
+        });
+        let mut router = Router::new(self.plane, self.pending);
+        if urgency == Urgency::Durable && !view.alone {
+            router.await_majority(&mut keys, epoch, true);
+        } else {
+            router.wrote(&mut keys, Some(1), Some(0));
+        }
+        keys.stage.fan_out(false);
+        result
+    }
+}
+
+impl PendingReplies {
+    /// Takes, for each write in turn, whether it has got its majority.
+    pub(crate) fn take_majorities(&mut self) -> impl Iterator<Item = bool> {
+        self.take_settled().map(|(_, it)| it == Settled::Stands)
+    }
+}
+
+/// The next write of a seat that finishes the records in its ledger. Each must be durable before the next begins.
+#[derive(Debug, Default)]
+pub(crate) enum Takeover {
+    #[default]
+    Open,
+    Adopt(Opening),
+    Merge(Vec<(TransactionId, CommitRecord)>),
+    Seal(Vec<(TransactionId, CommitRecord)>),
+    Finish,
+    Done,
+}
+
+impl Takeover {
+    pub(crate) fn advance(&mut self, term: &mut Term<'_, '_>) -> Result<(), Halt> {
+        *self = match self {
+            Self::Open => Self::Adopt(term.open()?),
+            Self::Adopt(opening) => {
+                term.state().finish_opening(*opening);
+                Self::Merge(term.adopt()?)
+            }
+            Self::Merge(records) => {
+                // The record's own step may have finished it meanwhile.
+                records.retain(|(id, it)| it.writes.is_some() && term.view().holds_deltas_of(*id));
+                for (id, record) in records.iter_mut() {
+                    if let Some(writes) = &mut record.writes {
+                        term.merge(*id, &mut writes.deltas)?;
+                    }
+                }
+                Self::Seal(std::mem::take(records))
+            }
+            Self::Seal(records) => {
+                for (id, record) in records.iter() {
+                    term.stub(*id, record.executor)?;
+                }
+                term.seal()?;
+                Self::Finish
+            }
+            Self::Finish | Self::Done => {
+                term.state().finish_sealing();
+                Self::Done
+            }
+        };
+        Ok(())
+    }
+}
+
+/// A record that this worker has merged. It becomes a stub once its deltas are durable.
+#[derive(Debug)]
+pub(crate) struct MergedRecord {
+    pub(crate) branch: Branch,
+    pub(crate) epoch: Epoch,
+    pub(crate) executor: NodeId,
+    /// The copies of the deltas, if the step has not waited for them. They have asked for no fsync.
+    pub(super) unsynced: Option<Majority>,
+}
+
+impl MergedRecord {
+    /// Whether no later write has made enough other owners fsync the deltas.
+    pub(crate) fn lacks_fsyncs(&self, plane: &DataPlane) -> bool {
+        self.unsynced.clone().is_some_and(|write| {
+            let write = Majority {
+                is_durable: true,
+                ..write
+            };
+            write.advance(plane, false).is_none()
+        })
+    }
+
+    /// Adds the wait for the deltas to `pending`. Returns false if they need none.
+    pub(crate) fn await_deltas(&mut self, pending: &mut PendingReplies) -> bool {
+        let Some(write) = self.unsynced.take() else {
+            return false;
+        };
+        pending.push(Waits::Majority(write), Span::default());
+        true
+    }
+}

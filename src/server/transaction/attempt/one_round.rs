@@ -1,0 +1,338 @@
+//! The executor's side of the commit in one round (`protocol::transaction::one_round`).
+//!
+//! A batch takes it if each of its jobs stays in one partition. Each partition then commits or fails on its own.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::{Attempt, COMMIT_RETRY_MIN};
+use crate::commands::{Complete, Executed, Footprint, Workspace};
+use crate::env::clock::sleep;
+use crate::membership::Capability;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::{Replica, lock_id};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::commit::{Outcome, failure};
+use crate::protocol::transaction::effect::Text;
+use crate::protocol::transaction::message::{
+    Answer, Answers, CONTENDED, Content, Step, UNANSWERED, UNSEATED, Want, Writes,
+};
+use crate::protocol::transaction::one_round::Proposal;
+use crate::protocol::transaction::{Key, Verdict};
+use crate::replication::travel_ms;
+use crate::server::retry::RETRY;
+use crate::server::transaction::executor::in_doubt;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{MonoMs, PartitionId};
+use crate::worker::transactions::{Finish, Queued};
+
+/// A batch that writes more takes the two-phase commit. Its rounds cost little beside its bytes, and its intents leave
+/// the ledger sooner.
+const RECORD_BYTES_MAX: usize = 256 * 1024;
+
+/// A batch with more keys locks them first, because a wrong guess would waste too much work.
+const GUESSES_MAX: usize = 512;
+
+/// The fastest way to commit that an attempt may try. A batch moves down this list as its attempts fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::server::transaction) enum Approach {
+    /// One round, in which the seats also check the keys that the run has read from this node's replica.
+    Guess,
+    /// One round, after all keys have been locked.
+    Lock,
+    TwoPhases,
+}
+
+/// A job that has run, and waits for the verdict of its partition.
+struct Proposed {
+    queued: Queued,
+    result: Option<Vec<Executed>>,
+    partition: PartitionId,
+}
+
+impl Attempt {
+    /// Whether the cluster and the quorums allow one round, and a job needs its guarantee.
+    pub(super) fn allows_one_round(&self, jobs: &[Queued]) -> bool {
+        // These are bugs of the other commits.
+        let bugs = [
+            Wrong::StrongCommitsInOnePhase,
+            Wrong::RevokedPopRemoves,
+            Wrong::IntentsHoldEffects,
+            Wrong::LateApplyIsANewWrite,
+            Wrong::ReceiptsAreIgnored,
+        ];
+        let (view, terms) = (self.worker.node.view.load(), &self.terms);
+        let majority = view.widest / 2 + 1;
+        let fits = if terms.is_strong {
+            terms.w.max(terms.dw) <= majority
+        } else {
+            [terms.w, view.w, terms.dw] == [majority, majority, 0]
+                && !terms.is_sloppy
+                && jobs.iter().any(|it| it.job.is_safe())
+        };
+        fits && !view.alone
+            && view.supports(Capability::OneRound)
+            && !bugs.into_iter().any(is_planted)
+    }
+
+    /// Whether the first run should do without locks.
+    pub(super) fn may_skip_locks(&self, jobs: &[Queued], replica: Option<&Replica>) -> bool {
+        // A lost proposal has no verdict on the minority's side of a network partition. A lost request for locks does
+        // no harm, and lets an ordinary transaction go on with fallbacks, if the cluster has any.
+        let view = self.worker.node.view.load();
+        let members = view.nodes.iter().filter(|it| it.member && !it.gone);
+        (self.terms.is_strong || members.count() <= usize::from(view.n))
+            && jobs.iter().all(|it| it.may_skip_locks)
+            && self.may_guess(jobs.iter().flat_map(|it| &it.keys), replica)
+    }
+
+    fn may_guess<'k>(
+        &self,
+        mut keys: impl Iterator<Item = &'k Key> + Clone,
+        replica: Option<&Replica>,
+    ) -> bool {
+        let (node, mut contended) = (
+            &self.worker.node,
+            self.worker.transactions.contended.borrow_mut(),
+        );
+        let contended = contended.at(MonoMs(node.mono_ms()));
+        let is_calm = |key: &Key| {
+            contended.is_empty()
+                || !contended.contains(&lock_id(&node.keyspace, key.database, &key.name))
+        };
+        self.approach == Approach::Guess
+            && keys.clone().count() <= GUESSES_MAX
+            && keys.all(|key| replica.is_some_and(|it| it.has(key)) && is_calm(key))
+    }
+
+    /// Makes the next transactions on a job's keys lock them first.
+    pub(super) fn avoid_guesses(&self, queued: &Queued) {
+        let (node, mut contended) = (
+            &self.worker.node,
+            self.worker.transactions.contended.borrow_mut(),
+        );
+        let keys = queued.keys.iter().take(GUESSES_MAX);
+        contended
+            .at(MonoMs(node.mono_ms()))
+            .extend(keys.map(|key| lock_id(&node.keyspace, key.database, &key.name)));
+    }
+
+    /// Whether a run can commit in one round. `unlocked` are the keys that it has guessed.
+    pub(super) fn fits_one_round(
+        &self,
+        jobs: &[Queued],
+        (workspace, complete): (&Workspace, &Complete),
+        unlocked: &[Want],
+    ) -> bool {
+        if self.approach == Approach::TwoPhases
+            || complete.effects.is_empty() && !self.locked.is_empty()
+        {
+            return false;
+        }
+        let (node, guessed) = (&self.worker.node, unlocked.iter().map(|it| &it.key));
+        let mut partitions = self.locked.clone();
+        partitions.extend(
+            guessed
+                .clone()
+                .map(|key| node.keyspace.partition_of(&key.name)),
+        );
+        // Only the seat knows which run of a stream it may continue.
+        let is_checkable = |key: &Key| {
+            let seat = || {
+                self.worker
+                    .plane
+                    .borrow()
+                    .seat(node.keyspace.partition_of(&key.name))
+            };
+            let guess = workspace.guesses.get(key);
+            guess.is_some_and(|it| it.content.writer().is_none() || seat() == Some(NodeIndex::ME))
+        };
+        let is_separate = |it: &Queued| it.job.footprint(node, &it.keys) == Footprint::DeclaredKeys;
+        // A job gets the verdict of its first key's partition, even if it has not used that key.
+        let has_verdict = |it: &Queued| {
+            it.keys
+                .first()
+                .is_none_or(|key| partitions.contains(&node.keyspace.partition_of(&key.name)))
+        };
+        !partitions.is_empty()
+            && jobs.iter().all(has_verdict)
+            && (partitions.len() == 1 || jobs.iter().all(is_separate))
+            && !complete
+                .effects
+                .iter()
+                .any(|it| it.replays() || it.patches())
+            && workspace.intent_bytes(&complete.effects) <= RECORD_BYTES_MAX
+            && (unlocked.is_empty()
+                || self.may_guess(guessed.clone(), workspace.replica.as_ref())
+                    && guessed.clone().all(is_checkable))
+    }
+
+    /// Commits a run. The jobs that have certainly written nothing stay in `jobs`.
+    pub(super) async fn commit_in_one_round(
+        &mut self,
+        jobs: &mut Vec<Queued>,
+        (workspace, mut complete): (Workspace, Complete),
+        unlocked: Vec<Want>,
+    ) -> Outcome {
+        let worker = Rc::clone(&self.worker);
+        let (node, results) = (&worker.node, std::mem::take(&mut complete.results));
+        let extra_ms = travel_ms(workspace.intent_bytes(&complete.effects));
+        self.terms.wait_ms = self.request_timeout_ms + self.lease.allowance_ms() + extra_ms;
+        self.terms.lease_ms += extra_ms;
+        let proposals = self.proposals(workspace, complete, unlocked);
+        let only = proposals.keys().next().copied().unwrap_or(PartitionId(0));
+        let proposed = jobs
+            .drain(..)
+            .zip(results)
+            .map(|(queued, result)| Proposed {
+                partition: queued
+                    .keys
+                    .first()
+                    .map_or(only, |key| node.keyspace.partition_of(&key.name)),
+                queued,
+                result,
+            });
+        let mut proposed: Vec<Proposed> = proposed.collect();
+        let written = proposals
+            .iter()
+            .filter(|(_, it)| !it.writes.effects.is_empty());
+        let mut unknown: BTreeMap<PartitionId, Epoch> =
+            written.map(|(at, it)| (*at, it.epoch)).collect();
+        let steps = proposals
+            .into_iter()
+            .map(|(at, proposal)| (at, Step::Record { proposal }));
+        let limit =
+            node.clock.now() + COMMIT_RETRY_MIN.max(Duration::from_millis(self.terms.wait_ms));
+        let (mut answers, mut failures) = (self.send(steps.collect()).await, Answers::new());
+        answers.retain(|(at, it)| {
+            !(matches!(it, Answer::Lost | Answer::Unreplicated) && unknown.contains_key(at))
+        });
+        for inquiries in 0_u32.. {
+            for (at, answer) in answers {
+                let (has_writes, refusal) =
+                    (unknown.remove(&at).is_some(), self.refusal_in(at, answer));
+                for one in proposed.extract_if(.., |it| it.partition == at) {
+                    if refusal.is_some() {
+                        self.avoid_guesses(&one.queued);
+                        jobs.push(one.queued);
+                    } else {
+                        node.transactions
+                            .stats
+                            .one_round
+                            .fetch_add(u64::from(has_writes), Relaxed);
+                        one.queued.finish(Finish::Committed(one.result));
+                    }
+                }
+                failures.extend(refusal.map(|it| (at, it)));
+            }
+            if unknown.is_empty() || inquiries > 0 && node.clock.now() > limit {
+                break;
+            }
+            if inquiries > 0 {
+                sleep(RETRY).await;
+            }
+            let steps = unknown
+                .iter()
+                .map(|(at, epoch)| (*at, Step::Inquire { epoch: *epoch }));
+            answers = self.send(steps.collect()).await;
+            answers.retain(|(_, it)| matches!(it, Answer::Decided { .. }));
+        }
+        for one in proposed {
+            one.queued
+                .finish(Finish::Failed(in_doubt(node, &self.terms)));
+        }
+        self.failed_partitions = failures.iter().map(|(at, _)| *at).collect();
+        self.locked.retain(|at| self.failed_partitions.contains(at));
+        self.release();
+        failure(&failures).unwrap_or(Outcome::Committed(Vec::new()))
+    }
+
+    /// Why a partition has written nothing, given its final answer. `None`: it has committed.
+    fn refusal_in(&mut self, at: PartitionId, answer: Answer) -> Option<Answer> {
+        match answer {
+            Answer::Done { .. }
+            | Answer::Decided {
+                verdict: Verdict::Commit,
+            } => None,
+            Answer::OtherEpoch { epoch } => {
+                let promised = self.worker.node.view.load().seats.promised(at);
+                self.worker
+                    .transactions
+                    .epochs
+                    .borrow_mut()
+                    .insert(at, (promised, epoch));
+                Some(Answer::retry(CONTENDED))
+            }
+            Answer::Retry { error } if error == UNSEATED => {
+                self.approach = Approach::TwoPhases;
+                Some(Answer::retry(CONTENDED))
+            }
+            Answer::Retry { .. } | Answer::Refused { .. } => Some(answer),
+            _ => Some(Answer::retry(UNANSWERED)),
+        }
+    }
+
+    /// The presumed epoch of a partition's seat. An owner has promised it, and any other node learns it from a refusal.
+    fn epoch_of(&self, at: PartitionId) -> Epoch {
+        let promised = self.worker.node.view.load().seats.promised(at);
+        match self.worker.transactions.epochs.borrow().get(&at) {
+            Some((then, reported)) if *then == promised => *reported,
+            _ => promised,
+        }
+    }
+
+    fn proposals(
+        &self,
+        mut workspace: Workspace,
+        complete: Complete,
+        unlocked: Vec<Want>,
+    ) -> BTreeMap<PartitionId, Proposal> {
+        let (node, now, own) = (&self.worker.node, workspace.now(), self.terms.owner.id);
+        let earlier = node
+            .transactions
+            .attempts
+            .all()
+            .into_iter()
+            .map(|it| it.number);
+        let awaited: Vec<u64> = earlier.filter(|it| *it < own.number).collect();
+        let empty = |at: &PartitionId| Proposal {
+            epoch: self.epoch_of(*at),
+            executor: node.id,
+            awaited: awaited.clone(),
+            guesses: Vec::new(),
+            writes: Writes {
+                reads: Vec::new(),
+                effects: Vec::new(),
+                now,
+                denyoom: complete.denyoom,
+            },
+        };
+        let (mut all, at) = (BTreeMap::new(), |key: &Key| {
+            node.keyspace.partition_of(&key.name)
+        });
+        for want in unlocked {
+            let mut guess = workspace
+                .guesses
+                .remove(&want.key)
+                .expect("the run has guessed each unlocked key");
+            if let Content::Record { bytes } = &mut guess.content {
+                // The fingerprint stands for them.
+                *bytes = Text::default();
+            }
+            let proposal = all.entry(at(&want.key)).or_insert_with_key(empty);
+            proposal.guesses.push((want, guess));
+        }
+        for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
+            let proposal = all.entry(at(&key)).or_insert_with_key(empty);
+            proposal.writes.reads.push((key, snapshot.fingerprint));
+        }
+        for effect in complete.effects {
+            let proposal = all.entry(at(&effect.key)).or_insert_with_key(empty);
+            proposal.writes.effects.push(effect);
+        }
+        all
+    }
+}

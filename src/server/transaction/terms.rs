@@ -1,0 +1,240 @@
+//! Drives what follows a commit in one round at its seat: stubs and their removal, and the takeover from earlier seats.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use crate::env::clock::sleep;
+use crate::env::task;
+use crate::node::transaction::Term;
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::{Branch, TransactionId};
+use crate::replication::transaction::StepContext;
+use crate::replication::transaction::term::{Halt, MergedRecord, Takeover, Urgency, term_epoch};
+use crate::replication::{PendingReplies, rpc};
+use crate::types::{NodeId, PartitionId};
+use crate::worker::Worker;
+
+/// Merged records wait this long for their stubs. Under load, later commits fsync their deltas meanwhile.
+const STUB_DELAY: Duration = Duration::from_millis(10);
+
+/// The pause after a takeover has met a record that it cannot read or merge.
+const DAMAGED_PAUSE: Duration = Duration::from_secs(5);
+
+fn write<T>(
+    worker: &Worker,
+    term: (PartitionId, Epoch),
+    urgency: Urgency,
+    write: impl FnOnce(&mut Term<'_, '_>) -> Result<T, Halt>,
+) -> Result<PendingReplies, Halt> {
+    let (plane, mut pending) = (&mut *worker.refreshed(), PendingReplies::default());
+    let stage = &mut *worker.stage.borrow_mut();
+    let context = StepContext {
+        plane,
+        stage,
+        stats: &worker.stats,
+        pending: &mut pending,
+    };
+    let result = context.write_term(term, urgency, write);
+    worker.add_sums(stage);
+    worker.want_fan_out();
+    result.map(|_| pending)
+}
+
+/// Waits for the majorities in `pending`. A merge may have found its deltas in another worker's write batch, so this
+/// node's copy counts only once all of those are fsynced.
+async fn settle(worker: &Worker, pending: &mut PendingReplies) -> bool {
+    let timeout = Duration::from_millis(worker.node.view.load().request_timeout_ms);
+    if pending.is_empty() {
+        return true;
+    }
+    if !worker.persist_all().await {
+        return false;
+    }
+    pending.own_synced();
+    worker
+        .settle(pending, worker.node.clock.now() + timeout)
+        .await;
+    true
+}
+
+/// Turns a merged record into a stub soon, together with the worker's others. Recovery takes over if that fails.
+pub(super) fn stub_later(worker: &Rc<Worker>, record: MergedRecord) {
+    worker.transactions.merged.borrow_mut().push(record);
+    if worker.transactions.is_stubbing.replace(true) {
+        return;
+    }
+    let worker = Rc::clone(worker);
+    task::local("commit stubs", async move {
+        loop {
+            let records = worker.transactions.merged.take();
+            if records.is_empty() {
+                return worker.transactions.is_stubbing.set(false);
+            }
+            sleep(STUB_DELAY).await;
+            stub_all(&worker, records).await;
+        }
+    });
+}
+
+async fn stub_all(worker: &Worker, records: Vec<MergedRecord>) {
+    let stub = |record: &MergedRecord| {
+        let Branch { partition, id } = record.branch;
+        let _ = write(worker, (partition, record.epoch), Urgency::Lazy, |term| {
+            if term.state().has_merged(id) {
+                term.stub(id, record.executor)?;
+            }
+            Ok(())
+        });
+    };
+    let (mut pending, mut unsynced, mut asked) =
+        (PendingReplies::default(), Vec::new(), BTreeSet::new());
+    for mut record in records {
+        let at = record.branch.partition;
+        let lacks_fsyncs = record.lacks_fsyncs(&worker.plane.borrow());
+        if lacks_fsyncs && asked.insert(at) {
+            // Only a write can ask a replica for an fsync, and the term is the smallest.
+            let _ = write(worker, (at, record.epoch), Urgency::Durable, |term| {
+                Ok(term.open()?)
+            });
+        }
+        if record.await_deltas(&mut pending) {
+            unsynced.push(record);
+        } else {
+            stub(&record);
+        }
+    }
+    if settle(worker, &mut pending).await {
+        let all = unsynced.iter().zip(pending.take_majorities());
+        all.filter(|(_, is_durable)| *is_durable)
+            .for_each(|(record, _)| stub(record));
+    }
+}
+
+/// What a sweep has found to do in the terms of this node's partitions.
+#[derive(Debug, Default)]
+pub(super) struct Chores {
+    /// Partitions with another epoch's entries, or with a record that its step has left behind.
+    pub(super) takeovers: BTreeSet<PartitionId>,
+    /// By executor.
+    pub(super) stubs: BTreeMap<NodeId, Vec<Branch>>,
+    pub(super) idle: Vec<PartitionId>,
+}
+
+/// Runs the chores, with at most one task for each partition and each executor.
+#[derive(Debug, Default)]
+pub(super) struct Upkeep {
+    taking_over: RefCell<BTreeSet<PartitionId>>,
+    asking: RefCell<BTreeSet<NodeId>>,
+    /// A takeover is due and can succeed, so the next sweep should come soon.
+    pub(super) is_urgent: Cell<bool>,
+}
+
+impl Upkeep {
+    pub(super) fn start(self: &Rc<Self>, worker: &Rc<Worker>, mut chores: Chores) {
+        let view = worker.node.view.load_full();
+        chores
+            .takeovers
+            .retain(|at| view.alone || view.reaches_majority(*at));
+        self.is_urgent.set(!chores.takeovers.is_empty());
+        for at in chores.takeovers {
+            let Some(epoch) = term_epoch(&view, at) else {
+                if view.w > view.n / 2 + 1 {
+                    // W has been raised since the term began. The claim must meet every majority all the same.
+                    worker
+                        .node
+                        .transactions
+                        .has_refused_strong
+                        .store(true, Relaxed);
+                }
+                continue;
+            };
+            if self.taking_over.borrow_mut().insert(at) {
+                let (this, worker) = (Rc::clone(self), Rc::clone(worker));
+                task::local("term takeover", async move {
+                    take_over(&worker, at, epoch).await;
+                    this.taking_over.borrow_mut().remove(&at);
+                });
+            }
+        }
+        for (executor, stubs) in chores.stubs {
+            if self.asking.borrow_mut().insert(executor) {
+                let (this, worker) = (Rc::clone(self), Rc::clone(worker));
+                task::local("stub removal", async move {
+                    if let Some(awaited) = attempts_of(&worker, executor).await {
+                        for stubs in stubs.chunk_by(|a, b| a.partition == b.partition) {
+                            let ended = stubs
+                                .iter()
+                                .map(|it| it.id)
+                                .filter(|id| !awaited.contains(id));
+                            if let Some(first) = stubs.first() {
+                                this.tidy(&worker, first.partition, &ended.collect::<Vec<_>>());
+                            }
+                        }
+                    }
+                    this.asking.borrow_mut().remove(&executor);
+                });
+            }
+        }
+        for at in chores.idle {
+            self.tidy(worker, at, &[]);
+        }
+    }
+
+    /// A takeover relies on its term, so that must not close meanwhile. The next sweep repeats what is left out.
+    fn tidy(&self, worker: &Worker, at: PartitionId, ended: &[TransactionId]) {
+        let epoch = term_epoch(&worker.node.view.load(), at);
+        if let Some(epoch) = epoch.filter(|_| !self.taking_over.borrow().contains(&at)) {
+            let _ = write(worker, (at, epoch), Urgency::Lazy, |term| {
+                Ok(term.tidy(ended)?)
+            });
+        }
+    }
+}
+
+/// The attempts that a node may still ask about. One that has left the cluster has none.
+async fn attempts_of(worker: &Worker, executor: NodeId) -> Option<Vec<TransactionId>> {
+    if executor == worker.node.id {
+        return Some(worker.node.transactions.attempts.all());
+    }
+    let view = worker.node.view.load_full();
+    let known = view.index_of(executor).and_then(|it| view.node(it));
+    if view.alone || known.is_some_and(|it| it.gone && !it.reachable) {
+        return Some(Vec::new());
+    }
+    worker.call(executor, &rpc::Attempts::call(&())).await.ok()
+}
+
+async fn take_over(worker: &Worker, at: PartitionId, epoch: Epoch) {
+    let (mut takeover, mut hold, mut loads) = (Takeover::default(), None, 0);
+    while !matches!(takeover, Takeover::Done) {
+        match write(worker, (at, epoch), Urgency::Durable, |term| {
+            takeover.advance(term)
+        }) {
+            Ok(mut pending) => {
+                if !settle(worker, &mut pending).await || !pending.take_majorities().all(|it| it) {
+                    return;
+                }
+            }
+            Err(Halt::Cold(keys)) => {
+                loads += 1;
+                if loads > super::seat::LOADS_UNHELD && hold.is_none() {
+                    hold = worker.node.hold_cache().await;
+                }
+                worker.node.load_each(&keys).await;
+            }
+            Err(Halt::Unable) => return,
+            Err(Halt::Damaged(error)) => {
+                tracing::error!(
+                    partition = at.0,
+                    error,
+                    "failed to finish the commit records of a partition"
+                );
+                drop(hold);
+                return sleep(DAMAGED_PAUSE).await;
+            }
+        }
+    }
+}
