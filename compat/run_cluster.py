@@ -31,9 +31,10 @@ SHARED = [
     suite("app_channels.py", TIMEOUT_S, needs="python"),
     suite("app_celery.py", TIMEOUT_S, needs="python"),
     suite("app_sidekiq.py", TIMEOUT_S, needs="sidekiq"),
+    suite("dashboards.py", TIMEOUT_S, needs="dashboards"),
 ]
 # Their long transactions queue for the same keys. In a debug build on a busy machine, that can take over a second.
-PATIENT = {"app_bullmq", "app_rq", "redis_py_caching", "valkey_benchmark"}
+PATIENT = {"app_bullmq", "app_rq", "dashboards", "redis_py_caching", "valkey_benchmark"}
 # These suites start their own clusters, because they kill nodes. They need at least three.
 FAULTS = [
     suite("transaction_faults.py", TIMEOUT_S, needs="python"),

@@ -47,6 +47,7 @@ PROGRAMS = ["redis-cli", "redis-benchmark", "redis-server"]
 CURRENT_REDIS = "redis-server=8.8.0"
 CURRENT_VALKEY = "valkey-server=9.1.0"
 DEPLOY_TOOLS = ["kubernetes-helm=4.2.0", "prometheus=2.34.0", "docker-compose=5.5.1"]
+EXPORTER_PACKAGE = "prometheus-redis-exporter"
 SIDEKIQ_VERSION = "6.4.1"
 # Sidekiq, its gems, Ruby, and the shared libraries of Ruby that apt itself does not need.
 SIDEKIQ_PACKAGES = [
@@ -287,6 +288,7 @@ def pip_install(root, requirements):
 def make_clients(root):
     shutil.rmtree(root / "venv", ignore_errors=True)
     (root / "stamps" / "glide").unlink(missing_ok=True)
+    (root / "stamps" / "dashboards").unlink(missing_ok=True)
     pip_install(root, "clients.txt")
     run([root / "venv" / "bin" / "python", "-c", "import redis, hiredis, django, flask_session"])
 
@@ -294,6 +296,17 @@ def make_clients(root):
 def make_glide(root):
     pip_install(root, "glide.txt")
     run([root / "venv" / "bin" / "python", "-c", "import glide"])
+
+
+def make_dashboards(root: Path) -> None:
+    pip_install(root, "dashboards.txt")
+    apt, into = Apt(root), root / "exporter"
+    try:
+        apt.unpack([EXPORTER_PACKAGE], into)
+    except Unavailable:
+        apt.refresh()
+        apt.unpack([EXPORTER_PACKAGE], into)
+    wrap(root, "redis_exporter", into / "usr" / "bin" / EXPORTER_PACKAGE)
 
 
 # --- conda-forge packages -------------------------------------------------------------------------
@@ -408,6 +421,7 @@ def parts(root):
         Part(root, "deploy", [str(root), *DEPLOY_TOOLS], make_deploy_tools, optional=True),
         Part(root, "node", node, make_node),
         Part(root, "sidekiq", sidekiq, make_sidekiq, optional=not is_bookworm),
+        Part(root, "dashboards", [*clients, text("python/dashboards.txt")], make_dashboards, optional=not is_bookworm),
         Part(root, "java", sources("java"), make_java),
         Part(root, "go", sources("go"), make_go),
     ]

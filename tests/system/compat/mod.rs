@@ -90,7 +90,8 @@ fn applications_and_transactions_are_correct_on_clusters() {
         Part("node"),
         Part("current"),
         Part("glide"),
-        Part("sidekiq")
+        Part("sidekiq"),
+        Part("dashboards")
     );
     run_suites("run_cluster.py", "--nodes 3");
 }
