@@ -16,8 +16,12 @@ const CHECKED_BYTES: usize = 4 << 20;
 /// The request and the record.
 const BASE_COPIES: u64 = 2;
 
-/// The LSM tree's value and its block. A flush can overlap with this request or the next.
+/// The LSM tree's block, which it copies once as it grows. A flush can overlap with this request or the next.
 const FLUSH_COPIES: u64 = 2;
+
+/// `ulimit -d` and `-v` also count stacks, the spare capacity of buffers and the address ranges that the allocator keeps.
+/// Under them, each copy counts this many times.
+const MAPPED_FACTOR: u64 = 4;
 
 impl Node {
     /// Checks that a value of `bytes` fits in memory, of which `buffered` are there already. The error is the reply.
@@ -35,25 +39,21 @@ impl Node {
         // One frame for each other owner, and the buffer from which it is encoded.
         let sent = if view.alone { 0 } else { u64::from(view.n) };
         let flushed = if self.is_logged() { FLUSH_COPIES } else { 0 };
-        let (needed, limit) = (bytes * (BASE_COPIES + flushed + sent), resident_limit());
-        let free = limit.saturating_sub(resident_set().saturating_sub(buffered));
-        if needed <= free {
+        let copies = bytes * (BASE_COPIES + flushed + sent);
+        let used = resident_set().saturating_sub(buffered);
+        let ulimits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
+        let mapped = ulimits
+            .into_iter()
+            .flatten()
+            .map(|limit| (copies * MAPPED_FACTOR, limit));
+        let mut limits = mapped.chain([(copies, machine_memory())]);
+        let Some((needed, limit)) = limits.find(|(needed, limit)| used + needed > *limit) else {
             return Ok(());
-        }
-        let [bytes, needed, free, limit] = [bytes, needed, free, limit].map(size);
+        };
+        let [bytes, needed, used, limit] = [bytes, needed, used, limit].map(size);
         Err(format!(
-            "OOM a value of {bytes} needs {needed} of memory, and only {free} of this process's {limit} are free; \
+            "OOM a value of {bytes} needs {needed} of memory, and this process uses {used} of its limit of {limit}; \
              nothing was written"
         ))
     }
-}
-
-/// How much of the process may be resident. `ulimit -d` and `-v` also count stacks, the spare capacity of buffers and
-/// the address ranges that the allocator keeps, so only half of them is usable.
-fn resident_limit() -> u64 {
-    let limits = [Resource::Data, Resource::As].into_iter();
-    let limits = limits.filter_map(|resource| getrlimit(resource).current);
-    limits
-        .map(|bytes| bytes / 2)
-        .fold(machine_memory(), u64::min)
 }

@@ -20,7 +20,7 @@ use ::fjall::{Guard, Keyspace, PersistMode};
 use parking_lot::RwLock;
 
 use self::keyspaces::Keyspaces;
-use super::{Change, Order, Pair, Pairs, Tree, TreeError, TreeSizes, Visit};
+use super::{Change, Order, Pair, Pairs, Tree, TreeError, TreeSizes, Value, ValueChange, Visit};
 use crate::store::disk::{is_out_of_room, is_unreadable};
 
 /// The first level never has more runs than this. lsm-tree stores their number in one byte, and a tree with 256 loses
@@ -228,6 +228,13 @@ impl Tree for FjallTree {
     }
 
     fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<u64, TreeError> {
+        self.ingest_values(&mut changes.map(Value::wrap))
+    }
+
+    fn ingest_values(
+        &self,
+        changes: &mut dyn Iterator<Item = ValueChange>,
+    ) -> Result<u64, TreeError> {
         let open = self.writable()?;
         self.written(&open, open.check_worker())?;
         let mut changes = changes.peekable();
@@ -247,10 +254,10 @@ impl Tree for FjallTree {
             // next start deletes.
             order.check(&key)?;
             let written = match value {
-                Some(value) if value.len() > VALUE_BYTES_MAX => {
+                Some(value) if value.as_ref().len() > VALUE_BYTES_MAX => {
                     return Err(self.fail("a record is too large for the tree"));
                 }
-                Some(value) => ingestion.write(key, value),
+                Some(value) => ingestion.write(key, value.into_slice()),
                 None => ingestion.write_tombstone(key),
             };
             self.written(&open, written)?;

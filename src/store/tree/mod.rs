@@ -10,12 +10,16 @@
 mod fjall;
 mod memory;
 mod salvage;
+mod value;
 
 use std::ops::ControlFlow;
 
 pub use self::fjall::{FjallConfig, FjallTree};
 pub use memory::{MemoryTree, When};
 pub use salvage::Readable;
+#[doc(hidden)]
+pub use value::Value;
+pub(crate) use value::ValueChange;
 
 /// The maximum length of a key in the tree.
 pub const MAX_TREE_KEY_BYTES: usize = 65_535;
@@ -50,6 +54,15 @@ pub trait Tree: Send + Sync + 'static {
     /// Atomically applies changes whose keys strictly ascend, and returns their number. Blocks while the tree is at its
     /// limit of unmerged runs.
     fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<u64, TreeError>;
+
+    /// Like [`Self::ingest`], for values that may be shared.
+    #[doc(hidden)]
+    fn ingest_values(
+        &self,
+        changes: &mut dyn Iterator<Item = ValueChange>,
+    ) -> Result<u64, TreeError> {
+        self.ingest(&mut changes.map(|(key, value)| (key, value.map(Value::into_vec))))
+    }
 
     /// Changes entries of the metadata, all or none. Durable on return.
     fn put_meta_all(&self, changes: &[Change]) -> Result<(), TreeError>;

@@ -12,32 +12,24 @@ use crate::node::storage::cells::{cell_change, head_change, index_change};
 use crate::record::collection::{Changed, Indexed, packed_deadline};
 use crate::record::{self, Peek, Simple};
 use crate::store::key::{append_record_key, append_record_value};
-use crate::store::table::entry;
-use crate::store::tree::Change;
-use crate::types::PartitionId;
+use crate::store::table::{Content, entry};
+use crate::store::tree::{Change, Value, ValueChange};
+use crate::types::{Database, PartitionId, Token};
 
-/// A change to flush. A large record stays shared with the memtable until the LSM tree takes it.
-pub(in crate::node::storage) struct Collected {
-    pub(super) change: Change,
-    /// The rest of the change's value.
-    pub(super) shared: Option<Bytes>,
-}
-
-impl Collected {
-    pub(super) fn into_change(mut self) -> Change {
-        if let (Some(value), Some(record)) = (&mut self.change.1, &self.shared) {
-            value.extend_from_slice(record);
-        }
-        self.change
-    }
+/// A dirty record that has its own buffer.
+struct LargeRecord {
+    database: Database,
+    token: Token,
+    key: Box<[u8]>,
+    record: Bytes,
 }
 
 /// The dirty records taken from a partition. Cells are encoded later, without the partition's lock.
 #[derive(Default)]
 pub(in crate::node::storage) struct Taken {
     pub(in crate::node::storage) changes: Vec<Change>,
-    /// Large records that `changes` omits, by their key in the tree.
-    shared: BTreeMap<Vec<u8>, Bytes>,
+    /// Large records by their key in the tree. `changes` has no values for them.
+    shared: BTreeMap<Vec<u8>, LargeRecord>,
     cells: Vec<TakenCells>,
     /// The partition's release number, if the LSM tree still has records from before its release.
     given_up: Option<u64>,
@@ -61,17 +53,41 @@ impl DiskEngine {
         absent: &mut Vec<Absent>,
         sweep: &mut bool,
         collected: &mut i64,
-    ) -> impl Iterator<Item = Collected> + use<> {
+    ) -> impl Iterator<Item = ValueChange> + use<> {
         let mut taken = self.take_dirty(id, epoch, absent, sweep, collected);
-        let (given_up, mut shared) = (taken.given_up, std::mem::take(&mut taken.shared));
+        let (given_up, large) = (taken.given_up, std::mem::take(&mut taken.shared));
+        let shared = large
+            .into_iter()
+            .map(|(name, large)| (name, self.share(id, &large)));
+        let mut shared: BTreeMap<Vec<u8>, Value> = shared.collect();
         let mut changes = taken.into_changes(&self.name_key);
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.delete_released(id, given_up, &mut changes);
-        changes.into_iter().map(move |change| Collected {
-            shared: shared.remove(&change.0),
-            change,
-        })
+        changes
+            .into_iter()
+            .map(move |change| match shared.remove(&change.0) {
+                Some(value) => (change.0, Some(value)),
+                None => Value::wrap(change),
+            })
+    }
+
+    /// Copies a large record into a value for the tree. The memtable then gives up its own copy for that one, unless the
+    /// key has changed meanwhile.
+    fn share(&self, id: PartitionId, large: &LargeRecord) -> Value {
+        let mut head = Vec::new();
+        append_record_value(&mut head, &large.key, &[]);
+        let value = Value::shared(&head, &large.record);
+        let record = Bytes::from_owner(value.clone()).slice(head.len()..);
+        let mut partition = self.keyspace.lock(id);
+        let table = &mut partition.space_mut(large.database).table;
+        // While `large` holds the buffer, nothing can edit it or reuse its address.
+        if let Some(found) = table.get_mut(large.token, &large.key, false)
+            && found.record().as_ptr_range() == large.record.as_ptr_range()
+        {
+            found.hold(Content::<fn(&mut [u8])>::Shared(record));
+        }
+        value
     }
 
     /// The step of [`Self::collect`] that holds the partition's lock.
@@ -126,13 +142,18 @@ impl DiskEngine {
                     });
                 } else {
                     *sweep |= !is_permanent(found.record());
-                    let mut copied = found.record();
-                    if let Some(record) = found.shared() {
-                        shared.insert(name.clone(), record.clone());
-                        copied = &[];
+                    if let Some(record) = found.shared().cloned() {
+                        let large = LargeRecord {
+                            database,
+                            token,
+                            key: key.into(),
+                            record,
+                        };
+                        shared.insert(name.clone(), large);
+                        return changes.push((name, None));
                     }
-                    let mut value = Vec::with_capacity(copied.len());
-                    append_record_value(&mut value, key, copied);
+                    let mut value = Vec::with_capacity(found.record().len());
+                    append_record_value(&mut value, key, found.record());
                     changes.push((name, Some(value)));
                 }
             });

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::dirty::Collected;
 use super::flusher::Absent;
 use super::retained::Retained;
 use crate::node::storage::disk_full::NO_ROOM;
@@ -12,7 +11,7 @@ use crate::node::storage::{DiskEngine, Writer};
 use crate::store::disk::is_out_of_room;
 use crate::store::log::Synced;
 use crate::store::table::entry;
-use crate::store::tree::Change;
+use crate::store::tree::{Change, Value, ValueChange};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, PartitionId};
 
@@ -87,7 +86,7 @@ impl DiskEngine {
         &self,
         flush: &mut Flush,
         id: PartitionId,
-    ) -> impl Iterator<Item = Collected> + use<> {
+    ) -> impl Iterator<Item = ValueChange> + use<> {
         let Flush {
             epoch,
             absent,
@@ -101,14 +100,10 @@ impl DiskEngine {
     /// Writes the collected records to the LSM tree. The ingestion commits only after `log_first` has succeeded.
     pub(in crate::node::storage) fn ingest_logged(
         &self,
-        changes: impl Iterator<Item = Collected>,
+        changes: impl Iterator<Item = ValueChange>,
     ) -> Result<u64, String> {
         let log_first = std::iter::from_fn(|| Some(self.abort_ingestion(&self.log_first().err()?)));
-        let log_first = log_first.map(|change| Collected {
-            change,
-            shared: None,
-        });
-        let ingested = self.ingest(changes.chain(log_first))?;
+        let ingested = self.ingest(changes.chain(log_first.map(Value::wrap)))?;
         self.compactor.note(ingested);
         Ok(ingested)
     }
@@ -149,14 +144,12 @@ impl DiskEngine {
     }
 
     /// Ingests the changes, and starts over if the disk fills up meanwhile.
-    fn ingest(&self, mut changes: impl Iterator<Item = Collected>) -> Result<u64, String> {
+    fn ingest(&self, mut changes: impl Iterator<Item = ValueChange>) -> Result<u64, String> {
         let mut retained = Retained::default();
         self.retry_while_full(|| {
             let mut later = Retained::default();
             let rest = changes.by_ref().inspect(|change| later.push(change));
-            let ingested = self
-                .tree
-                .ingest(&mut retained.iter().chain(rest).map(Collected::into_change));
+            let ingested = self.tree.ingest_values(&mut retained.iter().chain(rest));
             retained.append(later);
             ingested
         })

@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
-use super::dirty::Collected;
+use crate::store::tree::{Value, ValueChange};
 
 /// Changes are packed into blocks of this size, to avoid two allocations for each.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -20,14 +18,17 @@ struct Block {
     bytes: Vec<u8>,
     /// The lengths of each key and its value. A delete has no value.
     lengths: Vec<(usize, Option<usize>)>,
-    /// Large records, by their index in `lengths`.
-    shared: BTreeMap<usize, Bytes>,
+    /// Shared values, which `bytes` omits, by their index in `lengths`.
+    shared: BTreeMap<usize, Value>,
 }
 
 impl Retained {
-    pub(in crate::node::storage) fn push(&mut self, collected: &Collected) {
-        let (key, value) = &collected.change;
-        let bytes = value.as_deref().unwrap_or_default();
+    pub(in crate::node::storage) fn push(&mut self, (key, value): &ValueChange) {
+        let (copied, shared): (Option<&[u8]>, _) = match value {
+            Some(value) if value.is_shared() => (None, Some(value)),
+            _ => (value.as_ref().map(Value::as_ref), None),
+        };
+        let bytes = copied.unwrap_or_default();
         let length = key.len() + bytes.len();
         let fits = |block: &Block| block.bytes.capacity() - block.bytes.len() >= length;
         if !self.blocks.last().is_some_and(fits) {
@@ -40,15 +41,15 @@ impl Retained {
         if let Some(block) = self.blocks.last_mut() {
             block.bytes.extend_from_slice(key);
             block.bytes.extend_from_slice(bytes);
-            if let Some(record) = &collected.shared {
-                block.shared.insert(block.lengths.len(), record.clone());
+            if let Some(value) = shared {
+                block.shared.insert(block.lengths.len(), value.clone());
             }
-            let value_length = value.as_ref().map(Vec::len);
+            let value_length = copied.map(<[u8]>::len);
             block.lengths.push((key.len(), value_length));
         }
     }
 
-    pub(in crate::node::storage) fn iter(&self) -> impl Iterator<Item = Collected> {
+    pub(in crate::node::storage) fn iter(&self) -> impl Iterator<Item = ValueChange> {
         self.blocks.iter().flat_map(|block| {
             let mut rest = block.bytes.as_slice();
             let mut take = move |length: usize| {
@@ -57,10 +58,12 @@ impl Retained {
                 taken.to_vec()
             };
             let lengths = block.lengths.iter().enumerate();
-            lengths.map(move |(index, (key, value))| Collected {
-                change: (take(*key), value.map(&mut take)),
-                shared: block.shared.get(&index).cloned(),
-            })
+            lengths.map(
+                move |(index, (key, value))| match block.shared.get(&index) {
+                    Some(shared) => (take(*key), Some(shared.clone())),
+                    None => Value::wrap((take(*key), value.map(&mut take))),
+                },
+            )
         })
     }
 
@@ -77,16 +80,13 @@ mod tests {
     fn changes_come_back_as_they_were_pushed() {
         let lengths = [Some(0), None, Some(BLOCK_BYTES), Some(7), None, Some(9)];
         let change = |(key, length): (u8, Option<usize>)| (vec![key], length.map(|n| vec![key; n]));
-        let changes = (0..).zip(lengths).map(change).map(|change| Collected {
-            shared: (change.0 == [5]).then(|| Bytes::from_static(b"large")),
-            change,
-        });
-        let changes: Vec<Collected> = changes.collect();
+        let mut changes: Vec<ValueChange> =
+            (0..).zip(lengths).map(change).map(Value::wrap).collect();
+        changes.insert(5, (vec![9], Some(Value::shared(b"large ", b"record"))));
         let (mut retained, mut later) = (Retained::default(), Retained::default());
         changes[..4].iter().for_each(|one| retained.push(one));
         changes[4..].iter().for_each(|one| later.push(one));
         retained.append(later);
-        let pushed = changes.into_iter().map(Collected::into_change);
-        assert!(retained.iter().map(Collected::into_change).eq(pushed));
+        assert!(retained.iter().eq(changes));
     }
 }

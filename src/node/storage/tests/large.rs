@@ -24,6 +24,7 @@ fn a_large_value_survives_the_log_and_the_tree() {
     assert!(store.get("a").as_ref() == Some(&value), "from the log");
     set(&store, "b").expect("sets");
     store.drain();
+    assert!(store.get("b").as_ref() == Some(&value), "after the flush");
     store.stop();
 
     let mut cold = config(directory.path());
