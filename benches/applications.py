@@ -40,14 +40,14 @@ def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
     return system.sample(jobs / (seconds["finished"] - seconds["started"]), jobs, cpu_seconds["started"])
 
 
-def bullmq(system: System, queue: str, jobs: int, worker_ports: Sequence[int]) -> Sample:
+def bullmq(system: System, queue: str, jobs: int, producers: int, worker_ports: Sequence[int]) -> Sample:
     require_job_libraries()
-    return drive(system, ["node", HERE / "jobs_bullmq.mjs", queue, jobs, system.port, *worker_ports], jobs)
+    return drive(system, ["node", HERE / "jobs_bullmq.mjs", queue, jobs, producers, system.port, *worker_ports], jobs)
 
 
 def fill_bullmq(lab: Lab, system: System, queue: str, jobs: int) -> None:
     """Lets BullMQ add one job, and copies it. Adding every job through the library would take minutes."""
-    bullmq(system, queue, 1, [])
+    bullmq(system, queue, 1, 1, [])
     prefix, ids = f"bull:{queue}", range(2, jobs + 1)
     fields = system.call("HGETALL", f"{prefix}:1")
     if not isinstance(fields, list) or system.call("LRANGE", f"{prefix}:wait", 0, -1) != [b"1"]:

@@ -17,11 +17,15 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import TypeVar
 
 import applications
 import chart
-from peers import CONNECTIONS, RANDOM, Lab, Sample, System, is_complete, key, sets, wait_until, wipe
+import steady
+from peers import CONNECTIONS, DEFAULT_ENGINE, RANDOM, Lab, Sample, System, key, sets, wait_until_complete, wipe
 from servers import tool
+
+T = TypeVar("T")
 
 KEY = f"key:{RANDOM}"
 VALUE = "v" * 64
@@ -40,8 +44,21 @@ redis.call('DECR', KEYS[1])
 return redis.call('INCR', KEYS[2])
 """
 DURABLE_PEER = "Valkey, AOF, 2 replicas"
-DEFAULT_ENGINE = "fjall-everysec"
-RATE, MEMORY, CPU = "ops/s", "B/key", "CPU s"
+FSYNCED_PEER = "Valkey, AOF always, 2 replicas"
+RATE, MEMORY, CPU, CPU_PER_OPERATION, LATENCY = "ops/s", "B/key", "CPU s", "CPU µs/op", "ms"
+# Each kind of write, and the command that gives each key something to remove before each run.
+WRITES: dict[str, tuple[list[str], list[str]]] = {
+    "SET": (["SET", KEY, VALUE], []),
+    "INCR": (["INCR", f"counter:{RANDOM}"], []),
+    "HSET": (["HSET", f"hash:{RANDOM}", *FIELDS], []),
+    "RPUSH": (["RPUSH", f"list:{RANDOM}", VALUE], []),
+    "LPOP": (["LPOP", f"list:{RANDOM}"], ["RPUSH", f"list:{RANDOM}", VALUE]),
+    "DEL": (["DEL", KEY], ["SET", KEY, VALUE]),
+    "DEL of 2": (["DEL", KEY, KEY], ["SET", KEY, VALUE]),
+    "MSET of 2": (["MSET", KEY, VALUE, KEY, VALUE], []),
+    "EVAL on one key": (["EVAL", LIMITER, "1", f"limit:{RANDOM}"], []),
+}
+TAGGED_QUEUE = "{jobs%d}"
 
 
 @dataclass
@@ -69,7 +86,7 @@ class Result:
 
     def line(self) -> str:
         ours, theirs = (statistics.median(side) for side in zip(*self.pairs, strict=True))
-        digits = 1 if self.unit == CPU else 0
+        digits = 1 if self.unit in (CPU, LATENCY) else 0
         bound = "at least" if self.unit == RATE else "at most"
         target = "" if self.target is None else f"{bound} {self.target}" + ("" if self.is_met else ": MISSED")
         figures = f"{ours:,.{digits}f} | {theirs:,.{digits}f} | {self.unit} | {self.ratio:.2f}"
@@ -77,9 +94,9 @@ class Result:
         return f"| {self.work} | {self.peer} | {figures} | {target} | {cpu} | {p99} |"
 
 
-def take_turns(lab: Lab, systems: Sequence[System], run: Callable[[System, int], Sample]) -> list[list[Sample]]:
+def take_turns(lab: Lab, systems: Sequence[System], run: Callable[[System, int], T]) -> list[list[T]]:
     """The samples of each system, one for each round. The order of the systems alternates."""
-    samples = {system: list[Sample]() for system in systems}
+    samples = {system: list[T]() for system in systems}
     for number in range(lab.options.rounds):
         for system in systems[::-1] if number % 2 else systems:
             samples[system].append(run(system, number))
@@ -200,12 +217,12 @@ def streams(lab: Lab) -> Iterator[Result]:
 
 
 def replicated(lab: Lab) -> Iterator[Result]:
-    systems, peer = lab.contenders("memory", nodes=3), "Valkey, 2 replicas"
+    systems, peer = lab.contenders("memory", replicated=True), "Valkey, 2 replicas"
     bytes_per_key(lab, systems, COLLECTIONS["hash"])
-    yield from rates("HSET of 5 fields, 3 nodes", peer, benchmark(lab, systems, ["HSET", KEY, *FIELDS]), 0.9)
+    yield from rates(f"HSET of 5 fields, {lab.size}", peer, benchmark(lab, systems, ["HSET", KEY, *FIELDS]), 0.9)
     bytes_per_key(lab, systems, ["SET", VALUE])
     for command in (["GET", KEY], ["SET", KEY, VALUE], ["EVAL", LIMITER, "1", f"limit:{RANDOM}"]):
-        yield from rates(f"{command[0]}, 3 nodes", peer, benchmark(lab, systems, command), 0.9)
+        yield from rates(f"{command[0]}, {lab.size}", peer, benchmark(lab, systems, command), 0.9)
 
 
 def scripts(lab: Lab) -> Iterator[Result]:
@@ -217,11 +234,11 @@ def scripts(lab: Lab) -> Iterator[Result]:
 
 
 def transfer(lab: Lab) -> Iterator[Result]:
-    systems = lab.contenders(DEFAULT_ENGINE, nodes=3)
+    systems = lab.contenders(DEFAULT_ENGINE, replicated=True)
     bytes_per_key(lab, systems, ["SET", "1000000"])
-    for depth, how, target in ((1, ", no pipeline", 0.35), (16, "", 0.25)):
+    for depth, how, target in ((1, ", no pipeline", 0.35), (16, "", 0.3)):
         samples = benchmark(lab, systems, ["EVAL", TRANSFER, "2", KEY, KEY], depth)
-        yield from rates(f"EVAL on two keys{how}, 3 nodes", DURABLE_PEER, samples, target)
+        yield from rates(f"EVAL on two keys{how}, {lab.size}", DURABLE_PEER, samples, target)
 
 
 def strong(lab: Lab) -> Iterator[Result]:
@@ -231,7 +248,66 @@ def strong(lab: Lab) -> Iterator[Result]:
     for command, target in ((["GET", KEY], 0.6), (["SET", KEY, VALUE], 0.25)):
         for depth, how in ((1, ", no pipeline"), (16, "")):
             samples = benchmark(lab, systems, command, depth, keys)
-            yield from rates(f"Strong {command[0]}{how}, 3 nodes", "ordinary keys, DW 2", samples, target)
+            yield from rates(f"Strong {command[0]}{how}, {lab.size}", "ordinary keys, DW 2", samples, target)
+
+
+def strong_set(lab: Lab) -> Iterator[Result]:
+    systems = lab.strong_contenders()
+    for depth, how, target in ((1, ", no pipeline", 0.5), (16, "", 0.35)):
+        samples = benchmark(lab, systems, ["SET", KEY, VALUE], depth)
+        yield from rates(f"Strong SET{how}, {lab.size}", FSYNCED_PEER, samples, target)
+
+
+def safe_set(lab: Lab) -> Iterator[Result]:
+    systems = lab.contenders(DEFAULT_ENGINE, "client.safe_writes=all", replicated=True)
+    samples = benchmark(lab, systems, ["SET", KEY, VALUE], depth=1)
+    yield from rates(f"Safe SET, no pipeline, {lab.size}", DURABLE_PEER, samples, 0.4)
+
+
+def safe_cost(lab: Lab) -> Iterator[Result]:
+    """One cluster takes turns with itself, under two values of `client.safe_writes`."""
+    nodes, keys = lab.cluster(DEFAULT_ENGINE).servers, max(1, lab.options.keys // 4)
+    settings, peer = {System(nodes): "all", System(nodes): "none"}, "plain writes"
+
+    def configure(setting: str) -> None:
+        for node in nodes:
+            System([node]).call("CONFIG", "SET", "client.safe_writes", setting)
+
+    def write(kind: str, depth: int, system: System, _: int) -> Sample:
+        command, refill = WRITES[kind]
+        if refill:
+            configure("none")
+            lab.load(system, ([word.replace(RANDOM, f"{number:012}") for word in refill] for number in range(keys)))
+            system.drain()
+        configure(settings[system])
+        # With more requests, many removals would find nothing.
+        requests, before = max(CONNECTIONS * depth, keys // 4), system.cpu_seconds()
+        rate, p99_ms = lab.rate(system, command, keys, depth, requests)
+        return system.sample(rate, requests, before)._replace(p99_ms=p99_ms)
+
+    def run_jobs(system: System, number: int) -> Sample:
+        configure(settings[system])
+        return bullmq_round(lab, TAGGED_QUEUE + settings[system], 1, system, number)
+
+    for kind in WRITES:
+        for depth, how in ((1, ", no pipeline"), (16, "")):
+            samples = take_turns(lab, list(settings), partial(write, kind, depth))
+            yield from rates(f"Safe {kind}{how}, {lab.size}", peer, samples)
+    yield from rates(f"Safe BullMQ, hash tag, {lab.size}", peer, take_turns(lab, list(settings), run_jobs))
+
+
+def steady_rate(lab: Lab) -> Iterator[Result]:
+    """A run is long enough to include the flushes of the disk engine."""
+    systems, rate = lab.contenders(DEFAULT_ENGINE, replicated=True), lab.options.rate
+    requests = max(1, int(20 * lab.options.seconds * rate))
+    ours, *others = take_turns(lab, systems, lambda one, _: steady.measure(one, rate, requests, lab.options.keys))
+    work = f"{rate:,} SETs of 1 kB a second, {lab.size}"
+    for theirs, (peer, target) in zip(others, [(DURABLE_PEER, 1.5), ("baseline", None)], strict=False):
+        runs = list(zip(ours, theirs, strict=True))
+        for share in 0.5, 0.99, 0.999:
+            pairs = [(a.latency_ms(share), b.latency_ms(share)) for a, b in runs]
+            yield Result(f"p{100 * share:g} at {work}", peer, LATENCY, pairs)
+        yield Result(work, peer, CPU_PER_OPERATION, [(a.cpu_us, b.cpu_us) for a, b in runs], target)
 
 
 def locks(lab: Lab) -> Iterator[Result]:
@@ -241,25 +317,32 @@ def locks(lab: Lab) -> Iterator[Result]:
         warm_up = applications.locks(system, protocol, 5)
         rounds[system] = max(5, int(warm_up.per_second * lab.options.seconds / CONNECTIONS))
     samples = take_turns(lab, list(protocols), lambda one, _: applications.locks(one, protocols[one], rounds[one]))
-    yield from rates("Taking and releasing a strong lock, 3 nodes", "etcd, 3 nodes", samples)
+    yield from rates(f"Taking and releasing a strong lock, {lab.size}", "etcd, 3 nodes", samples)
+
+
+def bullmq_round(lab: Lab, queue: str, workers: int, system: System, number: int) -> Sample:
+    """With `%d` in its name, each round has a new queue. The rounds are then alike, and the queue's seats vary."""
+    name, ports = queue.replace("%d", str(number)), system.write_ports[:workers]
+    return applications.bullmq(system, name, lab.options.jobs, lab.options.producers, ports)
 
 
 def bullmq(lab: Lab, how: str, target: float, queue: str = "jobs%d", workers: int = 1) -> Iterator[Result]:
-    """Each round has a new queue, so the rounds are alike and the queue's seats vary."""
+    systems = lab.contenders(DEFAULT_ENGINE, replicated=True)
+    samples = take_turns(lab, systems, partial(bullmq_round, lab, queue, workers))
+    yield from rates(f"BullMQ, {how}, {lab.size}", DURABLE_PEER, samples, target)
 
-    def run(system: System, number: int) -> Sample:
-        return applications.bullmq(system, queue % number, lab.options.jobs, system.write_ports[:workers])
 
-    samples = take_turns(lab, lab.contenders(DEFAULT_ENGINE, nodes=3), run)
-    yield from rates(f"BullMQ, {how}, 3 nodes", DURABLE_PEER, samples, target)
+def bullmq_strong(lab: Lab) -> Iterator[Result]:
+    samples = take_turns(lab, lab.strong_contenders(), partial(bullmq_round, lab, TAGGED_QUEUE, 1))
+    yield from rates(f"BullMQ, strong keys, hash tag, {lab.size}", FSYNCED_PEER, samples, 0.7)
 
 
 def bullmq_backlog(lab: Lab) -> Iterator[Result]:
-    systems, waiting = lab.contenders(DEFAULT_ENGINE, nodes=3), lab.options.keys // 2
+    systems, waiting = lab.contenders(DEFAULT_ENGINE, replicated=True), lab.options.keys // 2
     for system in systems:
         applications.fill_bullmq(lab, system, "jobs", waiting)
-    samples = take_turns(lab, systems, lambda one, _: applications.bullmq(one, "jobs", lab.options.jobs, [one.port]))
-    yield from rates(f"BullMQ, {waiting:,} waiting, 3 nodes", DURABLE_PEER, samples, 0.3)
+    samples = take_turns(lab, systems, partial(bullmq_round, lab, "jobs", 1))
+    yield from rates(f"BullMQ, {waiting:,} waiting, {lab.size}", DURABLE_PEER, samples, 0.3)
 
 
 def python_jobs(lab: Lab, library: str) -> Iterator[Result]:
@@ -268,8 +351,8 @@ def python_jobs(lab: Lab, library: str) -> Iterator[Result]:
     def run(system: System, number: int) -> Sample:
         return applications.python_library(system, library.lower(), f"jobs{number}", max(1, lab.options.jobs // 4))
 
-    samples = take_turns(lab, lab.contenders(DEFAULT_ENGINE, nodes=3), run)
-    yield from rates(f"{library}, 3 nodes", DURABLE_PEER, samples)
+    samples = take_turns(lab, lab.contenders(DEFAULT_ENGINE, replicated=True), run)
+    yield from rates(f"{library}, {lab.size}", DURABLE_PEER, samples)
 
 
 def larger_than_memory(lab: Lab) -> Iterator[Result]:
@@ -284,26 +367,27 @@ def larger_than_memory(lab: Lab) -> Iterator[Result]:
 
 
 def replicated_load(lab: Lab) -> Iterator[Result]:
-    cluster, batch = lab.three_nodes(DEFAULT_ENGINE, cache="64mb"), lab.options.keys // 2
+    cluster, batch = lab.cluster(DEFAULT_ENGINE, "storage.cache_bytes=64mb"), lab.options.keys // 2
     before = lab.load(cluster, sets(0, batch, 400))
     lab.load(cluster, sets(batch, 2 * batch, 400))
     cluster.call("SAVE")
     cluster.drain()
     after = lab.load(cluster, sets(3 * batch, batch, 400))
-    yield Result("Load beyond the cache, 3 nodes", "within the cache", RATE, [(batch / after, batch / before)], 0.5)
+    pair = batch / after, batch / before
+    yield Result(f"Load beyond the cache, {lab.size}", "within the cache", RATE, [pair], 0.5)
 
 
 def rebuild_cpu(options: argparse.Namespace, keys: int) -> float:
     """CPU time of all nodes until a wiped one has its data again."""
     with Lab(options) as lab:
-        cluster = lab.three_nodes(DEFAULT_ENGINE, cache="8mb")
+        cluster = lab.cluster(DEFAULT_ENGINE, "storage.cache_bytes=8mb")
         lab.load(cluster, sets(0, keys, 64))
         cluster.drain()
         node = cluster.servers[1]
         before = cluster.cpu_seconds() - node.cpu_seconds()
         wipe(node)
         node.start()
-        wait_until(partial(is_complete, node), "the wiped node is rebuilt")
+        wait_until_complete(cluster.servers)
         cluster.drain()
         return float(cluster.cpu_seconds() - before)
 
@@ -325,11 +409,16 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "scripts": scripts,
     "transfer": transfer,
     "strong": strong,
+    "strong-set": strong_set,
+    "safe-set": safe_set,
+    "safe-cost": safe_cost,
+    "steady": steady_rate,
     "locks": locks,
-    "bullmq": partial(bullmq, how="default names", target=0.4),
+    "bullmq": partial(bullmq, how="default names", target=0.5),
     "bullmq-spread": partial(bullmq, how="a worker per node", target=0.3, workers=3),
     "bullmq-backlog": bullmq_backlog,
-    "bullmq-tagged": partial(bullmq, how="hash tag", target=0.9, queue="{jobs%d}"),
+    "bullmq-tagged": partial(bullmq, how="hash tag", target=0.9, queue=TAGGED_QUEUE),
+    "bullmq-strong": bullmq_strong,
     "rq": partial(python_jobs, library="RQ"),
     "celery": partial(python_jobs, library="Celery"),
     "cold": larger_than_memory,
@@ -359,14 +448,19 @@ def main() -> int:
     parser.add_argument("--chart", type=pathlib.Path, help="where to write the chart")
     parser.add_argument("--keys", type=int, default=200_000, help="the rows on disk use multiples of this")
     parser.add_argument("--jobs", type=int, default=2000, help="in one run of BullMQ; RQ and Celery run a quarter")
+    parser.add_argument("--producers", type=int, default=10, help="of BullMQ")
+    parser.add_argument("--nodes", type=int, default=3, help="in a cluster; targets apply only with 3")
+    parser.add_argument("--rate", type=int, default=4000, help="requests per second in the row `steady`")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=1.5, help="length of one run")
+    parser.add_argument("--seconds", type=float, default=1.5, help="length of one run; `steady` takes 20 times that")
     parser.add_argument("--directory", help="where the servers keep their data")
     programs = {"valkey": "valkey-server", "kvrocks": "kvrocks", "benchmark": "redis-benchmark", "cli": "redis-cli"}
     programs |= {"etcd": "etcd", "go": "go"}
     for flag, program in programs.items():
         parser.add_argument(f"--{flag}", default=tool(program) or program, help=f"the path of {program}")
     options = parser.parse_args()
+    if options.nodes < 3 or min(options.producers, options.rate) < 1:
+        parser.error("--nodes must be at least 3, and --producers and --rate at least 1")
     rows = options.rows.split(",")
     if unknown := [row for row in rows if row not in ROWS]:
         parser.error(f"unknown rows: {', '.join(unknown)}")
@@ -381,6 +475,8 @@ def main() -> int:
         try:
             with Lab(options) as lab:
                 for result in ROWS[row](lab):
+                    if options.nodes != 3 and result.peer != "baseline":
+                        result.target = None
                     results.append(result)
                     print(result.line(), flush=True)
         except RuntimeError as error:

@@ -1,13 +1,14 @@
-// Adds jobs to a BullMQ queue one by one, then works them off with a total concurrency of ten. See applications.py.
+// Producers add jobs to a BullMQ queue, each one by one on its own connection. Workers then run them with a total
+// concurrency of ten. See applications.py.
 //
-//     node jobs_bullmq.mjs QUEUE JOBS PRODUCER_PORT [WORKER_PORT...]
+//     node jobs_bullmq.mjs QUEUE JOBS PRODUCERS PRODUCER_PORT [WORKER_PORT...]
 
 import { createRequire } from 'node:module';
 
 const { Queue, Worker } = createRequire(new URL('../target/compat/node/package.json', import.meta.url))('bullmq');
 
 const CONCURRENCY = 10;
-const [name, count, producerPort, ...workerPorts] = process.argv.slice(2);
+const [name, count, producerCount, producerPort, ...workerPorts] = process.argv.slice(2);
 const jobs = Number(count);
 
 /** @param {string} port */
@@ -19,16 +20,20 @@ function fail(...details) {
   process.exit(1);
 }
 
-const queue = new Queue(name, at(producerPort));
+const producers = Array.from({ length: Number(producerCount) }, () => new Queue(name, at(producerPort)));
 const workers = workerPorts.map((port, index) => {
   const concurrency = Math.ceil((CONCURRENCY - index) / workerPorts.length);
   return new Worker(name, async () => 1, { ...at(port), concurrency, autorun: false });
 });
-const clients = [queue, ...workers];
+const clients = [...producers, ...workers];
 await Promise.all(clients.map((one) => one.on('error', fail).on('failed', fail).waitUntilReady()));
 
 console.log('started');
-for (let number = 0; number < jobs; number += 1) await queue.add('job', { number });
+await Promise.all(
+  producers.map(async (queue, first) => {
+    for (let number = first; number < jobs; number += producers.length) await queue.add('job', { number });
+  }),
+);
 if (workers.length > 0) {
   const completed = new Set();
   await new Promise((resolve) => {

@@ -20,6 +20,7 @@ from load import coprime_step
 from servers import Client, Fleet, Server, field, free_port
 
 CONNECTIONS = 48
+DEFAULT_ENGINE = "fjall-everysec"
 RANDOM = "__rand_int__"  # redis-benchmark replaces each occurrence with twelve random digits.
 
 
@@ -67,18 +68,32 @@ class System:
         return Sample(per_second, (self.cpu_seconds() - cpu_seconds_before) / operations * 1e6)
 
 
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + 600
+def wait_until(condition: Callable[[], object], what: str, timeout_s: float = 600) -> None:
+    deadline = time.monotonic() + timeout_s
     while not condition():
         if time.monotonic() > deadline:
             raise RuntimeError(f"timed out: {what}")
         time.sleep(0.05)
 
 
-def is_complete(node: Server) -> bool:
+def is_complete(node: Server, members: int = 3) -> bool:
     with contextlib.closing(node.client()) as client:
         status = fields(client.call("RING", "STATUS"))
-    return bool(status["reachable"] == 3 and status["change"] == b"none" and status["partitions_lacking_data"] == 0)
+    is_settled = status["change"] == b"none" and status["partitions_lacking_data"] == 0
+    return bool(is_settled and status["members"] == status["reachable"] == members)
+
+
+def wait_until_complete(nodes: Sequence[Server]) -> None:
+    """The timeout leaves room for the transfer of many gigabytes."""
+    wait_until(lambda: all(is_complete(one, len(nodes)) for one in nodes), "all nodes have their data", 7200)
+
+
+def grow(cluster: Cluster, more: int, *settings: str) -> None:
+    for _ in range(more):
+        node = cluster.prepare()
+        node.command += [word for setting in settings for word in ("--set", setting)]
+        node.start()
+    wait_until_complete(cluster.nodes)
 
 
 def is_healthy(etcd: Server) -> bool:
@@ -108,6 +123,11 @@ class Lab(contextlib.ExitStack):
         super().__init__()
         self.options = options
 
+    @property
+    def size(self) -> str:
+        """Ends the name of a cluster's row."""
+        return f"{self.options.nodes} nodes"
+
     def start(self, server: Server) -> Server:
         self.callback(server.close)
         server.start()
@@ -117,23 +137,20 @@ class Lab(contextlib.ExitStack):
         server = Fleet(self.options).ours(engine, binary or self.options.binary, settings, self.options.directory)
         return System([self.start(server)])
 
-    def three_nodes(self, engine: str, cache: str | None = None, binary: str | None = None) -> System:
+    def form(self, engine: str, nodes: int, *settings: str, binary: str | None = None) -> Cluster:
         binary = binary or self.options.binary
-        settings = argparse.Namespace(binary=binary, workers=None, directory=self.options.directory)
-        cluster = Cluster(settings, 3, engine)
+        cluster = Cluster(argparse.Namespace(binary=binary, workers=None, directory=self.options.directory), 0, engine)
         self.callback(cluster.close)
-        for node in cluster.nodes:
-            wait_until(lambda: all(map(is_complete, cluster.nodes)), "three nodes form a cluster")
-            if cache:
-                node.stop()
-                node.command += ["--set", f"storage.cache_bytes={cache}"]
-                node.start()
-        wait_until(lambda: all(map(is_complete, cluster.nodes)), "three nodes form a cluster")
-        return System(cluster.nodes)
+        grow(cluster, nodes, *settings)
+        return cluster
+
+    def cluster(self, engine: str, *settings: str, binary: str | None = None) -> System:
+        """As many nodes as `--nodes` says."""
+        return System(self.form(engine, self.options.nodes, *settings, binary=binary).nodes)
 
     def with_policy(self, policy: str, keys: int = 0) -> System:
-        """Three nodes on the default engine, with this many strings, and one policy for all keys."""
-        cluster = self.three_nodes("fjall-everysec")
+        """A cluster on the default engine, with this many strings, and one policy for all keys."""
+        cluster = self.cluster(DEFAULT_ENGINE)
         self.load(cluster, sets(0, keys, 64))
         cluster.call("POLICY", "SET", "", *policy.split())
         return cluster
@@ -167,12 +184,20 @@ class Lab(contextlib.ExitStack):
         wait_until(are_linked, "Valkey's replicas connect")
         return System([primary, *others])
 
-    def contenders(self, engine: str, nodes: int = 1) -> list[System]:
-        """dynamo, Valkey with as many copies and the same durability, and the baseline if there is one."""
-        start = self.dynamo if nodes == 1 else self.three_nodes
-        flags = () if engine == "memory" else ("--appendonly", "yes", "--appendfsync", engine.removeprefix("fjall-"))
-        baseline = [start(engine, binary=self.options.baseline)] if self.options.baseline else []
-        return [start(engine), self.valkey(*flags, replicas=nodes - 1), *baseline]
+    def contenders(self, engine: str, *settings: str, replicated: bool = False, fsync: str = "") -> list[System]:
+        """dynamo, Valkey with as many copies, and the baseline if there is one. `fsync` is the engine's by default."""
+        start = self.cluster if replicated else self.dynamo
+        fsync = fsync or engine.partition("-")[2]
+        flags = ("--appendonly", "yes", "--appendfsync", fsync) if fsync else ()
+        baseline = [start(engine, *settings, binary=self.options.baseline)] if self.options.baseline else []
+        return [start(engine, *settings), self.valkey(*flags, replicas=2 if replicated else 0), *baseline]
+
+    def strong_contenders(self) -> list[System]:
+        """All keys are strong, and Valkey fsyncs before each reply."""
+        ours, valkey, *baseline = self.contenders(DEFAULT_ENGINE, replicated=True, fsync="always")
+        for cluster in ours, *baseline:
+            cluster.call("POLICY", "SET", "", "STRONG")
+        return [ours, valkey, *baseline]
 
     def over_tls(self) -> list[System]:
         """dynamo's memory engine and Valkey with one new certificate. `rate` uses their TLS ports."""

@@ -1,0 +1,161 @@
+#!/usr/bin/env python3
+"""Compares the operations of three nodes at two data sizes: by default, 2 and 20 million keys of 200 bytes.
+
+    benches/data_size.py --binary target/release/dynamo
+    benches/data_size.py --binary target/release/dynamo --keys 1000 --idle 1    # only tries the script
+
+Each node gets the cache and the write buffer that it would choose with `--memory` MB. No cgroup enforces that limit, so
+the page cache is not bounded. The exit code is 1 if a node's resident set exceeds the limit, or if a time grows over
+1.2 times as much as the data. A time below a second counts as a second.
+"""
+
+import argparse
+import contextlib
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+from peers import DEFAULT_ENGINE, Lab, System, grow, key, sets, wait_until, wait_until_complete, wipe
+from servers import Server, tool
+
+VALUE_BYTES = 200
+# Four nodes, each with room to rewrite its LSM tree.
+DISK_BYTES_PER_KEY = 2200
+# Bounds the file of encoded requests.
+CHUNK_KEYS = 500_000
+TIMEOUT_S = 7200
+GROWTH_TOLERANCE = 1.2
+
+
+class Cost(NamedTuple):
+    seconds: float
+    peak_mb: float  # Of the largest node.
+
+
+def take_peak_mb(node: Server) -> float:
+    """The peak of the resident set since the last call."""
+    assert node.process is not None
+    process = Path(f"/proc/{node.process.pid}")
+    (kilobytes,) = re.findall(r"VmHWM:\s*(\d+)", (process / "status").read_text())
+    (process / "clear_refs").write_text("5")
+    return int(kilobytes) / 1024
+
+
+class Operations:
+    """Each operation is timed as a whole, unless it returns its own seconds."""
+
+    def __init__(self, lab: Lab, keys: int) -> None:
+        self.lab, self.keys = lab, keys
+        memory = lab.options.memory << 20
+        self.settings = [f"storage.cache_bytes={memory // 4}", f"storage.dirty_bytes={memory * 12 // 100}"]
+        self.cluster = lab.form(DEFAULT_ENGINE, 3, *self.settings)
+        self.system = System(self.cluster.nodes)
+        self.chunks = [range(first, min(first + CHUNK_KEYS, keys)) for first in range(0, keys, CHUNK_KEYS)]
+
+    def load(self) -> float:
+        return sum(self.lab.load(self.system, sets(one.start, len(one), VALUE_BYTES)) for one in self.chunks)
+
+    def restart(self, end: Callable[[Server], None] = Server.kill) -> None:
+        node = self.cluster.nodes[1]
+        end(node)
+        node.start(TIMEOUT_S)
+        wait_until_complete(self.cluster.nodes)
+
+    def rebuild(self) -> None:
+        self.restart(wipe)
+
+    def idle(self) -> float:
+        self.system.drain()
+        before = self.system.cpu_seconds()
+        time.sleep(self.lab.options.idle)
+        return self.system.cpu_seconds() - before
+
+    def scan(self) -> None:
+        cursor, found = None, 0
+        with contextlib.closing(self.cluster.client()) as client:
+            while cursor != b"0":
+                cursor, keys = client.call("SCAN", cursor or 0, "COUNT", 1000)
+                found += len(keys)
+        if found < self.keys:
+            raise RuntimeError(f"SCAN has found {found} of {self.keys} keys")
+
+    def back_up(self) -> None:
+        with tempfile.TemporaryDirectory(dir=self.lab.options.directory) as directory:
+            command = [self.lab.options.binary, "admin", "-p", str(self.system.port), "backup", f"{directory}/backup"]
+            done = subprocess.run(command, capture_output=True, text=True)
+        if done.returncode != 0:
+            raise RuntimeError(f"the backup failed: {done.stdout}{done.stderr}")
+
+    def join(self) -> None:
+        grow(self.cluster, 1, *self.settings)
+
+    def set_ttls(self) -> float:
+        return sum(self.lab.load(self.system, (["EXPIRE", key(at), 1] for at in one[::2])) for one in self.chunks)
+
+    def expire(self) -> float:
+        """From the first EXPIRE until DBSIZE counts none of those keys."""
+        seconds, began = self.set_ttls(), time.monotonic()
+        wait_until(lambda: self.system.call("DBSIZE") == self.keys // 2, "half of the keys expire", TIMEOUT_S)
+        return seconds + time.monotonic() - began
+
+
+# The kill follows the load, so that the node has a log to replay.
+OPERATIONS: dict[str, Callable[[Operations], float | None]] = {
+    "Load": Operations.load,
+    "Start after kill -9": Operations.restart,
+    "Idle repair, CPU time": Operations.idle,
+    "SCAN": Operations.scan,
+    "Backup": Operations.back_up,
+    "Rebuild": Operations.rebuild,
+    "Join": Operations.join,
+    "Expiry of half the keys": Operations.expire,
+}
+
+
+def measure(options: argparse.Namespace, keys: int) -> list[Cost]:
+    costs = []
+    with Lab(options) as lab:
+        operations = Operations(lab, keys)
+        for name, operation in OPERATIONS.items():
+            began = time.monotonic()
+            if (seconds := operation(operations)) is None:
+                seconds = time.monotonic() - began
+            costs.append(Cost(seconds, max(map(take_peak_mb, operations.cluster.nodes))))
+            print(f"{keys:,} keys: {name}: {seconds:,.1f} s, {costs[-1].peak_mb:,.0f} MB", file=sys.stderr)
+    return costs
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--keys", type=int, default=2_000_000, help="of the smaller run")
+    parser.add_argument("--factor", type=int, default=10, help="the larger run has this many times the keys")
+    parser.add_argument("--memory", type=int, default=512, help="MB of each node")
+    parser.add_argument("--idle", type=float, default=60, help="seconds for which idle nodes are measured")
+    parser.add_argument("--directory", default=tempfile.gettempdir(), help="where the servers keep their data")
+    parser.add_argument("--cli", default=tool("redis-cli") or "redis-cli", help="the path of redis-cli")
+    options = parser.parse_args()
+    if min(options.keys, options.factor, options.memory) < 1:
+        parser.error("--keys, --factor and --memory must be at least 1")
+    few, many = options.keys, options.keys * options.factor
+    if shutil.disk_usage(options.directory).free < many * DISK_BYTES_PER_KEY:
+        parser.error(f"{options.directory} needs {many * DISK_BYTES_PER_KEY / 1e9:,.1f} GB of free space")
+    rows, has_missed = zip(OPERATIONS, measure(options, few), measure(options, many), strict=True), False
+    print(f"| Operation | {few:,} keys, s | {many:,} keys, s | Growth | Peak memory, MB | |\n" + "|---" * 6 + "|")
+    for name, small, large in rows:
+        growth = max(large.seconds, 1) / max(small.seconds, 1)
+        is_met = growth <= GROWTH_TOLERANCE * options.factor and max(small.peak_mb, large.peak_mb) <= options.memory
+        has_missed |= not is_met
+        times = f"{small.seconds:,.1f} | {large.seconds:,.1f} | {growth:.1f}"
+        print(f"| {name} | {times} | {small.peak_mb:,.0f}; {large.peak_mb:,.0f} | {'' if is_met else 'MISSED'} |")
+    return 1 if has_missed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,71 @@
+"""SETs at a steady rate, for compare.py.
+
+A request is sent when it is due, whether or not earlier ones have their replies, and is timed from that moment. So a
+stall counts for every request that it delays.
+"""
+
+import collections
+import contextlib
+import itertools
+import random
+import select
+import time
+from typing import NamedTuple
+
+from load import percentile
+from peers import CONNECTIONS, System, key
+from servers import Client
+
+VALUE_BYTES = 1000
+REPLY_TIMEOUT_S = 30
+
+
+class Run(NamedTuple):
+    latencies_ms: list[float]
+    cpu_us: float
+
+    def latency_ms(self, share: float) -> float:
+        return float(percentile(self.latencies_ms, share))
+
+
+class Connection:
+    def __init__(self, port: int) -> None:
+        self.client = Client(port)
+        self.client.call("PING")
+        self.fileno = self.client.socket.fileno
+        self.due_times = collections.deque[float]()
+        self.partial_reply = b""
+
+    def send(self, request: bytes, due: float) -> None:
+        self.due_times.append(due)
+        self.client.socket.sendall(request)
+
+    def receive(self) -> list[float]:
+        """The latencies of the replies that have arrived, in ms."""
+        arrived, now = self.client.socket.recv(65536), time.monotonic()
+        *replies, self.partial_reply = (self.partial_reply + arrived).split(b"\r\n")
+        if not arrived or any(reply != b"+OK" for reply in replies):
+            raise RuntimeError(f"SET failed: {arrived[:200]!r}")
+        return [(now - self.due_times.popleft()) * 1000 for _ in replies]
+
+
+def measure(system: System, rate: int, requests: int, keys: int) -> Run:
+    chance, latencies_ms, sent = random.Random(), list[float](), 0
+    with contextlib.ExitStack() as stack:
+        connections = [Connection(port) for port in itertools.islice(itertools.cycle(system.write_ports), CONNECTIONS)]
+        for connection in connections:
+            stack.callback(connection.client.close)
+        cpu_seconds, began = system.cpu_seconds(), time.monotonic()
+        while len(latencies_ms) < requests:
+            while (due := began + sent / rate) <= time.monotonic() and sent < requests:
+                request = Client.encode("SET", key(chance.randrange(keys)), chance.randbytes(VALUE_BYTES))
+                connections[sent % CONNECTIONS].send(request, due)
+                sent += 1
+            timeout_s = max(0, due - time.monotonic()) if sent < requests else REPLY_TIMEOUT_S
+            # Unlike epoll, select does not round its timeout up to a millisecond.
+            ready, _, _ = select.select([one for one in connections if one.due_times], [], [], timeout_s)
+            if not ready and sent == requests:
+                raise RuntimeError(f"no reply for {REPLY_TIMEOUT_S} s")
+            for connection in ready:
+                latencies_ms += connection.receive()
+    return Run(latencies_ms, system.sample(rate, requests, cpu_seconds).cpu_us)
