@@ -145,7 +145,7 @@ pub(crate) struct TermState {
     pub(crate) is_sealing: bool,
     /// Since when transactions have waited for the fence of this epoch.
     unfenced: Option<(Epoch, MonoMs)>,
-    /// When this node merged each record that is no stub yet. Such a record locks no key here.
+    /// The records that this node has merged, and when each should be a stub. They lock no key here.
     merged: BTreeMap<TransactionId, MonoMs>,
     /// For each executor, the latest attempt that this seat has reported as aborted.
     refused: BTreeMap<(Epoch, Actor), u64>,
@@ -192,7 +192,7 @@ impl TermState {
     }
 
     pub(crate) fn note_merged(&mut self, id: TransactionId, now: MonoMs) {
-        self.merged.entry(id).or_insert(now);
+        self.merged.entry(id).or_insert(MonoMs(now.0 + STUB_DUE_MS));
         self.used = now;
     }
 
@@ -202,9 +202,12 @@ impl TermState {
 
     /// Whether the worker that merged a record may still be about to make it a stub.
     pub(crate) fn expects_stub(&self, id: TransactionId, now: MonoMs) -> bool {
-        self.merged
-            .get(&id)
-            .is_some_and(|at| now.0 < at.0 + STUB_DUE_MS)
+        self.merged.get(&id).is_some_and(|due| now < *due)
+    }
+
+    /// Leaves a merged record to recovery.
+    pub(crate) fn expect_no_stub(&mut self, id: TransactionId) {
+        self.merged.entry(id).and_modify(|due| *due = MonoMs(0));
     }
 
     pub(crate) fn note_stub(&mut self, id: TransactionId) {
@@ -227,5 +230,95 @@ impl TermState {
     pub(crate) fn has_refused(&self, epoch: Epoch, id: TransactionId) -> bool {
         self.refused.get(&(epoch, id.actor)) >= Some(&id.number)
             && !is_planted(Wrong::AbortedProposalIsAccepted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::codec::Wire;
+    use crate::protocol::transaction::message::{Answer, Parts, Step};
+    use crate::types::{Database, Token, WallMs};
+
+    const EPOCH: Epoch = Epoch {
+        hlc: Hlc(9),
+        node: NodeId(7),
+    };
+
+    fn hex<T: Wire + PartialEq + std::fmt::Debug>(value: T) -> String {
+        let bytes = codec::encode(&value);
+        assert_eq!(codec::decode::<T>(&bytes), Ok(value));
+        bytes
+            .iter()
+            .map(|it| format!("{it:02x}"))
+            .collect::<Vec<_>>()
+            .concat()
+    }
+
+    #[test]
+    fn the_format_is_frozen() {
+        let (epoch, executor, database) = (EPOCH, NodeId(7), Database(0));
+        let id = TransactionId {
+            actor: Actor(4),
+            number: 5,
+        };
+        let deltas = Deltas {
+            actors: Vec::new(),
+            writes: Vec::new(),
+            replies: Vec::new(),
+        };
+        let record = CommitRecord {
+            locks: vec![LockId {
+                database,
+                token: Token(2),
+            }],
+            executor,
+            writes: Some(RecordedWrites {
+                actor: Actor(4),
+                hlc: Hlc(6),
+                deltas,
+            }),
+        };
+        let want = Want {
+            key: Key::new(database, b"k"),
+            parts: Parts::Digest,
+        };
+        let proposal = Proposal {
+            epoch,
+            executor,
+            awaited: vec![3],
+            guesses: vec![(want, Snapshot::MISSING)],
+            writes: Writes {
+                reads: Vec::new(),
+                effects: Vec::new(),
+                now: WallMs(8),
+                denyoom: true,
+            },
+        };
+        let lines = [
+            hex(Field::Term { epoch }),
+            hex(Field::Record { id, epoch }),
+            hex(record),
+            hex(CommitRecord::stub(executor)),
+            hex(Step::Record { proposal }),
+            hex(Step::Inquire { epoch }),
+            hex(Answer::OtherEpoch { epoch }),
+        ];
+        assert_eq!(
+            lines.join("\n"),
+            include_str!("../../../tests/fixtures/one_round_v1.hex").trim()
+        );
+    }
+
+    #[test]
+    fn an_opening_from_before_a_close_does_not_count() {
+        let mut term = TermState::default();
+        let stale = term.begin_opening(EPOCH, MonoMs(0));
+        term.close();
+        let fresh = term.begin_opening(EPOCH, MonoMs(1));
+        term.finish_opening(stale);
+        assert!(!term.is_open(EPOCH));
+        term.finish_opening(fresh);
+        assert!(term.is_open(EPOCH));
     }
 }

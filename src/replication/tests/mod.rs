@@ -10,6 +10,7 @@ mod groups;
 mod large;
 mod long_scripts;
 mod long_work;
+mod one_round;
 mod outages;
 mod parts;
 mod paths;

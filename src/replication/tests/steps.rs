@@ -102,6 +102,8 @@ impl RunningStep {
                 self.settle(world, pending);
             }
         }
+        self.participant
+            .end_record(&world.peers[self.at].node, &self.terms);
         self.participant.into_answer().1
     }
 }

@@ -13,10 +13,10 @@ use crate::types::planted::{Wrong, plant};
 const ABORT: Step = Step::Resolve {
     verdict: Verdict::Abort,
 };
-const MISSING: &str = "$-1\r\n";
-const VALUE: &str = "$1\r\nv\r\n";
+pub(super) const MISSING: &str = "$-1\r\n";
+pub(super) const VALUE: &str = "$1\r\nv\r\n";
 
-fn executor(number: u64) -> Terms {
+pub(super) fn executor(number: u64) -> Terms {
     Terms {
         w: 1,
         is_strong: true,
@@ -31,15 +31,15 @@ fn recovery(number: u64) -> Terms {
 }
 
 /// Three nodes, and one strong key that is missing at first.
-struct Cluster {
-    world: World,
-    name: String,
-    partition: PartitionId,
+pub(super) struct Cluster {
+    pub(super) world: World,
+    pub(super) name: String,
+    pub(super) partition: PartitionId,
 }
 
 impl Cluster {
     /// Also returns the key's owners. The first is its seat.
-    fn new() -> (Self, [usize; 3]) {
+    pub(super) fn new() -> (Self, [usize; 3]) {
         let mut world = World::seated();
         world.has_capabilities = true;
         for me in 0..3 {
@@ -65,21 +65,21 @@ impl Cluster {
         )
     }
 
-    fn step(&mut self, at: usize, terms: Terms, step: Step) -> Answer {
+    pub(super) fn step(&mut self, at: usize, terms: Terms, step: Step) -> Answer {
         RunningStep::new(at, terms, self.partition, step).finish(&mut self.world)
     }
 
     #[track_caller]
-    fn must(&mut self, at: usize, terms: Terms, step: Step) {
+    pub(super) fn must(&mut self, at: usize, terms: Terms, step: Step) {
         let answer = self.step(at, terms, step);
         assert!(answer.is_success(), "{answer:?}");
     }
 
-    fn key(&self) -> Key {
+    pub(super) fn key(&self) -> Key {
         Key::new(Database(0), self.name.as_bytes())
     }
 
-    fn lock(&self) -> Step {
+    pub(super) fn lock(&self) -> Step {
         Step::Lock {
             keys: vec![Want {
                 key: self.key(),
@@ -130,12 +130,12 @@ impl Cluster {
     }
 
     /// The reply is empty if the read has to become a transaction.
-    fn get(&mut self, at: usize) -> String {
+    pub(super) fn get(&mut self, at: usize) -> String {
         self.world.run(at, &["GET", &self.name])
     }
 
     /// Cuts a node off. The others notice, but the node itself does not.
-    fn replace(&mut self, seat: usize) {
+    pub(super) fn replace(&mut self, seat: usize) {
         self.world.isolate(seat);
         for other in (0..3).filter(|other| *other != seat) {
             self.world.believe(other, seat, false);
@@ -145,7 +145,7 @@ impl Cluster {
 }
 
 #[track_caller]
-fn needs_rule(bug: Wrong, is_safe: impl Fn(&mut Cluster, [usize; 3]) -> bool) {
+pub(super) fn needs_rule(bug: Wrong, is_safe: impl Fn(&mut Cluster, [usize; 3]) -> bool) {
     for planted in [None, Some(bug)] {
         let (mut cluster, owners) = Cluster::new();
         plant(planted);

@@ -296,7 +296,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
         split(running, &mut jobs, &attempt.failed_partitions);
         if error == STRONG_KEY {
             is_strong = true;
-        } else if error == UNSEATED {
+        } else if error == UNSEATED && !awaits_seats(node, &jobs, &attempt.failed_partitions) {
             is_sloppy = true;
         } else if error != CONTENDED {
             sleep(pause).await;
@@ -329,6 +329,18 @@ fn admit_strong(node: &Node, jobs: &mut Vec<Queued>) {
     for queued in jobs {
         queued.deadline += std::mem::take(&mut queued.grace);
     }
+}
+
+/// Whether safe writes should wait for a claim that can succeed, because a sloppy commit would run in place.
+fn awaits_seats(node: &Node, jobs: &[Queued], partitions: &BTreeSet<PartitionId>) -> bool {
+    let (view, now) = (node.view.load(), node.clock.now());
+    let has_time =
+        |it: &Queued| now + Duration::from_millis(it.quorums.request_timeout_ms / 2) < it.deadline;
+    let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
+    node.has_only_safe_writes()
+        && Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE
+        && jobs.iter().all(has_time)
+        && partitions.iter().all(|at| view.reaches_majority(*at))
 }
 
 /// Gives the jobs their grace if routes have changed lately.

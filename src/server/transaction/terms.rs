@@ -20,6 +20,9 @@ use crate::worker::Worker;
 /// Merged records wait this long for their stubs. Under load, later commits fsync their deltas meanwhile.
 const STUB_DELAY: Duration = Duration::from_millis(10);
 
+/// The stubs of a node that is no member stay this long. It may be finishing its last requests, or have just joined.
+const DEPARTED_KEPT: Duration = Duration::from_secs(60);
+
 /// The pause after a takeover has met a record that it cannot read or merge.
 const DAMAGED_PAUSE: Duration = Duration::from_secs(5);
 
@@ -199,10 +202,14 @@ async fn attempts_of(worker: &Worker, executor: NodeId) -> Option<Vec<Transactio
     if executor == worker.node.id {
         return Some(worker.node.transactions.attempts.all());
     }
-    let view = worker.node.view.load_full();
-    let known = view.index_of(executor).and_then(|it| view.node(it));
-    if view.alone || known.is_some_and(|it| it.gone && !it.reachable) {
-        return Some(Vec::new());
+    let has_left = || {
+        let view = worker.node.view.load();
+        let known = view.index_of(executor).and_then(|it| view.node(it));
+        known.is_none_or(|it| it.gone || view.alone)
+    };
+    if has_left() {
+        sleep(DEPARTED_KEPT).await;
+        return has_left().then(Vec::new);
     }
     worker.call(executor, &rpc::Attempts::call(&())).await.ok()
 }

@@ -349,7 +349,13 @@ impl Participant {
         }
         match std::mem::take(&mut self.written) {
             Written::Merge(merged) if self.answer == Some(Answer::DONE) => return Some(merged),
-            Written::Record(_) | Written::Merge(_) => self.answer = Some(Answer::Unreplicated),
+            Written::Record(_) | Written::Merge(_) => {
+                self.answer = Some(Answer::Unreplicated);
+                if let Ok(mut partition) = node.keyspace.lock_unless_busy(self.partition) {
+                    partition.term.expect_no_stub(terms.owner.id);
+                }
+                node.transactions.orphaned.notify_one();
+            }
             Written::Nothing | Written::Term(_) => {}
         }
         node.transactions
