@@ -1,10 +1,12 @@
 //! Random runs of strong keys beside ordinary ones, through overlapping faults and membership changes.
 
 mod group;
+mod journal;
 
 use std::rc::Rc;
 
 pub(super) use self::group::Group;
+use self::journal::Journal;
 use super::tally::{COUNTS_ONCE, Tally};
 use super::{Ended, Run, Variant, schedule};
 use crate::config::Durability;
@@ -27,6 +29,7 @@ const LATE_EFFECTS_MS: u64 = 12_000;
 
 struct Clients {
     groups: [Group; GROUPS],
+    journal: Journal,
     ordinary: Tally,
     /// The run's settings let faults lose acknowledged writes of ordinary keys.
     is_lossy: bool,
@@ -70,6 +73,7 @@ pub fn simulate_strong(seed: u64, variant: Variant) -> Outcome {
         let w = *run.pick(&[2_u8, 2, 2, 2, 3]);
         let clients = Rc::new(Clients {
             groups: std::array::from_fn(|_| Group::new(&run)),
+            journal: Journal::create(&run).await,
             ordinary: Tally::new(UNCHECKED_PREFIX),
             is_lossy: shape.durability != Durability::Always,
             has_short_ttls,
@@ -118,6 +122,8 @@ impl Clients {
     async fn step(&self, run: &Run, node: Host) {
         if self.has_short_ttls && run.below(8) == 0 {
             run.pick(&self.groups).expire_soon(run, node).await;
+        } else if run.below(11) == 0 {
+            self.journal.append(run, node).await;
         } else if run.below(12) == 0 {
             let (id, key, amount) = self.ordinary.begin();
             let ended = run
@@ -143,6 +149,7 @@ impl Clients {
             group.read_all(run).await;
             group.check(run);
         }
+        self.journal.check(run).await;
         let counts = async || {
             let node = *run.pick(&present(&run.cluster.machines));
             self.ordinary.check(run, node).await
