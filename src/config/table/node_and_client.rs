@@ -337,8 +337,8 @@ pub(super) const ROWS: &[Setting] = &[
         name: "client.safe_writes",
         default: "\"consumers\"",
         allowed: "none, consumers or all",
-        doc: "Which writes commit in two phases, so that a failure of their seat causes no error. They take about four \
-              times as long. With consumers, the 16 writes that follow a connection's blocking command on a list.",
+        doc: "Which writes run as transactions, so that a failure of their seat causes no error. They are \
+              slower. With consumers, the 16 writes that follow a connection's blocking command on a list.",
         mutable: true,
         shared: true,
         get: |c| word_of(&c.client.safe_writes, SafeWrites::NAMES),
