@@ -110,6 +110,8 @@ fn a_read_leaves_an_owner_that_reaches_no_other() {
             let until = simulated_ms() + ms;
             while simulated_ms() < until {
                 assert_eq!(send(&cluster, 3, &key, "GET @").await, "1");
+                // With several keys there is no witness, so node 0 needs another owner.
+                assert_eq!(send(&cluster, 3, &key, "EXISTS @ @").await, "2");
                 cluster.wait_ms(20).await;
             }
         };
