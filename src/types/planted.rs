@@ -140,6 +140,8 @@ wrong! {
     ProposalOutlivesEpoch "a seat accepts a proposal that was meant for another epoch"
     AbortedProposalIsAccepted "a seat accepts a late proposal that it has reported as aborted"
     AbortIsUnconfirmed "a seat reports a proposal as aborted without confirming its epoch"
+    TermIsWrittenAgain "a seat writes its term again under a new dot, which survives its successor's removal"
+    NoCommitTakesOneRound "transactions commit as in a cluster with a member of 0.3.0"
     StubGoesEarly "a seat removes a stub while its executor may still ask for the verdict"
 }
 

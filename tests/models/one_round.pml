@@ -17,11 +17,12 @@
 #define RECORD(e)  (1 << (2 * SEATS + (e)))
 #define STUB(e)    (1 << (3 * SEATS + (e)))
 #define REMOVED(e) (1 << (4 * SEATS + (e)))
-#define DELTAS     (1 << (5 * SEATS))
+#define AGAIN(e)   (1 << (5 * SEATS + (e)))  /* The term under a second dot, which no successor has seen. */
+#define DELTAS     (1 << (6 * SEATS))
 
 /* Sets of epochs, according to this seat's copy. */
 #define ROW(n)  ((copy >> ((n) * SEATS)) & ((1 << SEATS) - 1))
-#define TERMS   (ROW(0) & ~ROW(1))
+#define TERMS   (ROW(0) & ~ROW(1) | ROW(5))
 #define RECORDS (ROW(2) & ~ROW(3) & ~ROW(4))
 #define STUBS   (ROW(3) & ~ROW(4))
 #define OWN     (1 << me)
@@ -62,7 +63,7 @@ inline look() {
     copy = known;
     /* Skips those that change nothing, and entries of later epochs, which could only stop this seat. */
     last = (~ROW(1) & EARLIER) * TERM(0) | TERMS * CLOSED(0) | (~(ROW(3) | ROW(4)) & EARLIER) * (RECORD(0) | STUB(0)) |
-        (RECORDS | STUBS) * REMOVED(0);
+        (RECORDS | STUBS) * REMOVED(0) | EARLIER * AGAIN(0);
     last = last & written & ~known;
     do
     :: last -> if :: copy = copy | (last & -last) :: skip fi; last = last & (last - 1)
@@ -84,6 +85,7 @@ proctype seat(byte me) {
             if :: RULE(1) -> await() :: else fi;
             is_open = true;
             goto done
+        :: is_open && !IS_CURRENT && !RULE(14) -> write(AGAIN(me)); goto done
         :: is_open || IS_CURRENT || !RULE(11) -> look()
         fi;
         if

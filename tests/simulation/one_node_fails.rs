@@ -330,6 +330,8 @@ async fn stranded_pops(run: &Rc<Run>, (outage, _): (Outage, u64)) {
 #[test]
 fn a_seat_that_returns_with_a_stranded_pop_removes_nothing() {
     check(&[Outage::Cut, Outage::Mute], stranded_pops);
+    plant(Some(Wrong::NoCommitTakesOneRound));
+    check(&[Outage::Mute], stranded_pops);
     plant(Some(Wrong::RevokedPopRemoves));
     let found = problems(&[Outage::Mute], stranded_pops);
     plant(None);

@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::common::needs::require;
 
 /// The rules in `docs/internals/one-round.md`.
-const RULES: u8 = 13;
+const RULES: u8 = 14;
 
 #[test]
 #[ignore = "second tier: needs Spin"]

@@ -80,10 +80,18 @@ impl<'a> Term<'_, 'a> {
         epoch < self.epoch || epoch != self.epoch && self.node.view.load().alone
     }
 
-    /// Writes the term.
+    /// Writes the term, or else sends it again with the whole ledger. A second write would have a new dot, so it would
+    /// survive a successor's removal and revive the records that were aborted.
     pub(crate) fn open(&mut self) -> Result<Opening, Refusal> {
         let (epoch, now) = (self.epoch, MonoMs(self.node.mono_ms()));
-        self.ledger().put(Field::Term { epoch }, &true)?;
+        let own = Field::Term { epoch };
+        let is_written =
+            self.state().is_open(epoch) || self.view().entries().any(|(it, _)| it == own);
+        if is_written && !is_planted(Wrong::TermIsWrittenAgain) {
+            self.ledger().rewrite()?;
+        } else {
+            self.ledger().put(own, &true)?;
+        }
         Ok(self.state().begin_opening(epoch, now))
     }
 
@@ -95,7 +103,9 @@ impl<'a> Term<'_, 'a> {
         has_ended: impl Fn(TransactionId) -> bool,
     ) -> Result<(), Refusal> {
         let (old, field) = (self.stubs(has_ended), self.field(id));
-        self.ledger().replace(&old, field, record)
+        self.ledger().replace(&old, field, record)?;
+        self.state().note_record(id);
+        Ok(())
     }
 
     fn stubs(&self, is_wanted: impl Fn(TransactionId) -> bool) -> Vec<Field> {
@@ -145,6 +155,9 @@ impl<'a> Term<'_, 'a> {
         {
             let field = self.field(*id);
             self.ledger().put(field, record)?;
+            if record.writes.is_some() {
+                self.state().note_record(*id);
+            }
         }
         Ok(live)
     }

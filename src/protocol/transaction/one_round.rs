@@ -7,7 +7,7 @@
 //!
 //! Frozen by `tests/fixtures/one_round_v1.hex`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::codec::{self, Malformed, wire_struct};
 use super::deltas::Deltas;
@@ -141,6 +141,8 @@ pub(crate) struct TermState {
     open: Option<Epoch>,
     closings: u64,
     used: MonoMs,
+    /// The records of the open term that this node has not made stubs. A successor may have removed them from the ledger.
+    unfinished: BTreeSet<TransactionId>,
     /// This node has removed earlier terms, and that is not durable yet.
     pub(crate) is_sealing: bool,
     /// Since when transactions have waited for the fence of this epoch.
@@ -166,13 +168,14 @@ impl TermState {
 
     /// The term is durable. That says nothing if the seat has closed it meanwhile.
     pub(crate) fn finish_opening(&mut self, opening: Opening) {
-        if opening.closings == self.closings {
-            self.open = self.open.max(Some(opening.epoch));
+        if opening.closings == self.closings && self.open < Some(opening.epoch) {
+            self.open = Some(opening.epoch);
+            self.unfinished.clear();
         }
     }
 
     pub(crate) fn is_idle(&self, now: MonoMs) -> bool {
-        !self.is_sealing && now.0 >= self.used.0 + TERM_IDLE_MS
+        !self.is_sealing && self.unfinished.is_empty() && now.0 >= self.used.0 + TERM_IDLE_MS
     }
 
     pub(crate) fn close(&mut self) {
@@ -189,6 +192,10 @@ impl TermState {
     /// The removal of the earlier terms is durable.
     pub(crate) fn finish_sealing(&mut self) {
         (self.is_sealing, self.unfenced) = (false, None);
+    }
+
+    pub(crate) fn note_record(&mut self, id: TransactionId) {
+        self.unfinished.insert(id);
     }
 
     pub(crate) fn note_merged(&mut self, id: TransactionId, now: MonoMs) {
@@ -212,6 +219,7 @@ impl TermState {
 
     pub(crate) fn note_stub(&mut self, id: TransactionId) {
         self.merged.remove(&id);
+        self.unfinished.remove(&id);
     }
 
     /// Forgets the merges of all records but these.

@@ -159,14 +159,17 @@ fn a_successor_says_nothing_while_a_stranded_record_can_commit() {
 
 #[test]
 fn an_aborted_record_does_not_return_with_its_seat() {
-    needs_rule(Wrong::RecordOutlivesTerm, |it, [a, b, _]| {
-        let epoch = it.strand(a);
-        it.take_over(b);
-        assert_eq!(it.inquire(b, epoch), ABORTED);
-        it.bring_back(a);
-        it.take_over(a);
-        it.get(a) == MISSING
-    });
+    for bug in [Wrong::RecordOutlivesTerm, Wrong::TermIsWrittenAgain] {
+        needs_rule(bug, |it, [a, b, _]| {
+            let epoch = it.strand(a);
+            assert!(!it.advance(a, &mut Takeover::default()));
+            it.take_over(b);
+            assert_eq!(it.inquire(b, epoch), ABORTED);
+            it.bring_back(a);
+            it.take_over(a);
+            it.get(a) == MISSING
+        });
+    }
 }
 
 #[test]

@@ -98,7 +98,7 @@ async fn stub_all(worker: &Worker, records: Vec<MergedRecord>) {
         let at = record.branch.partition;
         let lacks_fsyncs = record.lacks_fsyncs(&worker.plane.borrow());
         if lacks_fsyncs && asked.insert(at) {
-            // Only a write can ask a replica for an fsync, and the term is the smallest.
+            // Only a write can ask a replica for an fsync. This one changes nothing.
             let _ = write(worker, (at, record.epoch), Urgency::Durable, |term| {
                 Ok(term.open()?)
             });

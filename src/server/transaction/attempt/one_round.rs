@@ -58,6 +58,7 @@ impl Attempt {
     pub(super) fn allows_one_round(&self, jobs: &[Queued]) -> bool {
         // These are bugs of the other commits.
         let bugs = [
+            Wrong::NoCommitTakesOneRound,
             Wrong::StrongCommitsInOnePhase,
             Wrong::RevokedPopRemoves,
             Wrong::IntentsHoldEffects,
