@@ -288,7 +288,7 @@ fn blocking_pops_deliver_each_job_once() {
 
 /// Starts the outage in each millisecond of a pop of a list's last element. A newer element then covers that one, so
 /// the repeated pop does not take it.
-async fn stranded_pops(run: &Rc<Run>, (outage, _): (Outage, u64)) {
+async fn stranded_pops(run: &Rc<Run>, (outage, round): (Outage, u64)) {
     const QUEUES: u64 = 24;
     for queue in 0..QUEUES {
         run.send(0, &format!("RPUSH {} {}", run.key(0, queue), run.new_job()))
@@ -303,7 +303,7 @@ async fn stranded_pops(run: &Rc<Run>, (outage, _): (Outage, u64)) {
             };
             let push = async {
                 // The push is a transaction on the other node, which reaches the new seat while the pop is revoked.
-                run.cluster.wait_ms(200).await;
+                run.cluster.wait_ms(200 + round % 8 * 45).await;
                 let (job, other) = (run.new_job(), run.key(1, queue));
                 run.send(
                     queue + 1,
@@ -315,7 +315,7 @@ async fn stranded_pops(run: &Rc<Run>, (outage, _): (Outage, u64)) {
         })
     };
     let clients: Vec<_> = (0..QUEUES).map(client).collect();
-    run.cluster.wait_ms(QUEUES).await;
+    run.cluster.wait_ms(QUEUES - round % 8).await;
     outage.inflict(&run.cluster, 2_000).await;
     for client in clients {
         client.await.unwrap();
@@ -330,12 +330,26 @@ async fn stranded_pops(run: &Rc<Run>, (outage, _): (Outage, u64)) {
 #[test]
 fn a_seat_that_returns_with_a_stranded_pop_removes_nothing() {
     check(&[Outage::Cut, Outage::Mute], stranded_pops);
-    plant(Some(Wrong::NoCommitTakesOneRound));
-    check(&[Outage::Mute], stranded_pops);
-    plant(Some(Wrong::RevokedPopRemoves));
-    let found = problems(&[Outage::Mute], stranded_pops);
-    plant(None);
-    assert!(found.iter().any(|it| it.ends_with("is lost")), "{found:#?}");
+    // The revocable pop, at a timing in which it needs its revocation.
+    let with = |bug, round| {
+        plant(Some(bug));
+        let found = problems(
+            &[Outage::Mute],
+            async move |run: &Rc<Run>, (outage, _): (Outage, u64)| {
+                stranded_pops(run, (outage, round)).await
+            },
+        );
+        plant(None);
+        found
+    };
+    let loses = |round: &u64| {
+        with(Wrong::RevokedPopRemoves, *round)
+            .iter()
+            .any(|it| it.ends_with("is lost"))
+    };
+    let round = (0..8).find(loses).expect("the bug loses a job");
+    let found = with(Wrong::NoCommitTakesOneRound, round);
+    assert!(found.is_empty(), "{found:#?}");
 }
 
 async fn transfers(run: &Rc<Run>, case: (Outage, u64)) {

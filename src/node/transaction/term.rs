@@ -80,18 +80,18 @@ impl<'a> Term<'_, 'a> {
         epoch < self.epoch || epoch != self.epoch && self.node.view.load().alone
     }
 
-    /// Writes the term, or else sends it again with the whole ledger. A second write would have a new dot, so it would
+    /// Writes the term unless it exists, and sends the whole ledger. A second write would have a new dot, so it would
     /// survive a successor's removal and revive the records that were aborted.
     pub(crate) fn open(&mut self) -> Result<Opening, Refusal> {
         let (epoch, now) = (self.epoch, MonoMs(self.node.mono_ms()));
         let own = Field::Term { epoch };
         let is_written =
             self.state().is_open(epoch) || self.view().entries().any(|(it, _)| it == own);
-        if is_written && !is_planted(Wrong::TermIsWrittenAgain) {
-            self.ledger().rewrite()?;
-        } else {
+        if !is_written || is_planted(Wrong::TermIsWrittenAgain) {
             self.ledger().put(own, &true)?;
         }
+        // This also carries the removal of a term that was closed in this epoch.
+        self.ledger().rewrite()?;
         Ok(self.state().begin_opening(epoch, now))
     }
 
