@@ -5,7 +5,7 @@
 //! 2. Restarts during an outage change no read.
 //! 3. If every write leaves its key with a TTL, no key lives for ever.
 //!
-//! `GC_SEEDS` sets the number of histories, and `GC_FROM` the first seed.
+//! `GC_SEEDS` sets the number of histories, and `GC_FROM` the first seed. `GC_STEP=9` keeps to that seed's type.
 
 mod cluster;
 mod collections;
@@ -37,7 +37,7 @@ fn compare(read: &str, steps: &[Step], plain: fn(&Step) -> Step) -> Result<(), S
     for step in steps.iter().chain(&ENDING) {
         clusters[0].step(step);
         clusters[1].step(&plain(step));
-        let [with, without] = clusters.each_mut().map(|cluster| cluster.read(read));
+        let [with, without] = clusters.each_mut().map(|cluster| cluster.read(read, step));
         if with != without {
             return Err(format!(
                 "after {step:?}: {with:?} with GC, {without:?} without"
@@ -72,7 +72,9 @@ fn counterexamples(law: Law, history: fn(u64) -> History) -> impl Iterator<Item 
     let number =
         |name, default| std::env::var(name).map_or(default, |it| it.parse().expect("a number"));
     let (first, seeds): (u64, u64) = (number("GC_FROM", 0), number("GC_SEEDS", 180));
-    (first..first + seeds)
+    let step = number("GC_STEP", 1);
+    (0..seeds)
+        .map(move |index| first + index * step)
         .map(history)
         .filter(move |(read, steps)| law(read, steps).is_err())
 }
@@ -96,7 +98,7 @@ fn check(law: Law, history: fn(u64) -> History) {
             law(read, &steps).expect_err("it failed before")
         )
     };
-    let found: Vec<String> = counterexamples(law, history).take(8).map(shrink).collect();
+    let found: Vec<String> = counterexamples(law, history).take(4).map(shrink).collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 

@@ -275,9 +275,20 @@ impl Cluster {
         self.send(0);
     }
 
-    pub(super) fn read(&mut self, read: &str) -> [[String; 3]; REPLICAS] {
-        self.replicas
-            .each_mut()
-            .map(|it| [read, "PTTL k", "HPTTL k FIELDS 1 f"].map(|line| it.run(line)))
+    /// Reads the key on the replicas that `step` has touched.
+    pub(super) fn read(&mut self, read: &str, step: &Step) -> Vec<Vec<String>> {
+        let touched = match *step {
+            Step::Run(at, _) | Step::Collect(at) | Step::Restart(at) | Step::Churn(at, _) => {
+                at..at + 1
+            }
+            Step::Cut(_) => 0..0,
+            Step::Wait(_) | Step::Send(_) | Step::Sync => 0..REPLICAS,
+        };
+        let field_ttl = read.starts_with('H').then_some("HPTTL k FIELDS 1 f");
+        let lines = || [read, "PTTL k"].into_iter().chain(field_ttl);
+        let replicas = self.replicas[touched].iter_mut();
+        replicas
+            .map(|it| lines().map(|line| it.run(line)).collect())
+            .collect()
     }
 }
