@@ -208,11 +208,13 @@ pub(crate) struct ReadItem<'a> {
     pub(super) digest: u64,
 }
 
+#[inline]
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
+#[inline]
 pub(super) fn take_bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], WireError> {
     let length = reader.varint()?;
     reader.bytes(length)
@@ -242,6 +244,7 @@ pub(super) fn take_actors(body: &[u8]) -> Result<(usize, Vec<Actor>), Malformed>
     Ok((usize::try_from(first).map_err(|_| Malformed)?, actors))
 }
 
+#[inline]
 pub(super) fn put_read(out: &mut Vec<u8>, item: &ReadItem<'_>) {
     put_varint(out, u64::from(item.place.partition.0));
     out.push(item.database.0);
@@ -250,6 +253,7 @@ pub(super) fn put_read(out: &mut Vec<u8>, item: &ReadItem<'_>) {
     out.extend_from_slice(&item.digest.to_le_bytes());
 }
 
+#[inline]
 pub(super) fn take_read<'a>(
     reader: &mut Reader<'a>,
     partitions: u16,
@@ -294,6 +298,7 @@ pub(super) fn put_command<'k>(
 }
 
 /// Decodes one command without allocating. Its arguments borrow from `body`.
+#[inline]
 pub(super) fn take_command<'a>(body: &mut &'a [u8]) -> Result<CommandItem<'a>, Malformed> {
     let (&[flags, protocol, database, r, w, dw], rest) =
         body.split_first_chunk::<6>().ok_or(Malformed)?;
@@ -321,12 +326,14 @@ pub(super) fn take_command<'a>(body: &mut &'a [u8]) -> Result<CommandItem<'a>, M
     })
 }
 
+#[inline]
 pub(super) fn put_answer(out: &mut Vec<u8>, number: u64, outcome: Outcome, reply: &[u8]) {
     put_varint(out, number);
     out.push(outcome as u8);
     put_bytes(out, reply);
 }
 
+#[inline]
 pub(super) fn take_answer<'a>(
     reader: &mut Reader<'a>,
 ) -> Result<(u64, Outcome, &'a [u8]), Malformed> {
@@ -342,10 +349,12 @@ pub(super) fn take_answer<'a>(
     Ok((number, outcome, take_bytes(reader)?))
 }
 
+#[inline]
 pub(super) fn put_digest_reply(out: &mut Vec<u8>, number: u64, said: DigestReply) {
     put_varint(out, number << 2 | said as u64);
 }
 
+#[inline]
 pub(super) fn take_digest_reply(reader: &mut Reader<'_>) -> Result<(u64, DigestReply), Malformed> {
     let both = reader.varint()?;
     let said = match both & 3 {

@@ -16,7 +16,7 @@ use super::route::reroute::Refusals;
 use super::wakeups::Waiting;
 use crate::node::replication::outbox::{Fanout, Missed};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::node::{Node, WriteBatch};
+use crate::node::{Node, Policies, WriteBatch};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::types::Actor;
 
@@ -57,6 +57,8 @@ pub struct DataPlane {
     pub(super) reads_fail_fast_until_us: u64,
     /// This node is alone, and has found no intent left from its time in a cluster.
     pub(super) is_free_of_intents: bool,
+    /// The policies when the current pipeline batch began.
+    pub(super) policies: Arc<Policies>,
     /// Some prefix was strong when the current pipeline batch began.
     pub(crate) has_strong: bool,
 }
@@ -66,6 +68,7 @@ impl DataPlane {
     pub fn new(node: Arc<Node>, in_flight_bytes_max: usize) -> Self {
         let view = node.view.load_full();
         Self {
+            policies: node.keyspace.policies.load_full(),
             node,
             view,
             links: Vec::new(),
@@ -92,7 +95,11 @@ impl DataPlane {
 
     /// Adopts the latest routing table, and prepares the write batch to replicate its writes.
     pub fn refresh(&mut self, stage: &mut WriteBatch) {
-        self.has_strong = self.node.keyspace.policies.load().has_strong();
+        let policies = self.node.keyspace.policies.load();
+        if !Arc::ptr_eq(&policies, &self.policies) {
+            self.policies = Arc::clone(&policies);
+        }
+        self.has_strong = policies.has_strong();
         let newest = self.node.view.load();
         if !Arc::ptr_eq(&newest, &self.view) {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
@@ -150,17 +157,25 @@ impl DataPlane {
     }
 
     /// Returns the link to a peer, and marks it for the next flush.
+    #[inline]
     pub fn link(&mut self, to: NodeIndex) -> &mut Link {
+        if !self.link_of(to).is_some_and(|link| link.flush_due) {
+            self.mark_link(to);
+        }
+        let link = self.links.get_mut(usize::from(to.0));
+        link.expect("a link that is marked exists")
+    }
+
+    #[inline(never)]
+    fn mark_link(&mut self, to: NodeIndex) {
         let place = usize::from(to.0);
         if place >= self.links.len() {
             self.links.resize_with(place + 1, Link::default);
         }
-        let link = self.links.get_mut(place);
-        let link = link.expect("the links reach to this node: resized above");
-        if !std::mem::replace(&mut link.flush_due, true) {
+        if let Some(link) = self.links.get_mut(place) {
+            link.flush_due = true;
             self.flush_due.push(to);
         }
-        link
     }
 
     /// All links, by node index.
@@ -168,6 +183,7 @@ impl DataPlane {
         &self.links
     }
 
+    #[inline]
     pub(super) fn link_of(&self, to: NodeIndex) -> Option<&Link> {
         self.links.get(usize::from(to.0))
     }
@@ -211,6 +227,7 @@ impl DataPlane {
     }
 
     /// Whether a connection to this peer is established.
+    #[inline]
     pub fn is_linked(&self, to: NodeIndex) -> bool {
         self.link_of(to).is_some_and(|link| link.up)
     }
@@ -226,16 +243,19 @@ impl DataPlane {
     }
 
     /// Whether the peer is connected and considered reachable. A paused process keeps its connections, so both matter.
+    #[inline]
     pub fn is_up(&self, to: NodeIndex) -> bool {
         self.view.is_reachable(to) && self.is_linked(to)
     }
 
     /// Whether the peer was recently slow to answer a read, or gave an answer that did not count.
+    #[inline]
     pub(super) fn lags(&self, to: NodeIndex) -> bool {
         let link = self.link_of(to);
         link.is_some_and(|link| link.lags || link.rebuilding_until_us > self.batch_us)
     }
 
+    #[inline]
     pub(super) fn is_full(&self, to: NodeIndex) -> bool {
         let link = self.link_of(to);
         link.is_some_and(|link| link.is_full(self.in_flight_bytes_max))

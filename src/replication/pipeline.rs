@@ -128,6 +128,7 @@ impl PendingReplies {
         self.push_of(waits, span, SavedSession::default());
     }
 
+    #[inline]
     pub(super) fn push_of(&mut self, waits: Waits, span: Span, asked: SavedSession) {
         if self.items.len() == FEW {
             self.items.reserve(MANY - FEW);
@@ -163,6 +164,7 @@ impl PendingReplies {
     }
 
     /// Gives the items added last their place in the output and the input.
+    #[inline]
     pub fn place_last(&mut self, count: usize, span: Span) {
         for item in self.items.iter_mut().rev().take(count) {
             item.span = span;
@@ -360,7 +362,7 @@ impl PendingReplies {
 
     /// Whether a request must be rerouted, which means that the routing table has changed or soon will.
     pub fn retries(&self) -> bool {
-        self.settled.contains(&Settled::Retry)
+        self.settled.iter().any(|one| matches!(one, Settled::Retry))
     }
 
     /// Rewrites `output` with the final replies and empties the list. `again` retries a request and appends its reply.
@@ -377,7 +379,7 @@ impl PendingReplies {
         self.bytes = 0;
         self.lost.clear();
         self.order = Order::default();
-        let plain = settled.iter().all(|one| *one == Settled::Stands);
+        let plain = settled.iter().all(|one| matches!(one, Settled::Stands));
         if !plain {
             let old = std::mem::take(output);
             // Most forwarded replies are a status or a number.

@@ -169,6 +169,7 @@ impl<'a> Router<'a> {
     }
 
     /// Assigns the span of the command that has just run to its pending items.
+    #[inline]
     pub fn place(&mut self, span: Span) {
         let unplaced = std::mem::take(&mut self.command.unplaced);
         if unplaced > 0 {
@@ -176,6 +177,7 @@ impl<'a> Router<'a> {
         }
     }
 
+    #[inline]
     fn push(&mut self, waits: Waits) {
         self.command.unplaced += 1;
         let (database, once) = (self.command.database, self.command.quorum);

@@ -22,6 +22,7 @@ use crate::types::{Actor, Hlc, NodeId};
 use crate::worker::Worker;
 use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
 use crate::worker::net::path::{Dialled, Path};
+use crate::worker::net::rare::rare;
 use crate::worker::net::reconnect;
 use crate::worker::net::shared_writer::Wire;
 
@@ -102,14 +103,20 @@ pub(crate) async fn run_outgoing(
     worker.want_fan_out();
     // A peer that was down has lost its wait queues.
     worker.node.clients.lines_moved();
+    let others = Box::pin(async {
+        tokio::select! {
+            biased;
+            error = wire.drain() => error.map_or_else(Broken::from, |()| Broken::Closed),
+            () = until_send_cut(&worker.node, id) => Broken::Cut,
+            () = needless(worker, to) => Broken::Needless,
+            () = reconnect::silent(&worker.node, to) => Broken::Silent,
+            next = worker.next_connection(to, (id, path)) => Broken::Replaced(Box::new(next)),
+        }
+    });
     let broken = tokio::select! {
         biased;
         error = listen(worker, to, &wire) => error,
-        error = wire.drain() => error.map_or_else(Broken::from, |()| Broken::Closed),
-        () = until_send_cut(&worker.node, id) => Broken::Cut,
-        () = needless(worker, to) => Broken::Needless,
-        () = reconnect::silent(&worker.node, to) => Broken::Silent,
-        next = worker.next_connection(to, (id, path)) => Broken::Replaced(Box::new(next)),
+        error = rare(others) => error,
     };
     let is_replaced = matches!(broken, Broken::Replaced(_));
     if matches!(broken, Broken::Silent) || is_replaced && !worker.node.view.load().is_reachable(to)
@@ -197,14 +204,20 @@ pub(crate) async fn serve(
     let wire = Rc::new(Wire::new(stream));
     let forwarded = Forwarded::new(Rc::clone(repair), Rc::clone(&wire), peer);
     let mut requests = Requests::new(worker, &wire, &forwarded, peer, life, from);
+    let others = async {
+        tokio::select! {
+            biased;
+            error = write_answers(&wire, &forwarded) => error,
+            () = mute(worker, peer, &wire) => Broken::Cut,
+            () = until_receive_cut(&worker.node, peer) => Broken::Cut,
+            () = part(worker, &wire) => Broken::Closed,
+            () = connected.replaced() => Broken::Closed,
+        }
+    };
     let broken = tokio::select! {
         biased;
         error = requests.serve() => error,
-        error = write_answers(&wire, &forwarded) => error,
-        () = mute(worker, peer, &wire) => Broken::Cut,
-        () = until_receive_cut(&worker.node, peer) => Broken::Cut,
-        () = part(worker, &wire) => Broken::Closed,
-        () = connected.replaced() => Broken::Closed,
+        error = rare(others) => error,
     };
     forwarded.end();
     broken

@@ -33,7 +33,11 @@ pub(in crate::replication) fn encode_apply(
     ops: &[u8],
     out: &mut Vec<u8>,
 ) {
-    let field = put_epochs(stamps);
+    let field = if stamps.is_empty() {
+        Vec::new()
+    } else {
+        put_epochs(stamps)
+    };
     let all: &[(u64, &[u8])] = &[(STAMPS, &field), (DISK, &[])];
     let from = usize::from(stamps.is_empty());
     let extensions = all

@@ -27,6 +27,7 @@ pub(crate) enum Payload<'a> {
 }
 
 /// Returns the key and payload of a log entry, or `None` if it is not a record, delta or patch.
+#[inline]
 pub(in crate::replication) fn key_entry<'a>(
     entry: &EntryRef<'a>,
 ) -> Option<(Named<'a>, Payload<'a>)> {

@@ -94,6 +94,7 @@ impl<T> Default for Requests<T> {
 
 impl<T> Requests<T> {
     /// Adds the request that `write` encodes, and returns its number.
+    #[inline]
     pub(in crate::replication) fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> u64 {
         if self.pending_count == 0 {
             self.pending_first = self.last + 1;
@@ -167,6 +168,7 @@ impl<T> Requests<T> {
         }
     }
 
+    #[inline]
     fn slot(&self, number: u64) -> Option<&Slot<T>> {
         self.slots.get(self.place(number)?)
     }
@@ -182,6 +184,7 @@ impl<T> Requests<T> {
     }
 
     /// Replaces a request's slot and returns the old one.
+    #[inline]
     fn replace(&mut self, number: u64, by: Slot<T>) -> Option<Slot<T>> {
         let place = self.place(number)?;
         let was = std::mem::replace(self.slots.get_mut(place)?, by);
@@ -192,6 +195,7 @@ impl<T> Requests<T> {
     }
 
     /// Whether the request still awaits its answer.
+    #[inline]
     pub(in crate::replication) fn is_waiting(&self, number: u64) -> bool {
         matches!(self.slot(number), Some(Slot::Waiting { .. }))
     }
@@ -212,6 +216,7 @@ impl<T> Requests<T> {
     }
 
     /// Drops finished slots from the front.
+    #[inline]
     fn trim(&mut self) {
         while matches!(self.slots.front(), Some(Slot::Taken)) {
             self.slots.pop_front();
@@ -224,21 +229,27 @@ impl<T> Requests<T> {
         self.slots.len()
     }
 
+    #[inline]
     fn place(&self, number: u64) -> Option<usize> {
         let first = self.last + 1 - self.slots.len() as u64;
         usize::try_from(number.checked_sub(first)?).ok()
     }
 
+    #[inline]
     pub(in crate::replication) fn answer(&mut self, number: u64, answer: T) {
-        if matches!(
-            self.slot(number),
-            Some(Slot::Waiting { .. } | Slot::Abandoned { .. })
-        ) {
-            self.replace(number, Slot::Answered(answer));
+        let Some(slot) = self.place(number).and_then(|at| self.slots.get_mut(at)) else {
+            return;
+        };
+        match *slot {
+            Slot::Waiting { bytes, .. } => self.waiting_bytes -= bytes,
+            Slot::Abandoned { .. } => {}
+            Slot::Answered(_) | Slot::Unsent | Slot::Lost | Slot::Taken => return,
         }
+        *slot = Slot::Answered(answer);
     }
 
     /// Discards a request and any answer to it.
+    #[inline]
     pub(in crate::replication) fn forget(&mut self, number: u64) {
         self.replace(number, Slot::Taken);
         self.trim();

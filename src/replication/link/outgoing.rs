@@ -313,6 +313,7 @@ impl Link {
     }
 
     /// Stores the answer to a digest read.
+    #[inline]
     pub(crate) fn compared(&mut self, number: u64, told: ReplicaAnswer) {
         self.reads.answer(number, told);
     }

@@ -45,6 +45,7 @@ pub(crate) struct Order {
 
 impl Order {
     /// Records that a read of this key awaits confirmation from other owners.
+    #[inline]
     pub(in crate::replication) fn reads(&mut self, key: Token) {
         self.reads.push(key);
     }
@@ -56,12 +57,14 @@ impl Order {
             || !self.reads.is_empty() && self.reads.contains(&key())
     }
 
+    #[inline]
     fn find(&self, partition: PartitionId) -> Result<usize, usize> {
         let followed = &self.followed;
         followed.binary_search_by_key(&partition, |followed| followed.partition)
     }
 
     /// Where commands on this partition have gone.
+    #[inline]
     pub(in crate::replication) fn followed(&self, partition: PartitionId) -> Option<NodeIndex> {
         let place = self.find(partition).ok()?;
         self.followed.get(place).map(|followed| followed.to)

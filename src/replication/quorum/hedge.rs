@@ -37,6 +37,7 @@ impl DataPlane {
     }
 
     /// The measured round trip to a peer with a quarter to spare, in microseconds. Zero on a LAN.
+    #[inline]
     pub(super) fn round_trip_us(&self, to: NodeIndex) -> u64 {
         self.view.condition(to).timing.round_trip_ms * 1_250
     }
@@ -86,13 +87,15 @@ impl DataPlane {
 
     /// Discards these reads. A request that is neither taken nor discarded keeps all later ones in memory, and counts
     /// as outstanding at the peer.
+    #[inline]
     pub(in crate::replication) fn forget_reads(
         &mut self,
         asked: &mut SmallVec<[(NodeIndex, u64); 2]>,
     ) {
-        for (to, number) in asked.drain(..) {
+        for &(to, number) in asked.as_slice() {
             self.link(to).reads.forget(number);
         }
+        asked.clear();
     }
 
     /// Records that bytes arrived from a peer. `amid` means that a large frame is still incomplete.

@@ -2,6 +2,7 @@
 //!
 //! A *hedge* asks one more owner when a replica is late. The first request stays open, and the first answers count.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
@@ -102,6 +103,7 @@ struct Key {
 }
 
 impl Key {
+    #[inline]
     fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         // Invariant 8: no node counts twice.
         debug_assert!(to != NodeIndex::ME && !self.asked.contains(&to));
@@ -116,17 +118,20 @@ impl Key {
     }
 
     /// The best reachable owner that has not been asked.
+    #[inline]
     fn next_owner(&self, plane: &DataPlane) -> Option<NodeIndex> {
         let route = plane.view.route_for(self.writes, self.place.partition);
         best_owner(plane, route, &self.asked)
     }
 
     /// Whether the open requests are too few to complete the quorum.
+    #[inline]
     fn is_short(&self) -> bool {
         self.open.len() < usize::from(self.needed)
     }
 
     /// Asks owners until enough requests are open or none is left. An available read then lowers its quorum.
+    #[inline]
     fn ask_owners(&mut self, plane: &mut DataPlane) {
         while self.is_short()
             && let Some(to) = self.next_owner(plane)
@@ -135,6 +140,19 @@ impl Key {
         }
         if self.is_available && self.is_short() {
             self.needed = self.open.len() as u8;
+        }
+    }
+
+    /// A fallback that holds something for an unreachable owner has a copy too.
+    #[cold]
+    fn ask_fallbacks(&mut self, plane: &mut DataPlane) {
+        let view = Arc::clone(&plane.view);
+        let route = view.route_for(self.writes, self.place.partition);
+        for fallback in route.targets.iter().filter(|it| it.stands_for.is_some()) {
+            if self.is_short() && plane.is_up(fallback.to) {
+                self.has_fallback = true;
+                self.ask(plane, fallback.to);
+            }
         }
     }
 
@@ -189,6 +207,7 @@ pub(crate) struct Read {
 
 impl Read {
     /// A read of ordinary or of local keys.
+    #[inline]
     pub(in crate::replication) fn new(writes: Writes, may_postpone: bool) -> Self {
         Self {
             may_postpone,
@@ -201,7 +220,6 @@ impl Read {
     pub(in crate::replication) fn add(
         &mut self,
         plane: &mut DataPlane,
-        view: &RoutingTable,
         item: &ReadItem<'_>,
         ReadQuorum { r, is_available }: ReadQuorum,
         counts_own: bool,
@@ -220,6 +238,7 @@ impl Read {
             is_available,
         };
         key.ask_owners(plane);
+        let view = &plane.view;
         let route = view.route_for(self.writes, item.place.partition);
         key.seat = route.seat.filter(|seat| key.asked.contains(seat));
         if key.seat.is_none() && route.seat != Some(NodeIndex::ME) {
@@ -229,12 +248,8 @@ impl Read {
             let hedge_delay_us = SEAT_HEDGE_DELAY_US + plane.round_trip_us(seat);
             self.hedges_from_us = self.hedges_from_us.max(plane.batch_us + hedge_delay_us);
         }
-        // A fallback that holds something for an unreachable owner has a copy too.
-        for fallback in route.targets.iter().filter(|it| it.stands_for.is_some()) {
-            if key.is_short() && plane.is_up(fallback.to) {
-                key.has_fallback = true;
-                key.ask(plane, fallback.to);
-            }
+        if key.is_short() {
+            key.ask_fallbacks(plane);
         }
         if key.is_short() {
             self.short = Some(u8::from(counts_own) + key.open.len() as u8);
@@ -246,16 +261,19 @@ impl Read {
     }
 
     /// The number of keys about which other replicas were asked.
+    #[inline]
     pub(in crate::replication) fn asked_keys(&self) -> usize {
         self.keys.len()
     }
 
     /// Whether too few replicas could be asked, and the read may therefore run again.
+    #[inline]
     pub(in crate::replication) fn may_wait_for_owners(&self) -> bool {
         self.may_postpone && self.short.is_some()
     }
 
     /// Whether the reply is final as it is.
+    #[inline]
     pub(in crate::replication) fn is_needless(&self) -> bool {
         self.keys.is_empty() && self.short.is_none()
     }
@@ -272,6 +290,7 @@ impl Read {
     }
 
     /// Drops the open requests.
+    #[inline]
     pub(in crate::replication) fn forget(&mut self, plane: &mut DataPlane) {
         for key in &mut self.keys {
             plane.forget_reads(&mut key.open);
@@ -286,12 +305,29 @@ impl Read {
         last: bool,
         is_late: bool,
     ) -> Option<Settled> {
+        if self.is_confirmed(plane) {
+            self.forget(plane);
+            return Some(Settled::Stands);
+        }
         let settled = self.outcome(plane, last, is_late)?;
         self.forget(plane);
         if plane.node.keyspace.tracking.is_on() {
             self.report_unconfirmed(plane);
         }
         Some(settled)
+    }
+
+    /// The usual case, which needs no counting: each key has asked one owner, and that owner has the same copy.
+    #[inline]
+    fn is_confirmed(&self, plane: &DataPlane) -> bool {
+        let is_equal = |key: &Key| match (key.open.as_slice(), key.asked.len(), key.needed) {
+            (&[(to, number)], 1, 1) => {
+                let answer = plane.link_of(to).and_then(|link| link.reads.peek(number));
+                answer.is_some_and(|it| it.heard && it.compared == Compared::Equal)
+            }
+            _ => false,
+        };
+        self.short.is_none() && self.keys.iter().all(is_equal)
     }
 
     /// For client-side caching, marks the reads that the seat did not answer as unconfirmed. Invalidates each such key

@@ -16,7 +16,7 @@ use crate::replication::codec::transaction::quorum_of;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read::{Read, ReadQuorum};
 use crate::replication::quorum::write::{Copies, Wanted};
-use crate::session::Session;
+use crate::session::{Quorum, Reads, Session};
 use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
 
@@ -71,7 +71,7 @@ impl Router<'_> {
             return self.await_reads(session, keys, read.map(|key| (database, key)));
         }
         let quorum = quorum_of(session);
-        let policies = self.plane.node.keyspace.policies.load();
+        let policies = &self.plane.policies;
         let (mut w, mut dw) = (None, None);
         if !policies.is_empty() {
             // The strictest key counts, even if it has no policy.
@@ -80,7 +80,6 @@ impl Router<'_> {
                 dw = dw.max(policies.of(key).dw.or(Some(self.plane.view.dw)));
             }
         }
-        drop(policies);
         self.wrote(keys, quorum.w.or(w), quorum.dw.or(dw));
     }
 
@@ -99,11 +98,7 @@ impl Router<'_> {
         if is_own_copy || self.attempt.compared || keys.is_unlocked() {
             return;
         }
-        let view = std::sync::Arc::clone(&self.plane.view);
-        let (quorum, policies) = (quorum_of(session), self.plane.node.keyspace.policies.load());
-        let mut asked = read
-            .map(|(database, key)| (database, key, ReadQuorum::of(&view, quorum, &policies, key)));
-        self.compare(keys, &mut asked);
+        self.compare(keys, read, quorum_of(session));
     }
 
     /// Relays a command's published messages, and registers the wait for W and DW copies of its writes. `None` selects
@@ -147,73 +142,86 @@ impl Router<'_> {
         read: impl Iterator<Item = &'k Key>,
         r: u8,
     ) {
-        let (r, is_available) = (r.min(self.plane.view.n), false);
-        let quorum = ReadQuorum { r, is_available };
+        let quorum = Quorum {
+            r: Some(r),
+            reads: Some(Reads::Strict),
+            ..Quorum::default()
+        };
         for key in read {
             let name = select(keys, key);
-            self.compare(keys, &mut std::iter::once((key.database, name, quorum)));
+            self.compare(keys, std::iter::once((key.database, name)), quorum);
         }
     }
 
     /// Sends other owners the digests of the keys that were read.
-    pub(super) fn compare(
+    fn compare<'k>(
         &mut self,
         keys: &mut Locked<'_>,
-        read: &mut dyn Iterator<Item = (Database, &[u8], ReadQuorum)>,
+        read: impl Iterator<Item = (Database, &'k [u8])>,
+        asked: Quorum,
     ) {
         if is_planted(Wrong::ReadsAskNobody) {
             return;
         }
-        let view = std::sync::Arc::clone(&self.plane.view);
         // A forwarded read does not wait here, because it would delay the other commands of its batch.
         let may_postpone = self.batch.may_postpone && !self.hop.is_from_peer();
         let mut waits = Read::new(self.command.places.writes(), may_postpone);
-        // The seat of a zone has all that the zone knows, so its copy always counts.
-        let is_local = self.command.places.is_in_zone();
-        let is_whole = !self.plane.node.wholeness.is_partial();
-        let owns = |partition| view.route(partition).mine;
-        for (database, key, mut quorum) in read {
+        for (database, key) in read {
             keys.database = database;
-            let place = keys.place(key);
-            if is_local {
-                quorum.r = self.zone_read_quorum(place.partition, quorum.r);
-                self.plane.node.note_unconfirmed_read();
-            }
-            if quorum.r < 2 && (is_local || is_whole && owns(place.partition)) {
-                if view.route(place.partition).seat != Some(NodeIndex::ME) {
-                    self.plane.node.note_unconfirmed_read();
-                }
-                continue;
-            }
-            if view.route(place.partition).seat != Some(NodeIndex::ME) {
-                self.plane.node.note_replica_read(place.token);
-            }
-            let before = waits.asked_keys();
-            let found = keys.digest_at(place, key, &self.plane.actors);
-            // A corrupt record compares as missing, so read repair replaces it.
-            let digest = found.unwrap_or(0);
-            let item = ReadItem {
-                place,
-                database,
-                key,
-                digest,
-            };
-            let route = view.route(place.partition);
-            // A local "not found" does not count if the key may have been lost, or written before this node became a
-            // fallback.
-            let unheard =
-                digest == 0 && (!route.mine || self.plane.node.wholeness.lacks(place.partition));
-            if self.is_witnessed(route, quorum) && found.is_some() && !unheard {
-                self.command.unconfirmed = found;
-                continue;
-            }
-            waits.add(self.plane, &view, &item, quorum, is_local || !unheard);
-            if waits.asked_keys() > before || waits.may_wait_for_owners() {
-                self.pending.order.reads(place.token);
-            }
+            let quorum = ReadQuorum::of(&self.plane.view, asked, &self.plane.policies, key);
+            self.compare_key(keys, key, quorum, &mut waits);
         }
         if !waits.is_needless() {
             self.push(Waits::Read(waits));
+        }
+    }
+
+    /// Adds a key to `waits`, unless this node's copy is enough.
+    fn compare_key(
+        &mut self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        mut quorum: ReadQuorum,
+        waits: &mut Read,
+    ) {
+        let place = keys.place(key);
+        // The seat of a zone has all that the zone knows, so its copy always counts.
+        let is_local = self.command.places.is_in_zone();
+        if is_local {
+            quorum.r = self.zone_read_quorum(place.partition, quorum.r);
+            self.plane.node.note_unconfirmed_read();
+        }
+        let (node, route) = (&self.plane.node, self.plane.view.route(place.partition));
+        let is_seat = route.seat == Some(NodeIndex::ME);
+        if quorum.r < 2 && (is_local || route.mine && !node.wholeness.is_partial()) {
+            if !is_seat {
+                node.note_unconfirmed_read();
+            }
+            return;
+        }
+        if !is_seat {
+            node.note_replica_read(place.token);
+        }
+        let found = keys.digest_at(place, key, &self.plane.actors);
+        // A corrupt record compares as missing, so read repair replaces it.
+        let digest = found.unwrap_or(0);
+        // A local "not found" does not count if the key may have been lost, or written before this node became a
+        // fallback.
+        let unheard = digest == 0 && (!route.mine || node.wholeness.lacks(place.partition));
+        if self.is_witnessed(route, quorum) && found.is_some() && !unheard {
+            self.command.unconfirmed = found;
+            return;
+        }
+        let item = ReadItem {
+            place,
+            database: keys.database,
+            key,
+            digest,
+        };
+        let before = waits.asked_keys();
+        waits.add(self.plane, &item, quorum, is_local || !unheard);
+        if waits.asked_keys() > before || waits.may_wait_for_owners() {
+            self.pending.order.reads(place.token);
         }
     }
 }
