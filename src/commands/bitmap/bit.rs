@@ -16,7 +16,11 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let offset = bits::parse_offset(offset, context.longest_string()).map_err(text)?;
     let on = bits::parse_bit(argv.get(3).unwrap_or_default()).map_err(text)?;
     let at = (offset / 8) as usize;
-    let byte = context.keys.string(key)?.unwrap_or_default().byte(at);
+    let mut string = context.keys.string(key)?.unwrap_or_default();
+    context
+        .node
+        .check_headroom(at.saturating_sub(string.len()), 0)?;
+    let byte = string.byte(at);
     let (changed, before) = bits::set(byte.unwrap_or(0), offset, on);
     // Skip the write if nothing changes.
     if byte.is_none() || before != on {

@@ -16,8 +16,8 @@ const CHECKED_BYTES: usize = 4 << 20;
 /// The request and the record.
 const BASE_COPIES: u64 = 2;
 
-/// The LSM tree's block, which it copies once as it grows. A flush can overlap with this request or the next.
-const FLUSH_COPIES: u64 = 2;
+/// The blocks that a compaction reads and writes. A flush needs fewer. Either can overlap with a request.
+const TREE_COPIES: u64 = 4;
 
 /// `ulimit -d` and `-v` also count stacks, the spare capacity of buffers and the address ranges that the allocator keeps.
 /// Under them, each copy counts this many times.
@@ -38,8 +38,8 @@ impl Node {
         let view = self.view.load();
         // One frame for each other owner, and the buffer from which it is encoded.
         let sent = if view.alone { 0 } else { u64::from(view.n) };
-        let flushed = if self.is_logged() { FLUSH_COPIES } else { 0 };
-        let copies = bytes * (BASE_COPIES + flushed + sent);
+        let stored = if self.is_logged() { TREE_COPIES } else { 0 };
+        let copies = bytes * (BASE_COPIES + stored + sent);
         let used = resident_set().saturating_sub(buffered);
         let ulimits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
         let mapped = ulimits

@@ -56,7 +56,11 @@ fn a_value_that_cannot_fit_is_refused_with_the_reason() {
     let pid = Pid::from_raw(server.pid() as i32).unwrap();
     prlimit(Some(pid), Resource::Data, Rlimit { current, maximum }).unwrap();
     let wire = &mut server.connect();
-    for command in ["SETRANGE k 500000000 x", "SETBIT k 4000000000 1"] {
+    for command in [
+        "SETRANGE k 500000000 x",
+        "SETBIT k 4000000000 1",
+        "BITFIELD k SET u8 4000000000 1",
+    ] {
         assert!(ask(wire, command).contains("OOM a value of"), "{command}");
     }
     let mut socket = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
