@@ -224,6 +224,12 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     check_cron_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
     status = json.loads(nodes[0].attempt(*admin, "--json", "status").stdout)
     assert sorted(node["zone"] for node in status["nodes"]) == ["default", "east", "west"], status
-    nodes[0].run(*container["lifecycle"]["preStop"]["exec"]["command"])
+    pre_stop = tuple(container["lifecycle"]["preStop"]["exec"]["command"])
+    nodes[0].run(*admin, "drain", "shop-dynamo-1")
+    until("one unready pod", lambda: [probe(node, "readinessProbe") for node in nodes] == [200, 503, 200])
+    nodes[1].run("timeout", "120", *pre_stop)
+    until("a second pod waits", lambda: nodes[0].attempt("timeout", "2", *pre_stop).returncode == 124)
+    nodes[0].run(*admin, "undrain", "shop-dynamo-1")
+    nodes[0].run("timeout", "120", *pre_stop)
     assert [node.stop() for node in nodes] == [0, 0, 0]
     assert all(json.loads(line)["message"] for node in nodes for line in node.log.read_text().splitlines())

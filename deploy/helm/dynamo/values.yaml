@@ -66,6 +66,8 @@ zone:
 
 # A deleted pod serves for this long before it gets SIGTERM, so that the Service stops sending it new connections first.
 preStopSeconds: 10
+# Before that, a ready pod waits for at most this long until all other pods are ready.
+peerWaitSeconds: 600
 
 clusterDomain: cluster.local
 

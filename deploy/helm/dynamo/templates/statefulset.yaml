@@ -19,7 +19,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ add 60 .Values.preStopSeconds }}
+      terminationGracePeriodSeconds: {{ add 60 .Values.preStopSeconds .Values.peerWaitSeconds }}
       imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
@@ -102,7 +102,15 @@ spec:
             timeoutSeconds: 2
           lifecycle:
             preStop:
-              exec: {command: [sleep, {{ quote .Values.preStopSeconds }}]}
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - {{ .Files.Get "files/dynamo-pre-stop" | quote }}
+                  - dynamo-pre-stop
+                  - {{ include "dynamo.nodes" . }}
+                  - {{ .Values.peerWaitSeconds | int | quote }}
+                  - {{ quote .Values.preStopSeconds }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
