@@ -271,17 +271,17 @@ impl Record {
     ) -> bool {
         let before: SmallVec<[Dot; 2]> = self.dots().collect();
         theirs.spell_out(their_floor, &before);
-        self.absorb_with(floor, theirs, now, |_| true)
+        self.absorb_with(floor, theirs, now, |dead| !dead.has_seen_runs())
     }
 
-    /// Like [`Self::absorb`], but a tombstone takes part in the merge unless it `is_stable`: it has met all concurrent
-    /// writes, so the sender may have collected it.
+    /// Like [`Self::absorb`], but a tombstone takes part in the merge unless it `is_collectable`, so that the sender
+    /// may have collected it.
     pub(crate) fn absorb_with(
         &mut self,
         floor: &Floor,
         theirs: Self,
         now: WallMs,
-        is_stable: impl FnOnce(&Self) -> bool,
+        is_collectable: impl FnOnce(&Self) -> bool,
     ) -> bool {
         // A replica that still holds an expired version may have incremented it. Keep the version, so that those
         // increments expire with it.
@@ -289,9 +289,9 @@ impl Record {
             |version: &Version| version.expiry.is_some() && theirs.version(version.dot).is_some();
         let mut is_outlived = false;
         if !floor.is_empty()
-            && self.is_forgettable(floor, false, now)
+            && self.is_forgettable(floor, true, now)
             && !self.siblings().iter().any(is_there)
-            && is_stable(self)
+            && is_collectable(self)
         {
             // Report a change if the record has yet to expire by this node's clock. Otherwise it could stay for a long
             // time, and differ from the replicas that have dropped it.

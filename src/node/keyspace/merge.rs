@@ -251,8 +251,8 @@ impl Locked<'_> {
         let floor = &self.partition(place.partition).floor;
         let siblings = ours.live_siblings(self.now).count().max(1);
         let before = super::write::dots(&ours);
-        let is_stable = |dead: &Record| self.keyspace.floors.is_stable(dead, self.now);
-        if !ours.absorb_with(floor, theirs, self.now, is_stable) {
+        let is_collectable = |dead: &Record| self.keyspace.floors.may_be_collected(dead, self.now);
+        if !ours.absorb_with(floor, theirs, self.now, is_collectable) {
             return Ok(Absorbed::Known);
         }
         if ours.live_siblings(self.now).count() > siblings {

@@ -101,7 +101,7 @@ impl Record {
     }
 
     /// Whether any version has notes on runs, or intent tags.
-    pub(in crate::record) fn has_seen_runs(&self) -> bool {
+    pub(crate) fn has_seen_runs(&self) -> bool {
         let mut versions = self.cells.iter().flat_map(|cell| &cell.versions);
         versions.any(|version| !version.counts.seen.is_empty())
     }

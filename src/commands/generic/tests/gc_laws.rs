@@ -204,6 +204,26 @@ fn a_ttl_that_one_owner_has_collected_does_not_reach_a_new_collection() {
 }
 
 #[test]
+fn an_expired_counter_that_one_owner_has_collected_does_not_reach_a_new_value() {
+    let run = |at, line: &str| Step::Run(at, line.to_owned());
+    for line in ["SET k 70", "INCR k"] {
+        let steps = [
+            run(2, "INCR k"),
+            Step::Sync,
+            // This leaves a note on the first run.
+            run(0, "SET k 5 PX 400"),
+            run(0, "INCR k"),
+            Step::Wait(500),
+            Step::Sync,
+            Step::Collect(1),
+            run(1, line),
+            Step::Send(1),
+        ];
+        assert_eq!(reads_alike("GET k", &steps), Ok(()));
+    }
+}
+
+#[test]
 fn an_expired_field_does_not_return_when_its_key_expires() {
     let run = |at, line: &str| Step::Run(at, line.to_owned());
     let steps = [

@@ -42,6 +42,14 @@ impl Floors {
         is_stable
     }
 
+    /// Whether a merge must treat a dead record below the floor as collected. Notes on runs keep it in the merge, unless
+    /// it has expired and another owner can have dropped it. Its runs would add to that owner's next value.
+    pub(in crate::node) fn may_be_collected(&self, dead: &Record, now: WallMs) -> bool {
+        let are_notes_spent =
+            || !self.is_alone() && self.have_all_heard() && dead.last_deadline().is_some();
+        (!dead.has_seen_runs() || are_notes_spent()) && self.is_stable(dead, now)
+    }
+
     /// Drops the TTL of a deleted collection, if another owner may have collected it. That owner's next write would not
     /// supersede the TTL, which would then end the new collection.
     pub(in crate::node) fn without_stale_ttl(
