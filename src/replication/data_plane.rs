@@ -10,6 +10,7 @@ use super::codec::operations::{given_up, name_actors, stamps, take_ack};
 use super::early_replies::EarlyReplies;
 use super::link::in_flight::Standing;
 use super::link::{DeliveryStatus, Link, ReplicaAnswer};
+use super::pipeline::Item;
 use super::quorum::acks::Held;
 use super::quorum::restamp::Again;
 use super::route::reroute::Refusals;
@@ -33,6 +34,8 @@ pub struct DataPlane {
     /// Copy of the table of actors, by index.
     pub(super) actors: Vec<Actor>,
     pub(crate) waiting: Vec<Waiting>,
+    /// Empty lists of pending replies, kept for reuse.
+    pub(super) spare_lists: Vec<Vec<Item>>,
     /// A write in the next group waits for its replicas to fsync.
     pub(super) wants_disk: bool,
     /// Keys of operations that peers refused or that `shed` skipped, for the missed lists.
@@ -76,6 +79,7 @@ impl DataPlane {
             in_flight_bytes_max,
             actors: Vec::new(),
             waiting: Vec::new(),
+            spare_lists: Vec::new(),
             wants_disk: false,
             refused: Vec::new(),
             #[cfg(test)]

@@ -372,7 +372,7 @@ impl PendingReplies {
         error: impl Fn(&str, &mut Vec<u8>),
         mut again: impl FnMut(Span, RetryState, &mut Vec<u8>),
     ) {
-        let items = std::mem::take(&mut self.items);
+        let mut items = std::mem::take(&mut self.items);
         let settled = std::mem::take(&mut self.settled);
         // Invariant 8: no reply leaves while it waits for its quorum.
         debug_assert_eq!(items.len(), settled.len());
@@ -385,7 +385,7 @@ impl PendingReplies {
             // Most forwarded replies are a status or a number.
             output.reserve(old.len() + 8 * items.len());
             let mut from = 0;
-            for (item, settled) in items.into_iter().zip(settled) {
+            for (item, settled) in items.drain(..).zip(settled) {
                 let (start, to) = (item.span.from, item.span.to);
                 output.extend_from_slice(old.get(from..start).unwrap_or_default());
                 from = to;
@@ -424,6 +424,18 @@ impl PendingReplies {
                 }
             }
             output.extend_from_slice(old.get(from..).unwrap_or_default());
+        }
+        items.clear();
+        self.items = items;
+    }
+
+    /// Leaves the memory of an assembled list to the worker's next batches.
+    pub(crate) fn recycle(self, plane: &mut DataPlane) {
+        /// About 1 MiB for each worker.
+        const LISTS_MAX: usize = 48;
+        debug_assert!(self.items.is_empty());
+        if self.items.capacity() <= 2 * MANY && plane.spare_lists.len() < LISTS_MAX {
+            plane.spare_lists.push(self.items);
         }
     }
 }

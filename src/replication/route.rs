@@ -180,6 +180,9 @@ impl<'a> Router<'a> {
     #[inline]
     fn push(&mut self, waits: Waits) {
         self.command.unplaced += 1;
+        if self.pending.items.capacity() == 0 {
+            self.pending.items = self.plane.spare_lists.pop().unwrap_or_default();
+        }
         let (database, once) = (self.command.database, self.command.quorum);
         // The node that has the client enforces its timeout.
         if self.hop.is_from_peer() || once.is_none_or(|quorum| quorum.timeout_ms.is_none()) {

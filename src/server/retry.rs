@@ -99,6 +99,7 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
             },
         );
         *pipeline.output() = output;
+        pending.recycle(&mut worker.plane.borrow_mut());
         // One key per round: later requests wait behind the first.
         if let Some((database, key)) = first_cold {
             worker.node.load(database, &key).await;
