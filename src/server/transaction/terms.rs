@@ -20,6 +20,9 @@ use crate::worker::Worker;
 /// Merged records wait this long for their stubs. Under load, later commits fsync their deltas meanwhile.
 const STUB_DELAY: Duration = Duration::from_millis(10);
 
+/// After this many delays the seat asks for the fsyncs itself, which costs a write in each partition.
+const STUB_DELAYS_MAX: u32 = 4;
+
 /// The stubs of a node that is no member stay this long. It may be finishing its last requests, or have just joined.
 const DEPARTED_KEPT: Duration = Duration::from_secs(60);
 
@@ -76,7 +79,15 @@ pub(super) fn stub_later(worker: &Rc<Worker>, record: MergedRecord) {
             if records.is_empty() {
                 return worker.transactions.is_stubbing.set(false);
             }
-            sleep(STUB_DELAY).await;
+            for _ in 0..STUB_DELAYS_MAX {
+                sleep(STUB_DELAY).await;
+                if !records
+                    .iter()
+                    .any(|it| it.lacks_fsyncs(&worker.plane.borrow()))
+                {
+                    break;
+                }
+            }
             stub_all(&worker, records).await;
         }
     });
