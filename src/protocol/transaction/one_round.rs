@@ -35,7 +35,7 @@ pub(crate) struct Proposal {
     pub(crate) epoch: Epoch,
     pub(crate) executor: NodeId,
     /// The numbers of the executor's earlier attempts that have not ended.
-    pub(crate) awaited: Vec<u64>,
+    pub(crate) open_attempts: Vec<u64>,
     /// The keys that the executor has read from its own replica, without a lock.
     pub(crate) guesses: Vec<(Want, Snapshot)>,
     pub(crate) writes: Writes,
@@ -44,7 +44,7 @@ pub(crate) struct Proposal {
 wire_struct!(Proposal {
     epoch,
     executor,
-    awaited,
+    open_attempts,
     guesses,
     writes
 });
@@ -60,7 +60,7 @@ impl Proposal {
     pub(crate) fn outlives(&self, own: TransactionId, other: TransactionId) -> bool {
         other.actor == own.actor
             && other.number < own.number
-            && (!self.awaited.contains(&other.number) || is_planted(Wrong::StubGoesEarly))
+            && (!self.open_attempts.contains(&other.number) || is_planted(Wrong::StubGoesEarly))
     }
 }
 
@@ -294,7 +294,7 @@ mod tests {
         let proposal = Proposal {
             epoch,
             executor,
-            awaited: vec![3],
+            open_attempts: vec![3],
             guesses: vec![(want, Snapshot::MISSING)],
             writes: Writes {
                 reads: Vec::new(),

@@ -28,7 +28,7 @@ fn proposal(key: Key, epoch: Epoch) -> Step {
         proposal: Proposal {
             epoch,
             executor: id(7),
-            awaited: vec![1],
+            open_attempts: vec![1],
             guesses,
             writes,
         },

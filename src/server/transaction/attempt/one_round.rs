@@ -298,11 +298,11 @@ impl Attempt {
             .all()
             .into_iter()
             .map(|it| it.number);
-        let awaited: Vec<u64> = earlier.filter(|it| *it < own.number).collect();
+        let open_attempts: Vec<u64> = earlier.filter(|it| *it < own.number).collect();
         let empty = |at: &PartitionId| Proposal {
             epoch: self.epoch_of(*at),
             executor: node.id,
-            awaited: awaited.clone(),
+            open_attempts: open_attempts.clone(),
             guesses: Vec::new(),
             writes: Writes {
                 reads: Vec::new(),
