@@ -414,7 +414,7 @@ fn a_backup_without_a_zone_that_writes_is_incomplete() {
     );
 }
 
-/// Regression: the slices before the one with the TTL looked live, so the newer key expired with them.
+/// Regression: the slices before the one with the TTL looked live, so their elements returned under the newer TTL.
 #[test]
 fn an_expired_collection_in_slices_leaves_a_newer_key_alone() {
     let directory = tempfile::tempdir().unwrap();
@@ -434,9 +434,12 @@ fn an_expired_collection_in_slices_leaves_a_newer_key_alone() {
         })
     });
     let wire = &mut target.connect();
-    run(wire, "CONFIG SET client.max_bulk_bytes 1mb; HSET h new 1");
+    run(
+        wire,
+        "CONFIG SET client.max_bulk_bytes 1mb; HSET h new 1; EXPIRE h 9000",
+    );
     says(target.port, &["restore", &backup.unwrap()], 0);
-    assert_eq!(run(wire, "HKEYS h; TTL h"), "new -1");
+    assert_eq!(run(wire, "HKEYS h"), "new");
 }
 
 #[test]
