@@ -29,7 +29,7 @@ ORDINARY = re.compile(r"cart:|rate:|stat:|process|[^:]+:\d+:[0-9a-f]{12}")
 class Fault(enum.Enum):
     KILL = enum.auto()
     CUT_OFF = enum.auto()
-    # Two against two. With N = 3, `near` is the only owner on its side.
+    # Two against the others. With N = 3, `near` is the only owner on its side.
     SPLIT = enum.auto()
 
 
@@ -202,14 +202,14 @@ def configured(*settings: dict[str, object]) -> Cluster:
 
 @case
 def sessions_a_lock_a_cart_a_rate_limiter_and_queues_keep_their_promises() -> None:
-    """Four nodes are the fewest on which both sides of a split accept ordinary writes, so a wrong policy shows."""
+    """On five nodes both sides of a split accept ordinary writes, so a wrong policy shows."""
 
     def prepare(name: str, section: str | None = None) -> tuple[Page, Member, Member]:
         page = Page(name, section)
         page.set_up(cluster)
         return page, cluster.nodes[0], cluster.nodes[-1]
 
-    with configured(*[PATIENT] * 4) as cluster:
+    with configured(*[PATIENT] * 5) as cluster:
         # Sidekiq adds to this key with every job, and it cannot have a tag. So its owners decide the sides.
         seat, *others = call(cluster.nodes[0], "RING", "OWNERS", "queues")
         cluster.nodes.sort(key=lambda node: (node.name != seat, node.name in others))
