@@ -336,7 +336,7 @@ fn a_seat_that_returns_with_a_stranded_pop_removes_nothing() {
         let found = problems(
             &[Outage::Mute],
             async move |run: &Rc<Run>, (outage, _): (Outage, u64)| {
-                stranded_pops(run, (outage, round)).await
+                stranded_pops(run, (outage, round)).await;
             },
         );
         plant(None);

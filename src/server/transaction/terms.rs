@@ -24,7 +24,7 @@ const STUB_DELAY: Duration = Duration::from_millis(10);
 const STUB_DELAYS_MAX: u32 = 4;
 
 /// The stubs of a node that is no member stay this long. It may be finishing its last requests, or have just joined.
-const DEPARTED_KEPT: Duration = Duration::from_secs(60);
+const DEPARTED_KEPT: Duration = Duration::from_mins(1);
 
 /// The pause after a takeover has met a record that it cannot read or merge.
 const DAMAGED_PAUSE: Duration = Duration::from_secs(5);
