@@ -20,7 +20,7 @@ use crate::env::rng::Sampler;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::LockId;
-use crate::record::collection::packed_deadline;
+use crate::record::collection::{packed_deadline, packed_has_leftover};
 use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Slot, entry};
 use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
@@ -295,12 +295,19 @@ fn is_candidate(slot: &Slot) -> bool {
     slot.entry.is(entry::COUNTED) && !slot.entry.is(entry::LOADING)
 }
 
+/// When the key expires. The leftover deadline of a deleted collection does not count, because the key shows no TTL.
 fn expiry_of(space: &Space, slot: &Slot) -> Option<WallMs> {
-    match record::peek(slot.entry.record()) {
-        Ok(Peek::Collection(number)) => space.collections.get(number)?.indexed(),
-        Ok(Peek::Packed) => packed_deadline(slot.entry.record()),
+    let bytes = slot.entry.record();
+    match record::peek(bytes) {
+        Ok(Peek::Collection(number)) => {
+            let collection = space.collections.get(number)?;
+            collection
+                .indexed()
+                .filter(|_| !collection.has_leftover_deadline())
+        }
+        Ok(Peek::Packed) => packed_deadline(bytes).filter(|_| !packed_has_leftover(bytes)),
         Ok(Peek::Simple(Simple { expiry, .. })) => expiry,
-        _ => record::decode(slot.entry.record()).ok()?.last_expiry(),
+        _ => record::decode(bytes).ok()?.last_expiry(),
     }
 }
 
@@ -312,6 +319,12 @@ pub fn drop_overdue(keyspace: &Keyspace, stage: &mut WriteBatch, overdue: &Overd
     let space = partition.space_mut(overdue.database);
     if space.overdue_since(token, &overdue.key, overdue.since) != Some(overdue.since) {
         // It was written since.
+        return;
+    }
+    let found = space.table.get(token, &overdue.key);
+    let collection = found.and_then(|it| space.collections.of(it.record(), keyspace.element_key()));
+    if collection.is_some_and(|it| it.has_leftover_deadline()) {
+        // The key was created again, and lives on.
         return;
     }
     drop_key(

@@ -42,7 +42,9 @@ pub use loading::scores::{Indexed, MARK_BYTES, Mark, Span, marked};
 use memory::digest::Digest;
 pub use memory::element::Element;
 use memory::form::Small;
-pub(crate) use memory::packed::record::{deadline as packed_deadline, digest as packed_digest};
+pub(crate) use memory::packed::record::{
+    deadline as packed_deadline, digest as packed_digest, has_leftover as packed_has_leftover,
+};
 use memory::part::Part;
 pub use memory::part::{Scored, score_prefix};
 pub use memory::singleton::is_single;

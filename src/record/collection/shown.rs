@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::expiry::deadline::is_leftover;
+use super::expiry::deadline::{is_leftover, is_orphan};
+use super::memory::digest::Digest;
 use super::stored::Head;
 use super::{Collection, Element, Part, Scored, Value, score_prefix};
 use crate::datatypes::ordered;
@@ -134,12 +135,35 @@ impl Head {
             .iter()
             .map(|(kind, _)| *kind)
             .filter(|_| !is_empty);
-        let has_survivors = || {
-            self.digest
+        shown_kind(
+            &self.single,
+            kinds,
+            || self.may_have_leftover_deadline(),
+            now,
+            actors,
+        )
+    }
+
+    /// Like [`Collection::has_leftover_deadline`]. A header with neither a digest nor elements cannot rule it out once
+    /// the EXPIRE is deleted.
+    pub(crate) fn may_have_leftover_deadline(&self) -> bool {
+        if !is_orphan(&self.single) {
+            return false;
+        }
+        let Some(packed) = &self.packed else {
+            return self
+                .digest
                 .as_ref()
-                .is_some_and(|it| is_leftover(&self.single, it))
+                .is_none_or(|it| is_leftover(&self.single, it));
         };
-        shown_kind(&self.single, kinds, has_survivors, now, actors)
+        let mut digest = Digest::default();
+        for item in packed.iter() {
+            item.for_each_dot(|dot| digest.toggle(dot));
+        }
+        for version in self.single.iter().flat_map(|cell| &cell.versions) {
+            digest.toggle(version.dot);
+        }
+        is_leftover(&self.single, &digest)
     }
 
     /// The collection's expiry time, as in [`Collection::deadline`].

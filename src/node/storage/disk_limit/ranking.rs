@@ -225,6 +225,7 @@ impl DiskEngine {
         let (written, expiry, generation) = if Head::is(bytes) {
             let head = Head::decode(bytes).ok()?;
             let expiry = head.deadline(|| self.keyspace.actors.lock().clone());
+            let expiry = expiry.filter(|_| !head.may_have_leftover_deadline());
             (head.clock.last(), expiry, Some(head.generation))
         } else if let Peek::Simple(simple) = record::peek(&left).ok()? {
             simple

@@ -235,20 +235,27 @@ fn versions_in(cells: &[Cell]) -> &[Version] {
     cell.map_or(&[], |cell| cell.versions.as_slice())
 }
 
+/// Whether the deadline has joins and no original.
+pub(in crate::record::collection) fn is_orphan(single: &[Cell]) -> bool {
+    let versions = versions_in(single);
+    versions.iter().all(|it| Role::of(it) != Role::Original)
+        && versions.iter().any(|it| it.expiry.is_some())
+}
+
 /// Whether the deadline has only joins, and an actor has written without one. The digest knows the actors, so no element
 /// needs to be loaded.
 pub(in crate::record::collection) fn is_leftover(single: &[Cell], digest: &Digest) -> bool {
-    let versions = versions_in(single);
-    let has = |role| versions.iter().any(|it| Role::of(it) == role);
-    if has(Role::Original) || versions.iter().all(|it| it.expiry.is_none()) {
+    if !is_orphan(single) {
         return false;
     }
+    let versions = versions_in(single);
     let mut elements = digest.clone();
     for version in single.iter().flat_map(|cell| &cell.versions) {
         elements.toggle(version.dot);
     }
     let has_joined = |actor| versions.iter().any(|it| joined_from(it, actor).is_some());
-    has(Role::Closed) || !elements.live_actors().all(has_joined)
+    versions.iter().any(|it| Role::of(it) == Role::Closed)
+        || !elements.live_actors().all(has_joined)
 }
 
 /// The dots that the deadline among `cells` covers, or `None` if it covers all. Among concurrent TTLs, the winner

@@ -1,10 +1,14 @@
 //! Tests of merging sets between two nodes.
 
 use super::*;
+use crate::env::rng::Sampler;
 use crate::node::SetView;
+use crate::node::keyspace::eviction::victims::EvictionPolicy;
+use crate::node::keyspace::eviction::{drop_overdue, evict_until};
 use crate::node::keyspace::expiry::Ended;
 use crate::node::keyspace::fixture::Fixture;
 use crate::record::Kind;
+use crate::record::collection::stored::Head;
 use crate::store::log::{Body, DeltaRef, Entries};
 use crate::types::planted::{Wrong, plant};
 use crate::types::{Actor, ActorIndex, WallMs};
@@ -360,6 +364,44 @@ fn a_delete_takes_what_would_outlive_a_deadline() {
     assert!(b.delete("s"));
     assert_eq!(b.overdue(), []);
     assert_eq!((members(&mut b).len(), b.count()), (0, 0));
+}
+
+/// The leftover TTL of a deleted set must not make the set that was created again volatile.
+#[test]
+fn eviction_spares_a_recreated_set_without_a_ttl() {
+    let unpacked = "m".repeat(100);
+    for new in [None, Some("y"), Some(unpacked.as_str())] {
+        let [mut a, mut b] = pair();
+        add(&mut a, "x");
+        let soon = WallMs(a.now.0 + 1_000);
+        expire(&mut a, Some(soon));
+        pass(&mut a, &mut b);
+        assert!(b.delete("s"));
+        if let Some(new) = new {
+            add(&mut b, new);
+        }
+        add(&mut a, "under it");
+        pass(&mut a, &mut b);
+        // The disk engine decides by the header.
+        let place = b.keyspace.place(b"s");
+        let head = b.run(|l| {
+            let tree = l.tree_at(place, b"s").map(Collection::head);
+            tree.or_else(|| Head::decode(l.record_bytes_at(place, b"s")?).ok())
+        });
+        assert_eq!(
+            head.expect("a set").may_have_leftover_deadline(),
+            new.is_some()
+        );
+        b.settle();
+        b.keyspace.eviction.set_policy(EvictionPolicy::VolatileLru);
+        evict_until(&b.keyspace, &mut b.stage, &mut Sampler::seeded(1), (0, 10));
+        assert_eq!(b.exists("s"), new.is_some());
+        b.now.0 += 2_000;
+        for overdue in b.overdue() {
+            drop_overdue(&b.keyspace, &mut b.stage, &overdue);
+        }
+        assert_eq!(members(&mut b), Vec::from_iter(new));
+    }
 }
 
 /// Its caller may never retry, and other deletes of the key would wait forever.

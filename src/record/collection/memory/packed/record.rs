@@ -12,6 +12,7 @@
 use super::Packed;
 use super::item::{self, Base, Items};
 use crate::record::codec::{CodecError, PACKED, general};
+use crate::record::collection::expiry::deadline::{is_leftover, is_orphan};
 use crate::record::collection::memory::digest::Digest;
 use crate::record::collection::memory::singleton::{decode_single, encode_single, is_single};
 use crate::record::{Cell, Kind};
@@ -183,4 +184,10 @@ pub(crate) fn deadline(bytes: &[u8]) -> Option<WallMs> {
 /// [`Collection::digest`](crate::record::Collection::digest) of a packed record in the memtable.
 pub(crate) fn digest(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     Opened::read(bytes).ok()?.digest().value(actors)
+}
+
+/// Whether the deadline of the packed collection in these bytes is a leftover of a deleted one.
+pub(crate) fn has_leftover(bytes: &[u8]) -> bool {
+    Opened::read(bytes)
+        .is_ok_and(|it| is_orphan(&it.single) && is_leftover(&it.single, &it.digest()))
 }
