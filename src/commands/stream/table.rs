@@ -125,7 +125,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::integer("seconds").with("IDMP-DURATION").maybe(),
             Arg::integer("count").with("IDMP-MAXSIZE").maybe(),
         ],
-        divergence: Some("DUMP and an export write neither these settings nor the messages."),
+        divergence: Some(
+            "An export omits these settings and the messages. Only dynamo restores them from a DUMP.",
+        ),
         traits: &[Trait::NeedsRedis8],
         run: idempotent::xcfgset,
         ..WRITE

@@ -30,6 +30,7 @@ use self::reading::Reading;
 #[cfg(test)]
 pub(crate) use crate::protocol::snapshot::{Answer, Step};
 pub(crate) use crate::protocol::snapshot::{Frame, Piece, Position};
+pub(crate) use crate::store::table::entry::SLOT_BYTES;
 pub use claims::Claims;
 pub(crate) use merge::{FOLDED, FOLDED_IN_BACKUP, RestoreTarget};
 pub(in crate::node) use preimages::Snapshots;

@@ -284,6 +284,11 @@ impl RoutingTable {
         self.capabilities.contains(capability)
     }
 
+    /// Whether every member answers the barrier among reachable owners.
+    pub(crate) fn has_horizon(&self) -> bool {
+        self.supports(Capability::Horizon)
+    }
+
     /// Whether every member takes part in retiring actors.
     pub(crate) fn has_retirement(&self) -> bool {
         self.supports(Capability::Retirement)

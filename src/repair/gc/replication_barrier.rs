@@ -13,7 +13,6 @@ use tokio::sync::oneshot;
 
 use super::period_ms;
 use crate::env::clock::sleep;
-use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::rpc::{self, Level};
 use crate::types::Hlc;
@@ -97,7 +96,7 @@ impl Barrier<'_> {
         // The members that lack the capability may be the unreachable ones.
         reached(Level::Peers).await
             && (reached(Level::ReachableOwners).await
-                || !view.supports(Capability::Horizon) && reached(Level::Owners).await)
+                || !view.has_horizon() && reached(Level::Owners).await)
     }
 
     /// Whether every member has reached the level. False if one is unreachable, because it

@@ -13,10 +13,9 @@ use crate::cli::admin::progress::size;
 use crate::cli::client::{Client, request};
 use crate::commands::ring::report::{Field as _, Replies, Status, Usage, info_field};
 use crate::env::Clock;
-use crate::node::backup::{Position, SavedValue};
+use crate::node::backup::{Position, SLOT_BYTES, SavedValue};
 use crate::rdb;
 use crate::resp::Value;
-use crate::store::table::entry::SLOT_BYTES;
 
 /// The most keys, and about the most bytes, that are looked up and compressed together.
 const BATCH_KEYS: usize = 512;
