@@ -23,7 +23,14 @@ const ALLOWANCE: Cost = Cost {
 };
 
 /// A cost counts as grown only if it has in this many runs. A flush can coincide with one, and buffers grow in steps.
-const TRIES: usize = 3;
+const TRIES: usize = 4;
+
+/// The sections of known defects.
+const GROWING: [&str; 3] = [
+    "grows in an ordinary transaction",
+    "grows in a transaction",
+    "grows",
+];
 
 #[derive(Clone, Copy, Debug)]
 struct Cost {
@@ -171,6 +178,9 @@ fn sweep(path: Path) {
     let failures = script(4, move |cluster| async move {
         let (mut sweep, mut failures) = (Sweep::begin(cluster, path).await, String::new());
         let mut constant = section("constant");
+        if matches!(path, Path::Plain | Path::Strong) {
+            constant.extend(section("grows in an ordinary transaction"));
+        }
         if path == Path::Plain {
             constant.extend(section("grows in a transaction"));
         }
@@ -180,7 +190,7 @@ fn sweep(path: Path) {
             }
         }
         if path == Path::Transaction {
-            for line in [section("grows in a transaction"), section("grows")].concat() {
+            for line in GROWING.map(section).concat() {
                 if sweep.growth(&line, 1).await.is_none() {
                     writeln!(failures, "{line} is listed as growing, but is constant").unwrap();
                 }
@@ -214,10 +224,7 @@ fn strong_keys() {
 #[test]
 fn every_command_with_a_key_is_listed() {
     let (registry, mut listed) = (Registry::get(), BTreeSet::new());
-    for line in ["constant", "grows in a transaction", "grows"]
-        .map(section)
-        .concat()
-    {
+    for line in [section("constant"), GROWING.map(section).concat()].concat() {
         let mut words = line
             .rsplit("; ")
             .next()

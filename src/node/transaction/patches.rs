@@ -2,6 +2,8 @@
 //!
 //! The dry run writes a *hollow* copy, which lacks the value. The result becomes a [`Patch`] if every node that gets
 //! the intent has been sent the *base*, the version that it changes. Otherwise it becomes a whole record.
+//!
+//! Only strong keys get patches. On any other key, a concurrent write could replace the base at the next seat.
 
 use bytes::Bytes;
 
@@ -14,10 +16,6 @@ use crate::protocol::transaction::effect::{Effect, Operation, Pieces, Text};
 use crate::record::{self, Patch, Piece, Record, length_with, write_pieces};
 use crate::types::WallMs;
 use crate::version::Dot;
-
-/// A patch may extend a TTL only if the base has this long to live, which outlasts a failover. An owner without the
-/// intent drops the base when it expires.
-const BASE_TTL_MIN_MS: u64 = 60_000;
 
 pub(super) fn borrowed(pieces: &[(u64, Text)]) -> Vec<Piece<'_>> {
     pieces
@@ -63,8 +61,8 @@ impl Hollowed {
         let new = Outline::of(&write.bytes).filter(|new| {
             is_seated
                 && new.hollow.history.covers(base)
-                && self.lives_long_enough(new.hollow.version.expiry, keys.now)
-                && keys.keyspace().policies.load().function_for(name).is_none()
+                && self.lives_long_enough(new.hollow.version.expiry)
+                && keys.keyspace().policies.load().is_strong(name)
                 && have_replicas(keys, name, base)
         });
         if let Some(new) = new {
@@ -78,11 +76,10 @@ impl Hollowed {
         None
     }
 
-    fn lives_long_enough(&self, new_expiry: Option<WallMs>, now: WallMs) -> bool {
-        self.base.hollow.version.expiry.is_none_or(|end| {
-            end.0.saturating_sub(now.0) >= BASE_TTL_MIN_MS
-                || new_expiry.is_some_and(|new| new <= end)
-        })
+    /// An owner without the intent drops the base when it expires, so a patch must not outlive it.
+    fn lives_long_enough(&self, new_expiry: Option<WallMs>) -> bool {
+        let end = self.base.hollow.version.expiry;
+        end.is_none_or(|end| new_expiry.is_some_and(|new| new <= end))
     }
 }
 

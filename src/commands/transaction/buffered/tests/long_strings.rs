@@ -4,8 +4,8 @@ use super::deltas::replicas;
 use super::*;
 use crate::commands::testing::intents::Intents;
 use crate::env::rng::Sampler;
-use crate::node::NotAbsorbed;
 use crate::node::transaction::Unmerged;
+use crate::node::{NotAbsorbed, Policies, Policy};
 
 const FILL: &str = "SETRANGE a 20000 end";
 
@@ -14,15 +14,24 @@ const COMMANDS: &str = "SETRANGE a # #|SETRANGE a % #|SETRANGE a 20000 #|APPEND 
     BITFIELD_RO a GET u8 #|EXPIRE a 9#|PERSIST a|PTTL a|DIGEST a|COPY a b REPLACE|RENAME b a|INCR a|LPUSH a x|\
     OBJECT ENCODING a|SET a 1 NX|SET b 1 KEEPTTL|APPEND b #|PEXPIRE b -1|INCR b|BITOP XOR b a b";
 
-/// Prepares a transaction whose executor has the data of `executor`.
+/// Prepares a transaction whose executor has the data of `executor`. The key `a` is strong during the prepare.
 fn prepare(seat: &mut Bench, executor: &Node, lines: &[&str]) -> Intents {
     let jobs = [job(seat, &split(lines))];
     let (mut complete, _) = draft_with(seat, Replica::of(executor), &jobs);
     let executed = complete.results.pop().unwrap().unwrap();
-    Intents {
-        replies: executed.iter().map(|one| render(&one.reply).0).collect(),
-        ..Intents::of(seat, complete.effects)
-    }
+    let (mut policies, policy) = (
+        Policies::default(),
+        Policy {
+            strong: true,
+            ..Policy::default()
+        },
+    );
+    policies.set(b"a", policy);
+    let before = seat.node.keyspace.policies.swap(Arc::new(policies));
+    let mut intents = Intents::of(seat, complete.effects);
+    seat.node.keyspace.policies.store(before);
+    intents.replies = executed.iter().map(|one| render(&one.reply).0).collect();
+    intents
 }
 
 fn prepare_patch(seat: &mut Bench) -> Intents {
@@ -130,8 +139,15 @@ fn a_patch_waits_for_a_base_that_has_not_arrived() {
 }
 
 #[test]
-fn an_intent_that_extends_a_short_ttl_needs_no_base() {
-    let ([mut seat, _], [mut empty, _]) = (replicas(&[FILL, "EXPIRE a 5"]), replicas(&[]));
+fn an_intent_on_an_ordinary_key_needs_no_base() {
+    let ([mut seat, _], [mut empty, _]) = (replicas(&["SETRANGE b 20000 end"]), replicas(&[]));
+    prepare(&mut seat, &Bench::new().node, &["APPEND b !"]).merge(&mut empty);
+    empty.check(&[("GETRANGE b -4 -1", "end!")]);
+}
+
+#[test]
+fn an_intent_that_extends_a_ttl_needs_no_base() {
+    let ([mut seat, _], [mut empty, _]) = (replicas(&[FILL, "EXPIRE a 9000"]), replicas(&[]));
     prepare(&mut seat, &Bench::new().node, &["PERSIST a"]).merge(&mut empty);
     empty.check(&[("GETRANGE a -3 -1", "end"), ("TTL a", ":-1")]);
 }
