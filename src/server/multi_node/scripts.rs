@@ -10,6 +10,7 @@ use std::rc::Rc;
 use super::Subrequests;
 use super::transaction::{conclude, job, refusal, run_job};
 use crate::commands::{Job, admit_to_batch, may_batch, report_end, report_start, resolve, show};
+use crate::protocol::transaction::message::UNANSWERED;
 use crate::resp::{Argv, ErrorCode, OwnedArgv};
 
 /// Most scripts that share a commit. A conflict repeats all of them.
@@ -18,6 +19,10 @@ const SCRIPTS_MAX: usize = 64;
 /// The limit on the total size of the requests after the first. It ensures that none of their arguments exceeds
 /// `client.max_bulk_bytes`.
 const BYTES_MAX: usize = 1 << 20;
+
+/// After this many timeouts, the remaining safe writes of a batch are refused. Each could wait for its own otherwise,
+/// whereas the plain writes of a pipeline share one.
+const TIMEOUTS_MAX: u32 = 3;
 
 /// Consumes the pipeline's next requests for as long as they can share a commit with `first`.
 pub(super) fn take_followers(sub: &mut Subrequests<'_>, first: Argv<'_>) -> VecDeque<OwnedArgv> {
@@ -41,7 +46,7 @@ pub(super) fn take_followers(sub: &mut Subrequests<'_>, first: Argv<'_>) -> VecD
 pub(super) async fn run(sub: &mut Subrequests<'_>, mut scripts: VecDeque<OwnedArgv>) {
     let worker = Rc::clone(&sub.worker);
     let (node, stats) = (&*worker.node, &*worker.stats);
-    let mut most = scripts.len();
+    let (mut most, mut timeouts) = (scripts.len(), 0);
     while !scripts.is_empty() {
         // Replies of an earlier commit may be large.
         if sub
@@ -58,7 +63,14 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, mut scripts: VecDeque<OwnedAr
             is_divisible: true,
             ..job(sub, scripts.iter().take(count).cloned().collect())
         };
-        let results: Vec<_> = match run_job(sub, job).await {
+        let result = if timeouts >= TIMEOUTS_MAX && node.has_only_safe_writes() {
+            Err(UNANSWERED.to_owned())
+        } else {
+            run_job(sub, job).await
+        };
+        timeouts +=
+            u32::from(result.is_err() && sub.now() >= began + sub.parent.timeout(sub.session));
+        let results: Vec<_> = match result {
             Ok(executed) => executed.into_iter().flatten().map(Ok).collect(),
             // Nothing was written, and the cause may concern only one of the scripts.
             Err(error) if count > 1 && ErrorCode::of(&error) != ErrorCode::NoWriteQuorum => {
