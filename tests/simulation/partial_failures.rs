@@ -293,13 +293,16 @@ fn writes_are_rerouted_around_a_full_disk() {
         // With no node left to take the write, the client hears why.
         cluster.fill_disk(0);
         cluster.fill_disk(1);
-        cluster.wait_ms(2_000).await;
-        for node in 0..3 {
-            let (reply, took_ms) = timed(&cluster, node, &["SET k v"]).await;
-            assert!(
-                reply.starts_with("-MISCONF") && took_ms < 60,
-                "{took_ms} ms: {reply}"
-            );
+        // The owners rank equally again, so seats move back. Until they have, a write can take a second hop.
+        for (wait_ms, limit_ms) in [(2_000, 100), (HANDOVER_MS, 60)] {
+            cluster.wait_ms(wait_ms).await;
+            for node in 0..3 {
+                let (reply, took_ms) = timed(&cluster, node, &["SET k v"]).await;
+                assert!(
+                    reply.starts_with("-MISCONF") && took_ms < limit_ms,
+                    "node {node}, {took_ms} of {limit_ms} ms: {reply}"
+                );
+            }
         }
     });
 }
