@@ -197,7 +197,9 @@ impl<'a> Seat<'a> {
         (partition, ticket): (PartitionId, &mut Option<Ticket>),
         wanted: &[Want],
     ) -> Tried {
-        self.await_fence(keys, partition)?;
+        // Only a try for the locks resets the ticket's signal, so a raised one would keep the driver from sleeping.
+        self.await_fence(keys, partition)
+            .inspect_err(|_| *ticket = None)?;
         self.acquire(keys, (partition, ticket), wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         for want in wanted {
