@@ -266,11 +266,14 @@ fn a_read_only_member_hands_off_its_partitions() {
 fn a_paused_write_times_out_and_never_runs() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
-        assert_eq!(cluster.ask(1, &format!("SET {key} v1")).await, "OK");
+        assert_eq!(cluster.ask(1, &format!("SET {key} v0")).await, "OK");
+        // The entry node retries a write that the seat has refused late, so it outlasts a short pause.
         assert_eq!(cluster.ask(0, "CLIENT PAUSE 2500 WRITE").await, "OK");
+        assert_eq!(cluster.ask(1, &format!("SET {key} v1")).await, "OK");
+        assert_eq!(cluster.ask(0, "CLIENT PAUSE 10000 WRITE").await, "OK");
         let held = cluster.ask(1, &format!("SET {key} v2")).await;
         assert!(held.starts_with("-TRYAGAIN"), "{held}");
-        cluster.wait_ms(3_000).await;
+        cluster.wait_ms(11_000).await;
         assert_eq!(cluster.ask(1, &format!("GET {key}")).await, "v1");
     });
 }
