@@ -328,7 +328,7 @@ impl PendingReplies {
                         last,
                         &mut is_lost,
                     )
-                    .map(|it| self.order.kept(sent.write, &sent.partitions, it))
+                    .map(|it| sent.keep_order(&mut self.order, it))
                     .map(|it| forwarded::bounded(it, &mut self.bytes))
                 }
             };

@@ -41,6 +41,8 @@ pub(crate) struct Order {
     refused: BTreeSet<PartitionId>,
     /// Every partition counts as being in `refused`.
     pub(super) refuses_all: bool,
+    /// Partitions in which a forwarded read runs again, because its witness did not confirm it.
+    reread: Vec<PartitionId>,
 }
 
 impl Order {
@@ -165,6 +167,25 @@ impl Order {
         }
     }
 
+    /// Makes a forwarded read run again if an earlier read of its partition does. It could otherwise show an older
+    /// state than that read. `may_repeat` says whether a second run cannot see a later write of the pipeline.
+    pub(super) fn follow_rereads(
+        &mut self,
+        partitions: &[PartitionId],
+        may_repeat: impl FnOnce(&Self) -> bool,
+        settled: Settled,
+    ) -> Settled {
+        let follows = partitions.iter().any(|it| self.reread.contains(it));
+        match settled {
+            Settled::Again if !follows => {
+                self.reread.extend(partitions);
+                Settled::Again
+            }
+            Settled::Reply(_) if follows && may_repeat(self) => Settled::Again,
+            settled => settled,
+        }
+    }
+
     /// The constraints for the remaining commands of the same batch.
     pub(super) fn successor(&mut self) -> Self {
         Self {
@@ -199,6 +220,20 @@ mod tests {
         assert_eq!(waits(&order), [true, false]);
         order.postpone(&[]);
         assert_eq!(waits(&order), [true, true], "that may have any key");
+    }
+
+    #[test]
+    fn a_read_after_an_unconfirmed_read_runs_again() {
+        let mut order = Order::default();
+        let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
+        let mut settle = |partition, may_repeat, settled| {
+            order.follow_rereads(&[PartitionId(partition)], |_| may_repeat, settled)
+        };
+        assert_eq!(settle(7, true, reply()), reply());
+        assert_eq!(settle(7, true, Settled::Again), Settled::Again);
+        assert_eq!(settle(7, true, reply()), Settled::Again);
+        assert_eq!(settle(7, false, reply()), reply());
+        assert_eq!(settle(3, true, reply()), reply());
     }
 
     #[test]
