@@ -68,6 +68,9 @@ pub(crate) struct Pressure {
     pub(in crate::node) pinned_bytes: AtomicU64,
 }
 
+// `Eviction` is released with this trait, which parking_lot's mutex lacks.
+impl std::panic::RefUnwindSafe for Pressure {}
+
 /// A seat's answer for one nominee. The discriminant is its byte on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
