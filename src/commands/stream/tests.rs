@@ -209,3 +209,18 @@ fn a_retry_is_recognised_after_dump_and_restore() {
     let exported = bench.run_bytes(&[b"DUMPKEY", b"x"]);
     assert!(exported.starts_with(b"*3") && !exported.windows(4).any(|it| it == b"IDMP"));
 }
+
+#[test]
+fn the_trailer_of_a_dump_is_frozen() {
+    let payload = include_bytes!("../../../tests/fixtures/stream_dump_with_producers.bin");
+    let mut bench = Bench::new();
+    bench.pass(1_798_521_200_377 - 1_700_000_000_000);
+    assert_eq!(
+        bench.run_bytes(&[b"RESTORE", b"x", b"0", payload]),
+        b"+OK\r\n"
+    );
+    bench.check(&[
+        ("XADD x IDMP p m * f v", "1798521200377-0"),
+        ("XLEN x", ":1"),
+    ]);
+}
