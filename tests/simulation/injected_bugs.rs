@@ -35,7 +35,6 @@ const BUGS: &[(Wrong, &str)] = &[
     (Wrong::PlacesGoByTime, "who pushes keeps its order"),
     (Wrong::ClockBeforeCells, "the last write"),
     (Wrong::OneNodeCountsTwice, LOST),
-    (Wrong::HintCountsAtOnce, LOST),
     (Wrong::HintsGoByAge, LOST),
     (Wrong::FailedLogAcknowledges, LOST),
     (Wrong::RefusedCounts, LOST),

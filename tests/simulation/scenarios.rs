@@ -642,3 +642,47 @@ fn commands_on_copies_read_their_keys_together() {
         assert_prompt_reply(&cluster, &script, "100").await;
     });
 }
+
+/// A fallback's acknowledgement counts towards W, so its hint must survive a crash. Few random runs depend on that.
+#[test]
+fn an_acknowledged_hint_survives_a_crash_of_its_holder() {
+    for (wrong, expected) in [(None, "v"), (Some(Wrong::HintCountsAtOnce), "(nil)")] {
+        plant(wrong);
+        let shown = script(4, |cluster| async move {
+            cluster.wait_ms(HANDOVER_MS).await;
+            let key = key_of(&cluster, |owners| owners[0] == 2 && !owners.contains(&3));
+            cluster.part(&[2, 3]);
+            cluster.wait_ms(NOTICED_MS).await;
+            assert_eq!(cluster.ask(2, &format!("SET {key} v")).await, "OK");
+            cluster.kill(2);
+            cluster.kill(3);
+            cluster.heal();
+            cluster.start(3);
+            cluster.wait_ms(15_000).await;
+            cluster.ask(0, &format!("GET {key}")).await
+        });
+        plant(None);
+        assert_eq!(shown, expected, "{wrong:?}");
+    }
+}
+
+/// The next owner has missed an increment, and coordinates another one before it has the seat.
+#[test]
+fn an_unseated_owner_reads_before_it_increments() {
+    for (wrong, expected) in [(None, "2"), (Some(Wrong::UnseatedReadsNobody), "1")] {
+        plant(wrong);
+        let reply = script(3, |cluster| async move {
+            cluster.wait_ms(HANDOVER_MS).await;
+            let increment = format!("INCR {}", key_of(&cluster, |owners| owners == [0, 1, 2]));
+            cluster.cut(0, 1);
+            assert_eq!(cluster.ask(0, &increment).await, "1");
+            cluster.kill(0);
+            cluster.reset(0, 1);
+            cluster.set_round_trip(1, 2, 100);
+            cluster.wait_ms(20).await;
+            cluster.ask(1, &increment).await
+        });
+        plant(None);
+        assert_eq!(reply, expected, "{wrong:?}");
+    }
+}
