@@ -276,7 +276,7 @@ mod tests {
         assert!(!wholeness.is_partial() && !file.exists());
     }
 
-    /// A node that knew of its loss used to count as complete until the marker was on disk.
+    /// A node that knows of its loss must not count as complete while it writes the marker.
     #[test]
     fn a_loss_counts_before_its_marker_is_written() {
         let directory = tempfile::tempdir().expect("a directory");
