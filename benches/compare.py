@@ -223,6 +223,9 @@ def replicated(lab: Lab) -> Iterator[Result]:
     bytes_per_key(lab, systems, ["SET", VALUE])
     for command in (["GET", KEY], ["SET", KEY, VALUE], ["EVAL", LIMITER, "1", f"limit:{RANDOM}"]):
         yield from rates(f"{command[0]}, {lab.size}", peer, benchmark(lab, systems, command), 0.9)
+    yield from rates(f"MGET of 10, {lab.size}", peer, benchmark(lab, systems, ["MGET", *[KEY] * 10]), 0.9)
+    for command, target in ((["GET", KEY], 0.9), (["SET", KEY, VALUE], 0.8)):
+        yield from rates(f"{command[0]}, no pipeline, {lab.size}", peer, benchmark(lab, systems, command, 1), target)
 
 
 def scripts(lab: Lab) -> Iterator[Result]:
