@@ -80,7 +80,7 @@ fn concurrent_sketches_merge_to_their_union() {
     pair[0].check(&[("EXISTS k", ":0")]);
 }
 
-/// The other rows of `docs/types.md`.
+/// The other rules of `docs/types.md`.
 #[test]
 fn pfadd_merges_with_other_concurrent_writes() {
     let before = ["PFADD k a", "PFADD other x y"];

@@ -1,4 +1,4 @@
-//! Tests counters on one node, and on two across a network partition. The scenarios are the rows of `docs/types.md`
+//! Tests counters on one node, and on two across a network partition. The scenarios are the rules of `docs/types.md`
 //! about increments of strings, hashes and sorted sets.
 
 use crate::commands::testing::{Bench, apart};
