@@ -16,6 +16,8 @@
 //!
 //! - Only a run's own actor continues it, and only if that actor has held the record ever since. Otherwise the actor
 //!   starts a new run (counterexamples F1b, G3).
+//! - A removed element has no place for notes. So an actor starts a new run of an element when a network partition
+//!   begins, and a removal on the other side takes exactly the old one (decision 9).
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
 //! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
@@ -39,6 +41,10 @@ pub(super) use fold::fold_runs;
 pub(crate) use intent_tag::{IntentId, IntentTag, IntentTags};
 use number::Number;
 
+/// An actor continues its run through a network partition once it has this many in a cell. They are folded only after
+/// its restart, so a link that flaps would otherwise grow a busy counter without bound.
+const OWN_RUNS_MAX: usize = 8;
+
 /// The versions of one cell, by dot.
 pub type Versions = SmallVec<[Version; 1]>;
 
@@ -59,7 +65,8 @@ pub struct Run {
     /// The start time, which is unique among an actor's runs in one cell. It is 0 if the key was missing and no other
     /// node could have seen an earlier run.
     pub began: Hlc,
-    /// The counter's value when the run began, as the bits of an `i64` or `f64`.
+    /// The counter's value when the run began, as the bits of an `i64` or `f64`. A hash field's run starts from 0
+    /// instead, unless an earlier release began it.
     pub from: u64,
 }
 
@@ -200,7 +207,8 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
     }
     let last = runs.iter().max_by_key(|one| one.version.dot);
     if let (true, Some(last)) = (read.is_empty(), last) {
-        // A concurrent increment restores a removed element with its old value, because the removal left no tombstone.
+        // A removed element leaves no tombstone. It restarts from its first run: 0 for a field, and the old score for
+        // a member.
         let first = runs.iter().min_by_key(|one| one.version.counts.origin());
         let start = first.filter(|_| kind != Kind::String);
         let start = start.map_or(0, |first| first.run.from);
@@ -310,6 +318,8 @@ pub(super) struct Increment<'a> {
     pub(super) begins: bool,
     /// No other node can still change the versions below this floor, so they can be folded into one run.
     pub(super) settled: &'a Floor,
+    /// Nodes that are now cut off may have seen the actor's increments up to this time, and none since.
+    pub(super) split_at: Hlc,
     pub(super) tags: IntentTags<'a>,
 }
 
@@ -338,9 +348,14 @@ impl Increment<'_> {
             .and_then(|it| Number::read(kind, it.value.as_deref()?))
             .unwrap_or(zero);
         let amount = Number::read(kind, &self.to).map_or(zero, |to| to.minus(shown));
-        let continues = |version: &Version| {
+        let is_own_run = |version: &Version| {
             version.counts.run.is_some()
                 && (is_own(version) || is_planted(Wrong::ForeignRunsAreTakenOver))
+        };
+        let continues = |version: &Version| {
+            is_own_run(version)
+                && (version.dot.hlc > self.split_at
+                    || versions.iter().filter(|it| is_own_run(it)).count() >= OWN_RUNS_MAX)
         };
         let (to, run, mut seen) = if self.begins || folds {
             let seen = noted(kind, versions, self.clock, dot, self.settled);
@@ -353,6 +368,10 @@ impl Increment<'_> {
             let run = old.counts.run.unwrap_or(Run { began, from: 0 });
             let seen = self.tags.kept(&old, versions);
             (self.continued(&old, shown), run, seen)
+        } else if kind == Kind::Hash {
+            // The run holds only its increments, so it cannot bring a deleted value back.
+            let began = dot.hlc;
+            (amount.bytes(), Run { began, from: 0 }, Vec::new())
         } else {
             let (began, from) = (dot.hlc, shown.bits());
             (self.to, Run { began, from }, Vec::new())

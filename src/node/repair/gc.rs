@@ -55,6 +55,10 @@ pub struct Floors {
     pub(crate) retirement: retirement::Retirement,
     /// Take no other lock while holding this one.
     pub(crate) horizon: Mutex<gc::horizon::Horizon>,
+    /// Unreachable members could be accepting writes at the last observation.
+    was_split: AtomicBool,
+    /// The hybrid time at which `was_split` last became true.
+    split_at: AtomicU64,
     /// A dead record has been kept for the horizon since the last barrier.
     pub(crate) awaits_horizon: AtomicBool,
     /// The least W that a client of this node has chosen. Clients of an unreachable node may do the same.

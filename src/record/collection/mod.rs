@@ -53,6 +53,7 @@ pub use sync::merge::Arrival;
 pub(crate) use sync::puts::Puts;
 pub use sync::range::Places;
 pub use write::change::Stood;
+pub(crate) use write::counter::RunRules;
 use write::dirty::Notes;
 pub use write::dirty::{Changed, Unkept};
 

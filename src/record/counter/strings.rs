@@ -83,6 +83,8 @@ impl Record {
             clock: &self.history,
             begins,
             settled,
+            // A string's tombstone has notes on the runs that it ends.
+            split_at: Hlc(0),
             tags,
         };
         increment.add_to(&mut versions, actors);

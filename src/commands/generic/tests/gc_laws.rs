@@ -9,6 +9,7 @@
 
 mod cluster;
 mod collections;
+mod counters;
 mod histories;
 
 use self::cluster::{Cluster, REPLICAS, Step};

@@ -23,7 +23,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::wal::batch::Shape;
-use crate::record::collection::{Brief, Element, Stood, Value};
+use crate::record::collection::{Brief, Element, RunRules, Stood, Value};
 use crate::record::counter::{IntentTag, IntentTags};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
@@ -207,18 +207,16 @@ impl Change<'_, '_> {
         let (collection, history) = self.parts();
         let known = |dot: Dot| history.insert_dot(dot);
         let actors = keyspace.actors.lock();
-        let tags = IntentTags {
-            new: tag,
-            is_unconfirmed: &|intent| keyspace.unconfirmed.contains(intent),
+        let rules = RunRules {
+            settled,
+            retired: retired.as_deref().unwrap_or(Floor::NONE),
+            split_at: keyspace.floors.split_at(),
+            tags: IntentTags {
+                new: tag,
+                is_unconfirmed: &|intent| keyspace.unconfirmed.contains(intent),
+            },
         };
-        collection.increment_with(
-            (kind, element),
-            to,
-            mint,
-            (settled, retired.as_deref().unwrap_or(Floor::NONE), tags),
-            &actors,
-            known,
-        );
+        collection.increment_with((kind, element), to, mint, rules, &actors, known);
         drop(actors);
         if self.locked.stage.draft.is_none() {
             self.note(element);

@@ -7,10 +7,23 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::protocol::gc::horizon::Time;
 use crate::record::{Kind, Record};
-use crate::types::WallMs;
+use crate::types::{Hlc, WallMs};
 use crate::version::Floor;
 
 impl Floors {
+    /// Records whether unreachable members can be accepting writes. `last` is this node's latest hybrid time.
+    pub(crate) fn observe_split(&self, now_ms: u64, is_split: bool, last: Hlc) {
+        if !self.was_split.swap(is_split, Relaxed) && is_split {
+            self.split_at.store(last.0, Relaxed);
+        }
+        self.horizon.lock().observe(now_ms, is_split);
+    }
+
+    /// When this node last noticed the start of a network partition.
+    pub(in crate::node) fn split_at(&self) -> Hlc {
+        Hlc(self.split_at.load(Relaxed))
+    }
+
     /// How long the horizon has been unable to move.
     pub(in crate::node) fn held_ms(&self) -> u64 {
         self.horizon.lock().held_ms()
@@ -119,10 +132,10 @@ impl Node {
             hlc: self.keyspace.clock.last(),
             wall: self.clock.wall(),
         };
-        let mut horizon = self.keyspace.floors.horizon.lock();
-        horizon.observe(self.mono_ms(), is_split);
+        let floors = &self.keyspace.floors;
+        floors.observe_split(self.mono_ms(), is_split, now.hlc);
         if view.alone && !is_split {
-            horizon.advance(now);
+            floors.horizon.lock().advance(now);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Checks that trimming changes no result: two clusters take the same random steps, and only one of them trims.
 
 use super::*;
+use crate::record::collection::RunRules;
 use crate::record::counter::IntentTags;
 
 /// Where an injected bug leaves out the floor.
@@ -72,8 +73,13 @@ impl Cluster {
                 Kind::SortedSet => Value::Score(f64::from(time)),
                 _ => Value::Bytes(time.to_string().as_bytes().into()),
             };
-            let floors = (Floor::NONE, &*floor, IntentTags::NONE);
-            collection.increment_with((kind, name), &to, mint, floors, &self.actors, known);
+            let rules = RunRules {
+                settled: Floor::NONE,
+                retired: floor,
+                split_at: Hlc(0),
+                tags: IntentTags::NONE,
+            };
+            collection.increment_with((kind, name), &to, mint, rules, &self.actors, known);
         }
         let cells = vec![collection.cell(kind, name)];
         self.sent.push(Delta { history, cells }.into());

@@ -6,7 +6,20 @@ use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Value};
 use crate::record::counter::{Increment, IntentTags, fold_runs, noted};
 use crate::record::{Kind, Version};
+use crate::types::Hlc;
 use crate::version::{ActorTable, Dot, Floor, Mint};
+
+/// What a node knows of other nodes when it increments an element. It decides which runs continue, and which are folded.
+#[derive(Clone, Copy)]
+pub(crate) struct RunRules<'a> {
+    /// No other node can still change the versions below this floor.
+    pub(crate) settled: &'a Floor,
+    /// The actors whose runs may be folded.
+    pub(crate) retired: &'a Floor,
+    /// When this node last noticed the start of a network partition.
+    pub(crate) split_at: Hlc,
+    pub(crate) tags: IntentTags<'a>,
+}
 
 impl Collection {
     /// Adds notes on other actors' runs to a value that has just replaced a counter.
@@ -39,30 +52,29 @@ impl Collection {
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
-        self.increment_with(
-            element,
-            to,
-            mint,
-            (settled, Floor::NONE, IntentTags::NONE),
-            actors,
-            known,
-        );
+        let rules = RunRules {
+            settled,
+            retired: Floor::NONE,
+            split_at: Hlc(0),
+            tags: IntentTags::NONE,
+        };
+        self.increment_with(element, to, mint, rules, actors, known);
     }
 
-    /// Like [`Self::increment`], with intent tags. It also folds the runs that `retired` covers.
+    /// Like [`Self::increment`], for a node of a cluster.
     pub(crate) fn increment_with(
         &mut self,
         (kind, name): (Kind, &[u8]),
         to: &Value,
         mint: Mint,
-        (settled, retired, tags): (&Floor, &Floor, IntentTags<'_>),
+        rules: RunRules<'_>,
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
         self.cover(mint);
         let before = self.versions(kind, name);
         let mut versions = before.clone();
-        fold_runs(kind, &mut versions, retired);
+        fold_runs(kind, &mut versions, rules.retired);
         let deadline = self.field_deadline(name).filter(|_| kind == Kind::Hash);
         let increment = Increment {
             kind,
@@ -70,8 +82,9 @@ impl Collection {
             mint,
             clock: &self.clock,
             begins: false,
-            settled,
-            tags,
+            settled: rules.settled,
+            split_at: rules.split_at,
+            tags: rules.tags,
         };
         increment.add_to(&mut versions, actors);
         // A run has the field's deadline, so that it does not live for ever if it outlives the value.

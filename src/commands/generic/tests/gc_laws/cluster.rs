@@ -122,8 +122,9 @@ impl Cluster {
             Step::Wait(ms) => self.wait(ms),
             Step::Cut(at) => {
                 self.cut_off = at;
-                for floors in self.replicas.iter().map(|it| &it.node.keyspace.floors) {
-                    floors.horizon.lock().observe(0, at.is_some());
+                for keyspace in self.replicas.iter().map(|it| &it.node.keyspace) {
+                    let last = keyspace.clock.last();
+                    keyspace.floors.observe_split(0, at.is_some(), last);
                 }
             }
             Step::Send(from) => self.send(from),
