@@ -40,9 +40,14 @@ def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
     return system.sample(jobs / (seconds["finished"] - seconds["started"]), jobs, cpu_seconds["started"])
 
 
-def bullmq(system: System, queue: str, jobs: int, producers: int, worker_ports: Sequence[int]) -> Sample:
+def bullmq_command(system: System, queue: str, jobs: int, producers: int) -> list[object]:
+    """Without further arguments, it adds the jobs and runs no worker."""
     require_job_libraries()
-    return drive(system, ["node", HERE / "jobs_bullmq.mjs", queue, jobs, producers, system.port, *worker_ports], jobs)
+    return ["node", HERE / "jobs_bullmq.mjs", queue, jobs, producers, system.port]
+
+
+def bullmq(system: System, queue: str, jobs: int, producers: int, worker_ports: Sequence[int]) -> Sample:
+    return drive(system, [*bullmq_command(system, queue, jobs, producers), *worker_ports], jobs)
 
 
 def fill_bullmq(lab: Lab, system: System, queue: str, jobs: int) -> None:

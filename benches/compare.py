@@ -12,6 +12,7 @@ import argparse
 import pathlib
 import shutil
 import statistics
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -22,8 +23,20 @@ from typing import TypeVar
 import applications
 import chart
 import steady
-from peers import CONNECTIONS, DEFAULT_ENGINE, RANDOM, Lab, Sample, System, key, sets, wait_until_complete, wipe
-from servers import tool
+from peers import (
+    CONNECTIONS,
+    DEFAULT_ENGINE,
+    RANDOM,
+    Lab,
+    Sample,
+    System,
+    key,
+    sets,
+    wait_until,
+    wait_until_complete,
+    wipe,
+)
+from servers import field, tool
 
 T = TypeVar("T")
 
@@ -236,11 +249,30 @@ def scripts(lab: Lab) -> Iterator[Result]:
             yield from rates(f"EVAL of a rate limiter{how}", peer, samples, target)
 
 
+def gather_seats(lab: Lab, system: System, load: Sequence[object]) -> None:
+    """Seats gather after 5 s of transactions across partitions, and a turn is shorter. A row measures the steady
+    state, so this runs an endless load, untimed, until they have. Valkey and older builds have nothing to wait for."""
+
+    def is_spread() -> bool:
+        return field(system.call("INFO"), "seats_gathered_on") == ""
+
+    if lab.options.nodes == 3 and is_spread():
+        with subprocess.Popen(list(map(str, load)), stdout=subprocess.DEVNULL) as driver:
+            try:
+                wait_until(lambda: not is_spread(), "the seats gather", timeout_s=60)
+            finally:
+                driver.kill()
+        system.drain()
+
+
 def transfer(lab: Lab) -> Iterator[Result]:
     systems = lab.contenders(DEFAULT_ENGINE, replicated=True)
     bytes_per_key(lab, systems, ["SET", "1000000"])
+    command = ["EVAL", TRANSFER, "2", KEY, KEY]
     for depth, how, target in ((1, ", no pipeline", 0.35), (16, "", 0.3)):
-        samples = benchmark(lab, systems, ["EVAL", TRANSFER, "2", KEY, KEY], depth)
+        for one in systems:
+            gather_seats(lab, one, [lab.options.benchmark, "-p", one.port, "-l", "-r", lab.options.keys, *command])
+        samples = benchmark(lab, systems, command, depth)
         yield from rates(f"EVAL on two keys{how}, {lab.size}", DURABLE_PEER, samples, target)
 
 
@@ -326,6 +358,8 @@ def locks(lab: Lab) -> Iterator[Result]:
 def bullmq_round(lab: Lab, queue: str, workers: int, system: System, number: int) -> Sample:
     """With `%d` in its name, each round has a new queue. The rounds are then alike, and the queue's seats vary."""
     name, ports = queue.replace("%d", str(number)), system.write_ports[:workers]
+    if "{" not in queue:
+        gather_seats(lab, system, applications.bullmq_command(system, "warm-up", sys.maxsize, lab.options.producers))
     return applications.bullmq(system, name, lab.options.jobs, lab.options.producers, ports)
 
 

@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import re
 import signal
 import time
 
@@ -48,7 +49,8 @@ class Member(Node):
         return reply
 
     def is_settled(self, size):
-        """True if this node reaches all members, the layout is final, and each first owner is the seat."""
+        """True if this node reaches all members, the layout is final, and each first owner is the seat. Under
+        transactions across partitions, the node on which the seats have gathered is the seat instead."""
         status = fields(self.call("RING", "STATUS"))
         if not int(status["members"].text) == int(status["reachable"].text) == size:
             return False
@@ -56,7 +58,9 @@ class Member(Node):
             return False
         rows = [fields(row) for row in self.call("RING", "MAP").items]
         first_owners = {row["owners"].items[0].text for row in rows}
-        return len(first_owners) == size and all(row["owners"].items[0].text == row["seat"].text for row in rows)
+        gathered = re.search(rb"^seats_gathered_on:(\S+)", self.call("INFO", "dynamo").text, re.MULTILINE)
+        seats = [gathered[1] if gathered else row["owners"].items[0].text for row in rows]
+        return len(first_owners) == size and seats == [row["seat"].text for row in rows]
 
 
 def fields(reply):

@@ -10,7 +10,7 @@
 //! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `probes`, `relay`: slow and broken links.
-//! - `seat`, `warming`, `read_only`, `health`: seats.
+//! - `seat`, `warming`, `read_only`, `health`, `gathering`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
 //! - `routing_table`, `publish`: the routing table.
 
@@ -19,6 +19,7 @@ mod bootstrap;
 mod catch_up;
 mod data_loss;
 mod effects;
+mod gathering;
 mod health;
 mod inbound;
 mod join;
@@ -59,6 +60,7 @@ use crate::control::seat::zone::ZoneSeating;
 use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::membership::catch_up::CatchUp;
+use crate::membership::gathering::Gathering;
 use crate::membership::{
     Belief, Detector, DetectorInput, Gossip, Health, Impairment, Input as GossipInput, Lifecycle,
     LifecycleInput, Message, RoundTrips, Start,
@@ -99,6 +101,9 @@ pub(crate) struct Control {
     health: Health,
     /// The members that rank last for seats because they are slow or unreliable.
     impaired: BTreeMap<NodeId, Impairment>,
+    gathering: Gathering,
+    /// The member that ranks first for all seats.
+    gathered_on: Option<NodeId>,
     layouts: Layouts,
     /// Whether `refresh_layouts` must run, because the layouts or the members' rebalance progress may have changed.
     look: bool,
@@ -195,6 +200,8 @@ impl Control {
             relays: BTreeMap::new(),
             health: Health::default(),
             impaired: BTreeMap::new(),
+            gathering: gathering::start(node.id),
+            gathered_on: None,
             layouts: Layouts::new(node.id),
             look: true,
             refused_at: None,
@@ -328,6 +335,7 @@ impl Control {
         self.announce_least_w();
         self.check_warming();
         self.check_health();
+        self.check_gathering();
         self.refresh_layouts();
         self.leave_when_done();
     }

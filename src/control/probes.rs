@@ -1,9 +1,10 @@
 //! Sends probes and times their answers.
 //!
-//! A probe's body is the sender's time (8 bytes) and its [`Report`] (2 bytes). The answer repeats the time. A peer
-//! without the capability `link-health` gets an empty probe.
+//! A probe's body is the sender's time (8 bytes) and its [`Report`] (2 bytes). Its [`Load`] follows in a cluster whose
+//! seats can gather. The answer repeats the time. A peer without the capability `link-health` gets an empty probe.
 
 use super::Control;
+use crate::membership::gathering::Load;
 use crate::membership::{Capability, DetectorInput, Report};
 use crate::peer::FrameKind;
 use crate::types::{MonoMs, NodeId};
@@ -20,6 +21,9 @@ impl Control {
             body.extend(now.0.to_le_bytes());
             body.push(u8::try_from(self.detector.outages(to)).unwrap_or(u8::MAX));
             body.push(self.health.delay_percent());
+            if self.can_gather() {
+                self.gathering.own_load().encode(&mut body);
+            }
         }
         self.send(to, FrameKind::PROBE, &body);
     }
@@ -45,15 +49,18 @@ impl Control {
         }
     }
 
-    /// Records the health report in a peer's probe. The connection's task has already answered the probe.
+    /// Records the health report and the load in a peer's probe. The connection's task has already answered the probe.
     pub(super) fn probed(&mut self, from: NodeId, body: &[u8]) {
         self.detect(DetectorInput::Contacted(from));
-        if let Some(&[outages, delay_percent, ..]) = body.get(TIME_BYTES..) {
+        if let Some(&[outages, delay_percent, ref load @ ..]) = body.get(TIME_BYTES..) {
             let report = Report {
                 outages,
                 delay_percent,
             };
             self.health.reported(self.now(), from, report);
+            if let Some(load) = Load::decode(load) {
+                self.gathering.reported(self.now(), from, load);
+            }
         }
     }
 

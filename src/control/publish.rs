@@ -152,6 +152,7 @@ impl Control {
             known.drained = why.is_some_and(|why| *why > Drained::Warms);
             known.warms = why == Some(&Drained::Warms);
         }
+        next.gathered_on = self.gathered_on.and_then(|host| next.index_of(host));
         next.serves_zone = serves_zone(&next, &self.node.keyspace.policies.load());
         next.request_timeout_ms += ROUND_TRIPS * next.round_trip_ms();
         let is_drained = next.nodes.first().is_some_and(|me| me.drained);

@@ -163,6 +163,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> Routin
         seats: Arc::clone(sources.seats),
         zone: None,
         serves_zone: false,
+        gathered_on: None,
         capabilities,
     }
 }

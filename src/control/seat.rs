@@ -84,8 +84,13 @@ impl Control {
 
     /// Steps the seat state machines and executes their effects.
     pub(super) fn seat(&mut self, input: Input) {
-        let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
         let in_zone = self.step_zone(&input);
+        self.step_cluster(input, in_zone);
+    }
+
+    /// Steps the cluster's seat machine. Executes its effects, and then those of the zone's.
+    fn step_cluster(&mut self, input: Input, in_zone: Vec<Act>) {
+        let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
         self.seating.step(now, hlc, input, &mut acts);
         self.act(Writes::Global, acts);
         self.act(Writes::Local, in_zone);
@@ -170,15 +175,22 @@ impl Control {
 
     /// Handles a change of the live layouts, of W or of the owners' ranking.
     pub(super) fn layouts_changed(&mut self) {
-        let w = self.write_quorum();
-        self.quorum_of_seats = w;
+        self.quorum_of_seats = self.write_quorum();
         self.mark_removed_down();
-        let live = self.layouts.live();
-        if live.is_empty() {
+        if self.layouts.live().is_empty() {
             return self.publish();
         }
-        // Healthy owners rank first, then impaired, drained and read-only ones.
-        let facts = self.gossip.state().facts();
+        // The seats of local keys never gather.
+        let in_zone = self.step_zone(&self.ranking(None));
+        self.step_cluster(self.ranking(self.gathered_on), in_zone);
+        self.report_rebuild_state();
+        self.publish();
+    }
+
+    /// The live layouts for a seat machine. Healthy owners rank first, then impaired, drained and read-only ones. Among
+    /// equals, `host` is first.
+    fn ranking(&self, host: Option<NodeId>) -> Input {
+        let (live, facts) = (self.layouts.live(), self.gossip.state().facts());
         let (drained, refuses) = (drained(facts), refuses(facts));
         let owners = |layout: &Layout, partition| -> Vec<NodeId> {
             let mut owners: Vec<_> = layout.owners(partition).collect();
@@ -188,7 +200,8 @@ impl Control {
             }
             owners.sort_by_key(|owner| {
                 let is_impaired = self.impaired.contains_key(owner);
-                (refuses.contains(owner), drained.get(owner), is_impaired)
+                let health = (refuses.contains(owner), drained.get(owner), is_impaired);
+                (health, Some(*owner) != host)
             });
             owners
         };
@@ -197,10 +210,11 @@ impl Control {
             ids.map(|partition| owners(layout, partition)).collect()
         };
         let n = live.iter().map(|layout| layout.replicas() as u8).max();
-        let (live, n) = (live.iter().map(table).collect(), n.unwrap_or(1));
-        self.seat(Input::LayoutsChanged { live, n, w });
-        self.report_rebuild_state();
-        self.publish();
+        Input::LayoutsChanged {
+            live: live.iter().map(table).collect(),
+            n: n.unwrap_or(1),
+            w: self.quorum_of_seats,
+        }
     }
 
     /// Marks removed members as down, so that no seat waits for them. They own partitions until their layouts retire,

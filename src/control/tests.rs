@@ -10,6 +10,7 @@ use super::rebalance::{ring_member, to_gossip_layout};
 use super::*;
 use crate::config::{Config, Engine};
 use crate::env::Clock;
+use crate::membership::gathering::gathered_fact;
 use crate::membership::{
     Capabilities, Capability, Fact, Item, Key, MemberEntry, State, Status, refuses, refuses_fact,
 };
@@ -368,5 +369,22 @@ fn a_capability_is_in_use_only_while_every_member_announces_it() {
         assert_eq!(check(control), mixed, "stale gossip");
         lose(control, OTHER);
         assert_eq!(check(control), all, "removed");
+    });
+}
+
+/// An older member would rank the owners differently, and compete for seats.
+#[test]
+fn gathered_seats_count_only_while_every_member_supports_them() {
+    with_control(|control| {
+        control.set_fact(gathered_fact(Some(control.node.id)));
+        let announcements = [
+            (Capabilities::all().encode(), Some(NodeIndex::ME)),
+            (Bytes::new(), None),
+        ];
+        for (incarnation, (announced, host)) in (1..).zip(announcements) {
+            announce(control, incarnation, announced);
+            control.check_gathering();
+            assert_eq!(control.node.view.load().gathered_on, host);
+        }
     });
 }

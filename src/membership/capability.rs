@@ -74,6 +74,8 @@ pub(crate) enum Capability {
     OneRound = 49,
     /// Owners that report their digests to the entry node of a forwarded read.
     Witnesses = 40,
+    /// Seats that gather on one node, and probes that report the load.
+    Gathering = 44,
 }
 
 impl Capability {
@@ -106,6 +108,7 @@ impl Capability {
         Self::PartialCopies,
         Self::OneRound,
         Self::Witnesses,
+        Self::Gathering,
     ];
 
     /// The name that operators see.
@@ -138,6 +141,7 @@ impl Capability {
             Self::PartialCopies => "partial-copies",
             Self::OneRound => "one-round",
             Self::Witnesses => "witnesses",
+            Self::Gathering => "gathering",
         }
     }
 

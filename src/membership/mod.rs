@@ -25,6 +25,7 @@ mod codec;
 mod detector;
 mod exchange;
 mod facts;
+pub(crate) mod gathering;
 mod gossip;
 mod health;
 mod lifecycle;

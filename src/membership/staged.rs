@@ -38,7 +38,7 @@ pub enum Staged {
     Zone(String),
 }
 
-fn node(text: &str) -> Option<NodeId> {
+pub(super) fn parse_node(text: &str) -> Option<NodeId> {
     u128::from_str_radix(text, 16).ok().map(NodeId)
 }
 
@@ -62,14 +62,14 @@ impl Staged {
         let value = std::str::from_utf8(value).ok()?;
         let (of, kind) = name.split_once('/')?;
         let staged = match (kind, value.split_once(' ')) {
-            ("place", Some(("replace", gone))) => Self::Replace(node(gone)?),
+            ("place", Some(("replace", gone))) => Self::Replace(parse_node(gone)?),
             ("place", None) if value == "join" => Self::Join,
             ("place", None) if value == "leave" => Self::Leave,
             ("weight", None) => Self::Weight(value.parse().ok()?),
             ("zone", _) => Self::Zone(value.strip_prefix('=')?.to_owned()),
             _ => return None,
         };
-        Some((node(of)?, staged))
+        Some((parse_node(of)?, staged))
     }
 }
 
@@ -116,7 +116,7 @@ pub(super) fn about<'a>(
 ) -> impl Iterator<Item = (NodeId, &'a Bytes)> {
     facts.with_prefix(prefix).filter_map(|(name, value)| {
         let name = std::str::from_utf8(name.strip_prefix(prefix)?).ok()?;
-        Some((node(name)?, value))
+        Some((parse_node(name)?, value))
     })
 }
 

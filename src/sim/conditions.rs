@@ -7,7 +7,7 @@ use super::script::{Cluster, script};
 use crate::config::{Config, Engine, SafeWrites};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
-use crate::node::sim_hooks::{slow_disk, threads};
+use crate::node::sim_hooks::{gathering, slow_disk, threads};
 
 /// Nodes of a deployment refuse writes below this much free space.
 const RESERVE_BYTES: u64 = 64 << 20;
@@ -55,16 +55,18 @@ where
 /// cut, as it does where no relay is available.
 pub(super) fn begin(seed: u64) {
     slow_disk::reset();
+    gathering::set_restless(false);
     threads::set_stall_max_ms(0);
     HAS_TWO_WORKERS.set(false);
     HAS_SAFE_WRITES.set(false);
     RELAYS.set(ZONES.get().is_some() || seed.is_multiple_of(3));
 }
 
-/// Gives the nodes of every seventh random run two workers, and makes all writes safe in two runs of eleven. No other
-/// choice by seed has those periods.
+/// Gives the nodes of every seventh random run two workers, makes all writes safe in two runs of eleven, and lets the
+/// seats gather without a load in six of seventeen. No other choice by seed has those periods.
 pub(super) fn vary_settings(seed: u64) {
     HAS_SAFE_WRITES.set(matches!(seed % 11, 4 | 10));
+    gathering::set_restless(seed % 17 < 6);
     if seed % 7 == 5 {
         HAS_TWO_WORKERS.set(true);
         threads::set_stall_max_ms(STALL_MAX_MS);

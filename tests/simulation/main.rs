@@ -17,6 +17,7 @@ mod deletes;
 mod disk_limit;
 mod eviction;
 mod flushes;
+mod gathering;
 mod injected_bugs;
 mod large_cluster;
 mod late_applies;

@@ -5,6 +5,7 @@ mod bootstrap;
 mod codec;
 mod convergence;
 mod detector;
+mod gathering;
 mod gossip;
 mod laws;
 mod lifecycle;

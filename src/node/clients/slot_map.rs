@@ -58,6 +58,8 @@ impl<'a> SlotMap<'a> {
         let route = self.route(partition);
         // Only owners hear of claims. Any other node predicts the seat as the owners choose it.
         let seat = route.seat.filter(|seat| route.kept() && self.serves(*seat));
+        // Gathered seats leave the map as it was. Some tools refuse a cluster with one primary.
+        let seat = seat.filter(|_| self.0.gathered_on.is_none() || self.0.serves_zone);
         let rank = |owner: &NodeIndex| {
             let known = self.0.node(*owner);
             known.map(|it| {
@@ -243,6 +245,19 @@ pub(crate) mod tests {
         view.nodes[2].cluster_address.clear();
         assert_eq!(SlotMap(&view).slots_of(NodeIndex::ME), [(0, SLOTS - 1)]);
         assert_eq!(SlotMap(&view).ranges_by_role()[0].replicas, []);
+    }
+
+    #[test]
+    fn gathered_seats_do_not_change_the_map() {
+        let (spread, mut view) = (three_nodes(), three_nodes());
+        let gather = |route: &Route| Route {
+            seat: Some(NodeIndex(1)),
+            ..route.clone()
+        };
+        view.routes = spread.routes.iter().map(gather).collect();
+        assert_eq!(SlotMap(&view).slots_of(NodeIndex(1)), [(0, SLOTS - 1)]);
+        view.gathered_on = Some(NodeIndex(1));
+        assert_eq!(SlotMap(&view).ranges(), SlotMap(&spread).ranges());
     }
 
     #[test]

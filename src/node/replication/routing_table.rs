@@ -193,6 +193,8 @@ pub struct RoutingTable {
     pub(crate) zone: Option<Arc<ZoneTable>>,
     /// This node's zone can serve a local policy alone, so its clients should stay in it.
     pub(crate) serves_zone: bool,
+    /// The node that takes all seats, because transactions across partitions are much of the load.
+    pub(crate) gathered_on: Option<NodeIndex>,
     /// The capabilities that every node has announced, reachable or not. Removed nodes do not count.
     pub(crate) capabilities: Capabilities,
 }
@@ -243,6 +245,7 @@ impl RoutingTable {
             seats: Arc::default(),
             zone: None,
             serves_zone: false,
+            gathered_on: None,
             capabilities: Capabilities::all(),
         }
     }

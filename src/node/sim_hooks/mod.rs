@@ -1,10 +1,13 @@
 //! Hooks for the simulator. They do nothing in a server build.
 //!
+//! - `gathering`: seats that gather without a load.
 //! - `injected_bugs`: deliberate bugs that test the checkers.
 //! - `observer`: reports changes of keys.
 //! - `slow_disk`: fsync latency.
 //! - `threads`: threads that wait for a CPU.
 
+#[cfg(feature = "simulation")]
+pub(crate) mod gathering;
 pub(super) mod injected_bugs;
 pub mod observer;
 #[cfg(feature = "simulation")]

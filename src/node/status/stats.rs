@@ -177,6 +177,9 @@ pub struct Stats {
     pub hedged_reads: AtomicU64,
     /// Milliseconds spent in slow group commits since the control task last took this sum.
     pub(crate) slow_commit_ms: AtomicU64,
+    /// The committed transactions whose declared keys are in several partitions, and their commands.
+    pub(crate) wide_transactions: AtomicU64,
+    pub(crate) wide_transaction_commands: AtomicU64,
     errors: Mutex<BTreeMap<String, u64>>,
     rates: Mutex<Rates>,
 }

@@ -417,6 +417,7 @@ impl World {
             seats: Arc::default(),
             zone: None,
             serves_zone: false,
+            gathered_on: None,
             capabilities: crate::membership::Capabilities::all(),
         };
         peer.node.view.store(Arc::new(view));

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::{Subrequests, With, broadcast};
@@ -16,6 +17,7 @@ use crate::commands::{
     report_calls, resolve, show,
 };
 use crate::env::clock::sleep;
+use crate::node::Node;
 use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
@@ -167,7 +169,10 @@ pub(super) async fn run_job(
         let finish;
         (job, finish) = execute(&worker, job, quorum).await.ok_or(STOPPING)?;
         let (database, words) = match finish {
-            Finish::Committed(executed) => return Ok(executed),
+            Finish::Committed(executed) => {
+                count_wide(&worker.node, &job, executed.as_deref().unwrap_or_default());
+                return Ok(executed);
+            }
             Finish::Failed(error)
                 if error == NO_OWNER
                     && quorum.r != Some(R_NONE)
@@ -205,6 +210,24 @@ pub(super) async fn run_job(
         ]);
         let reply = scope.run(request_of(words.iter())).await;
         Arc::make_mut(&mut job.answers).insert((database, words), reply);
+    }
+}
+
+/// Counts the job's transactions across partitions, for the decision to gather the seats. Each request of a pipeline is
+/// a transaction of its own.
+fn count_wide(node: &Node, job: &Job, executed: &[Executed]) {
+    let length = if job.is_divisible { 1 } else { usize::MAX };
+    for (commands, executed) in job.commands.chunks(length).zip(executed.chunks(length)) {
+        let commands = commands.iter().map(OwnedArgv::argv);
+        let keys = commands.filter_map(|argv| Some(resolve(argv)?.keys(argv)));
+        let mut partitions = keys.flatten().map(|key| node.keyspace.partition_of(key));
+        let first = partitions.next();
+        if partitions.any(|other| Some(other) != first) {
+            let calls = executed.iter().map(|it| it.calls.len() as u64).sum();
+            let stats = &node.stats;
+            stats.wide_transactions.fetch_add(1, Relaxed);
+            stats.wide_transaction_commands.fetch_add(calls, Relaxed);
+        }
     }
 }
 

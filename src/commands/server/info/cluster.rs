@@ -10,6 +10,8 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
     let counts = &node.stats.peers;
     let [n, r, w] = report.quorums;
     let pace = node.pacing.report();
+    let view = node.view.load();
+    let host = view.gathered_on.and_then(|host| view.node(host));
     lines!(out,
         "members" => report.members,
         "reachable" => report.reachable,
@@ -20,6 +22,7 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "partitions_owned" => report.owned,
         "partitions_seated" => report.seated,
         "partitions_without_seat" => report.without_seat,
+        "seats_gathered_on" => host.map_or("", |host| &host.name),
         "links" => counts.links.load(Relaxed),
         "links_lost" => counts.links_lost.load(Relaxed),
         "peers_believed_down" => counts.believed_down.load(Relaxed),
@@ -55,6 +58,6 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "missed_partitions" => report.missed.partitions,
         "missed_delivered" => report.missed.delivered,
         "missed_collapsed" => report.missed.collapsed,
-        "capabilities" => node.view.load().capabilities,
+        "capabilities" => view.capabilities,
     );
 }

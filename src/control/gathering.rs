@@ -1,0 +1,93 @@
+//! Gathers the seats on one node while transactions across partitions are much of the load.
+//!
+//! `membership/gathering.rs` decides. This driver gives it the load and the members' health, and gossips the result.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Control;
+use crate::membership::Capability;
+use crate::membership::gathering::{
+    Candidate, Decision, Gathering, Load, Situation, gathered_fact, gathered_on,
+};
+use crate::ring::Member;
+use crate::types::NodeId;
+
+/// The state machine of a node that starts.
+pub(super) fn start(me: NodeId) -> Gathering {
+    #[cfg(feature = "simulation")]
+    let limits = crate::node::sim_hooks::gathering::limits();
+    #[cfg(not(feature = "simulation"))]
+    let limits = crate::membership::gathering::Limits::default();
+    Gathering::new(me, limits)
+}
+
+impl Control {
+    /// Ends a period of the decision when it is due, and ranks the owners again if the host has changed.
+    pub(super) fn check_gathering(&mut self) {
+        let now = self.now();
+        if self.gathering.is_due(now) {
+            let (totals, situation) = (self.load_totals(), self.situation());
+            match self.gathering.end_period(now, totals, &situation) {
+                Some(Decision::GatherHere) => {
+                    tracing::info!("gathering all seats here, for transactions across partitions");
+                    self.set_fact(gathered_fact(Some(self.node.id)));
+                }
+                Some(Decision::Spread) => {
+                    tracing::info!("spreading the seats over all nodes again");
+                    self.set_fact(gathered_fact(None));
+                }
+                None => {}
+            }
+        }
+        // An older node would rank the owners differently, and compete for seats.
+        let host = gathered_on(self.gossip.state().facts()).filter(|_| self.supports_gathering());
+        if std::mem::replace(&mut self.gathered_on, host) != host {
+            self.layouts_changed();
+        }
+    }
+
+    fn supports_gathering(&self) -> bool {
+        self.node.view.load().supports(Capability::Gathering)
+    }
+
+    /// Whether one node could hold all seats.
+    pub(super) fn can_gather(&self) -> bool {
+        let [layout] = self.layouts.live() else {
+            return false;
+        };
+        (2..=layout.replicas()).contains(&layout.members().len()) && self.supports_gathering()
+    }
+
+    fn load_totals(&self) -> Load {
+        let stats = &self.node.stats;
+        Load {
+            transactions: stats.wide_transactions.load(Relaxed),
+            transaction_commands: stats.wide_transaction_commands.load(Relaxed),
+            commands: stats.sum(|worker| &worker.ran_reads)
+                + stats.sum(|worker| &worker.ran_writes)
+                + stats.sum(|worker| &worker.ran_others),
+        }
+    }
+
+    fn situation(&self) -> Situation {
+        let view = self.node.view.load();
+        let members = self.layouts.newest().map_or(&[][..], |it| it.members());
+        let candidate = |member: &Member| {
+            let known = view.index_of(member.id).and_then(|index| view.node(index));
+            let is_healthy = known.is_some_and(|it| {
+                !it.rests() && !it.condition.is_read_only && it.condition.impairment.is_none()
+            });
+            Candidate {
+                id: member.id,
+                is_up: known.is_some_and(|it| it.reachable),
+                is_near: known.is_some_and(|it| it.condition.timing.round_trip_ms == 0),
+                is_fit: is_healthy && members.iter().all(|it| it.capacity <= member.capacity),
+            }
+        };
+        Situation {
+            host: gathered_on(self.gossip.state().facts()),
+            is_possible: self.can_gather(),
+            members: members.iter().map(candidate).collect(),
+        }
+    }
+}
