@@ -7,11 +7,16 @@
 //! ```
 //!
 //! The chunks of a frame are consecutive, with no other frame between them. The first gives the total length, so an
-//! excessive frame is rejected before it is buffered. Memory grows with the bytes received, not with the claimed
-//! length.
+//! excessive frame is rejected before it is buffered. The buffer grows with the bytes received, until the driver has
+//! admitted the claimed length (`FrameReader::admit`).
+
+use std::collections::VecDeque;
+
+use bytes::{Buf as _, Bytes};
 
 use super::frame::{
-    FRAME_BYTES_MAX, FrameError, HEADER_BYTES, Header, SEAL_BYTES, encode, seal, write,
+    FRAME_BYTES_MAX, FrameError, HEADER_BYTES, Header, Parsed, SEAL_BYTES, encode, open, seal,
+    write,
 };
 use super::kind::FrameKind;
 use crate::version::wire::{Reader, put_varint};
@@ -71,14 +76,141 @@ fn split_in_place(header: &Header, out: &mut Vec<u8>, start: usize) {
     out.truncate(written);
 }
 
+/// A long frame that holds its content by reference, and encodes one chunk at a time.
+#[derive(Debug)]
+pub(crate) struct LongFrame {
+    /// The header of each chunk.
+    header: Header,
+    parts: VecDeque<Bytes>,
+    /// The total length of `parts`.
+    left: usize,
+}
+
+impl LongFrame {
+    /// The bytes that are still to be encoded, without the headers of their chunks.
+    pub(crate) fn left_bytes(&self) -> usize {
+        self.left
+    }
+
+    /// Appends the next chunk. Returns whether more follow.
+    pub(crate) fn encode_chunk(&mut self, out: &mut Vec<u8>) -> bool {
+        let mut missing = self.left.min(CHUNK_BYTES);
+        self.left -= missing;
+        let body = |out: &mut Vec<u8>| {
+            put_varint(out, self.left as u64);
+            while let Some(part) = self.parts.front_mut() {
+                let Some(piece) = part.get(..missing).filter(|_| part.len() > missing) else {
+                    out.extend_from_slice(part);
+                    missing -= part.len();
+                    self.parts.pop_front();
+                    continue;
+                };
+                out.extend_from_slice(piece);
+                return part.advance(missing);
+            }
+        };
+        encode(&self.header, body, out).expect("a chunk is far shorter than the longest frame");
+        self.left > 0
+    }
+}
+
+/// The long frames of an output buffer. The buffer has only the first chunk of each, and the driver encodes the others
+/// as its socket takes them. So a value is not copied for each peer.
+#[derive(Debug, Default)]
+pub(crate) struct LongFrames {
+    /// The driver calls [`Self::take`]. Otherwise all chunks go into the buffer at once.
+    pub(crate) is_deferred: bool,
+    /// Each frame, with the position in the buffer at which its remaining chunks belong.
+    frames: Vec<(usize, LongFrame)>,
+}
+
+impl LongFrames {
+    /// Like [`encode_long`], for a body in parts.
+    pub(crate) fn put(
+        &mut self,
+        header: &Header,
+        extensions: &[(u64, &[u8])],
+        body: Vec<Bytes>,
+        out: &mut Vec<u8>,
+    ) {
+        let start = out.len();
+        write(header, extensions, |_| {}, out);
+        let bytes = out.len() - start + body.iter().map(Bytes::len).sum::<usize>();
+        if bytes <= FRAME_BYTES_MAX {
+            body.iter().for_each(|part| out.extend_from_slice(part));
+            return seal(out, start).expect("the length was checked above");
+        }
+        let mut parts = VecDeque::from(body);
+        parts.push_front(out.drain(start..).skip(SEAL_BYTES).collect());
+        let mut frame = LongFrame {
+            header: Header {
+                kind: FrameKind::CHUNK,
+                ..*header
+            },
+            parts,
+            left: bytes - SEAL_BYTES,
+        };
+        while frame.encode_chunk(out) {
+            if self.is_deferred {
+                return self.frames.push((out.len(), frame));
+            }
+        }
+    }
+
+    /// Takes the frames and their positions. Call it whenever the buffer is emptied.
+    #[inline]
+    pub(crate) fn take(&mut self) -> Vec<(usize, LongFrame)> {
+        std::mem::take(&mut self.frames)
+    }
+}
+
+/// A long frame that the reader discards, because the node has no memory for it.
+#[derive(Debug)]
+pub(crate) struct Skipped {
+    /// The error reply.
+    pub(crate) reason: String,
+    start: Vec<u8>,
+}
+
+impl Skipped {
+    /// The frame, with only the start of its body.
+    pub(crate) fn start(&self) -> Result<Parsed<'_>, FrameError> {
+        open(&self.start)
+    }
+}
+
+/// A long frame is admitted again whenever this much more has arrived, because other frames take memory meanwhile.
+const ADMITTED_BYTES: usize = 4 << 20;
+
 /// A frame that is being reassembled.
 #[derive(Debug, Default)]
 pub(super) struct Reassembly {
     bytes: Vec<u8>,
     left: usize,
+    /// The next admission is due once `bytes` is this long.
+    admitted: usize,
+    /// The remaining chunks are discarded.
+    is_skipped: bool,
 }
 
 impl Reassembly {
+    /// See [`super::FrameReader::admit`].
+    #[inline]
+    pub(super) fn admit(
+        &mut self,
+        make_room: impl FnOnce(&mut Vec<u8>, usize) -> Result<(), String>,
+    ) -> Result<(), Skipped> {
+        if !self.is_open() || self.is_skipped || self.bytes.len() < self.admitted {
+            return Ok(());
+        }
+        self.admitted = self.bytes.len() + ADMITTED_BYTES;
+        make_room(&mut self.bytes, self.left).map_err(|reason| {
+            self.is_skipped = true;
+            let start = std::mem::take(&mut self.bytes);
+            Skipped { reason, start }
+        })
+    }
+
     /// Are more chunks to come?
     pub(super) fn is_open(&self) -> bool {
         self.left > 0
@@ -89,7 +221,7 @@ impl Reassembly {
         &self.bytes
     }
 
-    /// Appends the body of the next chunk. Returns true if it was the last.
+    /// Appends the body of the next chunk. Returns true if the frame is now complete.
     pub(super) fn take(&mut self, body: &[u8]) -> Result<bool, FrameError> {
         let mut reader = Reader::new(body);
         let left = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
@@ -104,8 +236,14 @@ impl Reassembly {
                 limit: LONG_BYTES_MAX,
             });
         }
-        self.bytes.extend_from_slice(piece);
         self.left = left;
+        if self.is_skipped {
+            if left == 0 {
+                self.clear();
+            }
+            return Ok(false);
+        }
+        self.bytes.extend_from_slice(piece);
         Ok(left == 0)
     }
 

@@ -26,6 +26,7 @@ mod tls;
 pub use accept::{AcceptError, BYTES_FROM_STRANGER_MAX, Door, UNPROVEN_MAX, accept};
 pub use backoff::Backoff;
 pub use chunk::{CHUNK_BYTES, LONG_BYTES_MAX, encode_long};
+pub(crate) use chunk::{LongFrame, LongFrames, Skipped};
 pub use dial::{DialError, dial};
 pub use frame::{
     Extensions, FRAME_BYTES_MAX, FrameError, FrameTooLarge, HEADER_BYTES, Header, Parsed, Unparsed,

@@ -1,7 +1,7 @@
 //! Splits a byte stream into frames, and reassembles chunked ones. It does no I/O: the caller appends to the buffer.
 //! The buffer holds at most one frame plus one read.
 
-use super::chunk::Reassembly;
+use super::chunk::{Reassembly, Skipped};
 use super::frame::{FRAME_BYTES_MAX, FrameError, HEADER_BYTES, Parsed, Unparsed, open, parse};
 use super::kind::FrameKind;
 use crate::types::ClusterId;
@@ -57,6 +57,17 @@ impl FrameReader {
     /// Whether a chunked frame is partly received.
     pub fn is_amid(&self) -> bool {
         self.long.is_open()
+    }
+
+    /// Lets the driver decide on a chunked frame that is partly received. `make_room` gets its buffer and the number of
+    /// missing bytes. If that fails, the reader discards the frame. Call this whenever
+    /// [`next_frame`](Self::next_frame) has returned `None`.
+    #[inline]
+    pub(crate) fn admit(
+        &mut self,
+        make_room: impl FnOnce(&mut Vec<u8>, usize) -> Result<(), String>,
+    ) -> Result<(), Skipped> {
+        self.long.admit(make_room)
     }
 
     /// The next complete frame, or `None` if more bytes are needed. After an error, the caller must close the

@@ -24,6 +24,7 @@ pub(crate) mod transaction;
 pub(crate) mod watermarks;
 
 use crate::node::Place;
+use crate::peer::{CHUNK_BYTES, FRAME_BYTES_MAX};
 use crate::protocol::receipts::{Repeat, RequestId};
 use crate::protocol::tracking::{Writer, decode_writer, encode_writer};
 use crate::resp::OwnedArgv;
@@ -293,6 +294,10 @@ pub(super) fn put_command<'k>(
     ]);
     put_numbers(out, &[item.timeout_ms, words.len() as u64]);
     for word in words {
+        if word.len() > FRAME_BYTES_MAX {
+            // Small words may follow, and must not double the buffer.
+            out.reserve(word.len() + CHUNK_BYTES);
+        }
         put_bytes(out, word);
     }
 }

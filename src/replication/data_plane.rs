@@ -324,19 +324,15 @@ impl DataPlane {
             for to in filled.drain(..) {
                 let batch = fanout.batch(to);
                 let repair_bytes = batch.repair_bytes;
-                let shared = batch.shared();
-                let (count, ops) = batch.take();
+                let (count, ops) = batch.take_shared();
                 batch.reuse(self.link(to).take_spare());
-                let stamps = stamps(&self.view, to, &ops);
+                let stamps = stamps(&self.view, to, &ops.buffer);
                 let link = self.link(to);
                 if !batch.receipts.is_empty() {
                     link.push_receipts(&header, batch.last, &mut batch.receipts);
                 }
                 let marks = (&stamps, wants_disk);
                 link.push_ops(&header, &actors, marks, (batch.last, count), ops);
-                if let Some(shared) = shared {
-                    link.retain_shared(shared);
-                }
                 link.limit_restamps(restamp_until_us);
                 link.discount(repair_bytes);
             }
@@ -385,9 +381,14 @@ impl DataPlane {
 
     /// Passes each peer's output buffer to `send`.
     pub fn write(&mut self, mut send: impl FnMut(NodeIndex, &mut Vec<u8>)) {
+        self.write_links(|to, link| send(to, &mut link.out));
+    }
+
+    /// Like [`Self::write`], for a driver that also takes [`Link::long`].
+    pub(crate) fn write_links(&mut self, mut send: impl FnMut(NodeIndex, &mut Link)) {
         for to in &self.flush_due {
             if let Some(link) = self.links.get_mut(usize::from(to.0)) {
-                send(*to, &mut link.out);
+                send(*to, link);
             }
         }
     }

@@ -22,9 +22,9 @@ use super::quorum::p99::Latency;
 use super::read_repair::DeferredAnswer;
 use super::read_repair::collections::Ahead;
 use crate::node::clients::script_cache::Name;
-use crate::node::keyspace::large_values::SharedEntries;
+use crate::node::replication::shared_entries::SharedEntries;
 use crate::node::replication::zone_lag::LinkGauge;
-use crate::peer::{FrameKind, Header, Parsed};
+use crate::peer::{FrameKind, Header, LongFrames, Parsed};
 use crate::protocol::seat::Epoch;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex};
@@ -141,6 +141,8 @@ pub struct Link {
     pub(super) flush_due: bool,
     /// Bytes for the driver to write.
     pub out: Vec<u8>,
+    /// The rest of the long frames that begin in `out`.
+    pub(crate) long: LongFrames,
     /// Bytes that the driver has taken but not yet written, including those of abandoned requests.
     pub unwritten: Rc<Cell<usize>>,
     writes: Writes,
@@ -194,21 +196,21 @@ impl Link {
         (self.writes.abstained, self.writes.is_diskless) = (self.writes.arrived, false);
         self.scripts.clear();
         self.out.clear();
+        self.long.take();
         self.announced = 0;
         self.actors.clear();
         self.floors = SentFloors::default();
         self.announce(header, actors);
         for group in &self.writes.retained {
             let (first, last) = (group.first, group.last);
-            let ops = group.ops.joined();
-            let stamps = stamps(&ops);
+            let (stamps, out) = (stamps(&group.ops.buffer), (&mut self.out, &mut self.long));
             // Any of these writes may be waiting for an fsync.
-            encode_apply(header, (&stamps, true), (first, last), &ops, &mut self.out);
+            encode_apply(header, (&stamps, true), (first, last), &group.ops, out);
         }
     }
 
     /// Abandons the unacknowledged operations and returns them, for the caller to record as missed.
-    pub(super) fn give_up(&mut self) -> Vec<Vec<u8>> {
+    pub(super) fn give_up(&mut self) -> Vec<SharedEntries> {
         let writes = &mut self.writes;
         if let (Some(first), Some(last)) = (writes.retained.front(), writes.retained.back()) {
             // Part of the first group may have been acknowledged.
@@ -218,7 +220,7 @@ impl Link {
         writes.retained_bytes = 0;
         std::mem::take(&mut writes.retained)
             .into_iter()
-            .map(|group| group.ops.into_joined())
+            .map(|group| group.ops)
             .collect()
     }
 
@@ -264,31 +266,24 @@ impl Link {
         actors: &[Actor],
         marks: (&Epochs, bool),
         (last, count): (u64, u32),
-        ops: Vec<u8>,
+        ops: impl Into<SharedEntries>,
     ) {
-        let first = last + 1 - u64::from(count);
+        let (first, ops) = (last + 1 - u64::from(count), ops.into());
         if self.up {
             self.announce(header, actors);
-            encode_apply(header, marks, (first, last), &ops, &mut self.out);
+            let out = (&mut self.out, &mut self.long);
+            encode_apply(header, marks, (first, last), &ops, out);
         }
         self.writes.last = last;
-        self.writes.retained_bytes += ops.len();
+        self.writes.retained_bytes += ops.bytes();
         self.writes.retained.push_back(Retained {
             first,
             last,
-            ops: ops.into(),
+            ops,
             restamp_until_us: u64::MAX,
             queued_us: 0,
             repair_bytes_before: self.writes.repair_bytes,
         });
-    }
-
-    /// Frees the copy of the group that was pushed last, and retains the same operations in this form.
-    pub(super) fn retain_shared(&mut self, ops: SharedEntries) {
-        if let Some(group) = self.writes.retained.back_mut() {
-            debug_assert_eq!(group.ops.bytes(), ops.bytes());
-            group.ops = ops;
-        }
     }
 
     /// Sends the receipts of the next group, which ends with operation `last`. They are not retained.
@@ -390,24 +385,25 @@ impl Link {
     }
 
     /// Applies an acknowledgement. Returns the refused operations and the shadowed ones. Neither kind counts towards W.
-    pub(super) fn acknowledged(&mut self, ack: &Acknowledged) -> (Vec<Vec<u8>>, Vec<Hidden>) {
+    pub(super) fn acknowledged(&mut self, ack: &Acknowledged) -> (Vec<SharedEntries>, Vec<Hidden>) {
         let writes = &mut self.writes;
         writes.committed = writes.committed.max(ack.committed);
         writes.synced = writes.synced.max(ack.synced);
         writes.refused.extend(&ack.refused);
         writes.refused.extend(&ack.hidden);
-        let mut find = |number: &u64| {
-            let mut groups = writes.retained.iter_mut();
+        let find = |number: &u64| {
+            let mut groups = writes.retained.iter();
             let group = groups.find(|group| (group.first..=group.last).contains(number))?;
-            let entry = operation(
-                group.ops.join(),
-                usize::try_from(number - group.first).ok()?,
-            )?;
-            Some((*number, entry.to_vec(), group.restamp_until_us))
+            let place = usize::try_from(number - group.first).ok()?;
+            let entry = group.ops.select(operation(&group.ops.buffer, place)?);
+            Some((*number, entry, group.restamp_until_us))
         };
-        let back = ack.refused.iter().filter_map(&mut find);
+        let back = ack.refused.iter().filter_map(find);
         let back = back.map(|(_, entry, _)| entry).collect();
-        let hidden = ack.hidden.iter().filter_map(find).collect();
+        let hidden = ack.hidden.iter().filter_map(find);
+        let hidden =
+            hidden.map(|(number, entry, until_us)| (number, entry.into_joined(), until_us));
+        let hidden = hidden.collect();
         while let Some(group) = writes.retained.front()
             && group.last <= writes.committed
         {

@@ -10,10 +10,11 @@ mod merge;
 mod prefetch;
 mod reads;
 mod receipts;
+mod refusal;
 mod seat_check;
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use self::merge::{Cold, Occupied, Operation};
@@ -117,15 +118,10 @@ impl Served {
         Ok(())
     }
 
-    fn apply(
-        &mut self,
-        node: &Node,
-        body: &[u8],
-        stage: &mut WriteBatch,
-        now: WallMs,
-    ) -> Result<(), Malformed> {
-        let mut reader = Reader::new(body);
-        let (first, count) = (reader.varint()?, reader.varint()?);
+    /// Reads the numbers of a frame's operations.
+    #[inline]
+    fn take_numbers(&mut self, body: &mut Reader<'_>) -> Result<Range<u64>, Malformed> {
+        let (first, count) = (body.varint()?, body.varint()?);
         if first == 0 || count == 0 {
             return Err(Malformed); // operations are counted from 1
         }
@@ -134,11 +130,23 @@ impl Served {
             // Numbering continues across connections. This one acknowledges only the operations that it received.
             self.acknowledged = first - 1;
         }
+        Ok(first..end)
+    }
+
+    fn apply(
+        &mut self,
+        node: &Node,
+        body: &[u8],
+        stage: &mut WriteBatch,
+        now: WallMs,
+    ) -> Result<(), Malformed> {
+        let mut reader = Reader::new(body);
+        let Range { start: first, end } = self.take_numbers(&mut reader)?;
         let entries = reader.rest();
         let (mut number, mut glanced) = (first, first);
         let mut left = Entries::new(entries);
         loop {
-            if count > 1 && number >= glanced {
+            if end - first > 1 && number >= glanced {
                 glance(node, left.clone());
                 glanced = number + TOGETHER as u64;
             }

@@ -21,7 +21,7 @@ impl DataPlane {
         };
         let to = fanout.filled.remove(place);
         let batch = fanout.batch(to);
-        let (count, ops) = batch.take();
+        let (count, ops) = batch.take_shared();
         batch.receipts.clear();
         self.link(to).skip_ops(batch.last, count);
         given_up(to, &Arc::clone(&self.view), &[ops], &mut self.refused);

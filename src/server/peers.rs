@@ -13,8 +13,9 @@ use self::requests::Requests;
 use super::forwarded::Forwarded;
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, forget_unsent, read_there};
+use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::peer::{FrameError, FrameReader, Parsed};
+use crate::peer::{FrameError, FrameReader, Parsed, Skipped};
 use crate::repair::Repair;
 use crate::repair::read_repair;
 use crate::replication::{Malformed, put_farewell};
@@ -43,6 +44,8 @@ pub(crate) enum Broken {
     Needless,
     #[error("the peer has been unreachable for too long")]
     Silent,
+    #[error("no memory for a frame")]
+    NoMemory,
     #[error("replaced by a connection on another path")]
     Replaced(Box<Dialled>),
 }
@@ -74,6 +77,15 @@ fn each(
     Ok(any)
 }
 
+/// Makes room for the long frame that is arriving, or discards it.
+#[inline]
+fn admit(node: &Node, reader: &mut FrameReader) -> Result<(), Skipped> {
+    let make_room = |buffer: &mut Vec<u8>, missing| node.admit_frame(buffer, missing);
+    reader.admit(make_room).inspect_err(|skipped| {
+        tracing::warn!("refused data from another node: {}", skipped.reason);
+    })
+}
+
 /// Withdraws a socket from its worker, also if the task is dropped. So a simulated kill closes it, as a real one does.
 struct Attached<'a>(&'a Worker, NodeIndex);
 
@@ -92,10 +104,11 @@ pub(crate) async fn run_outgoing(
     let wire = Rc::new(Wire::new(stream));
     {
         let mut plane = worker.plane.borrow_mut();
+        plane.link(to).long.is_deferred = true;
         plane.connected(to);
         let link = plane.link(to);
         link.unwritten = Rc::clone(&wire.left_bytes);
-        wire.send(&mut link.out);
+        wire.send_with_long(&mut link.out, &mut link.long);
     }
     worker.set_wire(to, Some(Rc::clone(&wire)));
     let attached = Attached(worker, to);
@@ -186,7 +199,8 @@ fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(
             worker.want_fan_out();
         }
     }
-    Ok(())
+    // Answers depend on earlier ones of their connection, so none can be left out.
+    admit(&worker.node, reader).map_err(|_| Broken::NoMemory)
 }
 
 /// Serves an incoming connection until it breaks.

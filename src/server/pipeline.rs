@@ -15,7 +15,7 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 use self::commit::Deferred;
-use self::timings::{Timings, first_request};
+use self::timings::{Timings, first_request, parse_first};
 use super::socket::{OUTPUT_KEPT_BYTES, Socket, buffer_limit};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::node::WriteBatch;
@@ -316,7 +316,8 @@ impl Pipeline {
             }
             Ok(Progress::Incomplete { missing }) => {
                 self.next_bytes = rest.len() + missing;
-                let Err(text) = self.worker.node.check_headroom(self.next_bytes, rest.len()) else {
+                let (node, bytes) = (&self.worker.node, self.next_bytes);
+                let Err(text) = node.admit_request(&mut self.input, bytes, missing) else {
                     return Err(Step::Read);
                 };
                 tracing::warn!(client = session.handle.id, "closed a client: {text}");

@@ -57,9 +57,9 @@ impl Worker {
             return;
         }
         let wires = self.wires.borrow();
-        plane.write(|to, out| {
+        plane.write_links(|to, link| {
             if let Some(Some(wire)) = wires.get(usize::from(to.0)) {
-                wire.send(out);
+                wire.send_with_long(&mut link.out, &mut link.long);
             }
         });
     }

@@ -19,7 +19,7 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut string = context.keys.string(key)?.unwrap_or_default();
     context
         .node
-        .check_headroom(at.saturating_sub(string.len()), 0)?;
+        .check_headroom(at.saturating_sub(string.len()))?;
     let byte = string.byte(at);
     let (changed, before) = bits::set(byte.unwrap_or(0), offset, on);
     // Skip the write if nothing changes.

@@ -19,7 +19,7 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
     let furthest = windows.changes().map(|(at, _)| at).max().unwrap_or(0);
     context
         .node
-        .check_headroom(furthest.saturating_sub(string.len()), 0)?;
+        .check_headroom(furthest.saturating_sub(string.len()))?;
     for (at, bytes) in windows.changes() {
         context.keys.put_part(key, at, bytes)?;
     }

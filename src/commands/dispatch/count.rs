@@ -156,11 +156,11 @@ pub(crate) fn report_start(stats: &WorkerStats, session: &Session, command: &Com
 
 /// Records how long a command took. `request` is called only if it may be slow.
 #[inline]
-pub(crate) fn report_end(
+pub(crate) fn report_end<'a>(
     (node, stats): (&Node, &WorkerStats),
     session: &Session,
     timing: &Timing,
-    request: impl FnOnce() -> Option<OwnedArgv>,
+    request: impl FnOnce() -> Option<Argv<'a>>,
 ) {
     time_call(stats, timing.command, timing.nanos, timing.failed);
     if let Some(command) = Registry::get().by_number(timing.command) {
@@ -173,13 +173,13 @@ pub(crate) fn report_end(
         return;
     }
     let Some(request) = request() else { return };
-    let Some(command) = transaction::resolve(request.argv()) else {
+    let Some(command) = transaction::resolve(request) else {
         return;
     };
     // Redis logs the commands of an EXEC and not the EXEC. But the wait for the quorum belongs to none of them.
     let waited = transaction::is_exec(command) && timing.nanos > 0;
     if waited || !command.has(Flag::SkipSlowlog) {
-        note_slow(node, session, (command, request.argv()), timing.nanos);
+        note_slow(node, session, (command, request), timing.nanos);
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) fn setrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         before
     } else {
         let end = string::end(at, part.len(), context.longest_string()).map_err(text)?;
-        context.node.check_headroom(at.saturating_sub(before), 0)?;
+        context.node.check_headroom(at.saturating_sub(before))?;
         context.keys.put_part(key, at, part)?;
         context.notify(('$', "setrange"), key);
         before.max(end)

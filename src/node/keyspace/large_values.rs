@@ -78,6 +78,22 @@ impl Ahead {
         Some(Bytes::from(bytes).slice(from..))
     }
 
+    /// Takes the copy of a value, or makes one.
+    pub(super) fn take_value(&mut self, value: &[u8]) -> Bytes {
+        match self.0.iter().position(|it| it.of == place_of(value)) {
+            Some(found) => Bytes::from(self.0.swap_remove(found).bytes).slice(ROOM..),
+            None => Bytes::copy_from_slice(value),
+        }
+    }
+
+    /// Frees the copies that were made from an encoded record.
+    #[inline]
+    pub(super) fn discard_record(&mut self, record: &[u8]) {
+        let (from, length) = place_of(record);
+        self.0
+            .retain(|it| !(from..from + length).contains(&it.of.0));
+    }
+
     /// Discards unused copies at the end of a command.
     #[inline]
     pub fn clear(&mut self) {
@@ -105,14 +121,6 @@ impl OmittedRecords {
         self.0.iter().map(|(_, record)| record.len()).sum()
     }
 
-    /// Returns `entries` with the omitted records inserted.
-    pub(in crate::node) fn insert_omitted(&mut self, entries: Vec<u8>) -> Vec<u8> {
-        if self.0.is_empty() {
-            return entries;
-        }
-        std::mem::take(self).parts(&entries).concat()
-    }
-
     /// The slices of `entries` and the omitted records, in order.
     pub(in crate::node) fn parts<'a>(&'a self, entries: &'a [u8]) -> Vec<&'a [u8]> {
         let (mut parts, mut from) = (Vec::<&[u8]>::new(), 0);
@@ -125,7 +133,7 @@ impl OmittedRecords {
         parts
     }
 
-    /// Like [`Self::insert_omitted`], and keeps the records.
+    /// Returns `entries` with the omitted records inserted.
     #[inline]
     pub(in crate::node) fn joined<'a>(&self, entries: &'a [u8]) -> Cow<'a, [u8]> {
         if self.is_empty() {
@@ -133,44 +141,6 @@ impl OmittedRecords {
         } else {
             Cow::Owned(self.parts(entries).concat())
         }
-    }
-}
-
-/// Encoded entries that hold their large records by reference.
-#[derive(Debug)]
-pub(crate) struct SharedEntries {
-    pub(crate) buffer: Vec<u8>,
-    pub(in crate::node) omitted: OmittedRecords,
-}
-
-impl From<Vec<u8>> for SharedEntries {
-    fn from(buffer: Vec<u8>) -> Self {
-        let omitted = OmittedRecords::default();
-        Self { buffer, omitted }
-    }
-}
-
-impl SharedEntries {
-    /// The length of [`Self::joined`].
-    pub(crate) fn bytes(&self) -> usize {
-        self.buffer.len() + self.omitted.bytes()
-    }
-
-    /// The entries with their records.
-    pub(crate) fn joined(&self) -> Cow<'_, [u8]> {
-        self.omitted.joined(&self.buffer)
-    }
-
-    /// Like [`Self::joined`], and keeps the result for further calls.
-    pub(crate) fn join(&mut self) -> &[u8] {
-        self.buffer = self
-            .omitted
-            .insert_omitted(std::mem::take(&mut self.buffer));
-        &self.buffer
-    }
-
-    pub(crate) fn into_joined(mut self) -> Vec<u8> {
-        self.omitted.insert_omitted(self.buffer)
     }
 }
 
@@ -261,11 +231,7 @@ mod tests {
         left_out.add(2, Bytes::from_static(b"one"));
         left_out.add(2, Bytes::from_static(b"two"));
         left_out.add(4, Bytes::from_static(b"three"));
-        assert_eq!(
-            left_out.insert_omitted(b"abcd".to_vec()),
-            b"abonetwocdthree"
-        );
-        assert!(left_out.is_empty());
-        assert_eq!(left_out.insert_omitted(b"abcd".to_vec()), b"abcd");
+        assert_eq!(*left_out.joined(b"abcd"), *b"abonetwocdthree");
+        assert_eq!(*OmittedRecords::default().joined(b"abcd"), *b"abcd");
     }
 }

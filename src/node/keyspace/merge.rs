@@ -228,6 +228,7 @@ impl Locked<'_> {
         if let Some(absorbed) = self.merge_plain(incoming, mine)? {
             return Ok(absorbed);
         }
+        self.stage.ahead.discard_record(incoming.record);
         let Incoming { place, key, .. } = *incoming;
         let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
         if Collection::is_needed_for(&theirs) {

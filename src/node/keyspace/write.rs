@@ -291,7 +291,7 @@ impl Locked<'_> {
         match value {
             None if had_parts && before == 0 => record.cover(mint),
             Some(value) => {
-                let value = Some(Bytes::copy_from_slice(value));
+                let value = Some(self.stage.ahead.take_value(value));
                 let payload = Payload {
                     value,
                     expiry,

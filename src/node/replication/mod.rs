@@ -4,11 +4,13 @@
 //! - `receipts`: the replies to writes that other nodes have run.
 //! - `restamp`: a new timestamp for a hidden write.
 //! - `routing_table`: the routing snapshot.
+//! - `shared_entries`: operations that hold their large records by reference.
 //! - `zone_table`: its routes for keys with `WRITES LOCAL`.
 
 pub mod outbox;
 pub(crate) mod receipts;
 mod restamp;
 pub mod routing_table;
+pub(crate) mod shared_entries;
 pub(crate) mod zone_lag;
 pub(crate) mod zone_table;

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::routing_table::{NodeIndex, RoutingTable};
+use super::shared_entries::{LargeEntry, SharedEntries};
 use crate::node::keyspace::Place;
-use crate::node::keyspace::large_values::{OmittedRecords, SharedEntries};
 use crate::store::log::{
-    EntryKind, append_delta, append_opaque, append_record, append_record_head,
+    EntryKind, append_delta, append_opaque, append_opaque_head, append_record, append_record_head,
 };
 use crate::types::{Database, PartitionId, Token, Writes};
 
@@ -36,10 +36,9 @@ const NEXT_BYTES: usize = 16 << 10;
 /// Operations for one node since the last group.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The encoded log entries, without the bytes of large records.
+    /// The encoded log entries, with a stub for each large one.
     ops: Vec<u8>,
-    /// The large records, held by reference, with their positions in `ops`.
-    left_out: OmittedRecords,
+    large: Vec<LargeEntry>,
     /// The encoded receipts of the forwarded writes among the operations.
     pub(crate) receipts: Vec<u8>,
     /// The bytes of keys and data in repairs. They are not new writes, so the lag does not count them again.
@@ -53,7 +52,8 @@ pub struct Batch {
 impl Batch {
     /// The queued bytes.
     pub fn len(&self) -> usize {
-        self.ops.len() + self.left_out.bytes()
+        let extra = self.large.iter().map(LargeEntry::extra_bytes);
+        self.ops.len() + extra.sum::<usize>()
     }
 
     /// Whether no operation is queued.
@@ -64,29 +64,49 @@ impl Batch {
     /// Queues a large record by reference, without copying it.
     fn share(&mut self, flags: u8, named: Named<'_>, record: &Bytes) {
         let place = (named.partition, named.database, named.token);
-        append_record_head(&mut self.ops, flags, place, named.key, record.len());
-        self.left_out.add(self.ops.len(), record.clone());
+        let (from, mut head) = (self.ops.len(), Vec::new());
+        append_record_head(&mut head, flags, place, named.key, record.len());
+        append(&mut self.ops, flags, named, &[]);
+        self.large.push(LargeEntry {
+            stub: from..self.ops.len(),
+            head: head.into(),
+            record: record.clone(),
+        });
     }
 
-    /// The queued operations, if they hold a large record by reference.
-    #[inline]
-    pub(crate) fn shared(&self) -> Option<SharedEntries> {
-        (!self.left_out.is_empty()).then(|| SharedEntries {
-            buffer: self.ops.clone(),
-            omitted: self.left_out.clone(),
-        })
+    /// Queues a hint. `hint` holds the owner's ID and one operation.
+    fn add_hint(&mut self, mut hint: Self) {
+        let (from, bytes) = (self.ops.len(), hint.len());
+        append_opaque(&mut self.ops, EntryKind::HINT, &hint.ops);
+        if let Some(inner) = hint.large.pop() {
+            let mut head = Vec::new();
+            append_opaque_head(&mut head, EntryKind::HINT, bytes);
+            hint.ops.truncate(inner.stub.start);
+            self.large.push(LargeEntry {
+                stub: from..self.ops.len(),
+                head: [&*head, &*hint.ops, &*inner.head].concat().into(),
+                record: inner.record,
+            });
+        }
     }
 
     /// Takes the number of queued operations and their bytes.
     pub fn take(&mut self) -> (u32, Vec<u8>) {
+        let (count, ops) = self.take_shared();
+        (count, ops.into_joined())
+    }
+
+    /// Like [`Self::take`], without copying large records.
+    #[inline]
+    pub(crate) fn take_shared(&mut self) -> (u32, SharedEntries) {
         // The next group will be about as long.
         let next = Vec::with_capacity(self.ops.len().min(NEXT_BYTES));
-        let ops = std::mem::replace(&mut self.ops, next);
+        let ops = SharedEntries {
+            buffer: std::mem::replace(&mut self.ops, next),
+            large: std::mem::take(&mut self.large),
+        };
         self.repair_bytes = 0;
-        (
-            std::mem::take(&mut self.count),
-            self.left_out.insert_omitted(ops),
-        )
+        (std::mem::take(&mut self.count), ops)
     }
 
     /// Adopts an empty buffer, if the batch has none.
@@ -298,7 +318,7 @@ impl Fanout {
                     let mut hint = Batch::default();
                     hint.ops.extend_from_slice(&owner.id.0.to_le_bytes());
                     put(&mut hint, 0, false);
-                    append_opaque(&mut batch.ops, EntryKind::HINT, &hint.take().1);
+                    batch.add_hint(hint);
                 }
             }
             count(batch, target.to, filled);
@@ -352,4 +372,38 @@ fn append(out: &mut Vec<u8>, flags: u8, named: Named<'_>, record: &[u8]) {
         key,
     } = named;
     append_record(out, flags, partition, database, token, key, record);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_record_encodes_like_a_copied_one() {
+        let record = Bytes::from(vec![7; 300]);
+        let named = Named {
+            partition: PartitionId(1),
+            database: Database(0),
+            token: Token(2),
+            key: b"key",
+        };
+        let entries = |put: &dyn Fn(&mut Batch)| {
+            let (mut batch, mut hint) = (Batch::default(), Batch::default());
+            append(&mut batch.ops, 0, named, b"small");
+            put(&mut batch);
+            hint.ops.extend_from_slice(&[9; 16]);
+            put(&mut hint);
+            batch.add_hint(hint);
+            (batch.len(), batch.take_shared().1)
+        };
+        let (length, copied) = entries(&|batch| append(&mut batch.ops, EXACT, named, &record));
+        let (shared_length, shared) = entries(&|batch| batch.share(EXACT, named, &record));
+        assert_eq!([shared_length, shared.bytes()], [length; 2]);
+        let omitted: Vec<usize> = shared.stubs().map(|(_, bytes)| bytes).collect();
+        assert_eq!(omitted, [0, 300, 300]);
+        let from = shared.large[0].stub.start;
+        let later = shared.select(from..shared.buffer.len());
+        assert_eq!(later.into_joined(), copied.buffer[from..]);
+        assert_eq!(shared.into_joined(), copied.buffer);
+    }
 }

@@ -44,6 +44,11 @@ pub fn figures(node: &Node) -> MemoryFigures {
     }
 }
 
+/// The allocated bytes, including spare capacity that is not resident. 0 if the allocator does not count them.
+pub(super) fn allocated() -> u64 {
+    allocator().map_or(0, |(allocated, ..)| allocated)
+}
+
 #[cfg(feature = "jemalloc")]
 fn allocator() -> Option<(u64, u64, u64)> {
     use tikv_jemalloc_ctl::{epoch, stats};

@@ -145,3 +145,52 @@ proptest! {
         let _ = read(&rebuilt(&bodies));
     }
 }
+
+#[test]
+fn a_deferred_frame_has_the_same_bytes() {
+    for length in [
+        10,
+        FRAME_BYTES_MAX - HEADER_BYTES - 8,
+        FRAME_BYTES_MAX,
+        20 * CHUNK_BYTES - 42,
+    ] {
+        let (body, expected) = long(length);
+        let body = bytes::Bytes::from(body);
+        let parts = [0..3, 3..3, 3..length - 1, length - 1..length].map(|it| body.slice(it));
+        let (mut frames, mut out) = (LongFrames::default(), Vec::new());
+        frames.is_deferred = true;
+        frames.put(
+            &header(FrameKind::COMMAND),
+            &[(3, b"field")],
+            parts.into(),
+            &mut out,
+        );
+        for (at, mut frame) in frames.take() {
+            assert!(at == out.len() && at < 2 * CHUNK_BYTES);
+            while frame.encode_chunk(&mut out) {}
+        }
+        assert!(out == expected, "{length}");
+    }
+}
+
+#[test]
+fn a_frame_that_is_not_admitted_is_skipped_and_the_next_is_read() {
+    let ((_, refused), (body, next)) = (long(6 << 20), long(2 << 20));
+    let (mut reader, mut skipped, mut read) = (FrameReader::new(CLUSTER), Vec::new(), Vec::new());
+    for piece in [refused, next].concat().chunks(100_000) {
+        reader.room().extend_from_slice(piece);
+        while let Some(frame) = reader.next_frame().expect("valid frames") {
+            read.push(frame.body.to_vec());
+        }
+        // The first check passes, and a later one fails.
+        let make_room = |buffer: &mut Vec<u8>, _| match buffer.len() >> 20 {
+            0..3 => Ok(()),
+            _ => Err("full".to_owned()),
+        };
+        if let Err(frame) = reader.admit(make_room) {
+            skipped.push(frame.start().expect("it has a header").header);
+        }
+    }
+    assert_eq!(skipped, [header(FrameKind::COMMAND)]);
+    assert!(read == [body] && reader.is_between_frames());
+}

@@ -2,21 +2,24 @@
 //!
 //! A group is split between operations. A single operation, command or reply that exceeds a frame is sent in chunks.
 
+use std::ops::Range;
+
 use super::epochs::{DISK, Epochs, STAMPS, put_epochs};
 use crate::node::replication::outbox::UNITED;
-use crate::peer::{FrameKind, Header, encode_long};
+use crate::node::replication::shared_entries::SharedEntries;
+use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, LongFrames, encode_long};
 use crate::store::log::Entries;
 use crate::version::wire::put_varint;
 
-/// Returns the operation at index `place` of a group.
-pub(in crate::replication) fn operation(ops: &[u8], place: usize) -> Option<&[u8]> {
+/// Returns the position of the operation at index `place` of a group.
+pub(in crate::replication) fn operation(ops: &[u8], place: usize) -> Option<Range<usize>> {
     let mut entries = Entries::new(ops);
     for _ in 0..place {
         entries.next()?.ok()?;
     }
     let from = ops.len() - entries.left();
     entries.next()?.ok()?;
-    ops.get(from..ops.len() - entries.left())
+    Some(from..ops.len() - entries.left())
 }
 
 /// The target size of a frame's operations. It leaves room for the header within the frame limit.
@@ -30,8 +33,8 @@ pub(in crate::replication) fn encode_apply(
     header: &Header,
     (stamps, wants_disk): (&Epochs, bool),
     (first, last): (u64, u64),
-    ops: &[u8],
-    out: &mut Vec<u8>,
+    ops: &SharedEntries,
+    (out, long): (&mut Vec<u8>, &mut LongFrames),
 ) {
     let field = if stamps.is_empty() {
         Vec::new()
@@ -43,13 +46,31 @@ pub(in crate::replication) fn encode_apply(
     let extensions = all
         .get(from..1 + usize::from(wants_disk))
         .unwrap_or_default();
-    if ops.len() <= FRAME_OPS_BYTES {
-        return encode_ops(header, extensions, (first, last), ops, out);
+    let mut encode = |(first, last): (u64, u64), range: Range<usize>| {
+        let put_numbers = |out: &mut Vec<u8>| {
+            put_varint(out, first);
+            put_varint(out, last + 1 - first);
+        };
+        let kind = FrameKind::APPLY;
+        if ops.bytes_in(range.clone()) <= FRAME_BYTES_MAX {
+            return put_extended(header, kind, extensions, out, |out| {
+                put_numbers(out);
+                out.extend_from_slice(&ops.joined(range));
+            });
+        }
+        let (mut numbers, mut body) = (Vec::new(), ops.parts(range));
+        put_numbers(&mut numbers);
+        body.insert(0, numbers.into());
+        long.put(&Header { kind, ..*header }, extensions, body, out);
+    };
+    let end = ops.buffer.len();
+    if ops.bytes() <= FRAME_OPS_BYTES {
+        return encode((first, last), 0..end);
     }
-    let mut entries = Entries::new(ops);
+    let mut entries = Entries::new(&ops.buffer);
     let (mut from, mut number, mut start) = (0, first, first);
     loop {
-        let before = ops.len() - entries.left();
+        let before = end - entries.left();
         let is_united = entries.next_flags() & UNITED != 0;
         let room = if is_united {
             UNIT_BYTES
@@ -57,10 +78,9 @@ pub(in crate::replication) fn encode_apply(
             FRAME_OPS_BYTES
         };
         let more = entries.next().is_some();
-        let after = ops.len() - entries.left();
-        if (!more || after - from > room) && number > start {
-            let part = ops.get(from..before).unwrap_or_default();
-            encode_ops(header, extensions, (start, number - 1), part, out);
+        let after = end - entries.left();
+        if (!more || ops.bytes_in(from..after) > room) && number > start {
+            encode((start, number - 1), from..before);
             (from, start) = (before, number);
         }
         if !more {
@@ -68,20 +88,6 @@ pub(in crate::replication) fn encode_apply(
         }
         number += 1;
     }
-}
-
-fn encode_ops(
-    header: &Header,
-    extensions: &[(u64, &[u8])],
-    (first, last): (u64, u64),
-    ops: &[u8],
-    out: &mut Vec<u8>,
-) {
-    put_extended(header, FrameKind::APPLY, extensions, out, |out| {
-        put_varint(out, first);
-        put_varint(out, last + 1 - first);
-        out.extend_from_slice(ops);
-    });
 }
 
 /// Appends a frame of any length.

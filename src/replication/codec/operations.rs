@@ -7,6 +7,7 @@ use super::epochs::{Epochs, HIDDEN, NOTICES, put_epochs, put_hidden, take_epochs
 use super::framing::put_extended;
 use crate::node::replication::outbox::{Missed, Named, PASSED_ON};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::replication::shared_entries::SharedEntries;
 use crate::node::{Node, Place};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::record::Patch;
@@ -191,11 +192,10 @@ pub(in crate::replication) fn stamps(view: &RoutingTable, to: NodeIndex, ops: &[
 pub(in crate::replication) fn given_up(
     to: NodeIndex,
     view: &RoutingTable,
-    groups: &[Vec<u8>],
+    groups: &[SharedEntries],
     noted: &mut Vec<Missed>,
 ) {
-    for entry in groups.iter().flat_map(|ops| Entries::new(ops)) {
-        let Ok(entry) = entry else { continue };
+    for (entry, omitted_bytes) in groups.iter().flat_map(SharedEntries::stubs) {
         let mut note = |owner, (named, payload): (Named<'_>, Payload<'_>)| {
             let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
             noted.push(Missed {
@@ -205,7 +205,7 @@ pub(in crate::replication) fn given_up(
                 token: named.token,
                 key: named.key.into(),
                 bytes: if entry.flags & PASSED_ON == 0 {
-                    named.key.len() + data.len()
+                    named.key.len() + data.len() + omitted_bytes
                 } else {
                     0
                 },

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header};
@@ -333,15 +334,17 @@ impl<T> Requests<T> {
         self.left.clear();
     }
 
-    /// Takes the pending requests as the body of a frame that the caller sends later.
-    pub(crate) fn take_pending(&mut self) -> Option<Vec<u8>> {
+    /// Takes the pending requests as the parts of a frame's body, without copying them.
+    pub(crate) fn take_pending(&mut self) -> Option<Vec<Bytes>> {
         if self.pending_count == 0 {
             return None;
         }
-        let (mut body, count) = (Vec::new(), std::mem::take(&mut self.pending_count));
-        codec::put_numbers(&mut body, &[self.pending_first, count]);
-        body.append(&mut self.pending);
-        Some(body)
+        let (mut numbers, count) = (Vec::new(), std::mem::take(&mut self.pending_count));
+        codec::put_numbers(&mut numbers, &[self.pending_first, count]);
+        Some(vec![
+            numbers.into(),
+            std::mem::take(&mut self.pending).into(),
+        ])
     }
 
     /// Encodes the pending requests as a frame, and records `timed_us` as its send time.

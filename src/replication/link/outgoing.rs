@@ -5,11 +5,12 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::in_flight::{Answered, ReplyBytes};
 use super::{Link, ReplicaAnswer};
-use crate::peer::{FrameKind, Header, Parsed};
+use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, Parsed};
 use crate::protocol::receipts::RequestId;
 use crate::replication::codec::epochs::PROMISES;
 use crate::replication::codec::framing::put_extended;
@@ -36,7 +37,7 @@ pub(super) struct FrameTiming {
     /// The pending frame must be due by this time, because it passes on a write that has a deadline.
     due_by_us: Option<u64>,
     /// Bodies of frames that wait for a reading of the peer's clock, each with the time at which it was due.
-    undated: Vec<(u64, Vec<u8>)>,
+    undated: Vec<(u64, Vec<Bytes>)>,
     /// The number of the first command in `undated`. No later one has left either.
     first_undated: u64,
     /// When the unanswered clock probe was sent.
@@ -193,13 +194,18 @@ impl Link {
             return;
         }
         let origin = self.origin.filter(|_| has_write).map(u64::to_le_bytes);
-        self.commands.flush(
+        let (kind, extensions) = (
             FrameKind::COMMAND,
-            header,
-            &extensions(clock.as_ref(), origin.as_ref()),
-            None,
-            &mut self.out,
+            extensions(clock.as_ref(), origin.as_ref()),
         );
+        if self.commands.pending_bytes() > FRAME_BYTES_MAX
+            && let Some(body) = self.commands.take_pending()
+        {
+            let header = Header { kind, ..*header };
+            return self.long.put(&header, &extensions, body, &mut self.out);
+        }
+        self.commands
+            .flush(kind, header, &extensions, None, &mut self.out);
     }
 
     /// Sends a cheap request that every release answers. Each answer carries the peer's clock.
@@ -224,15 +230,12 @@ impl Link {
         let origin = self.origin.map(u64::to_le_bytes);
         for (due_us, body) in self.dates.undated.drain(..) {
             let clock = reading.shows(due_us).unwrap_or(0).to_le_bytes();
-            put_extended(
-                header,
+            let (kind, extensions) = (
                 FrameKind::COMMAND,
-                &extensions(Some(&clock), origin.as_ref()),
-                &mut self.out,
-                |out| {
-                    out.extend_from_slice(&body);
-                },
+                extensions(Some(&clock), origin.as_ref()),
             );
+            let header = Header { kind, ..*header };
+            self.long.put(&header, &extensions, body, &mut self.out);
         }
     }
 
@@ -288,6 +291,7 @@ impl Link {
         (self.grew_us, self.is_stalled, self.silent_since_us) = (None, false, None);
         self.timer.disconnected();
         self.out.clear();
+        self.long.take();
         self.unwritten = Rc::default();
         self.clock = PeerClock::default();
         self.dates = FrameTiming {

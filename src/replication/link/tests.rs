@@ -57,7 +57,7 @@ impl Link {
             assert_eq!(Entries::new(ops).count() as u64, count);
             all.extend((0..count).map(|at| {
                 let op = operation(ops, at as usize).expect("it was counted");
-                (first + at, op.to_vec())
+                (first + at, ops[op].to_vec())
             }));
         }
         all
@@ -65,7 +65,8 @@ impl Link {
 
     fn told(&mut self, ack: &Acknowledged) -> (Vec<Vec<u8>>, Vec<Hidden>) {
         assert!(self.may_acknowledge(ack));
-        self.acknowledged(ack)
+        let (back, hidden) = self.acknowledged(ack);
+        (joined(back), hidden)
     }
 }
 
@@ -81,6 +82,10 @@ fn ack(committed: u64, synced: u64) -> Acknowledged {
         synced,
         ..Acknowledged::default()
     }
+}
+
+fn joined(groups: Vec<SharedEntries>) -> Vec<Vec<u8>> {
+    groups.into_iter().map(SharedEntries::into_joined).collect()
 }
 
 #[test]
@@ -189,7 +194,10 @@ fn later_acknowledgements_do_not_cover_abandoned_operations() {
     let mut link = up();
     link.push(&[b"a", b"b"]);
     link.disconnected();
-    assert_eq!(link.give_up().concat(), [op(b"a"), op(b"b")].concat());
+    assert_eq!(
+        joined(link.give_up()).concat(),
+        [op(b"a"), op(b"b")].concat()
+    );
     assert_eq!(link.unacknowledged_bytes(), 0);
     link.reconnect();
     // Numbering continues, so the peer can distinguish c from operations that it may have received.

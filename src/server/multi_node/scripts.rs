@@ -94,7 +94,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, mut scripts: VecDeque<OwnedAr
             if let Some(mut timing) = timing {
                 timing.nanos = nanos_each;
                 timing.replied(&reply);
-                report_end((node, stats), sub.session, &timing, || Some(script));
+                report_end((node, stats), sub.session, &timing, || Some(script.argv()));
             }
             sub.parent.output.extend_from_slice(&reply);
         }

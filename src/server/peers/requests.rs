@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Broken, each, more};
+use super::{Broken, admit, each, more};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameReader;
 use crate::replication::Served;
@@ -110,6 +110,10 @@ impl<'a> Requests<'a> {
             self.served
                 .received(&mut plane, frame, &mut stage, &mut asks)
         })?;
+        if let Err(skipped) = admit(&worker.node, &mut self.reader) {
+            self.served
+                .refuse_frame(&plane, &skipped.start()?, &skipped.reason)?;
+        }
         worker.add_sums(&mut stage);
         drop((plane, stage));
         if !asks.is_empty() && !*worker.node.parting.borrow() {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::{Pipeline, Step, first_request};
+use super::{Pipeline, Step, parse_first};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::commands::{Plan, is_script, resolve};
 use crate::replication::{
@@ -73,10 +73,10 @@ impl Pipeline {
     /// Whether a request that has run since this position of the input may have used a strong key.
     pub(super) fn may_have_used_strong(&self, mut from: usize) -> bool {
         let policies = self.worker.node.keyspace.policies.load();
-        while let Some((request, length)) =
-            self.input.get(from..self.executed).and_then(first_request)
+        while let Some(rest) = self.input.get(from..self.executed)
+            && let Some((request, length)) = parse_first(rest)
         {
-            let argv = request.argv();
+            let argv = request.argv(rest);
             if resolve(argv).is_some_and(|command| {
                 is_script(command)
                     || command.spec.plan == Plan::Exec
@@ -166,7 +166,7 @@ impl Pipeline {
     ) -> Option<ColdKey> {
         let worker = Rc::clone(&self.worker);
         let asked = self.input.get(span.asked_from..span.asked_to);
-        let Some((request, _)) = asked.and_then(first_request) else {
+        let Some((asked, (request, _))) = asked.zip(asked.and_then(parse_first)) else {
             Reply::new(out, session.protocol)
                 .error("ERR the request is no longer available for a retry");
             return None;
@@ -199,7 +199,7 @@ impl Pipeline {
         let writes = dispatch.stage.writes;
         let (mut ended, mut left) =
             rerun_in_saved_state(session, how.asked, how.silent, |session| {
-                dispatch.execute(session, request.argv(), out)
+                dispatch.execute(session, request.argv(asked), out)
             });
         let has_written = dispatch.stage.writes != writes && dispatch.stage.logged;
         if span.asked_to == self.executed {
@@ -224,7 +224,7 @@ impl Pipeline {
         }
         if ended == Ended::Split && may_defer {
             self.deferred.push(Deferred {
-                request,
+                request: request.argv(asked).into(),
                 split: router.split(),
                 asked: SavedSession {
                     database,

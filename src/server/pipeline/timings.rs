@@ -39,7 +39,7 @@ impl Timings {
         match waiting {
             Some(span) => self.waiting.push((span.asked_from, timing)),
             None => report_end((&worker.node, &worker.stats), session, &timing, || {
-                Some(argv.into())
+                Some(argv)
             }),
         }
     }
@@ -66,7 +66,11 @@ impl Timings {
     ) {
         for (at, mut timing) in self.waiting.drain(..) {
             timing.nanos += waited.as_nanos() as u64;
-            let request = || Some(first_request(input.get(at..)?)?.0);
+            let rest = input
+                .get(at..)
+                .filter(|_| worker.node.is_slow(timing.nanos));
+            let parsed = rest.and_then(parse_first);
+            let request = || Some(parsed.as_ref()?.0.argv(rest?));
             report_end((&worker.node, &worker.stats), session, &timing, request);
         }
         self.waiting.shrink_to(KEPT);
@@ -80,11 +84,15 @@ impl Timings {
 
 /// The request at the start of `input`, and its length.
 pub(super) fn first_request(input: &[u8]) -> Option<(OwnedArgv, usize)> {
+    let (request, length) = parse_first(input)?;
+    Some((OwnedArgv::from(request.argv(input)), length))
+}
+
+/// Like [`first_request`], without copying the arguments.
+pub(super) fn parse_first(input: &[u8]) -> Option<(Request, usize)> {
     let mut request = Request::new();
     match RequestReader::new().next(input, &Limits::trusted(MAX_BULK_BYTES), &mut request) {
-        Ok(Progress::Complete { consumed }) => {
-            Some((OwnedArgv::from(request.argv(input)), consumed))
-        }
+        Ok(Progress::Complete { consumed }) => Some((request, consumed)),
         _ => None,
     }
 }

@@ -198,8 +198,14 @@ pub fn append_opaque(out: &mut Vec<u8>, kind: EntryKind, bytes: &[u8]) {
         kind != EntryKind::RECORD,
         "records have a layout of their own"
     );
+    append_opaque_head(out, kind, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+/// Like [`append_opaque`], but stops after the length. The caller adds the bytes later.
+pub(crate) fn append_opaque_head(out: &mut Vec<u8>, kind: EntryKind, length: usize) {
     out.extend_from_slice(&[kind.0, 0]);
-    append_bytes(out, bytes);
+    append_varint(out, length as u64);
 }
 
 #[inline]

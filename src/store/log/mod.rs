@@ -33,6 +33,7 @@ use std::io;
 use super::high_water::Mark;
 use crate::types::WallMs;
 
+pub(crate) use entry::append_opaque_head;
 pub use entry::{
     APPEARED, Body, DeltaRef, Entries, EntryKind, EntryRef, MalformedEntry, VANISHED, append_delta,
     append_opaque, append_record, append_record_head, append_record_parts, append_record_with,

@@ -50,7 +50,9 @@ impl Pieces {
         let upto = left.checked_add(reader.len() as u64)?;
         if upto == whole {
             // A first piece. Discard any unfinished group, which a crash interrupted.
-            self.bytes.clear();
+            self.bytes = Vec::new();
+            // Growth by doubling would copy. If the length is wrong and this fails, the buffer grows as pieces arrive.
+            let _ = self.bytes.try_reserve_exact(whole as usize);
         } else if upto != self.left {
             return None;
         }

@@ -3,11 +3,13 @@
 //! Each task of the worker writes directly, without waking another. The task that owns the socket sends any remainder.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use tokio::sync::Notify;
 
 use crate::env::net::Stream;
+use crate::peer::{LongFrame, LongFrames};
 
 /// Written bytes are removed from the buffer once they exceed both this size and half of it.
 const COMPACT_BYTES: usize = 1 << 20;
@@ -17,6 +19,9 @@ const BEHIND_MAX: usize = 32 << 20;
 
 /// Copying more than this costs more than a second write.
 const JOINED_BYTES_MAX: usize = 64 << 10;
+
+/// How much of a long frame is encoded for one write. It stays in the CPU cache.
+const ENCODED_BYTES: usize = 512 << 10;
 
 /// A socket and its unwritten output.
 pub(crate) struct Wire {
@@ -40,24 +45,36 @@ struct Left {
     gone: usize,
     /// The end offset of the first queued write.
     first: usize,
+    /// What follows `bytes`: frames that are not encoded yet, each with the bytes after it.
+    later: VecDeque<(LongFrame, Vec<u8>)>,
 }
 
 impl Left {
     fn length(&self) -> usize {
-        self.bytes.len() - self.gone
+        self.bytes.len() - self.gone + self.later_bytes()
+    }
+
+    fn later_bytes(&self) -> usize {
+        let later = self.later.iter();
+        later
+            .map(|(frame, after)| frame.left_bytes() + after.len())
+            .sum()
     }
 
     fn is_empty(&self) -> bool {
-        self.length() == 0
+        self.bytes.len() == self.gone && self.later.is_empty()
     }
 
     /// The number of unwritten bytes after the first queued write.
     fn behind(&self) -> usize {
-        self.bytes.len() - self.first.max(self.gone)
+        self.bytes.len() - self.first.max(self.gone) + self.later_bytes()
     }
 
     /// Appends `bytes` and leaves it empty.
     fn add(&mut self, bytes: &mut Vec<u8>) {
+        if let Some((_, after)) = self.later.back_mut() {
+            return after.append(bytes);
+        }
         if self.is_empty() {
             // Take the buffer instead of copying it.
             (self.bytes, self.gone) = (std::mem::take(bytes), 0);
@@ -72,8 +89,25 @@ impl Left {
         self.bytes.append(bytes);
     }
 
+    /// Replaces the written bytes with the next chunks of the first long frame.
+    fn encode_next(&mut self) {
+        self.bytes.clear();
+        (self.gone, self.first) = (0, 0);
+        while self.bytes.len() < ENCODED_BYTES
+            && let Some((frame, after)) = self.later.front_mut()
+        {
+            if !frame.encode_chunk(&mut self.bytes) {
+                self.bytes.append(after);
+                self.later.pop_front();
+            }
+        }
+    }
+
     /// Writes what the socket takes at once.
     fn write(&mut self, stream: &Stream) -> std::io::Result<()> {
+        if self.gone == self.bytes.len() {
+            self.encode_next();
+        }
         self.gone += stream.try_write(self.bytes.get(self.gone..).unwrap_or_default())?;
         if self.is_empty() {
             *self = Self::default();
@@ -111,6 +145,21 @@ impl Wire {
             self.write(&mut prefix);
         }
         self.write(bytes);
+    }
+
+    /// Like [`Self::send`], for bytes in which long frames begin.
+    #[inline]
+    pub(crate) fn send_with_long(&self, bytes: &mut Vec<u8>, long: &mut LongFrames) {
+        let mut from = 0;
+        for (at, frame) in long.take() {
+            self.send(&mut bytes.drain(..at - from).collect());
+            from = at;
+            let mut left = self.left.borrow_mut();
+            left.later.push_back((frame, Vec::new()));
+            self.left_bytes.set(left.length());
+            self.stuck.notify_one();
+        }
+        self.send(bytes);
     }
 
     fn write(&self, bytes: &mut Vec<u8>) {
@@ -207,6 +256,43 @@ mod tests {
         assert_eq!((left.gone, left.behind()), (0, 7));
         left.gone = COMPACT_BYTES + 4;
         assert_eq!(left.behind(), 3);
+    }
+
+    #[test]
+    fn long_frames_are_encoded_in_order_and_a_little_at_a_time() {
+        use crate::peer::{FrameKind, Header};
+        use crate::types::{ClusterId, Hlc};
+        let header = Header {
+            kind: FrameKind::APPLY,
+            cluster: ClusterId(7),
+            layout: 1,
+            hlc: Hlc(1),
+        };
+        let output = |long: &mut LongFrames| {
+            let mut out = vec![0];
+            for byte in [1, 2] {
+                long.put(&header, &[], vec![vec![byte; 3 << 20].into()], &mut out);
+                out.push(byte);
+            }
+            out
+        };
+        let (expected, mut long) = (output(&mut LongFrames::default()), LongFrames::default());
+        long.is_deferred = true;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build();
+        let (wire, _far) = runtime.expect("a runtime").block_on(Wire::alone());
+        wire.mute(true);
+        wire.send_with_long(&mut output(&mut long), &mut long);
+        wire.send(&mut vec![3]);
+        assert!(wire.left_bytes.get() > 6 << 20);
+        let (mut left, mut written) = (wire.left.take(), Vec::new());
+        while !left.is_empty() {
+            assert!(left.bytes.len() < 2 * ENCODED_BYTES);
+            written.extend_from_slice(&left.bytes);
+            left.encode_next();
+        }
+        assert!(written == [expected, vec![3]].concat());
     }
 
     #[test]

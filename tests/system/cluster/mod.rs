@@ -21,6 +21,7 @@ mod full_disk;
 mod growth;
 mod history;
 mod hosts;
+mod large_values;
 mod latency;
 mod long_scripts;
 mod losses;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
 use super::hosts::Hosts;
 use crate::common::server::{Launch, Server, free_port};
@@ -279,6 +279,13 @@ impl Cluster {
     }
 
     // Faults.
+
+    /// Applies `ulimit -d` to a running node.
+    pub(crate) fn limit_memory(&self, n: usize, bytes: Option<u64>) {
+        let pid = Pid::from_raw(self.nodes[n].server.as_ref().unwrap().pid() as i32);
+        let (current, maximum) = (bytes, None);
+        prlimit(pid, Resource::Data, Rlimit { current, maximum }).unwrap();
+    }
 
     pub(crate) fn kill(&mut self, n: usize) {
         self.nodes[n].paused = false;

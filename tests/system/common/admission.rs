@@ -32,6 +32,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::commands::", BUSY),
     ("cluster::forgetting::", BUSY),
     ("cluster::full_disk::", BUSY),
+    ("cluster::large_values::", BUSY),
     ("cluster::long_scripts::", BUSY),
     ("cluster::narrow::", BUSY),
     ("cluster::operations::", BUSY),

@@ -1,20 +1,37 @@
 //! Collects the dirty records of a partition, in the key order of the LSM tree.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::flusher::Absent;
 use crate::node::keyspace::partition::Space;
-use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{cell_change, head_change, index_change};
+use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES};
 use crate::record::collection::{Changed, Indexed, packed_deadline};
 use crate::record::{self, Peek, Simple};
 use crate::store::key::{append_record_key, append_record_value};
 use crate::store::table::{Content, entry};
 use crate::store::tree::{Change, Value, ValueChange};
 use crate::types::{Database, PartitionId, Token};
+
+/// The pause between two checks of whether a large record is still in use.
+const UNSHARED_PAUSE: Duration = Duration::from_millis(10);
+
+/// The flusher makes one such pause for this many bytes of a record at most. A healthy link is faster.
+const BYTES_PER_PAUSE: usize = 256 << 10;
+
+/// Lends a record to the memtable without counting as a reference to its buffer.
+struct Lent(Arc<Bytes>);
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 /// A dirty record that has its own buffer.
 struct LargeRecord {
@@ -45,7 +62,8 @@ struct TakenCells {
 
 impl DiskEngine {
     /// Takes the dirty records of one partition for the flush `epoch`, sorted in tree order. Adds the dropped keys to
-    /// `absent` and the dirty bytes to `collected`. Sets `sweep` if the GC scan will have work.
+    /// `absent` and the dirty bytes to `collected`. Sets `sweep` if the GC scan will have work. It may wait for
+    /// large records as long as `wait_left` lasts.
     pub(in crate::node::storage) fn collect(
         &self,
         id: PartitionId,
@@ -53,12 +71,13 @@ impl DiskEngine {
         absent: &mut Vec<Absent>,
         sweep: &mut bool,
         collected: &mut i64,
+        wait_left: &mut Duration,
     ) -> impl Iterator<Item = ValueChange> + use<> {
         let mut taken = self.take_dirty(id, epoch, absent, sweep, collected);
         let (given_up, large) = (taken.given_up, std::mem::take(&mut taken.shared));
         let shared = large
             .into_iter()
-            .map(|(name, large)| (name, self.share(id, &large)));
+            .map(|(name, large)| (name, self.share(id, large, wait_left)));
         let mut shared: BTreeMap<Vec<u8>, Value> = shared.collect();
         let mut changes = taken.into_changes(&self.name_key);
         // Already sorted by token, except for collisions, which clients cannot provoke.
@@ -74,19 +93,37 @@ impl DiskEngine {
 
     /// Copies a large record into a value for the tree. The memtable then gives up its own copy for that one, unless the
     /// key has changed meanwhile.
-    fn share(&self, id: PartitionId, large: &LargeRecord) -> Value {
-        let mut head = Vec::new();
-        append_record_value(&mut head, &large.key, &[]);
-        let value = Value::shared(&head, &large.record);
-        let record = Bytes::from_owner(value.clone()).slice(head.len()..);
-        let mut partition = self.keyspace.lock(id);
-        let table = &mut partition.space_mut(large.database).table;
-        // While `large` holds the buffer, nothing can edit it or reuse its address.
-        if let Some(found) = table.get_mut(large.token, &large.key, false)
-            && found.record().as_ptr_range() == large.record.as_ptr_range()
-        {
-            found.hold(Content::<fn(&mut [u8])>::Shared(record));
+    fn share(&self, id: PartitionId, large: LargeRecord, wait_left: &mut Duration) -> Value {
+        let (key, record) = (large.key, Arc::new(large.record));
+        let replace_by = |equal: Bytes| {
+            let mut partition = self.keyspace.lock(id);
+            let table = &mut partition.space_mut(large.database).table;
+            // While `record` holds the buffer, nothing can edit it or reuse its address.
+            if let Some(found) = table.get_mut(large.token, &key, false)
+                && found.record().as_ptr_range() == record.as_ptr_range()
+            {
+                found.hold(Content::<fn(&mut [u8])>::Shared(equal));
+            }
+        };
+        // While the log or a link refers to the record, its request is in memory too. The copies of a flush would add
+        // to both.
+        if record.len() > LARGE_GROUP_BYTES && !wait_left.is_zero() {
+            replace_by(Bytes::from_owner(Lent(Arc::clone(&record))));
+            for _ in 0..record.len() / BYTES_PER_PAUSE {
+                if Bytes::is_unique(&record)
+                    || wait_left.is_zero()
+                    || self.stopping.load(Ordering::Acquire)
+                {
+                    break;
+                }
+                std::thread::sleep(UNSHARED_PAUSE);
+                *wait_left = wait_left.saturating_sub(UNSHARED_PAUSE);
+            }
         }
+        let mut head = Vec::new();
+        append_record_value(&mut head, &key, &[]);
+        let value = Value::shared(&head, &record);
+        replace_by(Bytes::from_owner(value.clone()).slice(head.len()..));
         value
     }
 

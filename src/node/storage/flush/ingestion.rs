@@ -18,6 +18,9 @@ use crate::types::{Hlc, PartitionId};
 /// The pause between two checks of whether the collected records are in the log.
 const LOGGED_PAUSE: Duration = Duration::from_millis(2);
 
+/// How long one flush may wait for replicas to receive its large records.
+const LARGE_RECORDS_WAIT: Duration = Duration::from_secs(3);
+
 /// A flush under way.
 pub(in crate::node::storage) struct Flush {
     /// The last log segment that it covers, and the clock when that was sealed.
@@ -31,12 +34,15 @@ pub(in crate::node::storage) struct Flush {
     sweep: bool,
     /// The dirty bytes that it has collected.
     collected: i64,
+    /// What is left of [`LARGE_RECORDS_WAIT`]. The simulator has one thread, and cannot wait.
+    wait_left: Duration,
 }
 
 impl DiskEngine {
     /// Flushes the dirty records, and returns the number of tree entries written. The simulator takes the same steps.
     pub(in crate::node::storage) fn ingest_dirty(&self) -> Result<u64, String> {
         let mut flush = self.begin_flush()?;
+        flush.wait_left = LARGE_RECORDS_WAIT;
         let partitions = self.keyspace.partition_ids();
         let changes = partitions.flat_map(|id| self.collect_into(&mut flush, id));
         // Once the segment is sealed, any error fails the node.
@@ -71,6 +77,7 @@ impl DiskEngine {
             absent: Vec::new(),
             sweep: false,
             collected: 0,
+            wait_left: Duration::ZERO,
         };
         applier.epoch.store(flush.epoch, Ordering::Release);
         if is_planted(Wrong::SegmentGoesEarly) {
@@ -92,9 +99,10 @@ impl DiskEngine {
             absent,
             sweep,
             collected,
+            wait_left,
             ..
         } = flush;
-        self.collect(id, *epoch, absent, sweep, collected)
+        self.collect(id, *epoch, absent, sweep, collected, wait_left)
     }
 
     /// Writes the collected records to the LSM tree. The ingestion commits only after `log_first` has succeeded.

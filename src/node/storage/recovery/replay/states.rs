@@ -19,7 +19,10 @@ pub(super) fn is_after(bytes: &[u8], last: Hlc) -> bool {
 pub(super) fn counted(bytes: &[u8]) -> u8 {
     let value = match record::peek(bytes) {
         Ok(Peek::Simple(simple)) => simple.value.is_some(),
-        _ => record::decode(bytes).is_ok_and(|decoded| decoded.has_value()),
+        _ => match record::plain(bytes) {
+            Ok(Some(plain)) => plain.version.value.is_some(),
+            _ => record::decode(bytes).is_ok_and(|decoded| decoded.has_value()),
+        },
     };
     if value { entry::COUNTED } else { 0 }
 }

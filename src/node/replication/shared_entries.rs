@@ -1,0 +1,123 @@
+//! Encoded operations that hold their large records by reference.
+//!
+//! The buffer has a *stub* for each large operation: the same entry with an empty record. So the buffer always parses,
+//! and code that needs only keys and flags never touches a large record.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::store::log::{Entries, EntryRef};
+
+/// An entry whose record is held by reference.
+#[derive(Clone, Debug)]
+pub(super) struct LargeEntry {
+    /// The position of its stub in the buffer.
+    pub(super) stub: Range<usize>,
+    /// The real entry, up to the record.
+    pub(super) head: Bytes,
+    pub(super) record: Bytes,
+}
+
+impl LargeEntry {
+    /// By how much the entry is longer than its stub.
+    pub(super) fn extra_bytes(&self) -> usize {
+        self.head.len() + self.record.len() - self.stub.len()
+    }
+}
+
+/// A sequence of entries. All ranges are positions in `buffer`, and begin and end between two entries.
+#[derive(Debug)]
+pub(crate) struct SharedEntries {
+    pub(crate) buffer: Vec<u8>,
+    /// In the order of their stubs.
+    pub(super) large: Vec<LargeEntry>,
+}
+
+impl From<Vec<u8>> for SharedEntries {
+    #[inline]
+    fn from(buffer: Vec<u8>) -> Self {
+        let large = Vec::new();
+        Self { buffer, large }
+    }
+}
+
+impl SharedEntries {
+    /// The length of all entries with their records.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes_in(0..self.buffer.len())
+    }
+
+    /// Like [`Self::bytes`], for some entries.
+    #[inline]
+    pub(crate) fn bytes_in(&self, range: Range<usize>) -> usize {
+        let extra = self.large_in(range.clone()).map(LargeEntry::extra_bytes);
+        range.len() + extra.sum::<usize>()
+    }
+
+    #[inline]
+    fn large_in(&self, range: Range<usize>) -> impl Iterator<Item = &LargeEntry> {
+        let large = self.large.iter();
+        large.filter(move |entry| range.contains(&entry.stub.start))
+    }
+
+    /// Each entry or its stub, and the length of the record that it lacks.
+    pub(crate) fn stubs(&self) -> impl Iterator<Item = (EntryRef<'_>, usize)> {
+        let (mut entries, mut large) = (Entries::new(&self.buffer), self.large.iter().peekable());
+        std::iter::from_fn(move || {
+            let at = self.buffer.len() - entries.left();
+            let omitted = large.next_if(|entry| entry.stub.start == at);
+            let bytes = omitted.map_or(0, |entry| entry.record.len());
+            Some((entries.next()?.ok()?, bytes))
+        })
+    }
+
+    /// The entries with their records, as parts to concatenate. Large records are not copied.
+    pub(crate) fn parts(&self, range: Range<usize>) -> Vec<Bytes> {
+        let copy = |range| Bytes::copy_from_slice(self.slice(range));
+        let (mut parts, mut from) = (Vec::new(), range.start);
+        for entry in self.large_in(range.clone()) {
+            parts.push(copy(from..entry.stub.start));
+            parts.extend([entry.head.clone(), entry.record.clone()]);
+            from = entry.stub.end;
+        }
+        parts.push(copy(from..range.end));
+        parts
+    }
+
+    #[inline]
+    fn slice(&self, range: Range<usize>) -> &[u8] {
+        self.buffer.get(range).expect("the range is in the buffer")
+    }
+
+    /// The entries with their records, in one piece.
+    #[inline]
+    pub(crate) fn joined(&self, range: Range<usize>) -> Cow<'_, [u8]> {
+        if self.large_in(range.clone()).next().is_none() {
+            return Cow::Borrowed(self.slice(range));
+        }
+        Cow::Owned(self.parts(range).concat())
+    }
+
+    /// Like [`Self::joined`], for all entries.
+    pub(crate) fn into_joined(self) -> Vec<u8> {
+        if self.large.is_empty() {
+            return self.buffer;
+        }
+        self.parts(0..self.buffer.len()).concat()
+    }
+
+    /// Some of the entries. Large records are not copied.
+    pub(crate) fn select(&self, range: Range<usize>) -> Self {
+        let large = self.large_in(range.clone()).map(|entry| LargeEntry {
+            stub: entry.stub.start - range.start..entry.stub.end - range.start,
+            ..entry.clone()
+        });
+        Self {
+            large: large.collect(),
+            buffer: self.slice(range).to_vec(),
+        }
+    }
+}
