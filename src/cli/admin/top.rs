@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::{Args, value_parser};
 
 use super::command::Target;
-use super::progress::Progress;
+use super::progress::{Progress, note};
 use super::{degraded, nodes, print_line};
 use crate::cli::client::{Client, request};
 use crate::cli::show;
@@ -54,6 +54,8 @@ reports! {
         measured: u64,
         /// The keys whose size could not be read.
         failed: u64,
+        /// 1 if too few owners were reachable for a read quorum, so that each key was read from one.
+        below_quorum: u64,
         unanswered: Vec<Unanswered>,
     }
 
@@ -126,7 +128,9 @@ pub(super) fn top(target: &Target<'_>, args: &TopArgs) -> anyhow::Result<ExitCod
             counted(top.failed, "key")
         ))?;
     }
-    Ok(degraded(top.failed > 0 || !top.unanswered.is_empty()))
+    Ok(degraded(
+        top.failed > 0 || top.below_quorum > 0 || !top.unanswered.is_empty(),
+    ))
 }
 
 impl Top {
@@ -163,7 +167,8 @@ impl Top {
             let mut cursor = "0".to_owned();
             let mut has_more = client.call(&["DBSIZE"])? != Value::Integer(0);
             while has_more {
-                let page = client.ask(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "500"])?;
+                let page =
+                    self.scan(client, &["SCAN", &cursor, "MATCH", pattern, "COUNT", "500"])?;
                 let (next, keys) =
                     <(String, Vec<Bytes>)>::read(&page).context("unexpected reply to SCAN")?;
                 self.measure(client, db, keys)?;
@@ -181,6 +186,22 @@ impl Top {
             }
         }
         Ok(())
+    }
+
+    /// Reads a page of keys. Without a read quorum, as on a lone site, it continues with R = 1.
+    fn scan(&mut self, client: &mut Client, words: &[&str]) -> anyhow::Result<Value> {
+        match client.call(words)? {
+            reply if reply.code() == Some(ErrorCode::NoReadQuorum) && self.below_quorum == 0 => {
+                note(
+                    "too few owners are reachable for a read quorum, so recent writes may be missing",
+                );
+                self.below_quorum = 1;
+                client.ask(&["QUORUM", "R", "1"])?;
+                client.ask(words)
+            }
+            Value::Error(text) => bail!("{text}"),
+            page => Ok(page),
+        }
     }
 
     /// Adds a page of keys to the largest, and sorts them.

@@ -405,13 +405,16 @@ fn a_backup_without_a_zone_that_writes_is_incomplete() {
     super::growth::until_changed(cluster, 3);
     run(
         &mut cluster.wire(0),
-        "POLICY SET l: LWW R 1 W 1 WRITES LOCAL",
+        "POLICY SET l: LWW R 1 W 1 WRITES LOCAL; QUORUM W 3; SET everywhere 1",
     );
     cluster.separate(&[0, 1], &[2]);
     has(
         &says(port, &["backup", &path("cut")], 2),
         "\"incomplete\":[0,1,2,",
     );
+    // Regression: without a read quorum, it failed with NOQUORUM.
+    let lone = cluster.address(2).1;
+    has(&says(lone, &["top", "--largest"], 2), "everywhere");
 }
 
 /// Regression: the slices before the one with the TTL looked live, so their elements returned under the newer TTL.
