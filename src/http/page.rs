@@ -56,8 +56,10 @@ fn process(node: &Node, page: &mut Page) {
     for it in OBSTACLES {
         page.sample(catalog::BLOCKED, &[it.name], u8::from(it.is_present(node)));
     }
-    let (used, limit) = node.storage_use().unwrap_or((0, 1));
-    page.put(catalog::STORAGE_USED, used as f64 / limit as f64);
+    let share = node
+        .storage_use()
+        .map(|it| it.used as f64 / it.limit as f64);
+    page.put(catalog::STORAGE_USED, share.unwrap_or(0.0));
     let figures = memory::figures(node);
     let config = node.config.load();
     let dirty = node.keyspace.sums.dirty_bytes.load(Relaxed).max(0) as u64;

@@ -55,9 +55,14 @@ impl Limit {
         self.bytes / 100 * percent
     }
 
+    /// Below this size, the node accepts all writes.
+    pub(crate) fn admitted_bytes(self) -> u64 {
+        self.percent(if self.evicts { HOLD_PERCENT } else { 100 })
+    }
+
     /// Which writes the node accepts at this size. `is_stuck` means that eviction cannot make room.
     pub(crate) fn admission(self, size: u64, is_stuck: bool) -> Admission {
-        if size < self.percent(if self.evicts { HOLD_PERCENT } else { 100 }) {
+        if size < self.admitted_bytes() {
             Admission::All
         } else if is_stuck || !self.evicts {
             Admission::Refuse
@@ -121,6 +126,11 @@ impl Usage {
                 *self.buckets.entry(bucket >> 1).or_default() += bytes;
             }
         }
+    }
+
+    /// The live bytes that the policy never evicts.
+    pub(crate) fn unevictable(&self) -> u64 {
+        self.live - self.buckets.values().sum::<u64>()
     }
 
     pub(crate) fn has_victims(&self) -> bool {

@@ -93,6 +93,9 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             continue;
         }
         let (usage, has_progressed) = reclaimer.cycle(limit, &mut ratio).await;
+        let unevictable = (usage.unevictable() as f64 * ratio.unwrap_or(1.0)) as u64;
+        let obstacles = &node.stats.obstacles;
+        obstacles.unevictable_bytes.store(unevictable, Relaxed);
         let can_free = limit.evicts && (usage.has_victims() || usage.dead > limit.percent(5));
         state
             .is_stuck

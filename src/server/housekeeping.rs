@@ -267,6 +267,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         }
         if steps.is_multiple_of(OWN_STEPS) {
             own.step(&node);
+            node.measure_unevictable();
         }
         node.observe_horizon();
         node.observe_outage();

@@ -6,6 +6,7 @@
 
 pub(super) mod pins;
 pub(crate) mod replicated;
+pub(crate) mod unevictable;
 pub mod victims;
 
 use std::sync::atomic::Ordering;

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::env::clock::sleep;
 use crate::node::Node;
+use crate::node::keyspace::eviction::unevictable::unevictable_bytes;
 use crate::protocol::disk_limit::Admission;
 
 /// A shorter wait is ordinary back-pressure.
@@ -121,9 +122,22 @@ fn admits(node: &Node, admission: Admission) -> bool {
 pub(crate) struct Obstacles {
     /// The memory engine's last periodic eviction could not make room.
     pub(crate) is_memory_full: AtomicBool,
+    /// The bytes that a `volatile-*` policy could not evict, when they were last measured.
+    pub(crate) unevictable_bytes: AtomicU64,
     /// When each obstacle that holds began.
     since_ms: Mutex<BTreeMap<&'static str, u64>>,
     logged_ms: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+/// How near a node is to refusing writes at its memory or disk limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StorageUse {
+    /// The bytes that the node cannot evict.
+    pub(crate) used: u64,
+    /// The node refuses writes when `used` reaches this.
+    pub(crate) limit: u64,
+    /// The node evicts keys with a TTL, so `used` counts only the others.
+    pub(crate) is_volatile: bool,
 }
 
 impl Obstacle {
@@ -168,14 +182,35 @@ impl Node {
         }
     }
 
-    /// The bytes stored, and the limit at which writes are refused. `None` without a limit, or with an eviction policy.
-    pub(crate) fn storage_use(&self) -> Option<(u64, u64)> {
-        let (used, limit) = if let Some(engine) = &self.durable {
-            (engine.stored_bytes(), engine.max_disk()?.bytes)
+    /// `None` without a limit, or with a policy that can evict every key.
+    pub(crate) fn storage_use(&self) -> Option<StorageUse> {
+        let (mut used, limit) = if let Some(engine) = &self.durable {
+            (engine.stored_bytes(), engine.max_disk()?.admitted_bytes())
         } else {
             let used = self.keyspace.sums.table_bytes.load(Relaxed).max(0) as u64;
             (used, self.config.load().storage.max_memory)
         };
-        (limit > 0 && !self.keyspace.eviction.has_policy()).then_some((used, limit))
+        let eviction = &self.keyspace.eviction;
+        let is_volatile = eviction.policy().only_volatile();
+        if is_volatile {
+            used = used.min(self.stats.obstacles.unevictable_bytes.load(Relaxed));
+        }
+        (limit > 0 && (is_volatile || !eviction.has_policy())).then_some(StorageUse {
+            used,
+            limit,
+            is_volatile,
+        })
+    }
+
+    /// Measures what the memory engine cannot evict. The disk engine does so in each cycle of eviction.
+    pub(crate) fn measure_unevictable(&self) {
+        let eviction = &self.keyspace.eviction;
+        if eviction.policy().only_volatile()
+            && eviction.is_on()
+            && !self.is_logged()
+            && let Some(bytes) = unevictable_bytes(&self.keyspace)
+        {
+            self.stats.obstacles.unevictable_bytes.store(bytes, Relaxed);
+        }
     }
 }

@@ -154,6 +154,50 @@ fn the_doctor_warns_before_the_disk_limit_refuses_a_write() {
     assert!(written > 900, "it warned after {written} values");
 }
 
+/// Regression: nothing warned under a `volatile-*` policy, although it cannot evict keys without a TTL.
+#[test]
+fn the_alert_precedes_the_limit_under_a_volatile_policy() {
+    // The limit, the finding, and a number of values that reach 90 % of the size at which writes are refused.
+    let cases = [
+        ("max_memory=4mb", "memory-full", 940),
+        ("max_disk=8mb", "disk-near-limit", 1_120),
+    ];
+    for (setting, finding, count) in cases {
+        let directory = tempfile::tempdir().unwrap();
+        let launch = match finding {
+            "memory-full" => Launch::memory(directory.path()),
+            _ => Launch::fjall(directory.path(), "os"),
+        };
+        let launch = launch
+            .set(&format!("storage.{setting}"))
+            .set("http.enabled=true");
+        let server = launch.set("storage.eviction=volatile-lru").start();
+        let (wire, mut random) = (&mut server.connect(), Sampler::seeded(4));
+        let mut fill = |wire: &mut Wire, count: usize, options: &[&[u8]]| {
+            for _ in 0..count {
+                let value = noise(&mut random);
+                let words = [&[b"SET", &value[..8], &value], options].concat();
+                assert_eq!(wire.call(&words).unwrap(), Reply::ok());
+            }
+        };
+        let share = || {
+            let metrics = page(server.port + 2_000, "/metrics").1;
+            let mut lines = metrics.lines();
+            let share = lines.find_map(|it| it.strip_prefix("dynamo_storage_limit_used_ratio "));
+            share.unwrap().parse::<f64>().unwrap()
+        };
+        // A cache that is full of keys with a TTL is healthy.
+        fill(wire, count / 4, &[]);
+        fill(wire, count, &[b"EX", b"1000"]);
+        until("a measurement", || (0.2..0.3).contains(&share()));
+        assert!(!ask(wire, "RING DOCTOR").contains(finding));
+        fill(wire, count - count / 4, &[]);
+        until("the alert", || share() > 0.9);
+        assert!(ask(wire, "RING DOCTOR").contains(finding));
+        fill(wire, 1, &[]);
+    }
+}
+
 #[test]
 fn a_node_at_its_client_limit_says_so() {
     let directory = tempfile::tempdir().unwrap();

@@ -264,3 +264,25 @@ fn a_single_node_collects_tombstones_after_an_eviction() {
     fixture.settle();
     assert_eq!(fixture.bytes(), 0);
 }
+
+/// A count of keys would mislead in both cases.
+#[test]
+fn unevictable_bytes_are_those_of_the_keys_without_a_ttl() {
+    for (kept, expiring) in [((5, 10_000), (4_000, 10)), ((4_000, 10), (5, 10_000))] {
+        let mut fixture = Fixture::with_policy(4, Policy::VolatileLru);
+        let mut fill = |(count, bytes): (u64, usize), ttl_ms: Option<u64>| {
+            for i in 0..count {
+                fixture.set(&format!("{ttl_ms:?}{i:04}"), &"v".repeat(bytes), ttl_ms);
+            }
+            fixture.settle();
+            used_bytes(&fixture.keyspace, &fixture.stage)
+        };
+        let expected = fill(kept, None);
+        fill(expiring, Some(10_000));
+        let estimate = unevictable::unevictable_bytes(&fixture.keyspace).expect("no script runs");
+        assert!(
+            estimate.abs_diff(expected) < expected / 20,
+            "{estimate} of {expected}"
+        );
+    }
+}

@@ -52,6 +52,11 @@ impl Deadlines {
         self.by_time.range(from..).next().copied()
     }
 
+    /// The tokens, soonest first.
+    pub(crate) fn tokens(&self) -> impl ExactSizeIterator<Item = Token> {
+        self.by_time.iter().map(|(_, token)| *token)
+    }
+
     /// The number of entries.
     pub fn len(&self) -> usize {
         self.by_time.len()

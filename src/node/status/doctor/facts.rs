@@ -14,7 +14,7 @@ use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::jobs::JobReport;
-use crate::node::status::obstacles::Effect;
+use crate::node::status::obstacles::{Effect, StorageUse};
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -52,8 +52,7 @@ pub struct Facts {
     pub orphaned_intents: (u64, u64),
     /// The effect and the cause of each present obstacle.
     pub(crate) obstacles: Vec<(Effect, &'static str)>,
-    /// The bytes stored and their limit, if the node does not evict.
-    pub(crate) storage_use: Option<(u64, u64)>,
+    pub(crate) storage_use: Option<StorageUse>,
     /// Policies that miss their keys, one description each.
     pub(crate) policy_mistakes: Vec<String>,
     /// Ordinary prefixes of locks and queues, one description each.

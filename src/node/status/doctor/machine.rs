@@ -87,9 +87,22 @@ pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
         };
         found.add(ailment, &facts.node, format!("{symptom}: {cause}."));
     }
-    if let Some((used, limit)) = facts.storage_use.filter(|_| facts.storage.is_some())
-        && (limit / 100 * NEAR_MAX_DISK_PERCENT..limit).contains(&used)
-    {
+    let Some(storage) = facts.storage_use else {
+        return;
+    };
+    let (used, limit, is_on_disk) = (storage.used, storage.limit, facts.storage.is_some());
+    if storage.is_volatile && is_near(used, limit) {
+        let (used, limit) = (size(used), size(limit));
+        let what = format!(
+            "Keys without a TTL take {used}, and cannot be evicted. Writes are refused at {limit}."
+        );
+        let ailment = if is_on_disk {
+            catalog::NEAR_MAX_DISK
+        } else {
+            catalog::MEMORY_FULL
+        };
+        found.add(ailment, &facts.node, what);
+    } else if is_on_disk && (limit / 100 * NEAR_MAX_DISK_PERCENT..limit).contains(&used) {
         let what = format!("{} of {} are in use.", size(used), size(limit));
         found.add(catalog::NEAR_MAX_DISK, &facts.node, what);
     }

@@ -1,0 +1,47 @@
+//! Estimates the memory that a `volatile-*` policy cannot free. Writes are refused once that reaches the limit.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{DEAD_BYTES, expiry_of, is_candidate};
+use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::partition::Space;
+use crate::record::Collection;
+use crate::types::Token;
+
+/// The keys measured in each database of a partition. The result is exact when there are no more, which is the case
+/// when little is left to evict.
+const SAMPLES: usize = 16;
+
+/// The samples are spread over this many of the soonest deadlines. Walking them takes about a microsecond.
+const WALKED: usize = 512;
+
+/// The bytes of the keys without a TTL. `None` if a script holds a partition.
+pub(crate) fn unevictable_bytes(keyspace: &Keyspace) -> Option<u64> {
+    let mut evictable = keyspace.sums.dead.load(Relaxed) * DEAD_BYTES;
+    for id in keyspace.partition_ids() {
+        let partition = keyspace.lock_unless_busy(id).ok()?;
+        let spaces = partition.spaces();
+        evictable += spaces.map(|(_, space)| expiring_bytes(space)).sum::<u64>();
+    }
+    let used = keyspace.sums.table_bytes.load(Relaxed).max(0) as u64;
+    Some(used.saturating_sub(evictable))
+}
+
+fn expiring_bytes(space: &Space) -> u64 {
+    let walked = space.expiring.tokens().take(WALKED);
+    let step = walked.len().div_ceil(SAMPLES).max(1);
+    let samples = walked.step_by(step);
+    let count = samples.len().max(1) as u64;
+    let bytes: u64 = samples.map(|token| bytes_of(space, token)).sum();
+    bytes * space.expiring.len() as u64 / count
+}
+
+fn bytes_of(space: &Space, token: Token) -> u64 {
+    let slots = space.table.slots_of(token);
+    let expiring = slots.filter(|slot| is_candidate(slot) && expiry_of(space, slot).is_some());
+    let sizes = expiring.map(|slot| {
+        let collection = space.standing_for(&slot.entry);
+        slot.entry.bytes() + collection.map_or(0, Collection::settled_bytes)
+    });
+    sizes.sum::<usize>() as u64
+}
