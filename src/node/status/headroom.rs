@@ -16,6 +16,9 @@ const CHECKED_BYTES: usize = 4 << 20;
 /// The most copies that a write holds on any node. A flush has three: the record, its block, and the compressed block.
 const COPIES: u64 = 3;
 
+/// The copies at the seat of a write that runs as a transaction.
+const TRANSACTION_COPIES: u64 = 10;
+
 /// `ulimit -d` and `-v` also count stacks, the spare capacity of buffers and the address ranges that the allocator keeps.
 /// Under them, each copy counts this many times.
 const MAPPED_FACTOR: u64 = 4;
@@ -41,15 +44,20 @@ impl Node {
         if bytes < CHECKED_BYTES {
             return Ok(());
         }
-        // The margin also lets a replica with equal memory accept what its peer has accepted.
-        let margin = if self.is_logged() {
+        // Each margin also lets a replica with equal memory accept what its peer has accepted.
+        let is_alone = self.view.load().alone;
+        let has_strong = self.keyspace.policies.load().has_strong();
+        let copies = if !is_alone && (has_strong || self.has_only_safe_writes()) {
+            // The request is incomplete, so it may be such a write.
+            TRANSACTION_COPIES + 1
+        } else if self.is_logged() {
             // The compaction of an earlier value can overlap with this one.
-            COPIES
+            2 * COPIES
         } else {
             // A forwarding node keeps the request while it merges its own copy.
-            u64::from(!self.view.load().alone)
+            COPIES + u64::from(!is_alone)
         };
-        admit(buffer, bytes, missing, COPIES + margin)
+        admit(buffer, bytes, missing, copies)
     }
 
     /// Like [`Self::admit_request`], for a peer's frame whose start is in `buffer`.

@@ -91,7 +91,7 @@ catalog! {
     HINTS_NEAR_BOUND: Warning "hints-near-bound", "Bring back the owners that the hints are for, or declare them \
         lost. At the limit, this node stops acting as a fallback.";
     HINTS_LATE: Warning "hints-late", "Check the server log of {}. It is reachable but does not accept the \
-        writes it missed; its disk may be full or have failed.";
+        writes it missed; its disk may be full or have failed, or it may lack memory for a large value.";
     DELETES_REMEMBERED: Warning "deletes-remembered", "Restart {}, or declare it lost with `dynamo admin lost {}`. \
         `dynamo admin explain KEY` shows why a tombstone is kept.";
     GC_PAUSED: Warning "gc-paused", "Reconnect the members that {} cannot reach, or declare them lost. Until then, \
