@@ -23,6 +23,7 @@ const OVERWRITES: &[Case] = &[
     ["ZADD @ 1 m", "ZADD @ 2 m", "ZADD @ 3 m", "ZSCORE @ m", "3"],
     ["RPUSH @ first", "LSET @ 0 old", "LSET @ 0 new", "LINDEX @ 0", "new"],
     ["SADD @ m", "SREM @ m", "SADD @ m", "SMEMBERS @", "[m]"],
+    ["SETRANGE @ 17000 .", "APPEND @ old", "SET @ new", "GET @", "new"],
     ["SADD @ m", "EXPIRE @ 900", "EXPIREAT @ 1900000000", "EXPIRETIME @", "1900000000"],
 ];
 
@@ -259,4 +260,120 @@ fn the_intents_of_a_dead_executor_do_not_stop_tombstone_gc() {
         cluster.wait_ms(15_000).await;
         assert_eq!(cluster.record_bytes(0, &tags[0]), 0);
     });
+}
+
+/// How the base of a patch disappears while its seat, node 0, is away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Loss {
+    /// Each other owner replaces it in isolation, and is then killed.
+    Overwritten,
+    /// The next seat misses the intent, and lets the base expire.
+    ExpiredAtSuccessor,
+    /// Both other owners have let it expire before the prepare, because their clocks are ahead.
+    ExpiredEarly,
+}
+
+/// Node 0 fails in each millisecond of a commit that patches a long string and sets another key. Returns for each
+/// transaction whether these two writes have taken effect.
+async fn lose_bases(cluster: Cluster, loss: Loss, is_killed: bool) -> Vec<[bool; 2]> {
+    const COMMITS: u64 = 20;
+    let cluster = Rc::new(cluster);
+    let [tag, other] = [0, 2].map(|seat| key_of(&cluster, |owners| owners[..2] == [seat, 1]));
+    let names = |n: u64| [&tag, &other].map(|tag| format!("{{{tag}}}{n}"));
+    cluster.wait_ms(3_000).await;
+    if loss == Loss::ExpiredEarly {
+        cluster.set_clock(1, 2_000);
+        cluster.set_clock(2, 2_000);
+    }
+    let (mut client, mut overwrites) = (cluster.connect(0), vec!["QUORUM R 1 W 1".to_owned()]);
+    for [key, _] in (0..COMMITS).map(names) {
+        let fill = format!("SETRANGE {key} 20000 end");
+        assert_eq!(client.ask_all(&[&fill]).await, ["20003"]);
+        let (_, context) = cluster.versions(0, &key, true).await;
+        overwrites.push(format!("PUTCTX {key} {context} concurrent"));
+    }
+    if loss != Loss::Overwritten {
+        let all: Vec<String> = (0..COMMITS)
+            .map(|n| format!("PEXPIRE {} 450", names(n)[0]))
+            .collect();
+        client.ask_all(&borrowed(&all)).await;
+        cluster.wait_ms(250).await;
+    }
+    if loss == Loss::ExpiredAtSuccessor {
+        cluster.deafen(0, 1);
+    }
+    for n in 0..COMMITS {
+        let (cluster, [key, other]) = (Rc::clone(&cluster), names(n));
+        tokio::task::spawn_local(async move {
+            let [append, persist, set] = [
+                format!("APPEND {key} !"),
+                format!("PERSIST {key}"),
+                format!("SET {other} v"),
+            ];
+            cluster.wait_ms(n).await;
+            let commands = ["MULTI", &append, &persist, &set, "EXEC"];
+            cluster.ask_all(0, &commands).await
+        });
+    }
+    cluster.wait_ms(COMMITS).await;
+    cluster.part(&[0]);
+    if is_killed {
+        cluster.kill(0);
+    }
+    if loss == Loss::Overwritten {
+        cluster.part(&[1]);
+        cluster.wait_ms(2_000).await;
+        for node in [1, 2] {
+            let replies = cluster.ask_all(node, &borrowed(&overwrites)).await;
+            assert!(!replies.iter().any(|it| it.starts_with('-')), "{replies:?}");
+            cluster.kill(node);
+            cluster.start(node);
+        }
+        cluster.heal();
+        cluster.part(&[0]);
+    }
+    cluster.wait_ms(7_000).await;
+    let mut outcomes = Vec::new();
+    for [key, other] in (0..COMMITS).map(names) {
+        let (values, _) = cluster.versions(1, &key, false).await;
+        let is_set = cluster.ask(1, &format!("GET {other}")).await == "v";
+        let is_patched = |value: &String| value.len() > 20_000 && value.ends_with("end!");
+        outcomes.push([values.iter().any(is_patched), is_set]);
+    }
+    outcomes
+}
+
+fn borrowed(commands: &[String]) -> Vec<&str> {
+    commands.iter().map(String::as_str).collect()
+}
+
+/// The transactions must span the decision, and the injected bug must tear one of them.
+fn check_bases(loss: Loss, wrong: Wrong) {
+    let run = |is_killed| script(3, move |cluster| lose_bases(cluster, loss, is_killed));
+    for outcomes in [false, true].map(run) {
+        let is_whole = outcomes.iter().all(|[patched, set]| patched == set);
+        // Without a holder, no prepare has W.
+        let commits = outcomes.contains(&[true; 2]) == (loss != Loss::ExpiredEarly);
+        let spans = commits && outcomes.contains(&[false; 2]);
+        assert!(is_whole && spans, "{outcomes:?}");
+    }
+    plant(Some(wrong));
+    let outcomes = run(true);
+    plant(None);
+    assert!(outcomes.contains(&[false, true]), "{outcomes:?}");
+}
+
+#[test]
+fn a_patch_survives_concurrent_writes_and_restarts() {
+    check_bases(Loss::Overwritten, Wrong::BaseIsNotSaved);
+}
+
+#[test]
+fn a_seat_gets_an_expired_base_from_another_owner() {
+    check_bases(Loss::ExpiredAtSuccessor, Wrong::BaseIsNotSaved);
+}
+
+#[test]
+fn a_prepare_counts_no_owner_that_lacks_the_base() {
+    check_bases(Loss::ExpiredEarly, Wrong::AnyOwnerIsAHolder);
 }

@@ -1,14 +1,17 @@
-//! Prepares and merges the intents of a transaction on test nodes, without a ledger.
+//! Prepares and merges the intents of a transaction on test nodes. Only `store` uses a ledger.
 
 use std::collections::BTreeMap;
 
 use super::Bench;
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::Locked;
-use crate::node::transaction::{Direct, DryRun, Effect, Unmerged, merge_deltas, new_owner};
+use crate::node::transaction::{
+    Direct, DryRun, Effect, Ledger, Unmerged, lock_id, merge_deltas, new_owner,
+};
 use crate::protocol::seat::Epoch;
-use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::deltas::Deltas;
+use crate::protocol::transaction::ledger::{Decision, Field, Intent};
+use crate::protocol::transaction::{TransactionId, Verdict};
 use crate::types::{Database, Hlc, PartitionId};
 
 /// A prepared transaction.
@@ -44,6 +47,29 @@ impl Intents {
             id,
             all,
             replies: Vec::new(),
+        }
+    }
+
+    /// Puts the intents into the ledgers of a node.
+    pub(in crate::commands) fn store(&self, bench: &mut Bench) {
+        let (keyspace, now) = (&bench.node.keyspace, bench.node.clock.wall());
+        let mut keys = Locked::new(keyspace, Database(0), now, &mut bench.stage);
+        keys.lock_all();
+        for (at, deltas) in &self.all {
+            let written = deltas.writes.iter().map(|it| &it.key);
+            let locks = written.map(|it| lock_id(keyspace, it.database, &it.name));
+            let intent = Intent {
+                locks: locks.collect(),
+                participants: Decision::of_pop(*at, Verdict::Commit).participants,
+                now,
+                actor: self.id.actor,
+                hlc: Hlc(1),
+                needs_seat: true,
+                effects: Vec::new(),
+                deltas: Some(deltas.clone()),
+            };
+            let field = Field::Intent { id: self.id };
+            Ledger::new(&mut keys, *at).put(field, &intent).unwrap();
         }
     }
 

@@ -233,6 +233,9 @@ impl Locked<'_> {
     /// Stores a simple record, local or received.
     #[inline]
     pub(super) fn put_simple(&mut self, place: Place, key: &[u8], simple: &Simple<'_>, mine: bool) {
+        self.keep_base((place, key), |dot| {
+            dot.actor == simple.dot.actor && dot.hlc <= simple.dot.hlc
+        });
         let write = self.write_of(place, key, simple, mine);
         let fill = |bytes: &mut [u8]| {
             record::write_simple(simple, bytes);
@@ -349,6 +352,7 @@ impl Locked<'_> {
         hlc: Hlc,
         mine: bool,
     ) {
+        self.keep_base((place, key), |dot| record.history().covers(dot));
         let mut encoded = Vec::new();
         record::encode(record, &mut encoded);
         if Collection::is_needed_for(record) {
@@ -360,7 +364,7 @@ impl Locked<'_> {
     }
 
     /// Like [`Self::put`], for an encoded record. `live` means that some version has a value, and `expiry` is when the
-    /// last one expires.
+    /// last one expires. The caller has called [`Self::keep_base`].
     pub(super) fn put_encoded(
         &mut self,
         place: Place,

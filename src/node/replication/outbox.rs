@@ -161,6 +161,8 @@ pub struct Fanout {
     pub on: bool,
     /// The current write has a client's context.
     pub exact: bool,
+    /// The current write goes to the missed lists of all other owners instead.
+    pub(in crate::node) defers: bool,
     /// Which route the current write follows.
     pub(crate) writes: Writes,
     /// The owners in other zones that are too far behind to get the current local write.
@@ -186,6 +188,17 @@ impl Named<'_> {
         let (partition, token) = (self.partition, self.token);
         Place { partition, token }
     }
+
+    fn missed_by(&self, owner: NodeIndex, bytes: usize) -> Missed {
+        Missed {
+            owner,
+            partition: self.partition,
+            database: self.database,
+            token: self.token,
+            key: self.key.into(),
+            bytes: self.key.len() + bytes,
+        }
+    }
 }
 
 impl Fanout {
@@ -199,6 +212,7 @@ impl Fanout {
             missed: Vec::new(),
             on: false,
             exact: false,
+            defers: false,
             writes: Writes::Global,
             congested: SmallVec::new(),
         }
@@ -284,6 +298,9 @@ impl Fanout {
         if !self.on {
             return;
         }
+        if self.defers {
+            return self.defer(named, bytes);
+        }
         let mut flags = match self.writes {
             Writes::Local => ZONE_LOCAL | EXACT,
             Writes::Global if self.exact => EXACT,
@@ -330,15 +347,16 @@ impl Fanout {
         }
         let skipped = route.remote.iter().filter(|it| congested.contains(it));
         for owner in route.missed.iter().chain(skipped) {
-            missed.push(Missed {
-                owner: *owner,
-                partition: named.partition,
-                database: named.database,
-                token: named.token,
-                key: named.key.into(),
-                bytes: named.key.len() + bytes,
-            });
+            missed.push(named.missed_by(*owner, bytes));
         }
+    }
+
+    #[cold]
+    fn defer(&mut self, named: Named<'_>, bytes: usize) {
+        let owners = self.view.route(named.partition).keepers();
+        let others = owners.filter(|it| *it != NodeIndex::ME);
+        self.missed
+            .extend(others.map(|owner| named.missed_by(owner, bytes)));
     }
 }
 

@@ -17,6 +17,7 @@ use crate::node::keyspace::cold_filter::Budget;
 use crate::node::keyspace::lazy_free::free_collection;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
+use crate::node::transaction::LedgerView;
 use crate::record::collection::{Lack, packed_deadline};
 use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Entry, Slot, entry};
@@ -200,7 +201,14 @@ impl DiskEngine {
                 let found = &slot.entry;
                 // Evicting a collection during an incremental delete would restart that delete each time.
                 let is_sifted = || space.standing_for(found).is_some_and(Collection::has_sieve);
-                if is_evictable(found, epoch) && !(found.is(entry::COLLECTION) && is_sifted()) {
+                let names_bases =
+                    |ledger| LedgerView::Here(ledger, &partition.term).names_bases(&self.keyspace);
+                let must_stay = || {
+                    is_sifted()
+                        || database == Database::INTERNAL
+                            && space.standing_for(found).is_some_and(names_bases)
+                };
+                if is_evictable(found, epoch) && !(found.is(entry::COLLECTION) && must_stay()) {
                     clean.push((now.wrapping_sub(found.used()), database, slot));
                 }
             }

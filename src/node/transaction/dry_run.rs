@@ -132,12 +132,9 @@ impl DryRun {
     ) -> Deltas {
         self.swap(keys);
         let mut captured = *keys.stage.captured.take().unwrap_or_default();
-        let mut bases = BTreeMap::new();
         for write in &mut captured.writes {
-            if let Some(hollowed) = captured.hollowed.get(&write.key)
-                && let Some(base) = hollowed.complete(keys, write, epoch.is_some())
-            {
-                bases.insert(write.key.clone(), base);
+            if let Some(hollowed) = captured.hollowed.get(&write.key) {
+                hollowed.complete(keys, write, epoch.is_some());
             }
         }
         let reservation = Reservation {
@@ -146,7 +143,6 @@ impl DryRun {
             prepared: self.began,
             epoch,
             keys: captured.keys,
-            bases,
         };
         keys.partition_mut(self.partition)
             .reservations

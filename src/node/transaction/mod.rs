@@ -15,10 +15,12 @@
 //! | `reservations` | protects the dots that exist only in an intent |
 //! | `merge` | merges the deltas of a committed intent |
 //! | `patches` | the deltas of long strings, which need their base version |
+//! | `bases` | keeps those versions while an intent names them |
 //! | `term` | writes the terms and records of the commit in one round |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
 
 mod apply;
+mod bases;
 mod draft;
 mod dry_run;
 mod ledger;
@@ -38,6 +40,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::sync::Notify;
 
 pub(crate) use self::apply::{Applier, Direct, renew};
+pub(in crate::node) use self::bases::load_ledgers;
+pub(crate) use self::bases::{BaseUpkeep, require_holders};
 pub(crate) use self::draft::{Call, Copies, Draft, Query};
 pub(crate) use self::dry_run::DryRun;
 pub(in crate::node) use self::dry_run::{Captured, record_of};

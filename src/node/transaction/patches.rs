@@ -2,19 +2,18 @@
 //!
 //! The dry run writes a *hollow* copy, which lacks the value. The result becomes a [`Patch`] if every node that gets
 //! the intent has been sent the *base*, the version that it changes. Otherwise it becomes a whole record.
-//!
-//! Only strong keys get patches. On any other key, a concurrent write could replace the base at the next seat.
+//! [`bases`](super::bases) keeps the base while the intent exists.
 
 use bytes::Bytes;
 
-use super::select;
+use super::{LedgerView, select};
 use crate::node::keyspace::write::patch::Outline;
 use crate::node::{Locked, NotAbsorbed};
 use crate::protocol::transaction::Branch;
 use crate::protocol::transaction::deltas::Write;
 use crate::protocol::transaction::effect::{Effect, Operation, Pieces, Text};
+use crate::protocol::transaction::ledger::Field;
 use crate::record::{self, Patch, Piece, Record, length_with, write_pieces};
-use crate::types::WallMs;
 use crate::version::Dot;
 
 pub(super) fn borrowed(pieces: &[(u64, Text)]) -> Vec<Piece<'_>> {
@@ -49,37 +48,21 @@ impl Hollowed {
         self.base.hollow.head(0)
     }
 
-    /// Completes the hollow record that the dry run has written. If that gives a patch, returns the value of its base.
-    pub(super) fn complete(
-        &self,
-        keys: &mut Locked<'_>,
-        write: &mut Write,
-        is_seated: bool,
-    ) -> Option<Bytes> {
+    /// Turns the hollow record that the dry run has written into a patch or a whole record.
+    pub(super) fn complete(&self, keys: &mut Locked<'_>, write: &mut Write, is_seated: bool) {
         let (name, pieces) = (select(keys, &write.key), borrowed(&self.pieces));
         let (base, length) = (self.base.dot(), length_with(self.base.length, &pieces));
         let new = Outline::of(&write.bytes).filter(|new| {
-            is_seated
-                && new.hollow.history.covers(base)
-                && self.lives_long_enough(new.hollow.version.expiry)
-                && keys.keyspace().policies.load().is_strong(name)
-                && have_replicas(keys, name, base)
+            is_seated && new.hollow.history.covers(base) && have_replicas(keys, name, base)
         });
         if let Some(new) = new {
             write.bytes = Patch::between(base, &new.hollow, length, &pieces).into();
             write.is_delta = true;
-            return Some(self.value.clone());
+        } else {
+            let mut value = self.value.to_vec();
+            write_pieces(&mut value, &pieces);
+            write.bytes = filled(&write.bytes, &value.into()).into();
         }
-        let mut value = self.value.to_vec();
-        write_pieces(&mut value, &pieces);
-        write.bytes = filled(&write.bytes, &value.into()).into();
-        None
-    }
-
-    /// An owner without the intent drops the base when it expires, so a patch must not outlive it.
-    fn lives_long_enough(&self, new_expiry: Option<WallMs>) -> bool {
-        let end = self.base.hollow.version.expiry;
-        end.is_none_or(|end| new_expiry.is_some_and(|new| new <= end))
     }
 }
 
@@ -109,10 +92,10 @@ fn have_replicas(keys: &mut Locked<'_>, name: &[u8], version: Dot) -> bool {
 }
 
 /// Replaces a committed patch with a whole record, unless this node and its replicas have exactly its base. The key
-/// must be loaded. Fails if the base has yet to arrive.
+/// must be loaded. Fails if a holder has yet to deliver the base.
 ///
-/// If the patch is merged already, or a concurrent write has replaced its base, that record is this node's own. It is
-/// empty if the key has none.
+/// If the patch is merged already, or a flush has removed its base, that record is this node's own. It is empty if the
+/// key has none.
 pub(super) fn resolve(
     keys: &mut Locked<'_>,
     branch: Branch,
@@ -120,10 +103,6 @@ pub(super) fn resolve(
 ) -> Result<(), NotAbsorbed> {
     let (name, patch) = (select(keys, &write.key), Patch::decode(&write.bytes)?);
     let (place, base) = (keys.place(name), patch.changed);
-    let kept = keys
-        .partition_mut(branch.partition)
-        .reservations
-        .take_base(branch.id, &write.key);
     let only = keys.record_bytes_at(place, name).and_then(Outline::of);
     if only.is_some_and(|it| it.dot() == base) && have_replicas(keys, name, base) {
         return Ok(());
@@ -136,18 +115,19 @@ pub(super) fn resolve(
         Some(_) => record::decode(&encoded)?,
         None => Record::default(),
     };
-    let has_seen = |dot| {
-        ours.history().covers(dot) || keys.floor_covers(place, dot) || keys.is_flushed_dot(dot)
-    };
-    // A new TTL gives the base another dot, and keeps its timestamp.
-    let stored = ours.siblings().iter().find(|it| {
-        it.dot == base || has_seen(base) && it.stamp == base.hlc && it.dot.hlc > base.hlc
-    });
-    let is_outranked = ours.siblings().iter().any(|it| it.stamp > patch.made.hlc);
-    write.bytes = match kept.or_else(|| stored?.value.clone()) {
-        Some(value) => patch.apply(&value).into(),
-        None if has_seen(base) || is_outranked => encoded.into(),
-        None => return Err(NotAbsorbed::Unfounded),
+    let is_settled = ours.history().covers(patch.made)
+        || keys.floor_covers(place, patch.made)
+        || keys.is_flushed_dot(base);
+    let at = branch.partition;
+    let ledger = LedgerView::of(keys.keyspace(), at, keys.partition(at));
+    write.bytes = if let Some(value) = ours.version(base).and_then(|it| it.value.as_ref()) {
+        patch.apply(value).into()
+    } else if let Some(value) = ledger.saved_base(Field::base(branch.id, &patch))? {
+        patch.apply(&value).into()
+    } else if is_settled {
+        encoded.into()
+    } else {
+        return Err(NotAbsorbed::Unfounded);
     };
     write.is_delta = false;
     Ok(())

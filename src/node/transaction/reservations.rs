@@ -13,15 +13,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
 use super::LedgerView;
 use crate::node::{Keyspace, Locked, Node, Place};
 use crate::protocol::codec;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Field, Intent};
 use crate::protocol::transaction::one_round::CommitRecord;
-use crate::protocol::transaction::{Branch, Key, LockId, TransactionId};
+use crate::protocol::transaction::{Branch, LockId, TransactionId};
 use crate::record;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId};
@@ -38,8 +36,6 @@ pub(super) struct Reservation {
     pub(super) epoch: Option<Epoch>,
     /// The last dot of each written key.
     pub(super) keys: BTreeMap<LockId, Hlc>,
-    /// The values that the patches apply to. A concurrent write may remove them from their records.
-    pub(super) bases: BTreeMap<Key, Bytes>,
 }
 
 /// The reservations of one partition, oldest first.
@@ -68,14 +64,6 @@ impl Reservations {
     pub(super) fn take(&mut self, id: TransactionId) -> Option<Reservation> {
         let place = self.open.iter().position(|it| it.id == id)?;
         Some(self.open.remove(place))
-    }
-
-    pub(super) fn take_base(&mut self, id: TransactionId, key: &Key) -> Option<Bytes> {
-        self.open
-            .iter_mut()
-            .find(|it| it.id == id)?
-            .bases
-            .remove(key)
     }
 
     /// The time that this node's own floor must not pass.

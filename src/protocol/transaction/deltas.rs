@@ -43,8 +43,36 @@ pub(crate) struct Deltas {
     pub(crate) replies: Replies,
 }
 
+impl Deltas {
+    /// The patches among the writes, with their keys.
+    pub(crate) fn patches(&self) -> impl Iterator<Item = (&Key, Patch<'_>)> {
+        let all = self.writes.iter().filter(|it| it.is_patch());
+        all.filter_map(|it| Some((&it.key, Patch::decode(&it.bytes).ok()?)))
+    }
+}
+
 wire_struct!(Deltas {
     actors,
     writes,
     replies
 });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::codec::encode;
+    use crate::protocol::transaction::TransactionId;
+    use crate::protocol::transaction::ledger::Field;
+    use crate::types::{Hlc, hex};
+
+    #[test]
+    fn the_format_of_a_saved_base_is_frozen() {
+        let (actor, number, made) = (Actor(6), 7, Hlc(77));
+        let id = TransactionId { actor, number };
+        let (field, value) = (Field::Base { id, made }, Text::from(*b"base"));
+        assert_eq!(
+            [hex(&encode(&field)), hex(&encode(&value))].join("\n"),
+            include_str!("../../../tests/fixtures/saved_base_v1.hex").trim()
+        );
+    }
+}

@@ -8,9 +8,9 @@
 //!            version 2 | Intent without effects | Deltas
 //! ```
 //!
-//! [`one_round`](super::one_round) adds terms and commit records.
+//! [`one_round`](super::one_round) adds terms and commit records. Tag 4 is the saved base of a patch.
 //!
-//! Frozen by `tests/fixtures/transaction_v1.hex` and `tests/fixtures/intent_v2.hex`.
+//! Frozen by `transaction_v1.hex`, `intent_v2.hex` and `saved_base_v1.hex` in `tests/fixtures`.
 
 use super::codec::{self, Malformed, Wire, wire_enum, wire_struct};
 use super::deltas::Deltas;
@@ -19,6 +19,7 @@ use super::locks::Scope;
 use super::one_round::CommitRecord;
 use super::{LockId, TransactionId, Verdict};
 use crate::protocol::seat::Epoch;
+use crate::record::Patch;
 use crate::types::{Actor, Hlc, PartitionId, WallMs};
 use crate::version::wire::Reader;
 
@@ -42,14 +43,25 @@ pub(crate) enum Field {
         id: TransactionId,
         epoch: Epoch,
     },
+    /// The value that a patch of the intent applies to. `made` is the time of the patch's dot. It needs the capability
+    /// `partial-copies`.
+    Base {
+        id: TransactionId,
+        made: Hlc,
+    },
 }
 
 impl Field {
+    pub(crate) fn base(id: TransactionId, patch: &Patch<'_>) -> Self {
+        let made = patch.made.hlc;
+        Self::Base { id, made }
+    }
+
     /// The term that the field belongs to.
     pub(crate) fn term(self) -> Option<Epoch> {
         match self {
             Self::Term { epoch } | Self::Record { epoch, .. } => Some(epoch),
-            Self::Intent { .. } | Self::Decision { .. } => None,
+            Self::Intent { .. } | Self::Decision { .. } | Self::Base { .. } => None,
         }
     }
 
@@ -74,6 +86,7 @@ wire_enum!(Field {
     1 => Decision { id, epoch },
     2 => Term { epoch },
     3 => Record { id, epoch },
+    4 => Base { id, made },
 });
 
 /// The written partitions of a transaction.

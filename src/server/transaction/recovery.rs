@@ -12,7 +12,7 @@ use crate::env::task;
 use crate::node::Node;
 use crate::node::keyspace::long_scripts::Busy;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::node::transaction::LedgerView;
+use crate::node::transaction::{BaseUpkeep, LedgerView};
 use crate::protocol::codec;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, Participants};
 use crate::protocol::transaction::message::{Answer, Step, Terms};
@@ -42,6 +42,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
         Rc::new(RefCell::new(Recovery::default())),
     );
     let upkeep = Rc::new(Upkeep::default());
+    let mut bases = BaseUpkeep::default();
     loop {
         sleep(SWEEP_URGENT).await;
         if !recovery.borrow().is_urgent() && !upkeep.is_urgent.get() {
@@ -58,6 +59,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
         {
             recovery.borrow_mut().degraded(now);
         }
+        keep_bases(&worker, &mut bases, now);
         let Ok((entries, chores)) = sweep(node, now) else {
             continue;
         };
@@ -85,6 +87,17 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
                 recovery.borrow_mut().finished(id);
             });
         }
+    }
+}
+
+fn keep_bases(worker: &Worker, bases: &mut BaseUpkeep, now: MonoMs) {
+    let stage = &mut *worker.stage.borrow_mut();
+    let writes = stage.writes;
+    worker.plane.borrow_mut().refresh(stage);
+    bases.run(&worker.node, stage, now);
+    if stage.writes != writes {
+        worker.add_sums(stage);
+        worker.want_fan_out();
     }
 }
 
@@ -116,6 +129,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
         }
         for (field, value) in ledger.entries() {
             match field {
+                Field::Base { .. } => {}
                 Field::Term { .. } => chores.idle.extend(term.is_idle(now).then_some(at)),
                 Field::Record { id, .. } if CommitRecord::is_stub(value) => {
                     if let Ok(CommitRecord { executor, .. }) = codec::decode(value) {

@@ -19,6 +19,7 @@ const CASES: &[Case] = &[
     ["HSET @ f first", "DEL @", "HSET @ f new", "HGET @ f", "new"],
     ["ZADD @ 1 m", "ZADD @ 2 m", "ZADD @ 3 m", "ZSCORE @ m", "3"],
     ["SADD @ m", "SREM @ m", "SADD @ m", "SMEMBERS @", "[m]"],
+    ["SETRANGE @ 17000 .", "APPEND @ old", "SET @ new", "GET @", "new"],
 ];
 
 pub(super) async fn check(run: &Rc<Run>) {

@@ -158,6 +158,7 @@ impl Locked<'_> {
         pieces: &[Piece<'_>],
         mine: bool,
     ) {
+        self.keep_base((place, key), |dot| hollow.history.covers(dot));
         let mut write = self.write_of(place, key, &hollow.version, mine);
         write.hlc = write.hlc.max(hollow.history.last());
         if !hollow.is_simple() {
@@ -201,13 +202,20 @@ impl Locked<'_> {
         Some((outline, value))
     }
 
-    /// Merges a patch from another node.
+    /// Merges a patch from another node. One that makes no new version only asks whether this node is a
+    /// [holder](crate::node::transaction::require_holders).
     pub fn absorb_patch(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
         let translated = translated_patch(incoming.record, incoming.actors)?;
         let patch = Patch::decode(&translated)?;
         if self.first_cold(std::iter::once(key)).is_some() {
             return Ok(Absorbed::Cold);
+        }
+        if patch.made == patch.changed {
+            let is_holder = self.holds_base((place, key), patch.changed);
+            return is_holder
+                .then_some(Absorbed::Known)
+                .ok_or(NotAbsorbed::Unfounded);
         }
         if self.edit_from(place, key, &patch).is_some() {
             return Ok(Absorbed::Changed { hidden: false });

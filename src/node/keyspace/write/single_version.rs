@@ -120,6 +120,7 @@ impl Locked<'_> {
     ) {
         /// Enough for a history of three actors and a version's header.
         const HEAD_BYTES: usize = 64;
+        self.keep_base((place, key), |dot| history.covers(dot));
         let last = history.last().max(version.dot.hlc);
         let history = self.trimmed(place, history);
         let (plain, shown) = (

@@ -273,6 +273,7 @@ pub fn open(
         .map_err(|e| failed(e.to_string()))?;
     durable.sync_now().map_err(failed)?;
     keyspace.clock.granted(ceiling);
+    crate::node::transaction::load_ledgers(&keyspace, &durable);
     if threads {
         start_threads(&durable)?;
     }

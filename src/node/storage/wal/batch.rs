@@ -332,6 +332,12 @@ impl WriteBatch {
         fanout.is_some_and(|fanout| std::mem::replace(&mut fanout.on, on))
     }
 
+    /// Sets whether the missed lists deliver the following writes. Returns the previous setting.
+    pub(in crate::node) fn defer(&mut self, on: bool) -> bool {
+        let fanout = self.fanout.as_mut();
+        fanout.is_some_and(|fanout| std::mem::replace(&mut fanout.defers, on))
+    }
+
     /// Whether the current request runs on local keys, at the seat of this node's zone.
     pub(crate) fn has_local_keys(&self) -> bool {
         self.fanout

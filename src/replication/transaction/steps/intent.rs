@@ -10,7 +10,7 @@ use super::{Seat, Tried, load};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::membership::Capability;
 use crate::node::transaction::{
-    Direct, DryRun, Ledger, Reservations, Unmerged, merge_deltas, own_actor,
+    Direct, DryRun, Ledger, Reservations, Unmerged, merge_deltas, own_actor, require_holders,
 };
 use crate::node::{Locked, Node, Refusal};
 use crate::protocol::transaction::ledger::{Field, Intent, Participants};
@@ -98,6 +98,9 @@ impl<'a> Seat<'a> {
         if let Err(refusal) = Ledger::new(keys, partition).put(Field::Intent { id }, intent) {
             Reservations::cancel(keys, id.at(partition));
             return Answer::refused(&refusal);
+        }
+        if let Some(deltas) = &intent.deltas {
+            require_holders(keys, deltas);
         }
         self.replicate(keys, router);
         let is_seated = intent.needs_seat;

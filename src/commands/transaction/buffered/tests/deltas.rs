@@ -48,7 +48,7 @@ pub(super) fn replicas(lines: &[&str]) -> [Bench; 2] {
     pair
 }
 
-fn run_all(bench: &mut Bench, lines: &[&str]) {
+pub(super) fn run_all(bench: &mut Bench, lines: &[&str]) {
     for line in lines {
         let reply = bench.run(line);
         assert!(!reply.starts_with('-'), "{line}: {reply}");

@@ -1,11 +1,12 @@
 //! Transactions that copy parts of long strings, and whose intents hold patches.
 
-use super::deltas::replicas;
+use super::deltas::{replicas, run_all};
 use super::*;
 use crate::commands::testing::intents::Intents;
 use crate::env::rng::Sampler;
+use crate::node::NotAbsorbed;
+use crate::node::keyspace::expiry::reap_due;
 use crate::node::transaction::Unmerged;
-use crate::node::{NotAbsorbed, Policies, Policy};
 
 const FILL: &str = "SETRANGE a 20000 end";
 
@@ -14,24 +15,15 @@ const COMMANDS: &str = "SETRANGE a # #|SETRANGE a % #|SETRANGE a 20000 #|APPEND 
     BITFIELD_RO a GET u8 #|EXPIRE a 9#|PERSIST a|PTTL a|DIGEST a|COPY a b REPLACE|RENAME b a|INCR a|LPUSH a x|\
     OBJECT ENCODING a|SET a 1 NX|SET b 1 KEEPTTL|APPEND b #|PEXPIRE b -1|INCR b|BITOP XOR b a b";
 
-/// Prepares a transaction whose executor has the data of `executor`. The key `a` is strong during the prepare.
+/// Prepares a transaction whose executor has the data of `executor`.
 fn prepare(seat: &mut Bench, executor: &Node, lines: &[&str]) -> Intents {
     let jobs = [job(seat, &split(lines))];
     let (mut complete, _) = draft_with(seat, Replica::of(executor), &jobs);
     let executed = complete.results.pop().unwrap().unwrap();
-    let (mut policies, policy) = (
-        Policies::default(),
-        Policy {
-            strong: true,
-            ..Policy::default()
-        },
-    );
-    policies.set(b"a", policy);
-    let before = seat.node.keyspace.policies.swap(Arc::new(policies));
-    let mut intents = Intents::of(seat, complete.effects);
-    seat.node.keyspace.policies.store(before);
-    intents.replies = executed.iter().map(|one| render(&one.reply).0).collect();
-    intents
+    Intents {
+        replies: executed.iter().map(|one| render(&one.reply).0).collect(),
+        ..Intents::of(seat, complete.effects)
+    }
 }
 
 fn prepare_patch(seat: &mut Bench) -> Intents {
@@ -108,9 +100,45 @@ fn the_preparing_seat_keeps_a_base_that_a_concurrent_write_replaces() {
     pair[1].run("SET a earlier");
     pair[0].pass(50);
     let intents = prepare_patch(&mut pair[0]);
+    intents.store(&mut pair[0]);
     Bench::meet(&mut pair);
     intents.merge(&mut pair[0]);
     pair[0].check(&[("GETRANGE a 0 2", "new"), ("GETRANGE a -4 -1", "end!")]);
+}
+
+/// Each write takes another path into the memtable, both on the node that runs it and on the one that merges it.
+#[test]
+fn a_holder_applies_a_patch_whatever_has_replaced_its_base() {
+    let writes: [&[&str]; 6] = [
+        &["SET a own"],
+        &["DEL a"],
+        &["EXPIRE a 900"],
+        &["APPEND a own"],
+        &["SADD b m", "RENAME b a"],
+        &["DEL a", "SADD a m"],
+    ];
+    for (write, is_merged) in writes.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let [mut seat, mut holder, mut other] =
+            [(); 3].map(|()| Bench::apart().into_iter().next().unwrap());
+        seat.run(FILL);
+        for bench in [&mut holder, &mut other] {
+            bench.merge_log(&seat.stage.log, &seat);
+            bench.stage.log.clear();
+            bench.pass(5);
+        }
+        seat.pass(50);
+        let intents = prepare_patch(&mut seat);
+        intents.store(&mut holder);
+        if is_merged {
+            run_all(&mut other, write);
+            holder.merge_log(&other.stage.log, &other);
+        } else {
+            run_all(&mut holder, write);
+        }
+        intents.merge(&mut holder);
+        let versions = holder.run("GETVERSIONS a");
+        assert!(versions.contains("end!"), "{write:?}, {is_merged}");
+    }
 }
 
 #[test]
@@ -118,10 +146,23 @@ fn a_late_patch_yields_to_a_later_value_but_not_to_a_ttl() {
     for (write, shown) in [("SET a own", "own"), ("DEL a", ""), ("EXPIRE a 900", "new")] {
         let [mut seat, mut successor] = replicas(&[FILL]);
         let intents = prepare_patch(&mut seat);
+        intents.store(&mut successor);
         successor.run(write);
         intents.merge(&mut successor);
         successor.check(&[("GETRANGE a 0 2", shown)]);
     }
+}
+
+#[test]
+fn a_seat_that_has_lost_the_base_keeps_the_intent() {
+    let [mut seat, mut successor] = replicas(&[FILL]);
+    let intents = prepare_patch(&mut seat);
+    successor.run("SET a own");
+    intents.store(&mut successor);
+    assert_eq!(
+        intents.try_merge(&mut successor),
+        Err(Unmerged::Damaged(NotAbsorbed::Unfounded))
+    );
 }
 
 #[test]
@@ -139,15 +180,17 @@ fn a_patch_waits_for_a_base_that_has_not_arrived() {
 }
 
 #[test]
-fn an_intent_on_an_ordinary_key_needs_no_base() {
-    let ([mut seat, _], [mut empty, _]) = (replicas(&["SETRANGE b 20000 end"]), replicas(&[]));
-    prepare(&mut seat, &Bench::new().node, &["APPEND b !"]).merge(&mut empty);
-    empty.check(&[("GETRANGE b -4 -1", "end!")]);
-}
-
-#[test]
-fn an_intent_that_extends_a_ttl_needs_no_base() {
-    let ([mut seat, _], [mut empty, _]) = (replicas(&[FILL, "EXPIRE a 9000"]), replicas(&[]));
-    prepare(&mut seat, &Bench::new().node, &["PERSIST a"]).merge(&mut empty);
-    empty.check(&[("GETRANGE a -3 -1", "end"), ("TTL a", ":-1")]);
+fn a_patch_that_extends_a_ttl_outlives_its_base() {
+    for write in ["PING", "SADD a m"] {
+        let [mut seat, mut holder] = replicas(&[FILL, "EXPIRE a 5"]);
+        let intents = prepare(&mut seat, &Bench::new().node, &["PERSIST a"]);
+        assert!(intents.all[0].1.writes[0].is_patch());
+        intents.store(&mut holder);
+        holder.pass(9_000);
+        let (keyspace, now) = (&holder.node.keyspace, holder.node.clock.wall());
+        reap_due(keyspace, &mut holder.stage, now, 9, &mut Vec::new());
+        holder.run(write);
+        intents.merge(&mut holder);
+        holder.check(&[("GETRANGE a -3 -1", "end"), ("TTL a", ":-1")]);
+    }
 }

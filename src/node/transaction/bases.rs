@@ -1,0 +1,286 @@
+//! Keeps the base of a patch for as long as an intent names it, so that any seat can apply that intent.
+//!
+//! A *holder* is an owner that has both the intent and its base. The invariants are:
+//!
+//! - A prepare counts only holders towards W ([`require_holders`]).
+//! - A holder *saves* the base in its ledger before anything but the patch replaces it. The same log group has both
+//!   writes. The ledger then carries the value to all owners.
+//! - A ledger that names a base stays in memory, because that save cannot wait for the disk.
+//!
+//! A seat can lack the base although no holder has lost it. So holders also save the bases of intents that stay
+//! ([`BaseUpkeep`]).
+
+use std::collections::BTreeSet;
+
+use super::{Ledger, LedgerView, lock_id, select};
+use crate::node::keyspace::write::patch::{LONG_BYTES, Outline};
+use crate::node::replication::outbox::Named;
+use crate::node::storage::DiskEngine;
+use crate::node::{Keyspace, Locked, Node, Place, Refusal, WriteBatch};
+use crate::protocol::codec;
+use crate::protocol::seat::Standing;
+use crate::protocol::transaction::deltas::Deltas;
+use crate::protocol::transaction::effect::Text;
+use crate::protocol::transaction::ledger::{Field, Intent};
+use crate::protocol::transaction::locks::Scope;
+use crate::protocol::transaction::{Branch, Key, TransactionId};
+use crate::record::{CodecError, Patch};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Database, MonoMs, PartitionId, WallMs};
+use crate::version::Dot;
+
+/// The time between two passes of [`BaseUpkeep`]. It is far longer than a healthy commit, and far shorter than a former
+/// owner keeps its partition.
+const UPKEEP_MS: u64 = 1_000;
+
+/// A patch in an intent, with this node's actor indexes.
+#[derive(Debug)]
+struct Dependent {
+    key: Key,
+    base: Dot,
+    /// The ledger's field for the base.
+    field: Field,
+    /// The version that the patch makes. `None`: this node has no write of its actor.
+    made: Option<Dot>,
+}
+
+impl LedgerView<'_> {
+    /// The patches of those intents that `is_wanted` selects by their encoding. It omits a patch if this node has no
+    /// write of the actor of its base.
+    fn dependents(
+        self,
+        keyspace: &Keyspace,
+        is_wanted: impl Fn(TransactionId, &[u8]) -> bool,
+    ) -> Vec<Dependent> {
+        let mut all = Vec::new();
+        for (field, value) in self.entries() {
+            if let Field::Intent { id } = field
+                && is_wanted(id, value)
+                && let Ok(Some(deltas)) = codec::decode::<Intent>(value).map(|it| it.deltas)
+            {
+                let local = |dot: Dot| {
+                    let mut actors = deltas.actors.iter();
+                    let (_, actor) = actors.find(|(index, _)| *index == u64::from(dot.actor.0))?;
+                    Some(Dot::new(keyspace.actors.lock().index(*actor)?, dot.hlc))
+                };
+                all.extend(deltas.patches().filter_map(|(key, patch)| {
+                    Some(Dependent {
+                        key: key.clone(),
+                        base: local(patch.changed)?,
+                        field: Field::base(id, &patch),
+                        made: local(patch.made),
+                    })
+                }));
+            }
+        }
+        all
+    }
+
+    /// Whether the cache must keep this ledger.
+    pub(in crate::node) fn names_bases(self, keyspace: &Keyspace) -> bool {
+        !self.dependents(keyspace, |_, _| true).is_empty()
+    }
+
+    fn has(self, wanted: Field) -> bool {
+        self.entries().any(|(field, _)| field == wanted)
+    }
+
+    /// The value of a base that a holder has saved.
+    pub(super) fn saved_base(self, wanted: Field) -> Result<Option<Text>, CodecError> {
+        let found = self.entries().find(|(field, _)| *field == wanted);
+        let value = found.map(|(_, value)| codec::decode(value));
+        value.transpose().map_err(|_| CodecError::Unknown)
+    }
+}
+
+impl Locked<'_> {
+    /// Must precede any write that can replace a string. `has_seen` tests the history of the new record.
+    #[inline]
+    pub(in crate::node) fn keep_base(
+        &mut self,
+        (place, key): (Place, &[u8]),
+        has_seen: impl Fn(Dot) -> bool,
+    ) {
+        if LedgerView::may_have_entries(self.partition(place.partition))
+            && self
+                .record_bytes_at(place, key)
+                .is_some_and(|it| it.len() >= LONG_BYTES)
+        {
+            self.save_bases((place, key), &has_seen);
+        }
+    }
+
+    #[cold]
+    fn save_bases(&mut self, (place, key): (Place, &[u8]), has_seen: &dyn Fn(Dot) -> bool) {
+        // A dry run changes only copies.
+        if self.stage.captured.is_some() || is_planted(Wrong::BaseIsNotSaved) {
+            return;
+        }
+        let database = self.database;
+        for one in self.dependents_of((place, key)) {
+            let is_merged = |made| has_seen(made) || self.floor_covers(place, made);
+            if one.made.is_some_and(is_merged) || self.ledger_at(place.partition).has(one.field) {
+                continue;
+            }
+            let record = self.record_bytes_at(place, key);
+            let value = record.and_then(|it| crate::record::plain(it).ok()??.version.value);
+            let value = Text::from(value.expect("a base has one version, with a value"));
+            change_ledger(self, place.partition, |it| it.put(one.field, &value));
+            self.database = database;
+        }
+    }
+
+    /// Whether this node is a holder of the key's current version, which must be `base`.
+    pub(in crate::node) fn holds_base(&self, of: (Place, &[u8]), base: Dot) -> bool {
+        self.dependents_of(of).iter().any(|it| it.base == base)
+            || is_planted(Wrong::AnyOwnerIsAHolder)
+    }
+
+    /// The patches whose base is the only version of this key.
+    fn dependents_of(&self, (place, key): (Place, &[u8])) -> Vec<Dependent> {
+        let Some(current) = self.record_bytes_at(place, key).and_then(Outline::of) else {
+            return Vec::new();
+        };
+        let scope = Scope::Keys([lock_id(self.keyspace, self.database, key)].into());
+        let ledger = self.ledger_at(place.partition);
+        let mut all = ledger.dependents(self.keyspace, |_, it| Intent::may_lock(it, &scope));
+        all.retain(|it| {
+            it.base == current.dot() && it.key.database == self.database && *it.key.name == *key
+        });
+        all
+    }
+
+    fn ledger_at(&self, at: PartitionId) -> LedgerView<'_> {
+        LedgerView::of(self.keyspace, at, self.partition(at))
+    }
+}
+
+/// Writes to the ledger of any owner. The missed lists then deliver the whole ledger, so a saved base travels with its
+/// intent, and the write is no part of the current command's quorum.
+fn change_ledger(
+    keys: &mut Locked<'_>,
+    at: PartitionId,
+    change: impl FnOnce(Ledger<'_, '_>) -> Result<(), Refusal>,
+) {
+    let (was_replicating, was_deferring) =
+        (keys.stage.set_replicating(true), keys.stage.defer(true));
+    if let Err(refusal) = change(Ledger::new(keys, at)) {
+        tracing::error!(%refusal, "failed to update the saved strings of a transaction");
+    }
+    keys.stage.defer(was_deferring);
+    keys.stage.set_replicating(was_replicating);
+    keys.forget_places();
+}
+
+/// Follows a new intent with an empty patch of each base, which only a holder acknowledges.
+pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
+    keys.stage.exact(true);
+    for (key, patch) in deltas.patches() {
+        let name = select(keys, key);
+        let place = keys.place(name);
+        let base = keys.record_bytes_at(place, name).and_then(Outline::of);
+        let base = base.filter(|it| it.dot() == patch.changed);
+        let base = base.expect("the dry run has read the base under the same lock");
+        let named = Named {
+            partition: place.partition,
+            database: key.database,
+            token: place.token,
+            key: name,
+        };
+        if let Some(fanout) = &mut keys.stage.fanout {
+            let empty = Patch::between(base.dot(), &base.hollow, base.length, &[]);
+            fanout.delta(named, &empty);
+        }
+    }
+    keys.stage.exact(false);
+}
+
+/// Loads all ledgers that have entries, before a starting node merges anything.
+pub(in crate::node) fn load_ledgers(keyspace: &Keyspace, durable: &DiskEngine) {
+    let mut stage = WriteBatch::unlogged();
+    for at in keyspace.partition_ids() {
+        let mut keys = Locked::new(keyspace, Database::INTERNAL, WallMs(0), &mut stage);
+        keys.lock_at(at);
+        while matches!(keys.ledger_at(at), LedgerView::Cold) && Ledger::new(&mut keys, at).is_cold()
+        {
+            let name = keyspace.ledger_key(at);
+            let of = (keyspace.place(name), Database::INTERNAL, name);
+            if let Err(error) = durable.read_in_place(keys.partition_mut(at), of) {
+                tracing::error!(%error, partition = at.0, "failed to read a transaction ledger");
+                break;
+            }
+        }
+    }
+}
+
+/// Saves the bases of intents that stay, and removes saved bases whose intents are gone. It acts on a transaction
+/// that two passes in a row have found.
+#[derive(Debug, Default)]
+pub(crate) struct BaseUpkeep {
+    found: BTreeSet<Branch>,
+    due: MonoMs,
+}
+
+impl BaseUpkeep {
+    /// Makes a pass if one is due. The caller holds no partition, and commits the batch.
+    pub(crate) fn run(&mut self, node: &Node, stage: &mut WriteBatch, now: MonoMs) {
+        if now < self.due || node.refuses_writes() {
+            return;
+        }
+        self.due = MonoMs(now.0 + UPKEEP_MS);
+        let (keyspace, before) = (&node.keyspace, std::mem::take(&mut self.found));
+        for at in keyspace.partition_ids() {
+            let mut keys = Locked::new(keyspace, Database(0), node.clock.wall(), stage);
+            let name = keyspace.ledger_key(at);
+            if keys.try_lock_one(name, None).is_err() {
+                continue;
+            }
+            if keys.ledger_at(at).is_unknown() && Ledger::new(&mut keys, at).is_cold() {
+                drop(keys);
+                node.load_soon(Database::INTERNAL, name);
+                continue;
+            }
+            let ledger = keys.ledger_at(at);
+            let mut leftovers = Vec::new();
+            for (field, _) in ledger.entries() {
+                if let Field::Intent { id } | Field::Base { id, .. } = field {
+                    self.found.insert(id.at(at));
+                    if before.contains(&id.at(at)) && ledger.intent(id).is_none() {
+                        leftovers.push(field);
+                    }
+                }
+            }
+            let mut unsaved = ledger.dependents(keyspace, |id, _| before.contains(&id.at(at)));
+            unsaved.retain(|it| !ledger.has(it.field));
+            // Any other node may have yet to receive the intent.
+            if !leftovers.is_empty() && is_seated(node, at) {
+                change_ledger(&mut keys, at, |it| it.remove(&leftovers));
+            }
+            let cold = save_all(&mut keys, &unsaved);
+            drop(keys);
+            for key in cold {
+                node.load_soon(key.database, &key.name);
+            }
+        }
+    }
+}
+
+fn is_seated(node: &Node, at: PartitionId) -> bool {
+    let view = node.view.load();
+    view.alone || matches!(view.seats.standing(at), Standing::Seated { .. })
+}
+
+/// Saves these bases where this node has them. Returns the keys that must be loaded first.
+fn save_all<'d>(keys: &mut Locked<'_>, all: &'d [Dependent]) -> Vec<&'d Key> {
+    let mut cold = Vec::new();
+    for Dependent { key, .. } in all {
+        let name = select(keys, key);
+        if keys.lacks_cells(name, std::iter::empty()) {
+            cold.push(key);
+        } else {
+            let place = keys.place(name);
+            keys.keep_base((place, name), |_| false);
+        }
+    }
+    cold
+}
