@@ -25,13 +25,6 @@ const ALLOWANCE: Cost = Cost {
 /// A cost counts as grown only if it has in this many runs. A flush can coincide with one, and buffers grow in steps.
 const TRIES: usize = 4;
 
-/// The sections of known defects.
-const GROWING: [&str; 3] = [
-    "grows in an ordinary transaction",
-    "grows in a transaction",
-    "grows",
-];
-
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     allocated: u64,
@@ -161,36 +154,31 @@ impl Sweep {
 
     /// Both costs of a line, if the large keys cost more in each try.
     async fn growth(&mut self, line: &str, tries: usize) -> Option<[Cost; 2]> {
-        let small = self.measure(line, SIZES[0]).await;
-        let mut large = small;
+        let mut costs = None;
         for _ in 0..tries {
-            large = self.measure(line, SIZES[1]).await;
+            // Both figures include the background work that coincides with them, so each try measures both.
+            let small = self.measure(line, SIZES[0]).await;
+            let large = self.measure(line, SIZES[1]).await;
+            costs = Some([small, large]);
             if !large.exceeds(small) {
                 println!("{line}: {small:?}, {large:?}");
                 return None;
             }
         }
-        Some([small, large])
+        costs
     }
 }
 
 fn sweep(path: Path) {
     let failures = script(4, move |cluster| async move {
         let (mut sweep, mut failures) = (Sweep::begin(cluster, path).await, String::new());
-        let mut constant = section("constant");
-        if matches!(path, Path::Plain | Path::Strong) {
-            constant.extend(section("grows in an ordinary transaction"));
-        }
-        if path == Path::Plain {
-            constant.extend(section("grows in a transaction"));
-        }
-        for line in constant {
+        for line in section("constant") {
             if let Some(costs) = sweep.growth(&line, TRIES).await {
                 writeln!(failures, "{line} grows: {costs:?}").unwrap();
             }
         }
         if path == Path::Transaction {
-            for line in GROWING.map(section).concat() {
+            for line in section("grows") {
                 if sweep.growth(&line, 1).await.is_none() {
                     writeln!(failures, "{line} is listed as growing, but is constant").unwrap();
                 }
@@ -224,7 +212,7 @@ fn strong_keys() {
 #[test]
 fn every_command_with_a_key_is_listed() {
     let (registry, mut listed) = (Registry::get(), BTreeSet::new());
-    for line in [section("constant"), GROWING.map(section).concat()].concat() {
+    for line in ["constant", "grows"].map(section).concat() {
         let mut words = line
             .rsplit("; ")
             .next()

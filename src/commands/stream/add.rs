@@ -216,7 +216,7 @@ pub(super) fn xtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn reach_of_xsetid(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, |stream| {
-        stream.length().and_then(|_| stream.end(true))
+        stream.require_counts().and_then(|()| stream.end(true))
     })
 }
 

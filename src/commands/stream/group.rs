@@ -70,14 +70,7 @@ pub(super) fn moved(
     start: Id,
     entries_read: Option<u64>,
 ) -> Group {
-    let stored = change
-        .stream()
-        .stored_pending(name, Id::ZERO)
-        .map(|(key, _)| key);
-    for key in stored
-        .filter(|key| group.has_acknowledged(*key))
-        .collect::<Vec<_>>()
-    {
+    for (key, _) in change.stream().stale((name, group)) {
         change.remove(&name::pending(name, key));
     }
     group.moved(start, entries_read)
@@ -89,6 +82,11 @@ pub(super) fn reach_of_group(asking: Asking<'_>) -> Result<Reach, CommandError> 
     reach(asking, |stream| {
         stream.require_matching((name, Id::ZERO), usize::MAX, |_, _| true)
     })
+}
+
+pub(super) fn reach_of_consumer(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let [_, name, consumer] = names(asking.argv);
+    reach(asking, |stream| stream.require_assigned(name, consumer))
 }
 
 pub(super) fn reach_of_create(asking: Asking<'_>) -> Result<Reach, CommandError> {
@@ -189,10 +187,7 @@ pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     let [key, name, consumer] = names(argv);
     let mut change = change(context, key)?.ok_or(NO_KEY)?;
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(|| no_group(key, name))?;
-    let pending = change.stream().pending((name, &group.state), Id::ZERO);
-    let own: Vec<_> = pending
-        .filter(|(_, one)| one.belongs_to(consumer))
-        .collect();
+    let own = change.stream().assigned((name, &group.state), consumer);
     for (key, pending) in &own {
         group.settle(&mut change, *key, pending);
     }

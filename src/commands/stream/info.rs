@@ -68,12 +68,16 @@ pub(super) fn xinfo_consumers(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     let (key, name) = (args.bytes()?, args.bytes()?);
     let stream = context.keys.stream(key)?.ok_or(CommandError::NoSuchKey)?;
     let group = stream.group(name)?.ok_or_else(|| no_group(key, name))?;
-    let (all, reply) = (consumers(stream, (name, &group)), &mut context.reply);
-    reply.array(all.len());
-    for (name, (Consumer { seen_ms, active_ms }, pending)) in all {
+    let (counts, reply) = (stream.pending_counts((name, &group)), &mut context.reply);
+    reply.array(stream.consumers(name).count());
+    for (name, Consumer { seen_ms, active_ms }) in stream.consumers(name) {
         reply.map(4);
         text(reply, "name", name);
-        count(reply, "pending", pending.len());
+        count(
+            reply,
+            "pending",
+            counts.consumers.get(name).copied().unwrap_or(0),
+        );
         number(reply, "idle", Some(since(now_ms, seen_ms)));
         number(
             reply,
@@ -90,9 +94,7 @@ pub(super) fn xinfo_consumers(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
 
 pub(super) fn reach_of_groups(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, |stream| {
-        stream
-            .require_all_pending()
-            .and_then(|()| stream.first_id())
+        stream.require_counts().and_then(|()| stream.first_id())
     })
 }
 
@@ -108,7 +110,7 @@ pub(super) fn xinfo_groups(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         count(
             reply,
             "pending",
-            stream.pending((name, &group), Id::ZERO).count(),
+            stream.pending_counts((name, &group)).total,
         );
         write_position(reply, stream, &group)?;
     }

@@ -71,6 +71,11 @@ fn reach_of_length(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, Stream::length)
 }
 
+/// The reach of a command that counts pending entries, or moves a group.
+fn reach_of_counts(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach(asking, Stream::require_counts)
+}
+
 /// Refuses stream writes while the cluster has an older member, which cannot store them.
 pub(crate) fn check_capability(node: &Node) -> Result<(), CommandError> {
     Ok(node.view.load().require(Capability::Streams)?)

@@ -1,17 +1,14 @@
 //! XACK and XPENDING.
 
-use std::collections::BTreeMap;
-
 use smallvec::SmallVec;
 
 use super::{change, ids, no_key_or_group, reach};
 use crate::commands::args::Args;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
-use crate::datatypes::brief::Brief;
 use crate::datatypes::stream::Id;
 use crate::node::Change;
 use crate::record::collection::Reach;
-use crate::record::stream::{EntryKey, Group, Pending, Read, Run, name};
+use crate::record::stream::{EntryKey, Group, Pending, Read, Run, Stream, name};
 use crate::resp::{Argv, Reply};
 
 /// A group whose pending entries a command changes.
@@ -164,7 +161,7 @@ pub(super) fn reach_of_xpending(asking: Asking<'_>) -> Result<Reach, CommandErro
         .then(|| Filter::parse(asking.argv))
         .transpose()?;
     reach(asking, |stream| match filter {
-        None => stream.require_all_pending(),
+        None => stream.require_ends(group),
         // The time is unknown here, so no entry counts as idle.
         Some(filter) => {
             stream.require_matching((group, filter.range.0), filter.count, |key, one| {
@@ -183,7 +180,7 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let stream = context.keys.stream(key)?.ok_or_else(missing)?;
     let (group, reply) = (stream.group(name)?.ok_or_else(missing)?, &mut context.reply);
     let Some(filter) = filter else {
-        write_summary(reply, stream.pending((name, &group), Id::ZERO));
+        write_summary(reply, stream, (name, &group));
         return Ok(Flow::Done);
     };
     let all = stream.pending((name, &group), filter.range.0);
@@ -211,31 +208,23 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-fn write_summary(reply: &mut Reply<'_>, pending: impl Iterator<Item = (EntryKey, Pending)>) {
-    let (mut counts, mut ends) = (BTreeMap::<Brief, i64>::new(), [None, None]);
-    let mut total = 0;
-    for (key, one) in pending {
-        total += 1;
-        if !one.is_released() {
-            *counts.entry(one.consumer).or_default() += 1;
-        }
-        ends = [ends[0].or(Some(key.id)), Some(key.id)];
-    }
+fn write_summary(reply: &mut Reply<'_>, stream: Stream<'_>, group: (&[u8], &Group)) {
+    let counts = stream.pending_counts(group);
     reply.array(4);
-    reply.integer(total);
-    for end in ends {
+    reply.integer(counts.total as i64);
+    for end in stream.pending_ends(group) {
         match end {
             Some(id) => reply.bulk(&id.text()),
             None => reply.null(),
         }
     }
-    if total == 0 {
+    if counts.total == 0 {
         return reply.null_array();
     }
-    reply.array(counts.len());
-    for (consumer, count) in counts {
+    reply.array(counts.consumers.len());
+    for (consumer, count) in counts.consumers {
         reply.array(2);
-        reply.bulk(&consumer);
+        reply.bulk(consumer);
         reply.bulk(itoa::Buffer::new().format(count).as_bytes());
     }
 }

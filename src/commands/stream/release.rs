@@ -67,11 +67,20 @@ impl Release {
 }
 
 pub(super) fn reach_of_xnack(asking: Asking<'_>) -> Result<Reach, CommandError> {
-    let forced = Release::parse(asking.argv).ok().filter(|it| it.forces);
-    let ids = forced.map(|it| it.ids).unwrap_or_default();
+    let (group, release) = (
+        Args::new(asking.argv, 2).bytes()?,
+        Release::parse(asking.argv),
+    );
+    let (ids, forces) = release.map(|it| (it.ids, it.forces)).unwrap_or_default();
     reach(asking, |stream| {
-        stream.require_all_pending()?;
-        ids.iter().try_for_each(|id| stream.with_id(*id).map(drop))
+        stream.length()?;
+        for id in ids {
+            stream.require_pending(group, id, 1)?;
+            if forces {
+                stream.with_id(id)?;
+            }
+        }
+        Ok(())
     })
 }
 
@@ -82,12 +91,7 @@ pub(super) fn xnack(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(missing)?;
     let (release, mut released) = (Release::parse(argv)?, 0);
     // Released entries are claimed in the order of their release.
-    let last_turn = change
-        .stream()
-        .stored_pending(name, Id::ZERO)
-        .filter_map(|(_, it)| it.is_released().then_some(it.delivered_ms))
-        .max();
-    for (turn, id) in (last_turn.unwrap_or(0) + 1..).zip(release.ids) {
+    for (turn, id) in (change.stream().last_turn() + 1..).zip(release.ids) {
         let mut found: Vec<_> = group
             .with_id(&change, id)
             .iter()

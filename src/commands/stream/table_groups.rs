@@ -23,8 +23,6 @@ const FILTERS: &[Arg] = &[
     CONSUMER.maybe(),
 ];
 
-const ALL_PENDING: &str = "O(N) where N is the number of pending entries.";
-
 const CONTAINER: CommandSpec = CommandSpec {
     arity: -2,
     flags: &[],
@@ -54,7 +52,7 @@ const CREATE: CommandSpec = CommandSpec {
 const REMOVE: CommandSpec = CommandSpec {
     flags: &[Flag::Write],
     keys: KeySpec::one(2, &["RW", "delete"]),
-    complexity: ALL_PENDING,
+    complexity: "O(N) where N is the number of pending entries.",
     ..WRITE
 };
 
@@ -87,7 +85,8 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "delconsumer",
         arity: 5,
-        cells: Cells::Reach(group::reach_of_group),
+        cells: Cells::Reach(group::reach_of_consumer),
+        complexity: "O(log(N)) for each pending entry of the consumer.",
         summary: "Removes a consumer and its pending entries, and returns their number.",
         args: &[KEY, GROUP, CONSUMER],
         run: group::delete_consumer,
@@ -109,7 +108,8 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "setid",
         arity: -5,
-        cells: Cells::Reach(group::reach_of_group),
+        cells: Cells::Reach(super::reach_of_counts),
+        complexity: "O(log(N)).",
         keys: KeySpec::one(2, &["RW", "update"]),
         summary: "Sets the last delivered ID of a group.",
         args: &[KEY, GROUP, POSITION, ENTRIES_READ],
@@ -120,7 +120,7 @@ const XGROUP: &[CommandSpec] = &[
 
 const INFO: CommandSpec = CommandSpec {
     keys: KeySpec::one(2, &["RO", "access"]),
-    complexity: ALL_PENDING,
+    complexity: "O(N) where N is the number of consumers.",
     ..READ
 };
 
@@ -128,7 +128,7 @@ const XINFO: &[CommandSpec] = &[
     CommandSpec {
         name: "consumers",
         arity: 4,
-        cells: Cells::Reach(group::reach_of_group),
+        cells: Cells::Reach(super::reach_of_counts),
         summary: "Lists the consumers of a group.",
         args: &[KEY, GROUP],
         tips: VARIES,
@@ -201,7 +201,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         arity: -7,
         cells: Cells::Reach(release::reach_of_xnack),
         summary: "Releases pending entries, so that any consumer can claim them at once.",
-        complexity: ALL_PENDING,
+        complexity: "O(log(N)) for each ID.",
         args: &[
             KEY,
             GROUP,
@@ -280,7 +280,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         arity: -3,
         cells: Cells::Reach(pending::reach_of_xpending),
         summary: "Summarises or lists the pending entries of a group.",
-        complexity: ALL_PENDING,
+        complexity: "O(N) where N is the number of consumers, or with a range of the pending entries read.",
         args: &[KEY, GROUP, Arg::block("filters", FILTERS).maybe()],
         tips: VARIES,
         traits: &[Trait::ShowsGroups, Trait::LooksUp],

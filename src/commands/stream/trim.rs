@@ -37,10 +37,21 @@ pub(super) struct Trim {
 impl Trim {
     /// Tries the reads of a trim after `coming` more entries are added, to find out what must be loaded.
     pub(super) fn probe(self, stream: Stream<'_>, coming: usize) -> Read<()> {
-        if self.references != References::Keep {
-            stream.require_all_pending()?;
-        }
         let excess = self.excess(stream, coming, false)?;
+        // The ID of a new entry is unknown here.
+        let may_reach_new = match self.references {
+            _ if coming == 0 => false,
+            References::Keep => false,
+            References::Delete => excess.len() == stream.length()?,
+            References::Acknowledged => {
+                Groups::of(stream, false)?.delivered_until() > stream.totals()?.last
+            }
+        };
+        if may_reach_new {
+            stream.require_all_pending()?;
+        } else if self.references == References::Delete {
+            require_references(stream, &excess)?;
+        }
         self.successor(stream, &excess).map(drop)
     }
 
@@ -61,6 +72,7 @@ impl Trim {
         let (last, mut wanted) = (last.min(groups.delivered_until()), count);
         loop {
             let mut entries = stream.entries((Id::ZERO, last), false, wanted)?;
+            require_references(stream, &entries)?;
             let is_all = entries.len() < wanted;
             entries.retain(|entry| groups.are_done_with(entry.key));
             if is_all || entries.len() >= count {
@@ -132,6 +144,14 @@ impl Trim {
         self.references
             .clear(change, doomed.iter().map(|entry| entry.key.id))?;
         Ok(doomed)
+    }
+}
+
+/// Requires the pending entries that may refer to these consecutive entries.
+fn require_references(stream: Stream<'_>, entries: &[Entry]) -> Read<()> {
+    match entries.first().zip(entries.last()) {
+        Some((first, last)) => stream.require_references(first.key.id, last.key.id),
+        None => Ok(()),
     }
 }
 

@@ -14,7 +14,8 @@
 //!          | 5 | back | members | mark | mark |   in lacks: a request for a score range
 //!          | 6 | name | deadline | value |        a hash field with a TTL
 //!          | 7 | count | first | last |           all fields with a TTL; it is the first item
-//!          | 8 | count |                          all pending entries; the first item of a split excerpt
+//!          | 8 | count | assignments |            all pending entries; the first item of a split excerpt
+//! assignments: | may be stale | last turn | assignees | name | count | ... |
 //! ```
 //!
 //! Names and values are length-prefixed, and a requested name is also preceded by its kind. No DUMP payload starts
@@ -28,6 +29,7 @@ use super::stored::{Head, encode_versions};
 use super::{Changed, Collection, Element, ElementKey, Mark, Span, Value, is_single};
 use crate::datatypes::ordered::Item as _;
 use crate::datatypes::position;
+use crate::record::stream::{Stream, UnloadedAssignments};
 use crate::record::{CodecError, Counts, Kind, Version};
 use crate::types::{Hlc, WallMs};
 use crate::version::wire::{Reader, put_varint};
@@ -143,6 +145,7 @@ impl Collection {
         if let Some(count) = self.pending_to_split(pending) {
             out.push(PENDING);
             put_varint(&mut out, count as u64);
+            UnloadedAssignments::of(Stream(self)).encode(&mut out);
         }
         self.put_items(kind, lacks, pending, &mut out);
         out
@@ -225,13 +228,14 @@ impl Collection {
 
     /// Like [`Self::put_span`], for the pending entries of a stream.
     fn put_pending(&self, span: &Span, out: &mut Vec<u8>) {
-        let (from, to) = self.pending_bounds(span);
-        for element in self.elements(Kind::Stream, self.pending_between(&from, &to)) {
-            put_element(out, element.element(), Some(element));
+        for (from, to) in self.pending_ranges(span) {
+            for element in self.elements(Kind::Stream, self.pending_between(&from, &to)) {
+                put_element(out, element.element(), Some(element));
+            }
+            out.push(MARKS);
+            from.encode(out);
+            to.encode(out);
         }
-        out.push(MARKS);
-        from.encode(out);
-        to.encode(out);
     }
 
     /// Like [`Self::put_span`], for hash fields in deadline order.
@@ -303,7 +307,9 @@ impl Collection {
                 }
                 PENDING if kind == Kind::Stream => {
                     let count = (reader.varint()? as usize).min(self.unloaded_count(kind));
-                    self.rest.as_mut().ok_or(CodecError::Unknown)?.pending = Some(count);
+                    let rest = self.rest.as_mut().ok_or(CodecError::Unknown)?;
+                    rest.pending = Some(count);
+                    rest.assignments = UnloadedAssignments::decode(reader)?;
                 }
                 item @ (ELEMENT | EXPIRING) => {
                     let name = take_bytes(reader)?;

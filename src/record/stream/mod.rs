@@ -4,6 +4,7 @@
 //! - `value`: the value of each element, and how concurrent values are joined.
 //! - `spans`: the sets of entries that a group has delivered, or that its consumers have acknowledged.
 //! - `view`: reads, which say what to load if the collection is in memory only in part.
+//! - `assignments`: the pending entries of each consumer.
 //! - `producers`: the recent messages of idempotent producers.
 //! - `delivery`: which entries a group delivers next, and what it remembers of them.
 //!
@@ -12,6 +13,7 @@
 //!
 //! A *run* is a sequence of entries that one writer has appended. It is unrelated to the runs of a counter.
 
+mod assignments;
 mod delivery;
 pub(crate) mod name;
 mod pending;
@@ -20,6 +22,7 @@ mod spans;
 mod value;
 mod view;
 
+pub(in crate::record) use assignments::{ASSIGNEE_PLACE, AssignmentIndex, UnloadedAssignments};
 pub(crate) use name::EntryKey;
 pub(crate) use value::{Consumer, Entry, Group, Header, Pending, Run, join};
 pub(crate) use view::{Read, Stream};

@@ -31,7 +31,7 @@ const RUN_BYTES: usize = 5;
 /// The greatest number of a run.
 pub(crate) const RUN_MAX: u64 = (1 << (8 * RUN_BYTES)) - 1;
 
-const KEY_BYTES: usize = 16 + RUN_BYTES;
+pub(super) const KEY_BYTES: usize = 16 + RUN_BYTES;
 
 /// Names an entry. Its ID alone does not, because both sides of a network partition may choose the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,6 +97,12 @@ pub(super) fn within(tag: u8, group: &[u8]) -> Name {
     name.extend_from_slice(&(group.len() as u32).to_be_bytes());
     name.extend_from_slice(group);
     name
+}
+
+/// The group in a name that begins as [`within`] does, with this tag.
+pub(super) fn group_of(tag: u8, name: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = name.strip_prefix(&[tag])?.split_first_chunk()?;
+    rest.get(..u32::from_be_bytes(*length) as usize)
 }
 
 pub(crate) fn consumer(group: &[u8], consumer: &[u8]) -> Name {

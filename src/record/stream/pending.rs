@@ -48,6 +48,17 @@ impl Stream<'_> {
         }
     }
 
+    /// Requires the pending entries of all groups between two IDs, and what their acknowledgement needs.
+    pub(crate) fn require_references(self, first: Id, last: Id) -> Read<()> {
+        self.length()?;
+        if self.has_all_pending() {
+            return Ok(());
+        }
+        self.groups()?.iter().try_for_each(|(group, _)| {
+            self.require_matching((group, first), 1, |key, _| key.id > last)
+        })
+    }
+
     /// Requires a group's pending entries from an ID on, until `count` of them match.
     pub(crate) fn require_matching(
         self,

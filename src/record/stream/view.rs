@@ -78,7 +78,7 @@ impl<'c> Stream<'c> {
         all.take_while(move |element| element.element().get(..shared) == first.get(..shared))
     }
 
-    fn tagged(self, tag: u8) -> impl Iterator<Item = &'c Element> {
+    pub(super) fn tagged(self, tag: u8) -> impl Iterator<Item = &'c Element> {
         self.starting(name::Name::from_slice(&[tag]), 1)
     }
 

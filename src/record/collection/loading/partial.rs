@@ -17,6 +17,7 @@ use crate::record::codec::CodecError;
 use crate::record::collection::expiry::field_index::FieldIndex;
 use crate::record::collection::stored::{DIGESTED_CELLS, Head, decode_versions};
 use crate::record::collection::{Collection, Element, ElementKey, is_single, marked, score_prefix};
+use crate::record::stream::UnloadedAssignments;
 use crate::record::stream::name::PENDING_PLACE;
 use crate::version::{ActorTable, Floor, History};
 
@@ -33,6 +34,8 @@ pub(in crate::record::collection) struct Unloaded {
     pub(in crate::record::collection) scores: LoadedScores,
     /// The number of unloaded pending entries, in a [split excerpt](super::pending) of a stream.
     pub(in crate::record::collection) pending: Option<usize>,
+    /// Their numbers by consumer.
+    pub(in crate::record::collection) assignments: UnloadedAssignments,
     /// The number of unloaded cells before each landmark.
     pub(in crate::record::collection) landmarks: Landmarks,
     /// The state of random sampling.
@@ -57,6 +60,7 @@ impl Unloaded {
             known: LoadedRanges::default(),
             scores: LoadedScores::default(),
             pending: None,
+            assignments: UnloadedAssignments::default(),
             landmarks,
             deck: Deck::new(serial),
             serial,
@@ -250,6 +254,7 @@ impl Collection {
         }
         if let Some(count) = rest.pending.as_mut().filter(|_| prefix == PENDING_PLACE) {
             *count = count.saturating_sub(1);
+            rest.assignments.learn(&element);
         }
         rest.landmarks.read(match kind {
             Kind::SortedSet => (score_prefix(element.value().score()), marked(name)),

@@ -1,13 +1,15 @@
 //! Excerpts of streams that hold only some of the pending entries.
 //!
 //! All pending entries share one place, so a range of places has all of them or none. A *split* excerpt instead knows
-//! how many it lacks, and asks for ranges of their names. A [`Mark`] then holds that place and a name.
+//! how many it lacks, and asks for ranges of their names. A [`Mark`] then holds that place and a name. A mark
+//! at [`ASSIGNEE_PLACE`] asks for the entries of one consumer.
 
 use std::ops::Range;
 
 use crate::record::Kind;
 use crate::record::collection::{Collection, Lack, Lacking, Mark, Places, Span};
 use crate::record::stream::name::PENDING_PLACE;
+use crate::record::stream::{ASSIGNEE_PLACE, AssignmentIndex, Stream, UnloadedAssignments};
 
 /// An excerpt is split only if the stream has more pending entries than this. Fewer cost less than another request.
 const UNSPLIT_MAX: usize = 32;
@@ -59,8 +61,28 @@ impl Collection {
         rank(from)..rank(to)
     }
 
-    /// The bounds of the pending entries that answer a request: those that it asks for, and the one before them.
-    pub(in crate::record::collection) fn pending_bounds(&self, span: &Span) -> (Mark, Mark) {
+    /// The ranges of pending entries that answer a request.
+    pub(in crate::record::collection) fn pending_ranges(&self, span: &Span) -> Vec<(Mark, Mark)> {
+        if span.from.score != ASSIGNEE_PLACE {
+            return vec![self.pending_bounds(span)];
+        }
+        let with_neighbours = |name: &[u8]| {
+            let span = Span::between(Mark::before(PENDING_PLACE, name), END);
+            self.pending_bounds(&span.limited(false, 2))
+        };
+        let mut ranges: Vec<(Mark, Mark)> = Vec::new();
+        for name in Stream(self).assigned_names(&span.from.member) {
+            let (from, to) = with_neighbours(&name);
+            match ranges.last_mut() {
+                Some((_, end)) if from <= *end => *end = to,
+                _ => ranges.push((from, to)),
+            }
+        }
+        ranges
+    }
+
+    /// The bounds of the pending entries in a span, and of the one before them.
+    fn pending_bounds(&self, span: &Span) -> (Mark, Mark) {
         let (all, first) = (
             self.pending_between(&FIRST, &END),
             self.pending_between(&span.from, &END).start,
@@ -78,6 +100,14 @@ impl Collection {
     /// How many pending entries a split excerpt lacks. `None`: this is no split excerpt.
     pub(crate) fn unloaded_pending(&self) -> Option<usize> {
         self.rest.as_ref()?.pending
+    }
+
+    pub(in crate::record) fn unloaded_assignments(&self) -> Option<&UnloadedAssignments> {
+        Some(&self.rest.as_ref()?.assignments)
+    }
+
+    pub(in crate::record) fn assignment_index(&self) -> Option<&AssignmentIndex> {
+        Some(&self.part(Kind::Stream)?.assignments)
     }
 
     /// Whether a split excerpt has the range that would hold this name.

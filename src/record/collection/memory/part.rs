@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::{Item, Ordered};
 use crate::record::collection::{Element, ElementKey};
+use crate::record::stream::AssignmentIndex;
 use crate::record::{Cell, Kind};
 
 #[derive(Clone, Debug)]
@@ -15,6 +16,8 @@ pub(in crate::record::collection) struct Part {
     pub(in crate::record::collection) elements: Ordered<Element>,
     /// A sorted set's members by score.
     pub(in crate::record::collection) scores: Ordered<Scored>,
+    /// A stream's pending entries by consumer.
+    pub(in crate::record::collection) assignments: AssignmentIndex,
 }
 
 /// A member of a sorted set in the index by score.
@@ -67,6 +70,7 @@ impl Part {
             kind,
             elements: Ordered::default(),
             scores: Ordered::default(),
+            assignments: AssignmentIndex::default(),
         }
     }
 
@@ -77,6 +81,12 @@ impl Part {
         element: Element,
         is_last: bool,
     ) -> Option<Element> {
+        if self.assignments.is_built() {
+            if let Some(old) = self.elements.get(element.prefix(), element.element()) {
+                self.assignments.remove(old);
+            }
+            self.assignments.add(&element);
+        }
         match self.kind {
             Kind::SortedSet => self.insert_scored(element, is_last),
             kind => self.put(
@@ -129,13 +139,13 @@ impl Part {
         name: &[u8],
     ) -> Option<Element> {
         let old = self.elements.remove(prefix, name);
-        self.unscore(old)
+        self.unindex(old)
     }
 
     /// Removes the element at `rank`.
     pub(in crate::record::collection) fn remove_at(&mut self, rank: usize) -> Option<Element> {
         let old = self.elements.remove_at(rank);
-        self.unscore(old)
+        self.unindex(old)
     }
 
     /// Removes the sorted set member at `rank` in score order.
@@ -149,8 +159,11 @@ impl Part {
         self.elements.remove(prefix, &scored.member)
     }
 
-    /// Removes an element that has left `elements` from the score index too, and passes it on.
-    fn unscore(&mut self, old: Option<Element>) -> Option<Element> {
+    /// Removes an element that has left `elements` from the indexes too, and passes it on.
+    fn unindex(&mut self, old: Option<Element>) -> Option<Element> {
+        if let Some(old) = &old {
+            self.assignments.remove(old);
+        }
         if self.kind == Kind::SortedSet
             && let Some(old) = &old
         {

@@ -130,7 +130,9 @@ impl Collection {
                 let before = old.value().score();
                 self.bytes -= old.bytes();
                 let created = created.resolve(Some(old.created()), dot.hlc);
+                part.assignments.remove(old);
                 self.digest.toggle(old.renew(dot, created, value));
+                part.assignments.add(old);
                 self.bytes += old.bytes();
                 self.notes.note(kind, old.shared());
                 (member(old.shared()), Some(before))
@@ -142,6 +144,7 @@ impl Collection {
                 self.bytes += element.bytes();
                 self.notes.note(kind, element.shared());
                 let member = member(element.shared());
+                part.assignments.add(&element);
                 part.elements.put(&spot, element);
                 (member, None)
             }

@@ -35,7 +35,9 @@ fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
 const ON_PENDING: &str = "XACK x g #-1 %-1 %-1|XACK x h #-1 0-1|XLEN x|XPENDING x g # + 3|XPENDING x g % # 200 d|\
     XPENDING x h IDLE 1 # + 2|XCLAIM x g d 0 #-1 %-1 FORCE|XAUTOCLAIM x g d 0 % COUNT 2|XDEL x %-1|\
     XREADGROUP GROUP g d COUNT 2 STREAMS x #|XREADGROUP GROUP h c COUNT 3 STREAMS x >|XACKDEL x g ACKED IDS 1 %-1|\
-    XDELEX x DELREF IDS 1 #-1|XGROUP CREATE x g# 0|XREVRANGE x 5 -|XINFO STREAM x";
+    XDELEX x DELREF IDS 1 #-1|XGROUP CREATE x g# 0|XREVRANGE x 5 -|XINFO STREAM x|XPENDING x g|XPENDING x h|\
+    XINFO GROUPS x|XINFO CONSUMERS x g|XGROUP DELCONSUMER x g d|XNACK x g FAIL IDS 2 #-1 %-1|XACK x g 700-1 699-1|\
+    XTRIM x MINID ~ 60 LIMIT 3 DELREF|XADD x MINID ~ 700 LIMIT 2 ACKED * f v";
 
 #[test]
 fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
@@ -54,7 +56,7 @@ fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
         } else {
             Arc::clone(&Bench::new().node)
         };
-        for _ in 0..50 {
+        for _ in 0..90 {
             let lines = [
                 from_templates(ON_PENDING, 700, &mut rng),
                 from_templates(ON_PENDING, 700, &mut rng),
@@ -66,6 +68,39 @@ fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
         }
         let all = "XINFO STREAM x FULL COUNT 0";
         assert_eq!(seat.run(all), model.run(all));
+    }
+}
+
+/// Of 99 pending entries, one is stale: it was claimed on one node and acknowledged on the other.
+#[test]
+fn a_stale_entry_that_an_excerpt_lacks_stays_acknowledged() {
+    let summary = "[:98, 1-1, 99-1, [[c, 98]]]";
+    for line in ["XPENDING x g", "XGROUP SETID x g 5", "XSETID x 1600"] {
+        let mut pair = deltas::replicas(&[]);
+        for line in filling(1_500).take(1_500) {
+            pair[0].run(&line);
+        }
+        let setup = [
+            "XGROUP CREATE x g 0",
+            "XREADGROUP GROUP g c COUNT 99 STREAMS x >",
+            // XSETID moves a group that is ahead of the stream.
+            "XGROUP SETID x g 5000",
+        ];
+        deltas::run_all(&mut pair[0], &setup);
+        Bench::meet(&mut pair);
+        pair[0].run("XCLAIM x g d 0 50-1");
+        pair[1].run("XACK x g 50-1");
+        Bench::meet(&mut pair);
+        let (replies, _) = replica::run(
+            &mut pair[0],
+            Some(&*Bench::new().node),
+            &split(&[line, "XPENDING x g"]),
+        );
+        assert_eq!(replies[1], summary, "{line}");
+        pair[0].check(&[
+            ("XPENDING x g", summary),
+            ("XGROUP DELCONSUMER x g d", ":0"),
+        ]);
     }
 }
 
