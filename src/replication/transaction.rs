@@ -16,11 +16,12 @@ use std::sync::Arc;
 
 use super::Consulted;
 use super::data_plane::DataPlane;
+use super::pipeline::fence::{Fence, Role};
 use super::pipeline::{PendingReplies, Settled, Span};
 use super::route::Router;
-use crate::commands::ReplayRoom;
 use crate::commands::elsewhere::{Before, Elsewhere as _};
 use crate::commands::unread::NO_OWNER;
+use crate::commands::{Command, ReplayRoom};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Ledger, LedgerView, Ticket, select};
@@ -33,7 +34,7 @@ use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Step, Terms
 use crate::protocol::transaction::one_round::Proposal;
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
-use crate::resp::{Protocol, Reply};
+use crate::resp::{Argv, Protocol, Reply};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
 
@@ -43,6 +44,18 @@ pub(crate) const SEAT_MOVING: &str =
 
 /// A read quorum of zero. It lets a transaction lock keys even if none of their owners can be read.
 pub(crate) const R_NONE: u8 = 0;
+
+/// Whether writes of a pipeline, each in one partition, may take effect in any order of their partitions.
+pub(crate) fn are_concurrent<'a>(
+    node: &Node,
+    mut writes: impl Iterator<Item = (&'a Command, Argv<'a>, PartitionId)>,
+) -> bool {
+    let (mut fence, is_strict) = (
+        Fence::default(),
+        node.config.load().client.has_strict_pipelines,
+    );
+    writes.all(|(command, argv, at)| fence.admit(Role::of(command, argv), &[at], is_strict))
+}
 
 /// Keys to load from the disk.
 pub(crate) type ColdKeys = BTreeSet<(Database, Box<[u8]>)>;
@@ -106,6 +119,8 @@ pub(crate) struct Participant {
     awaited: Option<steps::intent::Awaited>,
     /// The answer of a `Resolve` step whose deltas have W. Only the removal of the intent is left.
     merged: Option<Answer>,
+    /// An intent whose deltas have W, and that a later write of the ledger removes.
+    spent: Option<term::MergedEntry>,
     written: steps::one_round::Written,
     unconfirmed: Option<steps::legacy::UnconfirmedApply>,
     /// Whether to release the transaction's locks in this partition once the answer is final.
@@ -138,6 +153,7 @@ impl Participant {
             tenure: None,
             awaited: None,
             merged: None,
+            spent: None,
             written: steps::one_round::Written::Nothing,
             unconfirmed: None,
             releases: false,
@@ -191,7 +207,7 @@ impl Participant {
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
-            if proposes || matches!(self.step, Step::Lock { .. }) {
+            if proposes || matches!(self.step, Step::Lock { .. } | Step::LockAndPrepare { .. }) {
                 keys.lock_unless_stuck(self.partition)
                     .map_err(|_| Wait::Hold)?;
             } else {
@@ -274,7 +290,11 @@ impl Participant {
                 let error = node.may_write(true, 0, stage).err();
                 Some(Answer::retry(error.unwrap_or(SEAT_MOVING)))
             }
-            Step::Commit { .. } | Step::Pop { .. } | Step::Prepare { .. } | Step::Record { .. }
+            Step::Commit { .. }
+            | Step::Pop { .. }
+            | Step::Prepare { .. }
+            | Step::LockAndPrepare { .. }
+            | Step::Record { .. }
                 if node.holds(true, false) =>
             {
                 return Some(Err(Wait::Hold));
@@ -282,6 +302,7 @@ impl Participant {
             Step::Commit { writes }
             | Step::Pop { writes, .. }
             | Step::Prepare { writes, .. }
+            | Step::LockAndPrepare { writes, .. }
             | Step::Record {
                 proposal: Proposal { writes, .. },
             } => {
@@ -342,6 +363,9 @@ impl Participant {
             Step::Lock { keys } => keys.iter().map(|want| &want.key).collect(),
             Step::Validate { reads, .. } => reads.iter().map(|(key, _)| key).collect(),
             Step::Record { proposal } if !self.written.may_commit() => proposal.keys().collect(),
+            Step::LockAndPrepare {
+                guesses, writes, ..
+            } => writes.keys_with(guesses).collect(),
             Step::Revoke { effects } => effects.iter().map(|effect| &effect.key).collect(),
             Step::Commit { writes } | Step::Pop { writes, .. } | Step::Prepare { writes, .. } => {
                 writes.reads.iter().map(|(key, _)| key).collect()
@@ -441,6 +465,11 @@ impl Participant {
                     .release(terms.branch(one.partition));
             }
         }
+    }
+
+    /// Takes the intent that a `Resolve` step has left in the ledger.
+    pub(crate) fn take_spent(&mut self) -> Option<term::MergedEntry> {
+        self.spent.take()
     }
 
     /// Whether the step has ended, or only has to remove the intent that it has applied.

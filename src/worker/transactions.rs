@@ -9,15 +9,17 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 
 use crate::commands::{Executed, Footprint, Job};
-use crate::node::transaction::Query;
+use crate::node::transaction::{Query, Writers};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::batches::Batches;
 use crate::protocol::transaction::{Branch, Key, LockId};
-use crate::replication::transaction::term::MergedRecord;
+use crate::replication::transaction::term::MergedEntry;
 use crate::types::{MonoMs, PartitionId};
 
-/// How often a worker tries again to guess keys that were contended.
-const CONTENDED_MS: u64 = 1_000;
+/// How often a worker tries again to guess keys that were contended. A wrong guess wastes a run and a round trip, so
+/// the interval grows by [`CONTENDED_ROUND_TRIPS`].
+const CONTENDED_MS: u64 = 100;
+const CONTENDED_ROUND_TRIPS: u64 = 20;
 
 /// The quorums and the timeout of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +60,7 @@ pub(crate) struct Queued {
     pub(crate) job: Job,
     /// The keys that it declares.
     pub(crate) keys: Vec<Key>,
+    pub(crate) footprint: Footprint,
     /// Its first run may use this node's replica without locks.
     pub(crate) may_skip_locks: bool,
     pub(crate) quorums: Quorums,
@@ -100,9 +103,10 @@ pub(crate) struct TransactionQueue {
     pub(crate) contended: RefCell<Contended>,
     /// For a partition whose seat has refused a proposal: this node's promise at that time, and the seat's epoch.
     pub(crate) epochs: RefCell<BTreeMap<PartitionId, (Epoch, Epoch)>>,
-    /// Commit records that wait to become stubs, and whether a task is running for them.
-    pub(crate) merged: RefCell<Vec<MergedRecord>>,
-    pub(crate) is_stubbing: Cell<bool>,
+    /// Records and intents whose deltas must still leave their ledgers, and whether a task is running for them.
+    pub(crate) merged: RefCell<Vec<MergedEntry>>,
+    pub(crate) is_finishing: Cell<bool>,
+    pub(crate) writers: RefCell<Writers>,
 }
 
 /// The keys whose guesses have failed lately.
@@ -113,10 +117,14 @@ pub(crate) struct Contended {
 }
 
 impl Contended {
-    pub(crate) fn at(&mut self, now: MonoMs) -> &mut BTreeSet<LockId> {
+    pub(crate) fn at(
+        &mut self,
+        now: MonoMs,
+        round_trip_ms: impl FnOnce() -> u64,
+    ) -> &mut BTreeSet<LockId> {
         if now >= self.until {
             self.keys.clear();
-            self.until = MonoMs(now.0 + CONTENDED_MS);
+            self.until = MonoMs(now.0 + CONTENDED_MS + CONTENDED_ROUND_TRIPS * round_trip_ms());
         }
         &mut self.keys
     }

@@ -54,8 +54,7 @@ inline await() {
 inline apply() {
     write(DELTAS);
     has_merged = true;
-    if :: RULE(8) -> await() :: else fi;
-    write(STUB(me))
+    if :: RULE(8) -> await() :: else fi
 }
 
 /* Each action sees what the seat must have, and any choice of the other writes. */
@@ -73,7 +72,7 @@ inline look() {
 
 proctype seat(byte me) {
     int known, copy, last;
-    bool is_open, is_sealing, has_merged, has_refused;
+    bool is_open, is_sealing, has_merged, is_spent, has_refused;
 
     atomic { seated == me -> seated++; known = durable }
     do
@@ -94,12 +93,13 @@ proctype seat(byte me) {
             has_arrived = true;
             write(RECORD(me));
             if :: RULE(2) -> await() :: else fi;
-            apply()
+            apply();
+            is_spent = true
 
         /* Recovery adopts what is live, and seals the ledger. */
         :: is_open ->
             if
-            :: RECORDS & LIVE -> if :: RULE(5) -> write(RECORD(me)); await() :: else fi; apply()
+            :: RECORDS & LIVE -> if :: RULE(5) -> write(RECORD(me)); await() :: else fi; apply(); write(STUB(me))
             :: !(RECORDS & LIVE) && (STUBS & LIVE) && RULE(5) -> write(STUB(me)); await()
             :: else
             fi;
@@ -118,8 +118,9 @@ proctype seat(byte me) {
             has_refused = true;
             is_void = true
 
-        /* Removes a stub once the executor has stopped waiting, or closes the term. */
-        :: STUBS & OWN -> is_awaited = is_awaited && !RULE(12); write(REMOVED(me))
+        /* Stubs a spent record, removes it or its stub once the executor has stopped waiting, or closes the term. */
+        :: is_spent && RECORDS & OWN -> write(STUB(me))
+        :: STUBS & OWN || is_spent && RECORDS & OWN -> is_awaited = is_awaited && !RULE(12); write(REMOVED(me))
         :: is_open && (IS_FENCED && !(RECORDS | STUBS) || !RULE(13)) -> write(CLOSED(me)); is_open = false
         :: else
         fi;
@@ -128,7 +129,10 @@ done:
         last = 0;
         /* A reply of success follows a merge. So this also says that no acknowledged write is lost. */
         assert(!(is_void && (written & DELTAS)));
-        if :: !IS_CURRENT -> known = 0; is_open = 0; is_sealing = 0; has_merged = 0; has_refused = 0; break :: else fi
+        if
+        :: !IS_CURRENT -> known = 0; is_open = 0; is_sealing = 0; has_merged = 0; is_spent = 0; has_refused = 0; break
+        :: else
+        fi
     }
     od
 }

@@ -11,6 +11,7 @@
 
 mod activation;
 #[cfg(feature = "jemalloc")]
+mod commit_shortcuts;
 mod costs;
 mod deadlines;
 mod deletes;

@@ -202,7 +202,7 @@ fn lists_in(text: &str) -> Vec<Vec<usize>> {
         .collect()
 }
 
-async fn info(cluster: &Cluster, node: u8, field: &str) -> u64 {
+pub(super) async fn info(cluster: &Cluster, node: u8, field: &str) -> u64 {
     let info = cluster.ask(node, "INFO everything").await;
     let line = info.lines().find_map(|line| line.strip_prefix(field));
     let digits = line.map(|line| line.split(',').next().unwrap().trim_start_matches(':'));

@@ -213,7 +213,7 @@ impl Workspace {
         Want { key, parts }
     }
 
-    /// Reads the transaction's clock. The executor must therefore lock the declared keys first.
+    /// Reads the transaction's clock.
     pub(crate) fn new(
         node: &Node,
         replica: Option<Replica>,
@@ -229,6 +229,11 @@ impl Workspace {
             commands_begun: 0,
             must_divide: false,
         }
+    }
+
+    /// Reads the clock again, because the executor has locked the declared keys only now.
+    pub(crate) fn read_clock(&mut self, node: &Node) {
+        self.again.since_us = node.clock.wall_micros();
     }
 
     /// The transaction's clock reading.

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
+use smallvec::SmallVec;
+
 use crate::node::keyspace::partition::{Known, Partition};
 use crate::node::{Keyspace, Locked, Refusal};
 use crate::protocol::codec::{self, Malformed, Wire};
@@ -12,7 +14,7 @@ use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::one_round::TermState;
 use crate::protocol::transaction::{LockId, TransactionId, Verdict};
 use crate::record::{self, Collection, Kind};
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{Database, MonoMs, PartitionId, Token};
 
 /// The name and token of each partition's ledger. The name is the smallest number that hashes to the partition.
 #[derive(Debug, Default)]
@@ -115,6 +117,11 @@ impl<'p> LedgerView<'p> {
             .filter(|id| !matches!(self, Self::Here(_, term) if term.has_merged(*id)))
     }
 
+    /// Whether this node has merged the entry of a transaction, and its deltas are durable.
+    pub(crate) fn is_spent(self, id: TransactionId) -> bool {
+        matches!(self, Self::Here(_, term) if term.is_spent(id))
+    }
+
     /// The encoded intent of a transaction.
     pub(crate) fn intent(self, id: TransactionId) -> Option<&'p [u8]> {
         let mut entries = self.entries();
@@ -199,6 +206,14 @@ impl<'l, 'a> Ledger<'l, 'a> {
         self.keys.first_cold(std::iter::once(name)).is_some()
     }
 
+    /// See [`TermState::count_merge`].
+    pub(crate) fn count_merge(self, now: MonoMs) -> bool {
+        self.keys
+            .partition_mut(self.partition)
+            .term
+            .count_merge(now)
+    }
+
     pub(crate) fn put(self, field: Field, value: &impl Wire) -> Result<(), Refusal> {
         self.replace(&[], field, value)
     }
@@ -215,6 +230,30 @@ impl<'l, 'a> Ledger<'l, 'a> {
         change.put_field(&codec::encode(&field), &codec::encode(value));
         for field in old {
             change.remove(&codec::encode(field));
+        }
+        Ok(())
+    }
+
+    /// Puts an intent or a record. The same write removes the spent intents, and the other entries that are `needless`.
+    pub(crate) fn add(
+        self,
+        field: Field,
+        value: &impl Wire,
+        is_needless: impl Fn(LedgerView<'_>, Field, &[u8]) -> bool,
+    ) -> Result<(), Refusal> {
+        let Self { keys, partition } = self;
+        let view = Ledger::new(keys, partition).view();
+        let old = view.entries().filter(|&(field, value)| match field {
+            Field::Intent { id } => view.is_spent(id),
+            _ => is_needless(view, field, value),
+        });
+        let old: SmallVec<[Field; 4]> = old.map(|(field, _)| field).collect();
+        Ledger::new(keys, partition).replace(&old, field, value)?;
+        let term = &mut keys.partition_mut(partition).term;
+        for field in old {
+            if let Field::Intent { id } | Field::Record { id, .. } = field {
+                term.note_finished(id);
+            }
         }
         Ok(())
     }

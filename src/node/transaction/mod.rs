@@ -50,7 +50,7 @@ pub(crate) use self::ledger::{Ledger, LedgerView};
 pub(crate) use self::legacy::Unconfirmed;
 pub(crate) use self::locks::{Locks, Ticket};
 pub(crate) use self::merge::{Unmerged, merge_deltas};
-pub(crate) use self::replica::Replica;
+pub(crate) use self::replica::{Replica, Writers};
 pub(crate) use self::reservations::Reservations;
 pub(in crate::node) use self::reservations::ReservedDots;
 pub(crate) use self::snapshot::snapshot;

@@ -4,6 +4,7 @@
 //! the seat, under the key's lock, reports [the same versions](Snapshot::has_same_versions).
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,12 +19,17 @@ use crate::node::{Keyspace, Locked, Node, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot};
 use crate::record::collection::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, PendingEntries};
+use crate::record::stream::Writer;
 use crate::record::{Collection, Kind, Record};
 use crate::types::{Hlc, WallMs};
 use crate::version::ActorTable;
 
 /// The first range of a list or a sorted set has this many elements. Each further range doubles the copy.
 const FIRST_CELLS: usize = 4;
+
+/// A worker forgets all [`Writers`] when it has this many. A new one may copy the others, so they must be small.
+const WRITERS_MAX: usize = 128;
+const WRITER_KEY_BYTES_MAX: usize = 256;
 
 /// A key's data, in the form that is cheapest to install. It names actors by [`Replica::actors`].
 #[derive(Debug)]
@@ -40,6 +46,23 @@ pub(crate) struct Replica {
     view: Arc<RoutingTable>,
     /// The actors that the node knew when the attempt began. Reads fail once it knows more.
     pub(super) actors: ActorTable,
+    writers: Writers,
+}
+
+/// What the seats have last said about some streams. Only a seat knows which run it may continue, so a run without
+/// locks guesses that nothing has changed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Writers(Arc<BTreeMap<Key, Writer>>);
+
+impl Writers {
+    pub(crate) fn note(&mut self, key: &Key, writer: Writer) {
+        if self.0.get(key) != Some(&writer) && key.name.len() <= WRITER_KEY_BYTES_MAX {
+            if self.0.len() >= WRITERS_MAX {
+                *self = Self::default();
+            }
+            Arc::make_mut(&mut self.0).insert(key.clone(), writer);
+        }
+    }
 }
 
 impl Replica {
@@ -51,7 +74,26 @@ impl Replica {
             keyspace,
             view,
             actors,
+            writers: Writers::default(),
         })
+    }
+
+    pub(crate) fn with_writers(self, writers: Writers) -> Self {
+        Self { writers, ..self }
+    }
+
+    /// Whether a run has a good guess of what the seat of a stream may assume.
+    pub(crate) fn knows_writer(&self, key: &Key) -> bool {
+        self.writers.0.contains_key(key)
+    }
+
+    /// Whether a hash may have fields with a TTL. A digest does not show that one of them has expired.
+    pub(crate) fn may_have_expiring_fields(&self, key: &Key, now: WallMs) -> bool {
+        let has_none = |keys: &mut Locked<'_>| {
+            let collection = keys.shown_collection(&key.name).ok()??;
+            collection.field_deadlines().is_none().then_some(())
+        };
+        self.read(key, now, has_none).is_none()
     }
 
     /// Whether a read of the key is likely to succeed.
@@ -95,7 +137,14 @@ impl Replica {
     pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<(Snapshot, LocalCopy)> {
         self.read(key, now, |keys| {
             let (name, place) = (&*key.name, keys.place(&key.name));
-            let snapshot = snapshot_of(keys, name, &self.parts()).ok()??;
+            let mut snapshot = snapshot_of(keys, name, &self.parts()).ok()??;
+            if let Content::Digest {
+                writer: Some(writer),
+                ..
+            } = &mut snapshot.content
+            {
+                *writer = self.writers.0.get(key).copied().unwrap_or(*writer);
+            }
             let copy = if matches!(
                 snapshot.content,
                 Content::Missing | Content::LongString { .. }

@@ -95,16 +95,19 @@ impl<'a> Term<'_, 'a> {
         Ok(self.state().begin_opening(epoch, now))
     }
 
-    /// Writes a record. The same write removes the stubs of the attempts that have ended.
+    /// Writes a record. The same write removes the stubs and the spent records of the attempts that have ended.
     pub(crate) fn record(
         &mut self,
         id: TransactionId,
         record: &CommitRecord,
         has_ended: impl Fn(TransactionId) -> bool,
     ) -> Result<(), Refusal> {
-        let (old, field) = (self.stubs(has_ended), self.field(id));
-        self.ledger().replace(&old, field, record)?;
-        self.state().note_record(id);
+        let (field, own, now) = (self.field(id), self.epoch, MonoMs(self.node.mono_ms()));
+        self.ledger().add(field, record, |view, field, value| {
+            matches!(field, Field::Record { id, epoch }
+                if epoch == own && has_ended(id) && (view.is_spent(id) || CommitRecord::is_stub(value)))
+        })?;
+        self.state().note_record(id, now);
         Ok(())
     }
 
@@ -140,7 +143,14 @@ impl<'a> Term<'_, 'a> {
         } else {
             self.ledger().put(field, &CommitRecord::stub(executor))?;
         }
-        self.state().note_stub(id);
+        self.state().note_finished(id);
+        Ok(())
+    }
+
+    /// Removes an intent whose deltas have W.
+    pub(crate) fn remove_intent(&mut self, id: TransactionId) -> Result<(), Refusal> {
+        self.ledger().remove(&[Field::Intent { id }])?;
+        self.state().note_finished(id);
         Ok(())
     }
 
@@ -156,7 +166,8 @@ impl<'a> Term<'_, 'a> {
             let field = self.field(*id);
             self.ledger().put(field, record)?;
             if record.writes.is_some() {
-                self.state().note_record(*id);
+                let now = MonoMs(self.node.mono_ms());
+                self.state().note_record(*id, now);
             }
         }
         Ok(live)

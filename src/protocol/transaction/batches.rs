@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use super::LockId;
 
 /// Most transactions in a batch. A restart repeats the whole batch.
-const BATCH_MAX: usize = 64;
+const BATCH_MAX: usize = 256;
 
 /// A batch takes no further transaction once it has declared this many keys, counting repeats.
 const KEYS_MAX: usize = 2_048;

@@ -23,7 +23,9 @@ use std::collections::BTreeMap;
 use super::Verdict;
 use super::effect::Effect;
 use super::ledger::{Decision, Participants};
-use super::message::{Answer, Answers, CONTENDED, Reads, Replies, Step, Steps, UNANSWERED, Writes};
+use super::message::{
+    Answer, Answers, CONTENDED, Guesses, Reads, Replies, Step, Steps, UNANSWERED, Writes,
+};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, WallMs};
 
@@ -35,6 +37,8 @@ const OPTIONAL_INTENT_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) reads: BTreeMap<PartitionId, Reads>,
+    /// Keys that the prepare must lock. A plan with guesses has no `reads`, and writes in several partitions.
+    pub(crate) guesses: BTreeMap<PartitionId, Guesses>,
     pub(crate) effects: BTreeMap<PartitionId, Vec<Effect>>,
     pub(crate) now: WallMs,
     pub(crate) denyoom: bool,
@@ -136,6 +140,8 @@ impl Commit {
             }
             _ => true,
         };
+        // A partition that was only read would release its locks before the others have taken theirs.
+        debug_assert!(plan.guesses.is_empty() || needs_intents && plan.reads.is_empty());
         let writes = plan.effects.into_iter().map(|(at, effects)| {
             let writes = Writes {
                 reads: plan.reads.remove(&at).unwrap_or_default(),
@@ -154,14 +160,8 @@ impl Commit {
             .collect();
         let phase = if needs_intents {
             steps.extend(writes.into_iter().map(|(at, writes)| {
-                let participants = participants.clone();
-                (
-                    at,
-                    Step::Prepare {
-                        writes,
-                        participants,
-                    },
-                )
+                let guesses = plan.guesses.remove(&at);
+                (at, prepare(guesses, writes, participants.clone()))
             }));
             Phase::Prepare
         } else {
@@ -372,6 +372,20 @@ impl Commit {
     fn to_all(&self, step: &Step) -> Steps {
         let all = self.participants.all.iter();
         all.map(|at| (*at, step.clone())).collect()
+    }
+}
+
+fn prepare(guesses: Option<Guesses>, writes: Writes, participants: Participants) -> Step {
+    match guesses {
+        Some(guesses) => Step::LockAndPrepare {
+            guesses,
+            writes,
+            participants,
+        },
+        None => Step::Prepare {
+            writes,
+            participants,
+        },
     }
 }
 

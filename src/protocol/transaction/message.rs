@@ -213,6 +213,9 @@ impl Snapshot {
 /// The keys that a transaction has locked in a partition, with the fingerprints that it read.
 pub(crate) type Reads = Vec<(Key, u64)>;
 
+/// The keys that an executor has read from its own replica, without a lock.
+pub(crate) type Guesses = Vec<(Want, Snapshot)>;
+
 /// What a transaction writes in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Writes {
@@ -222,6 +225,14 @@ pub(crate) struct Writes {
     pub(crate) now: WallMs,
     /// A seat that is out of memory must refuse these writes.
     pub(crate) denyoom: bool,
+}
+
+impl Writes {
+    /// All keys that the transaction has used in the partition.
+    pub(crate) fn keys_with<'k>(&'k self, guesses: &'k Guesses) -> impl Iterator<Item = &'k Key> {
+        let locked = self.reads.iter().map(|(key, _)| key);
+        locked.chain(guesses.iter().map(|(want, _)| &want.key))
+    }
 }
 
 wire_struct!(Writes {
@@ -269,10 +280,16 @@ pub(crate) enum Step {
     Conclude { decision: Decision },
     /// Write the whole ledger to a majority, so that no later seat finds the transaction's removed intent.
     Seal,
-    /// Validate, commit in one round and release. This step and the next need the capability `one-round`.
+    /// Validate, commit in one round and release. This step and the next two need the capability `one-round`.
     Record { proposal: Proposal },
     /// Get the verdict on a `Record` for this epoch that was not acknowledged.
     Inquire { epoch: Epoch },
+    /// A `Prepare` that first locks its keys, if they are free and as guessed. The transaction writes all of them.
+    LockAndPrepare {
+        guesses: Guesses,
+        writes: Writes,
+        participants: Participants,
+    },
 }
 
 wire_enum!(Step {
@@ -290,6 +307,7 @@ wire_enum!(Step {
     21 => Seal {},
     30 => Record { proposal },
     31 => Inquire { epoch },
+    32 => LockAndPrepare { guesses, writes, participants },
 });
 
 /// The replies of replayed commands, by their numbers.

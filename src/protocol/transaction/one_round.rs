@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::codec::{self, Malformed, wire_struct};
 use super::deltas::Deltas;
 use super::ledger::{Field, Intent};
-use super::message::{Snapshot, Want, Writes};
+use super::message::{Guesses, Writes};
 use super::{Key, LockId, TransactionId};
 use crate::protocol::seat::Epoch;
 use crate::types::planted::{Wrong, is_planted};
@@ -25,8 +25,12 @@ const TERM_IDLE_MS: u64 = 10_000;
 /// An ordinary transaction waits this long for a new seat to end the earlier terms. It then runs without that fence.
 const FENCE_WAIT_MS: u64 = 1_000;
 
-/// Recovery takes over a merged record that has not become a stub within this time.
-const STUB_DUE_MS: u64 = 1_000;
+/// Recovery takes over a merged entry that its worker has not finished within this time.
+const FINISH_DUE_MS: u64 = 1_000;
+
+/// A partition is *busy* if its merges are at most this far apart. A spent entry then waits as long for the next write
+/// of the ledger, which removes it.
+pub(crate) const BUSY_MS: u64 = 50;
 
 /// What an executor asks a seat to commit. Without effects, the seat only confirms the reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,8 +40,7 @@ pub(crate) struct Proposal {
     pub(crate) executor: NodeId,
     /// The numbers of the executor's earlier attempts that have not ended.
     pub(crate) open_attempts: Vec<u64>,
-    /// The keys that the executor has read from its own replica, without a lock.
-    pub(crate) guesses: Vec<(Want, Snapshot)>,
+    pub(crate) guesses: Guesses,
     pub(crate) writes: Writes,
 }
 
@@ -52,8 +55,7 @@ wire_struct!(Proposal {
 impl Proposal {
     /// All keys that the transaction has used.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
-        let locked = self.writes.reads.iter().map(|(key, _)| key);
-        locked.chain(self.guesses.iter().map(|(want, _)| &want.key))
+        self.writes.keys_with(&self.guesses)
     }
 
     /// Whether this proposal of the attempt `own` shows that the executor will never ask about `other`.
@@ -133,7 +135,16 @@ pub(crate) struct Opening {
     closings: u64,
 }
 
-/// What a node knows of one partition's commits in one round, beyond the ledger. A restart may lose all of it, because
+/// A record or an intent that this node has merged.
+#[derive(Clone, Copy, Debug)]
+struct Merged {
+    /// When recovery takes it over.
+    due: MonoMs,
+    /// Its deltas are durable, so the ledger no longer needs to hold them.
+    is_spent: bool,
+}
+
+/// What a node knows of one partition's commits, beyond the ledger. A restart may lose all of it, because
 /// the node then needs a new epoch.
 #[derive(Debug, Default)]
 pub(crate) struct TermState {
@@ -147,8 +158,9 @@ pub(crate) struct TermState {
     pub(crate) is_sealing: bool,
     /// Since when transactions have waited for the fence of this epoch.
     unfenced: Option<(Epoch, MonoMs)>,
-    /// The records that this node has merged, and when each should be a stub. They lock no key here.
-    merged: BTreeMap<TransactionId, MonoMs>,
+    /// These entries lock no key here.
+    merged: BTreeMap<TransactionId, Merged>,
+    last_merge: Option<MonoMs>,
     /// For each executor, the latest attempt that this seat has reported as aborted.
     refused: BTreeMap<(Epoch, Actor), u64>,
 }
@@ -194,35 +206,51 @@ impl TermState {
         (self.is_sealing, self.unfenced) = (false, None);
     }
 
-    pub(crate) fn note_record(&mut self, id: TransactionId) {
+    pub(crate) fn note_record(&mut self, id: TransactionId, now: MonoMs) {
         self.unfinished.insert(id);
+        self.used = now;
+    }
+
+    /// Counts a merge, and returns whether the partition is [busy](BUSY_MS).
+    pub(crate) fn count_merge(&mut self, now: MonoMs) -> bool {
+        let last = self.last_merge.replace(now);
+        last.is_some_and(|last| now.0 < last.0 + BUSY_MS)
     }
 
     pub(crate) fn note_merged(&mut self, id: TransactionId, now: MonoMs) {
-        self.merged.entry(id).or_insert(MonoMs(now.0 + STUB_DUE_MS));
-        self.used = now;
+        let (due, is_spent) = (MonoMs(now.0 + FINISH_DUE_MS), false);
+        self.merged.entry(id).or_insert(Merged { due, is_spent });
     }
 
     pub(crate) fn has_merged(&self, id: TransactionId) -> bool {
         self.merged.contains_key(&id)
     }
 
-    /// Whether the worker that merged a record may still be about to make it a stub.
-    pub(crate) fn expects_stub(&self, id: TransactionId, now: MonoMs) -> bool {
-        self.merged.get(&id).is_some_and(|due| now < *due)
+    /// The deltas of a merged entry are durable.
+    pub(crate) fn note_spent(&mut self, id: TransactionId) {
+        self.merged.entry(id).and_modify(|it| it.is_spent = true);
     }
 
-    /// Leaves a merged record to recovery.
-    pub(crate) fn expect_no_stub(&mut self, id: TransactionId) {
-        self.merged.entry(id).and_modify(|due| *due = MonoMs(0));
+    pub(crate) fn is_spent(&self, id: TransactionId) -> bool {
+        self.merged.get(&id).is_some_and(|it| it.is_spent)
     }
 
-    pub(crate) fn note_stub(&mut self, id: TransactionId) {
+    /// Whether the worker that merged an entry may still be about to finish it.
+    pub(crate) fn expects_finish(&self, id: TransactionId, now: MonoMs) -> bool {
+        self.merged.get(&id).is_some_and(|it| now < it.due)
+    }
+
+    pub(crate) fn leave_to_recovery(&mut self, id: TransactionId) {
+        self.merged.entry(id).and_modify(|it| it.due = MonoMs(0));
+    }
+
+    /// The entry is gone, or has become a stub.
+    pub(crate) fn note_finished(&mut self, id: TransactionId) {
         self.merged.remove(&id);
         self.unfinished.remove(&id);
     }
 
-    /// Forgets the merges of all records but these.
+    /// Forgets the merges of all entries but these.
     pub(crate) fn retain_merged(&mut self, ids: &[TransactionId]) {
         self.merged.retain(|id, _| ids.contains(id));
     }
@@ -245,8 +273,10 @@ impl TermState {
 mod tests {
     use super::*;
     use crate::protocol::codec::Wire;
-    use crate::protocol::transaction::message::{Answer, Parts, Step};
-    use crate::types::{Database, Token, WallMs};
+    use crate::protocol::transaction::Verdict;
+    use crate::protocol::transaction::ledger::Decision;
+    use crate::protocol::transaction::message::{Answer, Parts, Snapshot, Step, Want};
+    use crate::types::{Database, PartitionId, Token, WallMs};
 
     const EPOCH: Epoch = Epoch {
         hlc: Hlc(9),
@@ -303,6 +333,11 @@ mod tests {
                 denyoom: true,
             },
         };
+        let prepare = Step::LockAndPrepare {
+            guesses: proposal.guesses.clone(),
+            writes: proposal.writes.clone(),
+            participants: Decision::of_pop(PartitionId(3), Verdict::Commit).participants,
+        };
         let lines = [
             hex(Field::Term { epoch }),
             hex(Field::Record { id, epoch }),
@@ -311,6 +346,7 @@ mod tests {
             hex(Step::Record { proposal }),
             hex(Step::Inquire { epoch }),
             hex(Answer::OtherEpoch { epoch }),
+            hex(prepare),
         ];
         assert_eq!(
             lines.join("\n"),

@@ -234,3 +234,26 @@ fn a_stub_stays_only_while_its_executor_waits() {
         it.inquire(a, epoch) == COMMITTED
     });
 }
+
+#[test]
+fn the_next_record_removes_a_record_only_if_it_is_spent_and_not_awaited() {
+    let (mut it, [a, ..]) = Cluster::new();
+    let (epoch, node) = (it.take_over(a), Arc::clone(&it.world.peers[a].node));
+    for number in 1..=4 {
+        let (key, terms) = (
+            Key::new(Database(number), it.name.as_bytes()),
+            executor(number.into()),
+        );
+        it.must(a, terms, proposal(key, epoch));
+        if number != 2 {
+            node.keyspace
+                .lock(it.partition)
+                .term
+                .note_spent(terms.owner.id);
+        }
+    }
+    let partition = node.keyspace.lock(it.partition);
+    let ledger = LedgerView::of(&node.keyspace, it.partition, &partition);
+    let is_there = |number| ledger.holds_deltas_of(executor(number).owner.id);
+    assert_eq!([1, 2, 3, 4].map(is_there), [true, true, false, true]);
+}

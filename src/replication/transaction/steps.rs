@@ -22,7 +22,7 @@ use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
-    Answer, CONTENDED, Content, Parts, Reads, Step, Terms, UNSEATED, Want, Writes,
+    Answer, CONTENDED, Content, Guesses, Parts, Reads, Step, Terms, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
 use crate::record::CodecError;
@@ -59,7 +59,7 @@ impl<'a> Seat<'a> {
         let partition = one.partition;
         // `check_strong` has applied a stricter test.
         let is_seated = self.terms.is_strong || is_seated(self.view, partition);
-        // A prepare or a decision counts only if this node still has this claim when the replicas have replied.
+        // A decision counts only if this node still has this claim when the replicas have replied.
         let tenure = Some(Tenure::of(self.view, partition));
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
@@ -108,18 +108,13 @@ impl<'a> Seat<'a> {
                 let effects = effects.clone();
                 return self.revoke(one, &mut keys, router, &effects);
             }
-            Step::Prepare { .. } if !is_seated && !self.terms.is_sloppy => {
+            Step::Prepare { .. } | Step::LockAndPrepare { .. }
+                if !is_seated && !self.terms.is_sloppy =>
+            {
                 return Ok(Answer::retry(UNSEATED));
             }
-            Step::Prepare {
-                writes,
-                participants,
-            } => {
-                if !self.validate(&mut keys, partition, &writes.reads, &writes.effects) {
-                    return Ok(Answer::retry(CONTENDED));
-                }
-                one.tenure = tenure;
-                return self.prepare((keys, room), router, (partition, writes), participants);
+            Step::Prepare { .. } | Step::LockAndPrepare { .. } => {
+                return self.check_and_prepare(one, (keys, room), router);
             }
             Step::Decide {
                 is_strict: true, ..
@@ -250,6 +245,45 @@ impl<'a> Seat<'a> {
         });
         is_unchanged && self.pin(partition, reads.iter().map(|(key, _)| self.lock_id(key)))
             || is_planted(Wrong::PrepareIsUnchecked)
+    }
+
+    /// Whether all keys are as the executor read them. If so, the transaction now has their locks.
+    fn holds(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+        writes: &Writes,
+        guesses: &Guesses,
+    ) -> Result<bool, Wait> {
+        if !writes.reads.is_empty()
+            && !self.validate(keys, partition, &writes.reads, &writes.effects)
+        {
+            return Ok(false);
+        }
+        for (want, guess) in guesses {
+            match snapshot(keys, want) {
+                Ok(Some(real)) if real.has_same_versions(guess) => {}
+                Ok(None) => {
+                    return Err(Wait::Load(
+                        [(want.key.database, want.key.name.clone())].into(),
+                    ));
+                }
+                _ if is_planted(Wrong::UndeclaredKeysAreAssumed) => {}
+                _ => return Ok(false),
+            }
+            // A digest does not show that a field has expired since the run.
+            let name = select(keys, &want.key);
+            if guess.content.digest().is_some()
+                && matches!(keys.shown_collection(name), Ok(Some(it)) if it.field_deadlines().is_some())
+            {
+                return Ok(false);
+            }
+        }
+        // The locked keys too, because another seat may have left an intent on them.
+        Ok(self
+            .acquire(keys, (partition, &mut None), writes.keys_with(guesses))
+            .is_ok()
+            && self.pin(partition, std::iter::empty()))
     }
 
     /// Commits in one phase. A pop stores its decision in the same unit, so replicas merge both together.

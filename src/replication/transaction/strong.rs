@@ -101,7 +101,8 @@ impl Seat<'_> {
                 Step::Lock { keys } => keys.iter().any(|want| is_strong(&want.key)),
                 Step::Commit { writes }
                 | Step::Pop { writes, .. }
-                | Step::Prepare { writes, .. } => {
+                | Step::Prepare { writes, .. }
+                | Step::LockAndPrepare { writes, .. } => {
                     writes.effects.iter().any(|effect| is_strong(&effect.key))
                 }
                 Step::Record { proposal } => proposal.keys().any(is_strong),

@@ -159,17 +159,35 @@ impl Takeover {
     }
 }
 
-/// A record that this worker has merged. It becomes a stub once its deltas are durable.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum EntryKind {
+    Intent,
+    Record { executor: NodeId },
+}
+
+/// A record or an intent that this worker has merged. It is *spent* once its deltas are durable.
 #[derive(Debug)]
-pub(crate) struct MergedRecord {
+pub(crate) struct MergedEntry {
     pub(crate) branch: Branch,
     pub(crate) epoch: Epoch,
-    pub(crate) executor: NodeId,
+    pub(super) kind: EntryKind,
+    /// Another write of the ledger is likely to come soon, and to remove the entry.
+    pub(crate) is_busy: bool,
     /// The copies of the deltas, if the step has not waited for them. They have asked for no fsync.
     pub(super) unsynced: Option<Majority>,
 }
 
-impl MergedRecord {
+impl MergedEntry {
+    /// Takes the deltas of a spent entry out of the ledger, unless another write has done so.
+    pub(crate) fn finish(&self, term: &mut Term<'_, '_>) -> Result<(), Refusal> {
+        let id = self.branch.id;
+        match self.kind {
+            _ if !term.state().has_merged(id) => Ok(()),
+            EntryKind::Intent => term.remove_intent(id),
+            EntryKind::Record { executor } => term.stub(id, executor),
+        }
+    }
+
     /// Whether no later write has made enough other owners fsync the deltas.
     pub(crate) fn lacks_fsyncs(&self, plane: &DataPlane) -> bool {
         self.unsynced.clone().is_some_and(|write| {

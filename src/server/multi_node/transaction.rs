@@ -25,7 +25,8 @@ use crate::server::transaction::execute;
 use crate::worker::transactions::Finish;
 
 /// The client's error if the executor drops its job because the node is stopping.
-const STOPPING: &str = "NOQUORUM W=1 not met (acked 0); the write may still become visible";
+pub(super) const STOPPING: &str =
+    "NOQUORUM W=1 not met (acked 0); the write may still become visible";
 
 /// The pause before a refused job is queued again.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);

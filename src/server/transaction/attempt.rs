@@ -1,5 +1,6 @@
 //! One attempt of a batch of transactions: lock and read, run until nothing is missing, then commit.
 
+mod guesses;
 mod one_round;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(super) use self::one_round::Approach;
+pub(super) use self::guesses::Approach;
 use super::transport::{BRIEF_WAIT_MS, send};
 use crate::commands::{Complete, RunResult, Trial, Workspace};
 use crate::env::clock::sleep;
@@ -65,14 +66,14 @@ enum Setback {
 
 /// A run that can commit.
 struct Drafted {
-    workspace: Workspace,
     complete: Complete,
+    /// The seats have yet to confirm the guesses about these keys.
+    unlocked: Vec<Want>,
     commit: CommitKind,
 }
 
 enum CommitKind {
-    /// The seats have yet to confirm the guesses about these keys.
-    OneRound { unlocked: Vec<Want> },
+    OneRound,
     /// As [`Commit`] decides.
     Stepwise,
 }
@@ -96,6 +97,7 @@ pub(super) struct Attempt {
     /// It has sent a [`Step::Pop`].
     has_popped: bool,
     approach: Approach,
+    allows_one_round: bool,
 }
 
 impl Attempt {
@@ -113,6 +115,7 @@ impl Attempt {
             running: Duration::ZERO,
             has_popped: false,
             approach: Approach::TwoPhases,
+            allows_one_round: false,
         }
     }
 
@@ -121,15 +124,10 @@ impl Attempt {
     ///
     /// It changes `approach` to that of the next attempt.
     pub(super) async fn run(&mut self, jobs: &mut Vec<Queued>, approach: &mut Approach) -> Outcome {
-        let allows_one_round = self.allows_one_round(jobs);
-        if allows_one_round {
-            self.approach = *approach;
-        }
+        (self.approach, self.allows_one_round) = (*approach, self.needs_one_round(jobs));
         let began = self.worker.node.clock.now();
         let outcome = self.draft_and_commit(jobs).await;
-        if allows_one_round {
-            *approach = self.approach.max(Approach::Lock);
-        }
+        *approach = self.approach.max(Approach::Lock);
         let now = self.worker.node.clock.now();
         if self.setback == Setback::Held
             || self.setback == Setback::Harmless && now >= began + LONG_ATTEMPT
@@ -143,11 +141,14 @@ impl Attempt {
     }
 
     async fn draft_and_commit(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
-        let Drafted {
+        let (
             workspace,
-            mut complete,
-            commit,
-        } = match self.draft(jobs).await {
+            Drafted {
+                mut complete,
+                unlocked,
+                commit,
+            },
+        ) = match self.draft(jobs).await {
             Ok(drafted) => drafted,
             Err(outcome) => {
                 self.release();
@@ -157,7 +158,7 @@ impl Attempt {
         if is_planted(Wrong::AnEffectIsMissed) {
             complete.effects.pop();
         }
-        if let CommitKind::OneRound { unlocked } = commit {
+        if let CommitKind::OneRound = commit {
             return self
                 .commit_in_one_round(jobs, (workspace, complete), unlocked)
                 .await;
@@ -167,6 +168,7 @@ impl Attempt {
             effects,
             denyoom,
         } = complete;
+        let has_guessed = !unlocked.is_empty();
         let plan = Plan {
             denyoom,
             is_blocking_pop: jobs.iter().all(|queued| queued.job.is_blocking_pop()),
@@ -174,7 +176,7 @@ impl Attempt {
             always_prepares: self.worker.node.has_only_safe_writes(),
             ..Plan::default()
         };
-        let outcome = self.commit(workspace, effects, plan).await;
+        let outcome = self.commit((workspace, unlocked), effects, plan).await;
         if let Outcome::Committed(replies) = &outcome {
             for (queued, mut result) in jobs.drain(..).zip(results) {
                 for executed in result.iter_mut().flatten() {
@@ -187,119 +189,125 @@ impl Attempt {
                 }
                 queued.finish(Finish::Committed(result));
             }
+        } else if has_guessed {
+            let keys = jobs.iter().flat_map(|queued| &queued.keys);
+            let partition_of = |key: &Key| self.worker.node.keyspace.partition_of(&key.name);
+            self.avoid_guesses(
+                keys.filter(|key| self.failed_partitions.contains(&partition_of(key))),
+            );
         }
         outcome
     }
 
-    /// Locks the declared keys, and runs the jobs on copies. A run guesses the values of undeclared keys and the
-    /// numbers of subscribers. This fetches the real ones, and repeats the run until it completes with no wrong guess.
-    async fn draft(&mut self, jobs: &mut Vec<Queued>) -> Result<Drafted, Outcome> {
+    /// Runs the jobs on copies. A run guesses the values of the keys that are not locked, and the numbers of
+    /// subscribers. This fetches the real ones, and repeats the run until it completes with no wrong guess. Only the
+    /// first run may precede the locks of the declared keys.
+    async fn draft(&mut self, jobs: &mut Vec<Queued>) -> Result<(Workspace, Drafted), Outcome> {
         let worker = Rc::clone(&self.worker);
         let (node, mut began) = (&worker.node, worker.node.clock.now());
-        let replica = Replica::of(node);
-        if self.may_skip_locks(jobs, replica.as_ref())
-            && let Some(drafted) = self.draft_unlocked(jobs, replica.clone())
-        {
-            return Ok(drafted);
+        let writers = worker.transactions.writers.borrow().clone();
+        let replica = Replica::of(node).map(|it| it.with_writers(writers));
+        let mut workspace = Workspace::new(node, replica, BTreeMap::new());
+        if self.may_skip_locks(jobs, workspace.replica.as_ref()) {
+            if let Some(drafted) = self.try_run(jobs, &mut workspace, true).await? {
+                return Ok((workspace, drafted));
+            }
+            self.avoid_guesses(jobs.iter().flat_map(|queued| &queued.keys));
         }
-        let declared: BTreeSet<&Key> = jobs.iter().flat_map(|queued| &queued.keys).collect();
+        let declared = jobs.iter().flat_map(|queued| &queued.keys);
+        let declared: BTreeSet<&Key> = declared
+            .filter(|it| !workspace.snapshots.contains_key(it))
+            .collect();
         let declared = declared
             .into_iter()
-            .map(|key| Workspace::first_want(replica.as_ref(), key.clone()));
+            .map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
         let snapshots = self.lock(declared.collect()).await?;
-        let mut workspace = Workspace::new(node, replica, snapshots);
+        workspace.learn(snapshots);
+        workspace.read_clock(node);
+        let stopped = |jobs: &[Queued]| jobs.iter().map(|it| it.job.stopped.len()).sum::<usize>();
         while node.clock.now() < began + DISCOVERY_MAX {
             // The copies may have shown that the run needs a longer lease.
             self.lock(Vec::new()).await?;
-            let started = node.clock.now();
-            let trial = workspace.run((node, &worker.stats), jobs.iter().map(|queued| &queued.job));
-            self.running += node.clock.now() - started;
-            match trial.map_err(|refusal| Outcome::Refused(refusal.to_string()))? {
-                Trial::Asks(index, query) => jobs.remove(index).finish(Finish::Asks(query)),
-                Trial::Ran {
-                    wanted,
-                    guessed,
-                    result: Some(RunResult::Complete(complete)),
-                } if guessed.is_empty()
-                    && self.fits_one_round(jobs, (&workspace, &complete), &wanted) =>
-                {
-                    let commit = CommitKind::OneRound { unlocked: wanted };
-                    return Ok(Drafted {
-                        workspace,
-                        complete,
-                        commit,
-                    });
-                }
-                Trial::Ran {
-                    wanted,
-                    guessed,
-                    result,
-                } => {
-                    let (snapshots, counted) = tokio::join!(
-                        self.lock(wanted),
-                        count_subscribers(&worker, guessed.clone())
-                    );
-                    let holds = workspace.learn(snapshots?) && counted == guessed;
-                    let holds = holds || is_planted(Wrong::UndeclaredKeysAreAssumed);
-                    workspace.audiences.extend(counted);
-                    match result.filter(|_| holds) {
-                        Some(RunResult::Complete(complete)) => {
-                            let commit = if self.fits_one_round(jobs, (&workspace, &complete), &[])
-                            {
-                                CommitKind::OneRound {
-                                    unlocked: Vec::new(),
-                                }
-                            } else {
-                                CommitKind::Stepwise
-                            };
-                            return Ok(Drafted {
-                                workspace,
-                                complete,
-                                commit,
-                            });
-                        }
-                        Some(RunResult::Stopped(script)) => {
-                            if let Some(queued) = jobs.get_mut(script.job) {
-                                script.record_in(&mut queued.job);
-                            }
-                            began = node.clock.now();
-                        }
-                        None => {}
-                    }
-                }
+            let stopped_before = stopped(jobs);
+            if let Some(drafted) = self.try_run(jobs, &mut workspace, false).await? {
+                return Ok((workspace, drafted));
+            }
+            if stopped(jobs) > stopped_before {
+                began = node.clock.now();
             }
         }
         Err(Outcome::Refused(CONTENDED.to_owned()))
     }
 
-    /// Runs the jobs on this node's replica alone. `None`: the run cannot commit in one round, and does not count.
-    fn draft_unlocked(&mut self, jobs: &[Queued], replica: Option<Replica>) -> Option<Drafted> {
-        let (node, started) = (&self.worker.node, self.worker.node.clock.now());
-        let mut workspace = Workspace::new(node, replica, BTreeMap::new());
-        let trial = workspace.run(
-            (node, &self.worker.stats),
-            jobs.iter().map(|queued| &queued.job),
+    /// Runs the jobs once, and locks the keys that the commit cannot lock. `is_first`: no key is locked yet.
+    /// `None`: the run does not count.
+    async fn try_run(
+        &mut self,
+        jobs: &mut Vec<Queued>,
+        workspace: &mut Workspace,
+        is_first: bool,
+    ) -> Result<Option<Drafted>, Outcome> {
+        let worker = Rc::clone(&self.worker);
+        let (node, started) = (&worker.node, worker.node.clock.now());
+        let trial = workspace.run((node, &worker.stats), jobs.iter().map(|queued| &queued.job));
+        let ended = node.clock.now();
+        self.running += ended - started;
+        let (wanted, guessed, result) = match trial {
+            Ok(Trial::Ran {
+                wanted,
+                guessed,
+                result,
+            }) if !(is_first && wanted.is_empty()) => (wanted, guessed, result),
+            Ok(Trial::Asks(index, query)) if !is_first => {
+                jobs.remove(index).finish(Finish::Asks(query));
+                return Ok(None);
+            }
+            Err(refusal) if !is_first => return Err(Outcome::Refused(refusal.to_string())),
+            _ => return Ok(None),
+        };
+        let commit = match &result {
+            Some(RunResult::Complete(complete)) if guessed.is_empty() => {
+                self.commit_with_guesses(jobs, (workspace, complete), &wanted)
+            }
+            _ => None,
+        };
+        let result = match (result, commit) {
+            (Some(RunResult::Complete(complete)), Some(commit)) => {
+                return Ok(Some(Drafted {
+                    complete,
+                    unlocked: wanted,
+                    commit,
+                }));
+            }
+            (result, _) => result,
+        };
+        let (snapshots, counted) = tokio::join!(
+            self.lock(wanted),
+            count_subscribers(&worker, guessed.clone())
         );
-        self.running += node.clock.now() - started;
-        if let Ok(Trial::Ran {
-            wanted,
-            guessed,
-            result: Some(RunResult::Complete(complete)),
-        }) = trial
-            && guessed.is_empty()
-            && self.fits_one_round(jobs, (&workspace, &complete), &wanted)
-        {
-            let commit = CommitKind::OneRound { unlocked: wanted };
-            return Some(Drafted {
-                workspace,
-                complete,
-                commit,
-            });
+        let holds = workspace.learn(snapshots?)
+            && counted == guessed
+            && (!is_first || self.is_current(workspace, ended));
+        let holds = holds || is_planted(Wrong::UndeclaredKeysAreAssumed);
+        workspace.audiences.extend(counted);
+        match result.filter(|_| holds) {
+            Some(RunResult::Complete(complete)) => {
+                let commit = self.commit_with_guesses(jobs, (workspace, &complete), &[]);
+                let commit = commit.unwrap_or(CommitKind::Stepwise);
+                return Ok(Some(Drafted {
+                    complete,
+                    unlocked: Vec::new(),
+                    commit,
+                }));
+            }
+            Some(RunResult::Stopped(script)) => {
+                if let Some(queued) = jobs.get_mut(script.job) {
+                    script.record_in(&mut queued.job);
+                }
+            }
+            None => {}
         }
-        for queued in jobs {
-            self.avoid_guesses(queued);
-        }
-        None
+        Ok(None)
     }
 
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
@@ -334,19 +342,34 @@ impl Attempt {
                 let whole = copies.filter(|(want, _)| want.parts == Parts::All);
                 let bytes = whole.map(|(_, it)| it.content.copied_bytes());
                 self.lease.bytes += bytes.sum::<usize>();
+                for (want, snapshot) in wanted.iter().zip(&snapshots) {
+                    if let Some(writer) = snapshot.content.writer() {
+                        self.worker
+                            .transactions
+                            .writers
+                            .borrow_mut()
+                            .note(&want.key, writer);
+                    }
+                }
                 all.extend(wanted.into_iter().map(|want| want.key).zip(snapshots));
             }
         }
         Ok(all.into_iter().collect())
     }
 
-    async fn commit(&mut self, workspace: Workspace, effects: Vec<Effect>, plan: Plan) -> Outcome {
+    async fn commit(
+        &mut self,
+        (mut workspace, unlocked): (Workspace, Vec<Want>),
+        effects: Vec<Effect>,
+        plan: Plan,
+    ) -> Outcome {
         let worker = Rc::clone(&self.worker);
         let keyspace = &worker.node.keyspace;
         let extra_ms = travel_ms(workspace.intent_bytes(&effects));
         self.terms.wait_ms = self.request_timeout_ms + self.lease.allowance_ms() + extra_ms;
         self.terms.lease_ms += extra_ms;
         let mut plan = Plan {
+            guesses: self.take_guesses(&mut workspace, unlocked),
             now: workspace.now(),
             is_sloppy: self.terms.is_sloppy,
             is_strong: self.terms.is_strong,

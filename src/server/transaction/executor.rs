@@ -45,12 +45,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(80);
 /// A busy executor starts its next batch when one finishes, or after this long.
 const GATHER_MAX: Duration = Duration::from_millis(2);
 
-/// Runs a job, and gives it back with its result.
-pub(in crate::server) async fn execute(
+/// Queues a job at once. The future gives it back with its result.
+pub(in crate::server) fn execute(
     worker: &Rc<Worker>,
     job: Job,
     quorum: Quorum,
-) -> Option<(Job, Finish)> {
+) -> impl Future<Output = Option<(Job, Finish)>> {
     let node = &worker.node;
     let keys = job.keys(node);
     let names = keys.iter().map(|key| &*key.name);
@@ -75,8 +75,7 @@ pub(in crate::server) async fn execute(
         footprint,
     });
     // The wait for the verdict on a lost proposal could outlast the client's own timeout.
-    let may_skip_locks =
-        footprint != Footprint::Wide && quorum.timeout_ms.is_none() && job.may_skip_locks(node);
+    let may_skip_locks = quorum.timeout_ms.is_none() && job.may_skip_locks(node);
     let (done, finished) = oneshot::channel();
     let deadline = node.clock.now() + Duration::from_millis(quorums.request_timeout_ms);
     let (grace, overtime) = match (quorum.timeout_ms, quorums.request_timeout_ms) {
@@ -84,6 +83,7 @@ pub(in crate::server) async fn execute(
         _ => (Duration::ZERO, Duration::ZERO),
     };
     let queued = Queued {
+        footprint,
         may_skip_locks,
         job,
         keys,
@@ -99,6 +99,13 @@ pub(in crate::server) async fn execute(
         .borrow_mut()
         .push(queued, locks, class);
     schedule(worker);
+    count_result(node, finished)
+}
+
+async fn count_result(
+    node: &Node,
+    finished: oneshot::Receiver<(Job, Finish)>,
+) -> Option<(Job, Finish)> {
     let (job, finish) = finished.await.ok()?;
     let stats = &node.transactions.stats;
     match finish {
@@ -186,7 +193,7 @@ fn schedule(worker: &Rc<Worker>) {
                 keys: batch.keys,
                 since: age(&worker.node),
             });
-            spawn(&running, batch.jobs, BATCH_WAIT_MS);
+            spawn(&running, batch.jobs, BATCH_WAIT_MS, Approach::Guess);
         }
     });
 }
@@ -200,10 +207,10 @@ struct Running {
     since: Hlc,
 }
 
-fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64) {
+fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64, approach: Approach) {
     let running = Rc::clone(running);
     task::local("transaction", async move {
-        run(&running, jobs, first_wait_ms).await;
+        run(&running, jobs, first_wait_ms, approach).await;
         if let Some(Running { worker, keys, .. }) = Rc::into_inner(running) {
             worker.transactions.batches.borrow_mut().finish(&keys);
             worker.transactions.finished.notify_waiters();
@@ -214,7 +221,12 @@ fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64) {
 
 /// Makes attempts until each job has a result or has moved to another task. With several jobs, the first attempt waits
 /// at most `first_wait_ms` for locks.
-async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
+async fn run(
+    running: &Rc<Running>,
+    mut jobs: Vec<Queued>,
+    first_wait_ms: u64,
+    mut approach: Approach,
+) {
     let (worker, node) = (&running.worker, &running.worker.node);
     // A lock must last until the prepare arrives, which may be passed on.
     let mut lease_ms = LEASE_MS + 3 * node.view.load().round_trip_ms();
@@ -224,7 +236,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
     } else {
         u64::MAX
     };
-    let (mut pause, mut approach) = (RETRY, Approach::Guess);
+    let mut pause = RETRY;
     let mut is_strong = jobs.iter().any(|queued| queued.quorums.is_strong);
     loop {
         let began = node.clock.now();
@@ -379,7 +391,7 @@ fn refuse(running: &Rc<Running>, jobs: Vec<Queued>, error: &str) {
         if is_alone {
             queued.finish(Finish::Failed(error.to_owned()));
         } else {
-            spawn(running, vec![queued], u64::MAX);
+            spawn(running, vec![queued], u64::MAX, Approach::Lock);
         }
     }
 }
@@ -393,6 +405,7 @@ fn split(running: &Rc<Running>, jobs: &mut Vec<Queued>, failed_partitions: &BTre
     };
     if jobs.iter().any(is_troubled) && !jobs.iter().all(is_troubled) {
         let others = jobs.extract_if(.., |queued| !is_troubled(queued));
-        spawn(running, others.collect(), BATCH_WAIT_MS);
+        // The failed attempt may still hold their locks.
+        spawn(running, others.collect(), BATCH_WAIT_MS, Approach::Lock);
     }
 }

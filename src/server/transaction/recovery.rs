@@ -140,7 +140,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
                 Field::Record { id, .. } if intents.contains(&id) => {}
                 Field::Record { id, .. } => {
                     intents.push(id);
-                    if !locks.is_active(id.at(at), now) && !term.expects_stub(id, now) {
+                    if !locks.is_active(id.at(at), now) && !term.expects_finish(id, now) {
                         let is_cut_off = !view.alone && !view.reaches_majority(at);
                         entries.push((id.at(at), Entry::Record { is_cut_off }));
                         chores.takeovers.insert(at);
@@ -148,7 +148,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
                 }
                 Field::Intent { id } => {
                     intents.push(id);
-                    if !locks.is_active(id.at(at), now) {
+                    if !locks.is_active(id.at(at), now) && !term.expects_finish(id, now) {
                         entries.push((id.at(at), orphan(&view, at, value)));
                     }
                 }

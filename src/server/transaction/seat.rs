@@ -140,11 +140,13 @@ pub(super) async fn carry_out(
 }
 
 fn conclude(worker: &Rc<Worker>, terms: &Terms, mut all: Vec<Participant>) -> Answers {
-    for record in all
-        .iter_mut()
-        .filter_map(|one| one.end_record(&worker.node, terms))
-    {
-        super::terms::stub_later(worker, record);
+    for one in &mut all {
+        if let Some(entry) = one
+            .end_record(&worker.node, terms)
+            .or_else(|| one.take_spent())
+        {
+            super::terms::finish_later(worker, entry);
+        }
     }
     all.into_iter().map(Participant::into_answer).collect()
 }

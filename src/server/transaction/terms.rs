@@ -1,7 +1,7 @@
 //! Drives what follows a commit in one round at its seat: stubs and their removal, and the takeover from earlier seats.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -10,14 +10,15 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::transaction::Term;
 use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::one_round::BUSY_MS;
 use crate::protocol::transaction::{Branch, TransactionId};
 use crate::replication::transaction::StepContext;
-use crate::replication::transaction::term::{Halt, MergedRecord, Takeover, Urgency, term_epoch};
+use crate::replication::transaction::term::{Halt, MergedEntry, Takeover, Urgency, term_epoch};
 use crate::replication::{PendingReplies, rpc};
 use crate::types::{NodeId, PartitionId};
 use crate::worker::Worker;
 
-/// Merged records wait this long for their stubs. Under load, later commits fsync their deltas meanwhile.
+/// Merged records wait at least this long for their stubs. Under load, later commits fsync their deltas meanwhile.
 const STUB_DELAY: Duration = Duration::from_millis(10);
 
 /// After this many delays the seat asks for the fsyncs itself, which costs a write in each partition.
@@ -66,65 +67,86 @@ async fn settle(worker: &Worker, pending: &mut PendingReplies) -> bool {
     true
 }
 
-/// Turns a merged record into a stub soon, together with the worker's others. Recovery takes over if that fails.
-pub(super) fn stub_later(worker: &Rc<Worker>, record: MergedRecord) {
-    worker.transactions.merged.borrow_mut().push(record);
-    if worker.transactions.is_stubbing.replace(true) {
-        return;
+/// Takes the deltas of a merged entry out of its ledger soon, together with the worker's others. Recovery takes over if
+/// that fails.
+pub(super) fn finish_later(worker: &Rc<Worker>, entry: MergedEntry) {
+    worker.transactions.merged.borrow_mut().push(entry);
+    if !worker.transactions.is_finishing.replace(true) {
+        task::local("commit stubs", finish_all(Rc::clone(worker)));
     }
-    let worker = Rc::clone(worker);
-    task::local("commit stubs", async move {
-        loop {
-            let records = worker.transactions.merged.take();
-            if records.is_empty() {
-                return worker.transactions.is_stubbing.set(false);
-            }
-            for _ in 0..STUB_DELAYS_MAX {
-                sleep(STUB_DELAY).await;
-                if !records
-                    .iter()
-                    .any(|it| it.lacks_fsyncs(&worker.plane.borrow()))
-                {
-                    break;
-                }
-            }
-            stub_all(&worker, records).await;
-        }
-    });
 }
 
-async fn stub_all(worker: &Worker, records: Vec<MergedRecord>) {
-    let stub = |record: &MergedRecord| {
-        let Branch { partition, id } = record.branch;
-        let _ = write(worker, (partition, record.epoch), Urgency::Lazy, |term| {
-            if term.state().has_merged(id) {
-                term.stub(id, record.executor)?;
+async fn finish_all(worker: Rc<Worker>) {
+    let node = &worker.node;
+    // Spent entries of busy partitions, each with the time until which it waits for another write.
+    let mut waiting = VecDeque::new();
+    loop {
+        let merged = worker.transactions.merged.take();
+        if merged.is_empty() && waiting.is_empty() {
+            return worker.transactions.is_finishing.set(false);
+        }
+        for entry in await_durable(&worker, merged).await {
+            let Branch { partition, id } = entry.branch;
+            if !entry.is_busy {
+                finish(&worker, &entry);
+            } else if let Ok(mut partition) = node.keyspace.lock_unless_busy(partition)
+                && partition.term.has_merged(id)
+            {
+                partition.term.note_spent(id);
+                waiting.push_back((node.mono_ms() + BUSY_MS, entry));
             }
-            Ok(())
-        });
-    };
-    let (mut pending, mut unsynced, mut asked) =
-        (PendingReplies::default(), Vec::new(), BTreeSet::new());
-    for mut record in records {
-        let at = record.branch.partition;
-        let lacks_fsyncs = record.lacks_fsyncs(&worker.plane.borrow());
+        }
+        let now_ms = node.mono_ms();
+        let due = waiting.partition_point(|(until_ms, _)| *until_ms <= now_ms);
+        for (_, entry) in waiting.drain(..due) {
+            let Branch { partition, id } = entry.branch;
+            if node
+                .keyspace
+                .lock_unless_busy(partition)
+                .is_ok_and(|it| it.term.has_merged(id))
+            {
+                finish(&worker, &entry);
+            }
+        }
+    }
+}
+
+fn finish(worker: &Worker, entry: &MergedEntry) {
+    let term = (entry.branch.partition, entry.epoch);
+    let _ = write(worker, term, Urgency::Lazy, |term| Ok(entry.finish(term)?));
+}
+
+/// Waits for the deltas of these entries, and returns those that are spent.
+async fn await_durable(worker: &Worker, entries: Vec<MergedEntry>) -> Vec<MergedEntry> {
+    for _ in 0..STUB_DELAYS_MAX {
+        sleep(STUB_DELAY).await;
+        let plane = worker.plane.borrow();
+        if !entries.iter().any(|it| it.lacks_fsyncs(&plane)) {
+            break;
+        }
+    }
+    let (mut pending, mut asked) = (PendingReplies::default(), BTreeSet::new());
+    let (mut spent, mut unsynced) = (Vec::with_capacity(entries.len()), Vec::new());
+    for mut entry in entries {
+        let at = entry.branch.partition;
+        let lacks_fsyncs = entry.lacks_fsyncs(&worker.plane.borrow());
         if lacks_fsyncs && asked.insert(at) {
             // Only a write can ask a replica for an fsync. This one changes nothing.
-            let _ = write(worker, (at, record.epoch), Urgency::Durable, |term| {
+            let _ = write(worker, (at, entry.epoch), Urgency::Durable, |term| {
                 Ok(term.open()?)
             });
         }
-        if record.await_deltas(&mut pending) {
-            unsynced.push(record);
+        if entry.await_deltas(&mut pending) {
+            unsynced.push(entry);
         } else {
-            stub(&record);
+            spent.push(entry);
         }
     }
     if settle(worker, &mut pending).await {
-        let all = unsynced.iter().zip(pending.take_majorities());
-        all.filter(|(_, is_durable)| *is_durable)
-            .for_each(|(record, _)| stub(record));
+        let all = unsynced.into_iter().zip(pending.take_majorities());
+        spent.extend(all.filter_map(|(entry, is_durable)| is_durable.then_some(entry)));
     }
+    spent
 }
 
 /// What a sweep has found to do in the terms of this node's partitions.

@@ -13,9 +13,15 @@ use crate::node::transaction::{
     Direct, DryRun, Ledger, Reservations, Unmerged, merge_deltas, own_actor, require_holders,
 };
 use crate::node::{Locked, Node, Refusal};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::Branch;
+use crate::protocol::transaction::deltas::Write;
 use crate::protocol::transaction::ledger::{Field, Intent, Participants};
-use crate::protocol::transaction::message::{Answer, Replies, Terms, UNANSWERED, Writes};
+use crate::protocol::transaction::message::{
+    Answer, CONTENDED, Replies, Step, Terms, UNANSWERED, Writes,
+};
 use crate::replication::route::Router;
+use crate::replication::transaction::term::{EntryKind, MergedEntry};
 use crate::replication::transaction::{Participant, SEAT_MOVING, Tenure, Wait};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, PartitionId};
@@ -23,15 +29,54 @@ use crate::types::{MonoMs, PartitionId};
 /// A write of a `Resolve` step that needs more work once it has W within the seat's tenure.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::replication::transaction) enum Awaited {
-    /// The deltas. The seat then removes the intent.
-    Merge,
+    /// The deltas. The seat then removes the intent, or leaves that to a later write if it has a `busy_epoch`.
+    Merge { busy_epoch: Option<Epoch> },
     /// The removal of an aborted intent. The seat then ends its reservation.
     Abort,
 }
 
 impl<'a> Seat<'a> {
+    /// See [`Step::Prepare`] and [`Step::LockAndPrepare`].
+    pub(super) fn check_and_prepare(
+        &self,
+        one: &mut Participant,
+        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        router: &mut Router<'_>,
+    ) -> Tried {
+        let at = one.partition;
+        let (holds, writes, participants) = match &mut one.step {
+            Step::Prepare {
+                writes,
+                participants,
+            } => (
+                self.validate(&mut keys, at, &writes.reads, &writes.effects),
+                writes,
+                participants,
+            ),
+            Step::LockAndPrepare {
+                guesses,
+                writes,
+                participants,
+            } => {
+                self.await_fence(&mut keys, at)?;
+                (
+                    self.holds(&mut keys, at, writes, guesses)?,
+                    writes,
+                    participants,
+                )
+            }
+            _ => unreachable!("the caller has matched the step"),
+        };
+        if !holds {
+            return Ok(Answer::retry(CONTENDED));
+        }
+        // The prepare counts only if this node still has this claim when the replicas have replied.
+        one.tenure = Some(Tenure::of(self.view, at));
+        self.prepare((keys, room), router, (at, writes), participants)
+    }
+
     /// Stores the validated writes in the ledger, as an intent.
-    pub(super) fn prepare(
+    fn prepare(
         &self,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
         router: &mut Router<'_>,
@@ -95,7 +140,9 @@ impl<'a> Seat<'a> {
         intent: &Intent,
     ) -> Answer {
         let id = self.id();
-        if let Err(refusal) = Ledger::new(keys, partition).put(Field::Intent { id }, intent) {
+        let stored =
+            Ledger::new(keys, partition).add(Field::Intent { id }, intent, |_, _, _| false);
+        if let Err(refusal) = stored {
             Reservations::cancel(keys, id.at(partition));
             return Answer::refused(&refusal);
         }
@@ -143,6 +190,8 @@ impl<'a> Seat<'a> {
         let Some(mut deltas) = intent.deltas.take() else {
             return self.apply_legacy(one, (keys, room), router, (&intent, has_lease));
         };
+        // An intent with a patch depends on its base, so it leaves at once.
+        let may_stay = has_lease && !deltas.writes.iter().any(Write::is_patch);
         match merge_deltas(self.node, &mut keys, branch, &mut deltas, has_lease) {
             Ok(()) => {}
             Err(Unmerged::Cold(cold)) => {
@@ -156,9 +205,21 @@ impl<'a> Seat<'a> {
         }
         self.pin(partition, std::iter::empty());
         self.replicate(&mut keys, router);
-        (one.tenure, one.awaited, one.releases) = (Some(tenure), Some(Awaited::Merge), true);
+        let busy_epoch = self.busy_epoch(&mut keys, partition).filter(|_| may_stay);
+        (one.tenure, one.releases) = (Some(tenure), true);
+        one.awaited = Some(Awaited::Merge { busy_epoch });
         let replies = deltas.replies;
         Ok(Answer::Done { replies })
+    }
+
+    /// This seat's epoch, if the partition is busy and the merged intent may stay for a moment. That of a strong
+    /// transaction would keep replicas from serving reads, and that of a sloppy one would be slow to recover.
+    fn busy_epoch(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Option<Epoch> {
+        let (terms, now) = (self.terms, MonoMs(self.node.mono_ms()));
+        let is_busy = Ledger::new(keys, partition).count_merge(now);
+        let may_stay = is_busy
+            && !(terms.is_strong || terms.is_sloppy || terms.is_recovery() || self.view.alone);
+        self.view.seats.strong_epoch(partition).filter(|_| may_stay)
     }
 
     /// Resolves an aborted transaction.
@@ -216,6 +277,21 @@ impl<'a> Seat<'a> {
     }
 }
 
+/// Notes that an intent locks no key any more, and that the next write of its ledger may remove it. `None`: a long
+/// script holds the partition.
+fn spend(node: &Node, branch: Branch, epoch: Epoch) -> Option<MergedEntry> {
+    let term = &mut node.keyspace.lock_unless_busy(branch.partition).ok()?.term;
+    term.note_merged(branch.id, MonoMs(node.mono_ms()));
+    term.note_spent(branch.id);
+    Some(MergedEntry {
+        branch,
+        epoch,
+        kind: EntryKind::Intent,
+        is_busy: true,
+        unsynced: None,
+    })
+}
+
 impl Participant {
     /// Continues a `Resolve` step once its answer reflects the replies of the replicas.
     pub(in crate::replication::transaction) fn settle_awaited(
@@ -225,10 +301,14 @@ impl Participant {
     ) {
         let is_replicated = self.answer.as_ref().is_some_and(Answer::is_success);
         match self.awaited.take() {
-            Some(Awaited::Merge) if is_replicated => {
-                (self.merged, self.releases) = (self.answer.take(), false);
+            Some(Awaited::Merge { busy_epoch }) if is_replicated => {
+                let branch = terms.branch(self.partition);
+                self.spent = busy_epoch.and_then(|epoch| spend(node, branch, epoch));
+                if self.spent.is_none() {
+                    (self.merged, self.releases) = (self.answer.take(), false);
+                }
             }
-            Some(Awaited::Merge) => {
+            Some(Awaited::Merge { .. }) => {
                 // The executor may ask again, unless recovery could finish the step with a lower quorum than it wants.
                 let view = node.view.load();
                 if terms.w <= view.w && terms.dw <= view.dw {

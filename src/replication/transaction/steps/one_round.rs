@@ -8,7 +8,7 @@
 use super::{Seat, Tried, load};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::transaction::{
-    Direct, DryRun, Reservations, Term, Unmerged, is_fenced, own_actor, select, snapshot,
+    Direct, DryRun, Reservations, Term, Unmerged, is_fenced, own_actor,
 };
 use crate::node::{Locked, Node};
 use crate::protocol::seat::Epoch;
@@ -20,7 +20,7 @@ use crate::protocol::transaction::message::{
 };
 use crate::protocol::transaction::one_round::{CommitRecord, Opening, Proposal, RecordedWrites};
 use crate::replication::route::Router;
-use crate::replication::transaction::term::MergedRecord;
+use crate::replication::transaction::term::{EntryKind, MergedEntry};
 use crate::replication::transaction::{Participant, SEAT_MOVING, Wait};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, PartitionId};
@@ -32,7 +32,7 @@ pub(in crate::replication::transaction) enum Written {
     Nothing,
     Term(Opening),
     Record(Deltas),
-    Merge(MergedRecord),
+    Merge(MergedEntry),
 }
 
 impl Written {
@@ -116,7 +116,7 @@ impl<'a> Seat<'a> {
             .term(&mut keys, partition)
             .state()
             .has_refused(epoch, self.id())
-            || !self.holds(&mut keys, partition, proposal)?
+            || !self.holds(&mut keys, partition, &proposal.writes, &proposal.guesses)?
         {
             return Ok(Answer::retry(CONTENDED));
         }
@@ -145,47 +145,6 @@ impl<'a> Seat<'a> {
             Err(answer) => return Ok(answer),
         }
         Ok(Answer::DONE)
-    }
-
-    /// Whether all keys are as the executor read them. If so, the transaction now has their locks.
-    fn holds(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-        proposal: &Proposal,
-    ) -> Result<bool, Wait> {
-        let Proposal {
-            writes, guesses, ..
-        } = proposal;
-        if !writes.reads.is_empty()
-            && !self.validate(keys, partition, &writes.reads, &writes.effects)
-        {
-            return Ok(false);
-        }
-        for (want, guess) in guesses {
-            match snapshot(keys, want) {
-                Ok(Some(real)) if real.has_same_versions(guess) => {}
-                Ok(None) => {
-                    return Err(Wait::Load(
-                        [(want.key.database, want.key.name.clone())].into(),
-                    ));
-                }
-                _ if is_planted(Wrong::UndeclaredKeysAreAssumed) => {}
-                _ => return Ok(false),
-            }
-            // A digest does not show that a field has expired since the run.
-            let name = select(keys, &want.key);
-            if guess.content.digest().is_some()
-                && matches!(keys.shown_collection(name), Ok(Some(it)) if it.field_deadlines().is_some())
-            {
-                return Ok(false);
-            }
-        }
-        // The locked keys too, because another seat may have left an intent on them.
-        Ok(self
-            .acquire(keys, (partition, &mut None), proposal.keys())
-            .is_ok()
-            && self.pin(partition, std::iter::empty()))
     }
 
     /// Turns the effects into deltas, and replicates their record.
@@ -246,7 +205,7 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         (partition, proposal): (PartitionId, &Proposal),
         deltas: &mut Deltas,
-    ) -> Result<Option<MergedRecord>, Wait> {
+    ) -> Result<Option<MergedEntry>, Wait> {
         let (id, mut term) = (self.id(), self.term(keys, partition));
         let epoch = term.epoch;
         let is_own =
@@ -268,6 +227,7 @@ impl<'a> Seat<'a> {
                 return Ok(None);
             }
         }
+        let is_busy = term.state().count_merge(MonoMs(self.node.mono_ms()));
         // Every read of a strong key asks the seat. Any R owners can serve an ordinary key, so its reply waits for them.
         let policies = self.node.keyspace.policies.load();
         let unsynced = if self.terms.is_strong
@@ -281,10 +241,13 @@ impl<'a> Seat<'a> {
             router.await_majority(keys, epoch, self.terms.is_strong);
             None
         };
-        Ok(Some(MergedRecord {
+        Ok(Some(MergedEntry {
             branch: id.at(partition),
             epoch,
-            executor: proposal.executor,
+            kind: EntryKind::Record {
+                executor: proposal.executor,
+            },
+            is_busy,
             unsynced,
         }))
     }
@@ -343,7 +306,7 @@ impl Participant {
     }
 
     /// Ends a `Record` step. Returns its record if that must now become a stub.
-    pub(crate) fn end_record(&mut self, node: &Node, terms: &Terms) -> Option<MergedRecord> {
+    pub(crate) fn end_record(&mut self, node: &Node, terms: &Terms) -> Option<MergedEntry> {
         if !matches!(self.step, Step::Record { .. }) {
             return None;
         }
@@ -352,7 +315,7 @@ impl Participant {
             Written::Record(_) | Written::Merge(_) => {
                 self.answer = Some(Answer::Unreplicated);
                 if let Ok(mut partition) = node.keyspace.lock_unless_busy(self.partition) {
-                    partition.term.expect_no_stub(terms.owner.id);
+                    partition.term.leave_to_recovery(terms.owner.id);
                 }
                 node.transactions.orphaned.notify_one();
             }

@@ -8,54 +8,38 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::{Attempt, COMMIT_RETRY_MIN};
+use super::{Approach, Attempt, COMMIT_RETRY_MIN};
 use crate::commands::{Complete, Executed, Footprint, Workspace};
 use crate::env::clock::sleep;
 use crate::membership::Capability;
-use crate::node::replication::routing_table::NodeIndex;
-use crate::node::transaction::{Replica, lock_id};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::commit::{Outcome, failure};
-use crate::protocol::transaction::effect::Text;
+use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::message::{
-    Answer, Answers, CONTENDED, Content, Step, UNANSWERED, UNSEATED, Want, Writes,
+    Answer, Answers, CONTENDED, Step, UNANSWERED, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::one_round::Proposal;
 use crate::protocol::transaction::{Key, Verdict};
 use crate::replication::travel_ms;
 use crate::server::retry::RETRY;
 use crate::server::transaction::executor::in_doubt;
+use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{MonoMs, PartitionId};
 use crate::worker::transactions::{Finish, Queued};
 
-/// A batch that writes more takes the two-phase commit. Its rounds cost little beside its bytes, and its intents leave
-/// the ledger sooner.
+/// A batch that writes more in a partition takes the two-phase commit. Its rounds cost little beside its bytes, and its
+/// intents leave the ledger sooner.
 const RECORD_BYTES_MAX: usize = 256 * 1024;
-
-/// A batch with more keys locks them first, because a wrong guess would waste too much work.
-const GUESSES_MAX: usize = 512;
-
-/// The fastest way to commit that an attempt may try. A batch moves down this list as its attempts fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::server::transaction) enum Approach {
-    /// One round, in which the seats also check the keys that the run has read from this node's replica.
-    Guess,
-    /// One round, after all keys have been locked.
-    Lock,
-    TwoPhases,
-}
 
 /// A job that has run, and waits for the verdict of its partition.
 struct Proposed {
     queued: Queued,
     result: Option<Vec<Executed>>,
-    partition: PartitionId,
 }
 
 impl Attempt {
     /// Whether the cluster and the quorums allow one round, and a job needs its guarantee.
-    pub(super) fn allows_one_round(&self, jobs: &[Queued]) -> bool {
+    pub(super) fn needs_one_round(&self, jobs: &[Queued]) -> bool {
         // These are bugs of the other commits.
         let bugs = [
             Wrong::NoCommitTakesOneRound,
@@ -79,48 +63,6 @@ impl Attempt {
             && !bugs.into_iter().any(is_planted)
     }
 
-    /// Whether the first run should do without locks.
-    pub(super) fn may_skip_locks(&self, jobs: &[Queued], replica: Option<&Replica>) -> bool {
-        // A lost proposal has no verdict on the minority's side of a network partition. A lost request for locks does
-        // no harm, and lets an ordinary transaction go on with fallbacks, if the cluster has any.
-        let view = self.worker.node.view.load();
-        let members = view.nodes.iter().filter(|it| it.member && !it.gone);
-        (self.terms.is_strong || members.count() <= usize::from(view.n))
-            && jobs.iter().all(|it| it.may_skip_locks)
-            && self.may_guess(jobs.iter().flat_map(|it| &it.keys), replica)
-    }
-
-    fn may_guess<'k>(
-        &self,
-        mut keys: impl Iterator<Item = &'k Key> + Clone,
-        replica: Option<&Replica>,
-    ) -> bool {
-        let (node, mut contended) = (
-            &self.worker.node,
-            self.worker.transactions.contended.borrow_mut(),
-        );
-        let contended = contended.at(MonoMs(node.mono_ms()));
-        let is_calm = |key: &Key| {
-            contended.is_empty()
-                || !contended.contains(&lock_id(&node.keyspace, key.database, &key.name))
-        };
-        self.approach == Approach::Guess
-            && keys.clone().count() <= GUESSES_MAX
-            && keys.all(|key| replica.is_some_and(|it| it.has(key)) && is_calm(key))
-    }
-
-    /// Makes the next transactions on a job's keys lock them first.
-    pub(super) fn avoid_guesses(&self, queued: &Queued) {
-        let (node, mut contended) = (
-            &self.worker.node,
-            self.worker.transactions.contended.borrow_mut(),
-        );
-        let keys = queued.keys.iter().take(GUESSES_MAX);
-        contended
-            .at(MonoMs(node.mono_ms()))
-            .extend(keys.map(|key| lock_id(&node.keyspace, key.database, &key.name)));
-    }
-
     /// Whether a run can commit in one round. `unlocked` are the keys that it has guessed.
     pub(super) fn fits_one_round(
         &self,
@@ -128,30 +70,20 @@ impl Attempt {
         (workspace, complete): (&Workspace, &Complete),
         unlocked: &[Want],
     ) -> bool {
-        if self.approach == Approach::TwoPhases
+        if !self.allows_one_round
+            || self.approach == Approach::TwoPhases
             || complete.effects.is_empty() && !self.locked.is_empty()
         {
             return false;
         }
-        let (node, guessed) = (&self.worker.node, unlocked.iter().map(|it| &it.key));
+        let node = &self.worker.node;
         let mut partitions = self.locked.clone();
         partitions.extend(
-            guessed
-                .clone()
-                .map(|key| node.keyspace.partition_of(&key.name)),
+            unlocked
+                .iter()
+                .map(|it| node.keyspace.partition_of(&it.key.name)),
         );
-        // Only the seat knows which run of a stream it may continue.
-        let is_checkable = |key: &Key| {
-            let seat = || {
-                self.worker
-                    .plane
-                    .borrow()
-                    .seat(node.keyspace.partition_of(&key.name))
-            };
-            let guess = workspace.guesses.get(key);
-            guess.is_some_and(|it| it.content.writer().is_none() || seat() == Some(NodeIndex::ME))
-        };
-        let is_separate = |it: &Queued| it.job.footprint(node, &it.keys) == Footprint::DeclaredKeys;
+        let is_separate = |it: &Queued| it.footprint == Footprint::DeclaredKeys;
         // A job gets the verdict of its first key's partition, even if it has not used that key.
         let has_verdict = |it: &Queued| {
             it.keys
@@ -161,14 +93,22 @@ impl Attempt {
         !partitions.is_empty()
             && jobs.iter().all(has_verdict)
             && (partitions.len() == 1 || jobs.iter().all(is_separate))
-            && !complete
-                .effects
-                .iter()
-                .any(|it| it.replays() || it.patches())
-            && workspace.intent_bytes(&complete.effects) <= RECORD_BYTES_MAX
-            && (unlocked.is_empty()
-                || self.may_guess(guessed.clone(), workspace.replica.as_ref())
-                    && guessed.clone().all(is_checkable))
+            && self.has_small_records(workspace, &complete.effects)
+    }
+
+    fn has_small_records(&self, workspace: &Workspace, effects: &[Effect]) -> bool {
+        let mut sizes = BTreeMap::<PartitionId, usize>::new();
+        workspace.intent_bytes(effects) <= RECORD_BYTES_MAX
+            || effects
+                .chunks(1)
+                .zip(effects)
+                .all(|(one, Effect { key, .. })| {
+                    let bytes = sizes
+                        .entry(self.worker.node.keyspace.partition_of(&key.name))
+                        .or_default();
+                    *bytes += workspace.intent_bytes(one);
+                    *bytes <= RECORD_BYTES_MAX
+                })
     }
 
     /// Commits a run. The jobs that have certainly written nothing stay in `jobs`.
@@ -185,18 +125,15 @@ impl Attempt {
         self.terms.lease_ms += extra_ms;
         let proposals = self.proposals(workspace, complete, unlocked);
         let only = proposals.keys().next().copied().unwrap_or(PartitionId(0));
-        let proposed = jobs
-            .drain(..)
-            .zip(results)
-            .map(|(queued, result)| Proposed {
-                partition: queued
-                    .keys
-                    .first()
-                    .map_or(only, |key| node.keyspace.partition_of(&key.name)),
-                queued,
-                result,
-            });
-        let mut proposed: Vec<Proposed> = proposed.collect();
+        let mut proposed = BTreeMap::<PartitionId, Vec<Proposed>>::new();
+        for (queued, result) in jobs.drain(..).zip(results) {
+            let at = queued
+                .keys
+                .first()
+                .map_or(only, |key| node.keyspace.partition_of(&key.name));
+            let others = proposed.entry(at).or_insert_with(|| Vec::with_capacity(1));
+            others.push(Proposed { queued, result });
+        }
         let written = proposals
             .iter()
             .filter(|(_, it)| !it.writes.effects.is_empty());
@@ -215,9 +152,9 @@ impl Attempt {
             for (at, answer) in answers {
                 let (has_writes, refusal) =
                     (unknown.remove(&at).is_some(), self.refusal_in(at, answer));
-                for one in proposed.extract_if(.., |it| it.partition == at) {
+                for one in proposed.remove(&at).unwrap_or_default() {
                     if refusal.is_some() {
-                        self.avoid_guesses(&one.queued);
+                        self.avoid_guesses(one.queued.keys.iter());
                         jobs.push(one.queued);
                     } else {
                         node.transactions
@@ -241,7 +178,7 @@ impl Attempt {
             answers = self.send(steps.collect()).await;
             answers.retain(|(_, it)| matches!(it, Answer::Decided { .. }));
         }
-        for one in proposed {
+        for one in proposed.into_values().flatten() {
             one.queued
                 .finish(Finish::Failed(in_doubt(node, &self.terms)));
         }
@@ -314,17 +251,14 @@ impl Attempt {
         let (mut all, at) = (BTreeMap::new(), |key: &Key| {
             node.keyspace.partition_of(&key.name)
         });
-        for want in unlocked {
-            let mut guess = workspace
-                .guesses
-                .remove(&want.key)
-                .expect("the run has guessed each unlocked key");
-            if let Content::Record { bytes } = &mut guess.content {
-                // The fingerprint stands for them.
-                *bytes = Text::default();
-            }
-            let proposal = all.entry(at(&want.key)).or_insert_with_key(empty);
-            proposal.guesses.push((want, guess));
+        for (at, guesses) in self.take_guesses(&mut workspace, unlocked) {
+            all.insert(
+                at,
+                Proposal {
+                    guesses,
+                    ..empty(&at)
+                },
+            );
         }
         for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
             let proposal = all.entry(at(&key)).or_insert_with_key(empty);

@@ -1,0 +1,170 @@
+//! Decides when a run may read keys from this node's replica without their locks, and how such a run commits.
+//!
+//! What it has read is a *guess*, and counts only once the key's seat has confirmed it under the lock. The seat does so
+//! in the first step of the commit if it can, and otherwise in a round of its own.
+
+use std::cell::RefMut;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::{Attempt, CommitKind};
+use crate::commands::{Complete, Workspace};
+use crate::membership::Capability;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::{Replica, lock_id};
+use crate::protocol::transaction::effect::Text;
+use crate::protocol::transaction::message::{Content, Guesses, Want};
+use crate::protocol::transaction::{Key, LockId};
+use crate::types::{MonoMs, PartitionId};
+use crate::worker::transactions::Queued;
+
+/// A batch with more keys locks them first, because a wrong guess would waste too much work.
+const GUESSES_MAX: usize = 2_048;
+
+/// A run that waits longer than this and two round trips for its first locks is repeated with a new clock reading.
+const CLOCK_AGE_MAX_MS: u64 = 50;
+
+/// The fastest way to commit that an attempt may try. A batch moves down this list as its attempts fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::server::transaction) enum Approach {
+    /// The first run needs no locks, and the commit may take them.
+    Guess,
+    /// All keys are locked before the commit.
+    Lock,
+    /// The same, and the commit does not take one round.
+    TwoPhases,
+}
+
+impl Attempt {
+    /// Whether the first run should do without locks.
+    pub(super) fn may_skip_locks(&self, jobs: &[Queued], replica: Option<&Replica>) -> bool {
+        // A lost proposal has no verdict on the minority's side of a network partition. A lost request for locks does
+        // no harm, and lets an ordinary transaction go on with fallbacks, if the cluster has any.
+        let view = self.worker.node.view.load();
+        let members = view.nodes.iter().filter(|it| it.member && !it.gone);
+        let has_no_fallbacks = members.count() <= usize::from(view.n);
+        (has_no_fallbacks || self.terms.is_strong && self.allows_one_round)
+            && jobs.iter().all(|it| it.may_skip_locks)
+            && self.may_guess(jobs.iter().flat_map(|it| &it.keys), replica)
+    }
+
+    /// The keys whose guesses have failed lately.
+    fn contended(&self) -> RefMut<'_, BTreeSet<LockId>> {
+        let (node, contended) = (&self.worker.node, &self.worker.transactions.contended);
+        RefMut::map(contended.borrow_mut(), |it| {
+            it.at(MonoMs(node.mono_ms()), || node.view.load().round_trip_ms())
+        })
+    }
+
+    fn may_guess<'k>(
+        &self,
+        mut keys: impl Iterator<Item = &'k Key> + Clone,
+        replica: Option<&Replica>,
+    ) -> bool {
+        let (keyspace, contended) = (&self.worker.node.keyspace, self.contended());
+        let is_calm = |key: &Key| {
+            contended.is_empty() || !contended.contains(&lock_id(keyspace, key.database, &key.name))
+        };
+        self.approach == Approach::Guess
+            && keys.clone().count() <= GUESSES_MAX
+            && keys.all(|key| replica.is_some_and(|it| it.has(key)) && is_calm(key))
+    }
+
+    /// Makes the next transactions on these keys lock them first.
+    pub(super) fn avoid_guesses<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        let lock_of = |key: &Key| lock_id(&self.worker.node.keyspace, key.database, &key.name);
+        self.contended().extend(keys.take(GUESSES_MAX).map(lock_of));
+    }
+
+    /// Whether a run that `ended` before its first locks is as good as one after them. Its clock reading must be
+    /// recent, and no other command can have seen a field expire that the run has not.
+    pub(super) fn is_current(&self, workspace: &Workspace, ended: Instant) -> bool {
+        let node = &self.worker.node;
+        let age_max_ms = CLOCK_AGE_MAX_MS + 2 * node.view.load().round_trip_ms();
+        let may_expire = |key| {
+            let replica = workspace.replica.as_ref();
+            replica.is_none_or(|it| it.may_have_expiring_fields(key, workspace.now()))
+        };
+        let mut guesses = workspace.guesses.iter();
+        node.clock.now() <= ended + Duration::from_millis(age_max_ms)
+            && !guesses.any(|(key, guess)| guess.content.digest().is_some() && may_expire(key))
+    }
+
+    /// The commit whose first step can confirm the guesses about the `unlocked` keys, if there is one.
+    pub(super) fn commit_with_guesses(
+        &self,
+        jobs: &[Queued],
+        (workspace, complete): (&Workspace, &Complete),
+        unlocked: &[Want],
+    ) -> Option<CommitKind> {
+        let commit = if complete
+            .effects
+            .iter()
+            .any(|it| it.replays() || it.patches())
+        {
+            return None;
+        } else if self.fits_one_round(jobs, (workspace, complete), unlocked) {
+            CommitKind::OneRound
+        } else if self.may_lock_in_prepare(complete, unlocked) {
+            CommitKind::Stepwise
+        } else {
+            return None;
+        };
+        let (guessed, replica) = (
+            unlocked.iter().map(|it| &it.key),
+            workspace.replica.as_ref(),
+        );
+        // Only the seat knows which run of a stream it may continue.
+        let is_checkable = |key: &Key| {
+            let at = || self.worker.node.keyspace.partition_of(&key.name);
+            workspace.guesses.get(key).is_some_and(|guess| {
+                guess.content.writer().is_none()
+                    || replica.is_some_and(|it| it.knows_writer(key))
+                    || self.worker.plane.borrow().seat(at()) == Some(NodeIndex::ME)
+            })
+        };
+        let may_guess = unlocked.is_empty()
+            || self.may_guess(guessed.clone(), replica) && guessed.clone().all(is_checkable);
+        may_guess.then_some(commit)
+    }
+
+    /// Whether the run has written all of its keys, in several partitions. Its intents then hold all of its locks at
+    /// the same time, even if a seat moves.
+    fn may_lock_in_prepare(&self, complete: &Complete, unlocked: &[Want]) -> bool {
+        let node = &self.worker.node;
+        let mut partitions = unlocked
+            .iter()
+            .map(|it| node.keyspace.partition_of(&it.key.name));
+        // Both lists are sorted by key.
+        let written = complete.effects.iter().map(|it| &it.key);
+        self.locked.is_empty()
+            && !(self.terms.is_strong || self.terms.is_sloppy)
+            && written.eq(unlocked.iter().map(|it| &it.key))
+            && partitions
+                .next()
+                .is_some_and(|first| partitions.any(|it| it != first))
+            && node.view.load().supports(Capability::OneRound)
+    }
+
+    /// Takes the guesses about the `unlocked` keys, for their seats.
+    pub(super) fn take_guesses(
+        &self,
+        workspace: &mut Workspace,
+        unlocked: Vec<Want>,
+    ) -> BTreeMap<PartitionId, Guesses> {
+        let mut all = BTreeMap::<_, Guesses>::new();
+        for want in unlocked {
+            let guess = workspace.guesses.remove(&want.key);
+            let mut guess = guess.expect("the run has guessed each unlocked key");
+            if let Content::Record { bytes } = &mut guess.content {
+                // The fingerprint stands for them.
+                *bytes = Text::default();
+            }
+            let at = self.worker.node.keyspace.partition_of(&want.key.name);
+            all.entry(at)
+                .or_insert_with(|| Vec::with_capacity(1))
+                .push((want, guess));
+        }
+        all
+    }
+}
