@@ -21,14 +21,22 @@ async fn exec(cluster: &Cluster, node: u8, commands: &str) -> (String, u64) {
 }
 
 #[test]
-fn the_partitions_of_a_pipeline_commit_apart_only_if_plain_writes_are_concurrent() {
-    for setting in ["CONFIG SET client.safe_writes all", "POLICY SET { STRONG"] {
+fn the_partitions_of_a_pipeline_commit_apart_only_for_concurrent_ordinary_writes() {
+    for (setting, both) in [
+        ("CONFIG SET client.safe_writes all", 2),
+        ("POLICY SET { STRONG", 0),
+    ] {
         script(3, move |cluster| async move {
             let [a, b, _] = keys(&cluster).await;
             assert_eq!(cluster.ask(0, setting).await, "OK");
             for (order, pipeline, replies, commits) in [
-                ("relaxed", "INCR @n; INCR %n; INCRBY @n 10", "1 1 11", 2),
-                ("relaxed", "RPUSH @l x; RPUSH %l x; RPUSH %l y", "1 1 2", 2),
+                ("relaxed", "INCR @n; INCR %n; INCRBY @n 10", "1 1 11", both),
+                (
+                    "relaxed",
+                    "RPUSH @l x; RPUSH %l x; RPUSH %l y",
+                    "1 1 2",
+                    both,
+                ),
                 ("relaxed", "SET @s 1; RPUSH %l z", "OK 3", 0),
                 ("relaxed", "SET @lock 1 NX; SET %s 1", "OK OK", 0),
                 ("strict", "INCR @n; INCR %n", "12 2", 0),

@@ -1,6 +1,6 @@
 //! Runs consecutive scripts of a pipeline as one transaction, so that they share its locks and its commit.
-//! Safe writes and commands on strong keys are batched in the same way. If they need no order between their partitions,
-//! each partition has a transaction of its own, which commits in one round.
+//! Safe writes and commands on strong keys are batched in the same way. If safe writes need no order between their
+//! partitions, each partition has a transaction of its own, which commits in one round.
 //!
 //! Redis too may run a pipeline without another client's command in between. But here, blocked clients are served only
 //! after the commit.
@@ -101,14 +101,18 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, scripts: VecDeque<OwnedArgv>)
 }
 
 /// The positions of the requests by partition, if several partitions may commit apart, each in one round. The rules are
-/// those of plain writes.
+/// those of plain writes. Strong keys always keep the order of their pipeline, as in Redis.
 fn separate(
     node: &Node,
     requests: &VecDeque<Request>,
 ) -> Option<BTreeMap<PartitionId, Vec<usize>>> {
+    let policies = node.keyspace.policies.load();
     let write = |request: &'_ Request| {
         let argv = request.words.argv();
         let command = resolve(argv).filter(|it| it.write && !is_script(it))?;
+        if command.keys(argv).any(|key| policies.is_strong(key)) {
+            return None;
+        }
         let mut partitions = command
             .keys(argv)
             .map(|key| node.keyspace.partition_of(key));
