@@ -254,7 +254,8 @@ def gather_seats(lab: Lab, system: System, load: Sequence[object]) -> None:
     state, so this runs an endless load, untimed, until they have. Valkey and older builds have nothing to wait for."""
 
     def is_spread() -> bool:
-        return field(system.call("INFO"), "seats_gathered_on") == ""
+        host: str | None = field(system.call("INFO"), "seats_gathered_on")
+        return host == ""
 
     if lab.options.nodes == 3 and is_spread():
         with subprocess.Popen(list(map(str, load)), stdout=subprocess.DEVNULL) as driver:

@@ -218,7 +218,7 @@ fn wait_does_not_count_a_w_that_the_zone_cannot_have() {
 #[test]
 fn the_local_writes_of_one_connection_do_not_lower_the_wait_of_another() {
     deployment(3, 3, |cluster| async move {
-        let local = ["QUORUM WRITES LOCAL", "SET a v", "WAIT 1 300"];
+        let local = ["QUORUM WRITES LOCAL", "SET a v", "WAIT 2 300"];
         cluster.wait_ms(2_000).await;
         assert_eq!(cluster.ask_all(0, &local).await, ["OK", "OK", "2"]);
         let mut keys = (0..100).map(|number| format!("k{number}"));

@@ -171,7 +171,11 @@ fn a_lagging_replica_invalidates_what_it_has_shown() {
 #[test]
 fn an_invalidation_does_not_overtake_the_reply_that_it_covers() {
     catches(Wrong::RedirectOvertakesReply, |cluster| async move {
-        let (key, slow) = (key(&cluster), key_of(&cluster, |owners| owners[0] == 3));
+        // If the slow node were the read's witness, the read would run again and see the new value.
+        let key = key_of(&cluster, |owners| {
+            owners[0] == 0 && !owners.contains(&3) && !owners.contains(&4)
+        });
+        let slow = key_of(&cluster, |owners| owners[0] == 3);
         set(&cluster, 0, &key, "old").await;
         let mut cache = Cache::tracking(4, "").await.unwrap();
         cluster.slow(3, 4, 100);

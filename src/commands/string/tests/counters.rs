@@ -143,7 +143,7 @@ fn fields_add_up() {
         &ten,
         &["HDEL h f"],
         &["HINCRBY h f 1"],
-        &[("HGET h f", "11")],
+        &[("HGET h f", "1")],
     );
     apart(
         &ten,

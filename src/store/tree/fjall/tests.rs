@@ -19,9 +19,11 @@ fn completed_writes_survive_a_kill() {
             // A copy taken while compaction swaps tables may miss one; try until none moved.
             let copied = (0..20).any(|_| {
                 let killed = tempfile::tempdir().unwrap();
-                let before = tree.readable().unwrap().tables();
+                let before = contents(directory.path()).ok();
                 copy(directory.path(), killed.path()).is_ok()
-                    && before == tree.readable().unwrap().tables()
+                    && before.is_some()
+                    && before == contents(killed.path()).ok()
+                    && before == contents(directory.path()).ok()
                     && {
                         let killed = open(killed.path());
                         let applied = killed.get_meta(b"applied").unwrap().unwrap();
@@ -51,6 +53,23 @@ fn a_worker_that_died_of_a_full_disk_is_replaced_although_there_is_room_again() 
         tree.tick().unwrap();
     }
     assert!(matches!(die(), Err(TreeError::Failed(_))));
+}
+
+/// The path and length of each file, relative to `directory`.
+fn contents(directory: &Path) -> io::Result<Vec<(std::path::PathBuf, u64)>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = std::path::PathBuf::from(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            let inner = contents(&entry.path())?.into_iter();
+            files.extend(inner.map(|(path, length)| (name.join(path), length)));
+        } else {
+            files.push((name, entry.metadata()?.len()));
+        }
+    }
+    files.sort();
+    Ok(files)
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
