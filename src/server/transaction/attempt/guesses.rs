@@ -18,8 +18,12 @@ use crate::protocol::transaction::{Key, LockId};
 use crate::types::{MonoMs, PartitionId};
 use crate::worker::transactions::Queued;
 
-/// A batch with more keys locks them first, because a wrong guess would waste too much work.
+/// A commit confirms at most this many guesses, because a wrong one would waste too much work.
 const GUESSES_MAX: usize = 2_048;
+
+/// A batch that declares more distinct keys locks them first. Concurrent batches of that size usually share a key, and
+/// the round for locks is a small part of their cost.
+const DECLARED_MAX: usize = 64;
 
 /// A run that waits longer than this and two round trips for its first locks is repeated with a new clock reading.
 const CLOCK_AGE_MAX_MS: u64 = 50;
@@ -43,9 +47,15 @@ impl Attempt {
         let view = self.worker.node.view.load();
         let members = view.nodes.iter().filter(|it| it.member && !it.gone);
         let has_no_fallbacks = members.count() <= usize::from(view.n);
+        let keys = jobs.iter().flat_map(|it| &it.keys);
+        let are_few = || {
+            keys.clone().count() <= DECLARED_MAX
+                || keys.clone().collect::<BTreeSet<_>>().len() <= DECLARED_MAX
+        };
         (has_no_fallbacks || self.terms.is_strong && self.allows_one_round)
             && jobs.iter().all(|it| it.may_skip_locks)
-            && self.may_guess(jobs.iter().flat_map(|it| &it.keys), replica)
+            && self.may_guess(keys.clone(), replica)
+            && are_few()
     }
 
     /// The keys whose guesses have failed lately.
