@@ -56,11 +56,11 @@ fn a_worker_that_died_of_a_full_disk_is_replaced_although_there_is_room_again() 
 }
 
 /// The path and length of each file, relative to `directory`.
-fn contents(directory: &Path) -> io::Result<Vec<(std::path::PathBuf, u64)>> {
+fn contents(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        let name = std::path::PathBuf::from(entry.file_name());
+        let name = PathBuf::from(entry.file_name());
         if entry.file_type()?.is_dir() {
             let inner = contents(&entry.path())?.into_iter();
             files.extend(inner.map(|(path, length)| (name.join(path), length)));
