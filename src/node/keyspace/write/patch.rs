@@ -203,7 +203,7 @@ impl Locked<'_> {
     }
 
     /// Merges a patch from another node. One that makes no new version only asks whether this node is a
-    /// [holder](crate::node::transaction::require_holders).
+    /// holder (`node/transaction/bases.rs`).
     pub fn absorb_patch(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
         let translated = translated_patch(incoming.record, incoming.actors)?;
