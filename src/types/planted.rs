@@ -99,8 +99,6 @@ wrong! {
     LateApplyIsANewWrite "a replaced seat applies an intent, and the writes rank at the time of the apply"
     IntentsHoldEffects "each seat that applies an intent assigns its own dots, as in a cluster with an older member"
     DotsAreNotReserved "floors and later writes cover the dots that are still in an intent"
-    BaseIsNotSaved "an owner keeps no copy of the string that the patch of an intent applies to"
-    AnyOwnerIsAHolder "a prepare counts an owner that lacks the string that its patch applies to"
     RevokedPopRemoves "a revoked pop still removes its elements when its seat returns"
     CommandsIgnoreLocks "a plain command does not wait for a transaction's locks"
     StrongWriteRunsInPlace "a write to a strong key changes its record before it is decided"
@@ -145,6 +143,8 @@ wrong! {
     TermIsWrittenAgain "a seat writes its term again under a new dot, which survives its successor's removal"
     NoCommitTakesOneRound "transactions commit as in a cluster with a member of 0.3.0"
     StubGoesEarly "a seat removes a stub while its executor may still ask for the verdict"
+    BaseIsNotSaved "an owner keeps no copy of the string that the patch of an intent applies to"
+    AnyOwnerIsAHolder "a prepare counts an owner that lacks the string that its patch applies to"
 }
 
 #[cfg(any(test, feature = "simulation"))]
