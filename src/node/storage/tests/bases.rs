@@ -47,7 +47,7 @@ fn a_base_is_saved_after_an_eviction_and_after_a_restart() {
         let mut settings = config(directory.path());
         // Without a cache, a start reads no other key.
         settings.cache_bytes = 0;
-        // The floor of a node that has never had peers covers all dots of its earlier runs.
+        // The floor of a node that has never had peers covers all dots of its former actors.
         settings.alone = false;
         let mut store = Store::open(&settings);
         let at = store.keyspace.partition_of(b"k");
