@@ -76,6 +76,8 @@ pub(crate) enum Capability {
     Witnesses = 40,
     /// Seats that gather on one node, and probes that report the load.
     Gathering = 44,
+    /// Owners that confirm a batch of reads by the leaves of their Merkle trees.
+    ReadBatches = 53,
 }
 
 impl Capability {
@@ -109,6 +111,7 @@ impl Capability {
         Self::OneRound,
         Self::Witnesses,
         Self::Gathering,
+        Self::ReadBatches,
     ];
 
     /// The name that operators see.
@@ -142,6 +145,7 @@ impl Capability {
             Self::OneRound => "one-round",
             Self::Witnesses => "witnesses",
             Self::Gathering => "gathering",
+            Self::ReadBatches => "read-batches",
         }
     }
 

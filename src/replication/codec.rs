@@ -19,6 +19,7 @@
 pub(crate) mod epochs;
 pub(crate) mod forwarded;
 pub(crate) mod framing;
+pub(crate) mod leaves;
 pub(crate) mod operations;
 pub(crate) mod transaction;
 pub(crate) mod watermarks;

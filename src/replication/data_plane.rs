@@ -12,6 +12,7 @@ use super::link::in_flight::Standing;
 use super::link::{DeliveryStatus, Link, ReplicaAnswer};
 use super::pipeline::Item;
 use super::quorum::acks::Held;
+use super::quorum::read_batch::ReadBatches;
 use super::quorum::restamp::Again;
 use super::route::reroute::Refusals;
 use super::wakeups::Waiting;
@@ -36,6 +37,7 @@ pub struct DataPlane {
     pub(crate) waiting: Vec<Waiting>,
     /// Empty lists of pending replies, kept for reuse.
     pub(super) spare_lists: Vec<Vec<Item>>,
+    pub(super) read_batches: ReadBatches,
     /// A write in the next group waits for its replicas to fsync.
     pub(super) wants_disk: bool,
     /// Keys of operations that peers refused or that `shed` skipped, for the missed lists.
@@ -80,6 +82,7 @@ impl DataPlane {
             actors: Vec::new(),
             waiting: Vec::new(),
             spare_lists: Vec::new(),
+            read_batches: ReadBatches::default(),
             wants_disk: false,
             refused: Vec::new(),
             #[cfg(test)]
@@ -352,6 +355,12 @@ impl DataPlane {
             || !self.refused.is_empty()
             || self.node.zone_lag.is_measured()
             || used.any(|link| !link.up || !link.out.is_empty() || link.has_unsent())
+    }
+
+    /// Whether forwarded commands wait for the next flush.
+    pub(crate) fn has_unsent_commands(&self) -> bool {
+        let mut used = self.flush_due.iter().filter_map(|to| self.link_of(*to));
+        used.any(|link| link.commands.pending_bytes() > 0)
     }
 
     fn flush_links(&mut self, header: &Header) -> bool {

@@ -20,6 +20,7 @@ pub(crate) use self::waits::Waits;
 use super::codec::forwarded::TOO_LATE;
 use super::data_plane::DataPlane;
 use super::link::in_flight::ReplyBytes;
+use super::quorum::read_batch::ReadBatch;
 use super::quorum::read_before_write::Consulted;
 use super::quorum::write::written;
 use crate::node::LOG_FAILED;
@@ -106,6 +107,8 @@ const MANY: usize = 32;
 #[derive(Debug, Default)]
 pub struct PendingReplies {
     pub(super) items: Vec<Item>,
+    /// The reads that are confirmed together. They have no items, unless they fall back.
+    pub(super) reads: Option<Box<ReadBatch>>,
     pub(super) order: Order,
     /// The outcomes of the first items, by index. Items settle in order.
     pub(super) settled: Vec<Settled>,
@@ -121,7 +124,15 @@ pub struct PendingReplies {
 impl PendingReplies {
     /// Whether nothing is pending.
     pub fn is_empty(&self) -> bool {
-        self.items.is_empty() && self.told.is_empty()
+        self.items.is_empty() && self.told.is_empty() && self.reads.is_none()
+    }
+
+    /// Queues the requests for the reads that have joined the batch.
+    #[inline]
+    pub(crate) fn send_reads(&mut self, plane: &mut DataPlane) {
+        if let Some(reads) = &mut self.reads {
+            reads.send(plane);
+        }
     }
 
     pub(crate) fn push(&mut self, waits: Waits, span: Span) {
@@ -186,6 +197,9 @@ impl PendingReplies {
         for item in &mut given_up.items {
             item.waits.forget(plane);
         }
+        if let Some(reads) = given_up.reads {
+            reads.forget(plane);
+        }
         for (to, number) in given_up.told {
             plane.link(to).commands.forget(number);
         }
@@ -246,7 +260,7 @@ impl PendingReplies {
 
     /// How many replies wait.
     pub fn len(&self) -> usize {
-        self.items.len()
+        self.items.len() + self.reads.as_ref().map_or(0, |it| it.len())
     }
 
     /// The outcomes so far.
@@ -296,6 +310,15 @@ impl PendingReplies {
     /// Processes the answers so far, and returns whether all replies are settled. `last` means that the time is up, so
     /// open requests end.
     pub(super) fn advance(&mut self, plane: &mut DataPlane, last: bool) -> bool {
+        // The batch comes first, because its fallback adds items.
+        if let Some(mut reads) = self.reads.take() {
+            if !reads.advance(plane, last) {
+                self.reads = Some(reads);
+                return false;
+            }
+            debug_assert!(self.settled.is_empty());
+            reads.finish(plane, &mut self.items);
+        }
         if self.settled.is_empty() {
             self.settled.reserve(self.items.len());
         }
@@ -328,7 +351,7 @@ impl PendingReplies {
                         last,
                         &mut is_lost,
                     )
-                    .map(|it| sent.keep_order(&mut self.order, it))
+                    .map(|it| self.order.kept(sent.write, &sent.partitions, it))
                     .map(|it| forwarded::bounded(it, &mut self.bytes))
                 }
             };
@@ -434,7 +457,7 @@ impl PendingReplies {
         /// About 1 MiB for each worker.
         const LISTS_MAX: usize = 48;
         debug_assert!(self.items.is_empty());
-        if self.items.capacity() <= 2 * MANY && plane.spare_lists.len() < LISTS_MAX {
+        if (1..=2 * MANY).contains(&self.items.capacity()) && plane.spare_lists.len() < LISTS_MAX {
             plane.spare_lists.push(self.items);
         }
     }

@@ -15,6 +15,7 @@ pub(super) mod path;
 mod postpone;
 mod precheck;
 mod quorum;
+mod read_batch;
 pub(crate) mod reroute;
 mod safe_writes;
 mod seat_check;
@@ -27,6 +28,7 @@ use smallvec::SmallVec;
 
 use self::locate::Consistency;
 use self::path::{Chooser, Path, Request};
+use self::read_batch::Batching;
 use self::state::{Attempt, Batch, CommandState, Declined, Hop, Origin};
 use super::codec::transaction::quorum_of;
 use super::pipeline::Waits;
@@ -34,7 +36,7 @@ use super::pipeline::fence::{Fence, Role};
 use super::transaction::SEAT_MOVING;
 use super::{DataPlane, ForwardedRequest, PendingReplies, SavedSession, Span};
 use crate::commands::elsewhere::{Before, Elsewhere, Routed};
-use crate::commands::{Command, CommandError};
+use crate::commands::{Command, CommandError, is_script};
 use crate::node::Locked;
 use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::resp::Argv;
@@ -111,6 +113,8 @@ impl<'a> Router<'a> {
     #[inline]
     pub(super) fn begin(&mut self, session: &Session, request: &Request<'_>) -> Path {
         (self.command.database, self.command.quorum) = (session.database, Some(quorum_of(session)));
+        self.command.may_batch = self.batch.batching != Batching::Off
+            && matches!(request, Request::Command(it, _) if !it.write && !it.waits && !is_script(it));
         let ticket = &mut self.attempt.ticket;
         let chooser = Chooser {
             has_timed_out: ticket.take_if(|it| it.has_timed_out()).is_some(),
@@ -174,6 +178,11 @@ impl<'a> Router<'a> {
         let unplaced = std::mem::take(&mut self.command.unplaced);
         if unplaced > 0 {
             self.pending.place_last(unplaced, span);
+        }
+        if std::mem::take(&mut self.command.is_batched)
+            && let Some(reads) = &mut self.pending.reads
+        {
+            reads.place_last(span);
         }
     }
 
@@ -307,6 +316,13 @@ impl Elsewhere for Router<'_> {
         if self.command.places.consistency == Consistency::Majority {
             return self.confirm_strong_read(keys, read);
         }
-        self.await_quorum(session, keys, read, wrote);
+        if !self.command.may_batch || wrote {
+            return self.await_quorum(session, keys, read, wrote);
+        }
+        let mut names = SmallVec::<[&[u8]; 16]>::new();
+        read.for_each(|name| names.push(name));
+        if !self.join_batch(keys, &names) {
+            self.await_quorum(session, keys, &mut names.iter().copied(), false);
+        }
     }
 }

@@ -25,6 +25,8 @@ enum Awaited {
     Answer(NodeIndex, u64),
     /// An answer to one of these digest reads.
     Word(Sent),
+    /// The answers to all of these digest reads.
+    Words(Sent),
     /// A change in the acknowledgements of a write: its recipients, and the last result of `DataPlane::copies` for them.
     Copy(Sent, usize),
 }
@@ -42,6 +44,14 @@ pub(crate) struct Waiting {
 impl Waiting {
     /// Waits for the first unsettled reply of a batch.
     fn of(plane: &DataPlane, pending: &PendingReplies, deadline: Instant, waker: Waker) -> Self {
+        if let Some(reads) = &pending.reads {
+            return Self {
+                waker,
+                awaited: Awaited::Words(reads.open().collect()),
+                deadline,
+                hedges_from_us: reads.next_hedge_us(plane),
+            };
+        }
         let open = pending
             .items
             .get(pending.settled.len())
@@ -175,15 +185,17 @@ impl DataPlane {
     }
 
     fn has_arrived(&self, awaited: &Awaited) -> bool {
+        let has_ended = |(to, number): &(NodeIndex, u64)| {
+            self.link_of(*to)
+                .is_none_or(|link| !link.reads.is_waiting(*number))
+        };
         match awaited {
             Awaited::Anything => true,
             Awaited::Answer(to, number) => self.link_of(*to).is_none_or(|link| {
                 !link.commands.is_waiting(*number) && !self.is_held(*to, *number)
             }),
-            Awaited::Word(asked) => asked.iter().any(|(to, number)| {
-                self.link_of(*to)
-                    .is_none_or(|link| !link.reads.is_waiting(*number))
-            }),
+            Awaited::Word(asked) => asked.iter().any(has_ended),
+            Awaited::Words(asked) => asked.iter().all(has_ended),
             // A restamped write is acknowledged under other operation numbers.
             Awaited::Copy(sent, copies) => {
                 self.copies(sent) != *copies || sent.iter().any(|one| self.again.is_restamped(*one))

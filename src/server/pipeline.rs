@@ -145,7 +145,7 @@ impl Pipeline {
     pub(super) fn run(&mut self, session: &mut Session) -> Step {
         let worker = Rc::clone(&self.worker);
         let instant = worker.node.clock.now();
-        if worker.is_piece_due(&worker.stage.borrow(), instant) {
+        if worker.is_piece_due(&worker.stage.borrow(), instant) && worker.has_work_for_peers() {
             worker.send_piece(instant);
         }
         let stage = &mut *worker.stage.borrow_mut();
@@ -197,7 +197,8 @@ impl Pipeline {
         }
         self.has_used_strong |= has_intents;
         let mut pending = std::mem::take(&mut self.pending);
-        let mut router = Router::new(plane, &mut pending).allow_postponing();
+        let router = Router::new(plane, &mut pending);
+        let mut router = router.allow_postponing().allow_batching();
         router.set_consulted(consulted);
         dispatch.elsewhere = Some(&mut router);
         let step = self.run_all(session, worker, dispatch);
@@ -206,6 +207,7 @@ impl Pipeline {
             Step::Wait(Ended::Split) => self.split = router.split(),
             _ => {}
         }
+        pending.send_reads(plane);
         self.pending = pending;
         step
     }
@@ -238,6 +240,9 @@ impl Pipeline {
                 let argv = self.request.argv(rest);
                 let behind = rest.get(consumed..).filter(|behind| !behind.is_empty());
                 let place = behind.and_then(|behind| {
+                    if let Some(router) = &mut dispatch.elsewhere {
+                        router.note_pipelining();
+                    }
                     let (router, database) = (dispatch.elsewhere.as_deref(), session.database);
                     lookahead.read(behind, &limits);
                     lookahead.look(&worker.node.keyspace, (argv, behind), database, router)

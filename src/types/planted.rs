@@ -133,6 +133,8 @@ wrong! {
     SurvivorsLoseTtl "increments and elements that survive a concurrent delete lose their key's TTL"
     PersistCoversWrites "a concurrent TTL ends the elements that a node adds after its own PERSIST"
     WitnessIsIgnored "a forwarded read counts a second owner, whatever its digest"
+    BatchIgnoresLeaves "an owner confirms a batch of reads, whatever its Merkle leaves are"
+    BatchIgnoresLocks "a seat confirms a batched read of a key that a transaction has locked"
     RecordIsMergedAtOnce "a seat merges a commit record before it is durable"
     SeatServesUnfenced "a seat serves transactions before it has ended the earlier terms"
     RecordOutlivesTerm "a seat adopts a commit record whose term has ended"

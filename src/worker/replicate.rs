@@ -34,6 +34,11 @@ impl Worker {
             && self.in_pieces.get() + stage.waiting_bytes() <= PIECES_BYTES
     }
 
+    /// Whether writes or commands wait for peers. Confirming reads is too little work to be worth a piece.
+    pub(crate) fn has_work_for_peers(&self) -> bool {
+        self.has_operations() || self.plane.borrow().has_unsent_commands()
+    }
+
     /// Sends the queued part of an unfinished group.
     pub(crate) fn send_piece(&self, now: Instant) {
         let bytes = self.stage.borrow().waiting_bytes();

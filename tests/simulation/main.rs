@@ -35,6 +35,7 @@ mod pipeline_order;
 mod pipelined_scripts;
 mod quorums;
 mod random_runs;
+mod read_batches;
 mod recorded_seeds;
 mod report;
 mod retirement;

@@ -85,3 +85,22 @@ fn a_read_does_not_wait_for_a_silent_witness() {
         }
     });
 }
+
+/// Regression: the later write of another key kept MGET from running again, so it showed the older value.
+#[test]
+fn a_read_shows_no_older_state_than_an_earlier_one_that_ran_again() {
+    script(4, |cluster| async move {
+        let key = stored_key(&cluster).await;
+        write_at_seat_only(&cluster, &key).await;
+        let (get, mget) = (format!("GET {key}"), format!("MGET {key} {key}"));
+        let set = format!("SET {{{key}}}:other 1");
+        let commands = [get.as_str(), &mget, &set];
+        let overwrite = async {
+            cluster.wait_ms(50).await;
+            let set = format!("SET {key} newer");
+            cluster.ask_all(SEAT, &["QUORUM W 1", &set]).await
+        };
+        let (replies, _) = tokio::join!(cluster.ask_all(ENTRY, &commands), overwrite);
+        assert_eq!(replies, ["newer", "[newer, newer]", "OK"]);
+    });
+}

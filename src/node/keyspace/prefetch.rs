@@ -12,16 +12,34 @@ use super::partition::Partition;
 use super::{Keyspace, Place};
 use crate::record::Collection;
 use crate::store::table::Directory;
-use crate::types::{Database, Token};
+use crate::types::{Database, Token, fetch};
 
 /// Keys prefetched together, slightly more than the cache misses that a CPU can have outstanding.
 pub const TOGETHER: usize = 16;
 
 type Few<T> = SmallVec<[T; TOGETHER]>;
 
+/// What is prefetched for a key.
+#[derive(Clone, Copy)]
+enum Target {
+    /// Its memtable entry and its Merkle leaf.
+    Entries,
+    Leaves,
+}
+
 impl Keyspace {
     /// Prefetches up to [`TOGETHER`] keys. Invalid locations are ignored.
     pub fn glance(&self, keys: impl Iterator<Item = (Database, Place)>) {
+        self.glance_at(Target::Entries, keys);
+    }
+
+    /// Like [`Self::glance`], for the Merkle leaves of the keys.
+    pub(crate) fn glance_leaves(&self, keys: impl Iterator<Item = (Database, Place)>) {
+        self.glance_at(Target::Leaves, keys);
+    }
+
+    #[inline]
+    fn glance_at(&self, target: Target, keys: impl Iterator<Item = (Database, Place)>) {
         // Taking a lock is a memory barrier, so first load all the locks' cache lines with plain reads.
         let mut free = Few::new();
         for key @ (_, place) in keys.take(TOGETHER) {
@@ -41,10 +59,20 @@ impl Keyspace {
                 .1
                 .as_deref()
         };
-        glance(all.clone().filter_map(|((database, at), guard)| {
+        let keys = all.clone().filter_map(|((database, at), guard)| {
             let partition = guard.as_deref().or_else(|| shared(at.partition))?;
             Some((partition, *database, at.token))
-        }));
+        });
+        match target {
+            Target::Entries => glance(keys),
+            Target::Leaves => {
+                for (partition, database, token) in keys {
+                    if let Some(space) = partition.space(database) {
+                        space.hashes.fetch(token);
+                    }
+                }
+            }
+        }
     }
 
     /// Runs a prefetch inside a key's collection, unless its partition is locked.
@@ -72,6 +100,7 @@ pub(in crate::node) fn glance<'p>(keys: impl Iterator<Item = (&'p Partition, Dat
     Directory::glance(keys.filter_map(|(partition, database, token)| {
         let space = partition.space(database)?;
         space.hashes.fetch(token);
+        fetch(&space.snapshots);
         Some((&space.table, token))
     }));
 }

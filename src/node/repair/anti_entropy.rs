@@ -19,8 +19,9 @@ use smallvec::SmallVec;
 
 pub use build::Hashing;
 
-use crate::node::keyspace::merge::digest_of;
-use crate::node::keyspace::partition::{Partition, Space};
+use crate::node::keyspace::merge::{digest_in, digest_of};
+use crate::node::keyspace::partition::{Known, Partition, Space};
+use crate::node::{Locked, Place};
 use crate::protocol::anti_entropy::{DATABASES, HashTree, Row, UNREADY, contribution};
 use crate::record::{self, Collection, Peek};
 use crate::store::table::entry;
@@ -240,6 +241,16 @@ impl Partition {
         Some(&kept.tree)
     }
 
+    /// The hash of the leaf that covers this token, once the tree is complete.
+    #[inline]
+    fn leaf_hash(&self, database: Database, token: Token) -> Option<u64> {
+        let Some(space) = self.space(database) else {
+            return (self.complete || self.hashed).then_some(0);
+        };
+        let kept = space.hashes.0.as_deref().filter(|it| it.upto.is_none())?;
+        kept.tree.leaf(token)
+    }
+
     /// The hashes of one row of this partition's trees. Empty for a row of partition roots, or if the tree is missing.
     fn row(&self, row: Row) -> Vec<u64> {
         let of = |database: Database| self.tree(database);
@@ -270,7 +281,40 @@ impl Partition {
     }
 }
 
+impl Locked<'_> {
+    /// The hash of a key's Merkle leaf. Owners with equal hashes have the same versions of the key.
+    #[inline]
+    pub(crate) fn leaf_hash(&self, place: Place) -> Option<u64> {
+        let partition = self.partition(place.partition);
+        partition.leaf_hash(self.database, place.token)
+    }
+}
+
 impl crate::node::Keyspace {
+    /// The digest of a key, if its leaf still has this hash. `None` also if the key is cold, or a long script holds it.
+    pub(crate) fn digest_in_leaf(
+        &self,
+        (database, place): (Database, Place),
+        key: &[u8],
+        hash: u64,
+        actors: &[Actor],
+    ) -> Option<u64> {
+        let partition = self.lock_unless_stuck(place.partition).ok()?;
+        if partition.leaf_hash(database, place.token) != Some(hash) {
+            return None;
+        }
+        match partition.look(database, place.token, key) {
+            Known::Here(found) => digest_in(
+                &partition.space(database)?.collections,
+                found.record(),
+                actors,
+            ),
+            Known::Partly(collection) => collection.digest(actors),
+            Known::Absent => Some(0),
+            Known::Cold | Known::Loading => None,
+        }
+    }
+
     /// The concatenated hashes of `rows`. A partition is reported as unready if its trees are incomplete, it `lacks`
     /// data, a long script holds it, or it does not exist.
     pub fn hashes(

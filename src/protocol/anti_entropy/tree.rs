@@ -66,6 +66,12 @@ impl HashTree {
         }
     }
 
+    /// The hash of the leaf that covers this token.
+    #[inline]
+    pub(crate) fn leaf(&self, token: Token) -> Option<u64> {
+        self.leaves.get(usize::from(leaf_of(token))).copied()
+    }
+
     /// The hash of everything.
     pub fn root(&self) -> u64 {
         self.root

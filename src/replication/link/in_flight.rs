@@ -175,7 +175,7 @@ impl<T> Requests<T> {
     }
 
     /// The size of the requests for the next frame.
-    pub(super) fn pending_bytes(&self) -> usize {
+    pub(in crate::replication) fn pending_bytes(&self) -> usize {
         self.pending.len()
     }
 

@@ -110,19 +110,6 @@ impl Sent {
         })
     }
 
-    /// Adjusts the outcome if an earlier command of the same partition runs again.
-    pub(super) fn keep_order(&self, order: &mut Order, settled: Settled) -> Settled {
-        let settled = order.kept(self.write, &self.partitions, settled);
-        if self.write {
-            return settled;
-        }
-        // A later write of the key waits for a read that has a witness.
-        let may_repeat = |order: &Order| {
-            self.witness.is_some() || !order.is_overtaken(self.number, &self.partitions)
-        };
-        order.follow_rereads(&self.partitions, may_repeat, settled)
-    }
-
     /// The witness, once the seat has given a reply that needs it.
     #[inline]
     pub(in crate::replication) fn needed_witness(&self, plane: &DataPlane) -> Option<Witness> {

@@ -20,6 +20,8 @@ struct Followed {
     to: NodeIndex,
     /// The request number of the last write among them, or 0.
     written: u64,
+    /// A read among them has a witness, and so may run again.
+    has_witness: bool,
 }
 
 /// The ordering constraints within one pipeline batch.
@@ -72,17 +74,25 @@ impl Order {
         self.followed.get(place).map(|followed| followed.to)
     }
 
+    /// Whether a read in one of these partitions has a witness. If it runs again, so do the reads after it.
+    pub(in crate::replication) fn has_witness(&self, partitions: &[PartitionId]) -> bool {
+        let mut places = partitions.iter().filter_map(|at| self.find(*at).ok());
+        places.any(|place| self.followed.get(place).is_some_and(|it| it.has_witness))
+    }
+
     /// Records that a command went to `to`. `written` is its request number if it writes, or 0.
     pub(in crate::replication) fn follow(
         &mut self,
         partition: PartitionId,
         to: NodeIndex,
         written: u64,
+        has_witness: bool,
     ) {
         match self.find(partition) {
             Ok(place) => {
                 if let Some(followed) = self.followed.get_mut(place) {
                     followed.written = followed.written.max(written);
+                    followed.has_witness |= has_witness;
                 }
             }
             Err(place) => {
@@ -90,6 +100,7 @@ impl Order {
                     partition,
                     to,
                     written,
+                    has_witness,
                 };
                 self.followed.insert(place, followed);
             }
@@ -150,7 +161,8 @@ impl Order {
     }
 
     /// Adjusts a forwarded command's outcome to preserve order. A read that followed a refused write in its partition
-    /// is retried after that write. Other reads keep their replies, because a retry could see later writes.
+    /// is retried after that write. One that followed a read that runs again does so too, or it could show an older
+    /// state. Other reads keep their replies, because a retry could see later writes.
     pub(super) fn kept(
         &mut self,
         write: bool,
@@ -163,27 +175,18 @@ impl Order {
                 Settled::Retry
             }
             Settled::Reply(_) if !write && self.has_refused(partitions) => Settled::Retry,
+            Settled::Reply(_) if !write && self.rereads(partitions) => Settled::Again,
+            Settled::Again if !self.rereads(partitions) => {
+                self.reread.extend(partitions);
+                Settled::Again
+            }
             settled => settled,
         }
     }
 
-    /// Makes a forwarded read run again if an earlier read of its partition does. It could otherwise show an older
-    /// state than that read. `may_repeat` says whether a second run cannot see a later write of the pipeline.
-    pub(super) fn follow_rereads(
-        &mut self,
-        partitions: &[PartitionId],
-        may_repeat: impl FnOnce(&Self) -> bool,
-        settled: Settled,
-    ) -> Settled {
-        let follows = partitions.iter().any(|it| self.reread.contains(it));
-        match settled {
-            Settled::Again if !follows => {
-                self.reread.extend(partitions);
-                Settled::Again
-            }
-            Settled::Reply(_) if follows && may_repeat(self) => Settled::Again,
-            settled => settled,
-        }
+    #[inline]
+    fn rereads(&self, partitions: &[PartitionId]) -> bool {
+        !self.reread.is_empty() && partitions.iter().any(|it| self.reread.contains(it))
     }
 
     /// The constraints for the remaining commands of the same batch.
@@ -204,7 +207,7 @@ mod tests {
     fn each_partition_is_followed_to_where_its_first_command_went() {
         let mut order = Order::default();
         for (partition, to) in [(7, 1), (3, 2), (5, 1), (3, 1)] {
-            order.follow(PartitionId(partition), NodeIndex(to), 0);
+            order.follow(PartitionId(partition), NodeIndex(to), 0, false);
         }
         let followed = [3, 5, 7, 4].map(|partition| order.followed(PartitionId(partition)));
         let to = |to| Some(NodeIndex(to));
@@ -226,14 +229,13 @@ mod tests {
     fn a_read_after_an_unconfirmed_read_runs_again() {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
-        let mut settle = |partition, may_repeat, settled| {
-            order.follow_rereads(&[PartitionId(partition)], |_| may_repeat, settled)
-        };
-        assert_eq!(settle(7, true, reply()), reply());
-        assert_eq!(settle(7, true, Settled::Again), Settled::Again);
-        assert_eq!(settle(7, true, reply()), Settled::Again);
+        let mut settle =
+            |partition, write, settled| order.kept(write, &[PartitionId(partition)], settled);
         assert_eq!(settle(7, false, reply()), reply());
-        assert_eq!(settle(3, true, reply()), reply());
+        assert_eq!(settle(7, false, Settled::Again), Settled::Again);
+        assert_eq!(settle(7, false, reply()), Settled::Again);
+        assert_eq!(settle(7, true, reply()), reply(), "it has written");
+        assert_eq!(settle(3, false, reply()), reply());
     }
 
     #[test]

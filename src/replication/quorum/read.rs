@@ -20,10 +20,10 @@ use crate::types::{Database, Writes};
 
 /// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
 /// rule out a stale result, so a seat that is slower counts as failed.
-const SEAT_HEDGE_DELAY_US: u64 = 100_000;
+pub(super) const SEAT_HEDGE_DELAY_US: u64 = 100_000;
 
 /// What a read of one key needs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadQuorum {
     pub(crate) r: u8,
     /// `READS AVAILABLE`.
@@ -107,6 +107,12 @@ impl Key {
     fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         // Invariant 8: no node counts twice.
         debug_assert!(to != NodeIndex::ME && !self.asked.contains(&to));
+        self.send(plane, to);
+        self.asked.push(to);
+    }
+
+    #[inline]
+    fn send(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         let number = plane.link(to).compare(&ReadItem {
             place: self.place,
             database: self.database,
@@ -114,7 +120,6 @@ impl Key {
             digest: self.digest,
         });
         self.open.push((to, number));
-        self.asked.push(to);
     }
 
     /// The best reachable owner that has not been asked.
@@ -257,6 +262,16 @@ impl Read {
         self.r = self.r.max(r);
         if !key.open.is_empty() {
             self.keys.push(key);
+        }
+    }
+
+    /// Replaces the open requests for some keys with new ones to the same nodes.
+    pub(super) fn ask_again(&mut self, plane: &mut DataPlane, is_meant: impl Fn(Place) -> bool) {
+        for key in self.keys.iter_mut().filter(|key| is_meant(key.place)) {
+            for (to, number) in std::mem::take(&mut key.open) {
+                plane.link(to).reads.forget(number);
+                key.send(plane, to);
+            }
         }
     }
 

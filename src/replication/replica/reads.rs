@@ -23,10 +23,12 @@ use crate::record::collection::delta::Delta;
 use crate::record::{self, Record};
 use crate::replication::codec::epochs;
 use crate::replication::codec::framing::put_frame;
+use crate::replication::codec::leaves;
 use crate::replication::codec::{self, DigestReply, Malformed, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::{votes, witness};
 use crate::store::log::append_record;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId, WallMs};
 use crate::version::Floor;
 use crate::version::wire::Reader;
@@ -61,12 +63,13 @@ fn holds_locks(plane: &DataPlane, partition: PartitionId) -> bool {
 }
 
 /// Is this node the key's seat, and has a transaction locked the key?
-fn is_locked(plane: &DataPlane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool {
-    let (locks, Place { partition, token }) = (&plane.node.transactions.locks, item.place);
+#[inline]
+fn is_locked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> bool {
+    let (locks, Place { partition, token }) = (&plane.node.transactions.locks, place);
     let scope = || {
         Scope::Keys(
             [LockId {
-                database: item.database,
+                database: keys.database,
                 token,
             }]
             .into(),
@@ -75,6 +78,35 @@ fn is_locked(plane: &DataPlane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool 
     locks.may_block(keys)
         && holds_locks(plane, partition)
         && locks.blocks(keys, (partition, &scope()), MonoMs(plane.batch_us / 1_000))
+}
+
+/// Compares the leaves of a batch of reads. Returns a bit for each one that confirms its key.
+fn confirmed_leaves(
+    plane: &DataPlane,
+    keys: &mut Locked<'_>,
+    request: &ReadItem<'_>,
+) -> Result<u64, Malformed> {
+    let node = &plane.node;
+    let mut confirmed = 0;
+    let all = leaves::leaves_of(request, node.keyspace.partition_count())?;
+    for (bit, leaf) in all.clone().enumerate() {
+        if bit % TOGETHER == 0 {
+            keys.unlock();
+            let next = all.clone().skip(bit).map(|it| (it.database, it.place));
+            node.keyspace.glance_leaves(next);
+        }
+        let partition = leaf.place.partition;
+        keys.database = leaf.database;
+        let is_confirmed = plane.view.route(partition).mine
+            && !node.wholeness.lacks(partition)
+            && keys.lock_unless_stuck(partition).is_ok()
+            && (keys.leaf_hash(leaf.place) == Some(leaf.hash)
+                || is_planted(Wrong::BatchIgnoresLeaves))
+            && (!is_locked(plane, keys, leaf.place) || is_planted(Wrong::BatchIgnoresLocks));
+        confirmed |= u64::from(is_confirmed) << bit;
+    }
+    keys.unlock();
+    Ok(confirmed)
 }
 
 /// What a node that does not own a key knows of it.
@@ -210,7 +242,9 @@ impl Served {
             }
             for (number, item) in &items {
                 answers.number = *number;
-                if votes::is_request(item) && witness::database_of(item).is_none() {
+                if leaves::is_request(item) {
+                    answers.witness(Some(confirmed_leaves(plane, &mut keys, item)?));
+                } else if votes::is_request(item) && witness::database_of(item).is_none() {
                     answers.promise(
                         votes::answer(plane, item, keys.stage, now).unwrap_or(Epoch::NONE),
                     );
@@ -258,7 +292,7 @@ impl Served {
                 return answers.locked();
             }
             return answers.unknown();
-        } else if is_locked(plane, keys, item) {
+        } else if is_locked(plane, keys, place) {
             return answers.locked();
         }
         keys.note_remote_read(place, item.key);

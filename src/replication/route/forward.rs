@@ -44,6 +44,9 @@ impl Router<'_> {
         if self.plane.is_full(to) {
             return self.retry_or_reject(session, OVERLOAD);
         }
+        if !self.command.places.write && !self.prepare_reread(request) {
+            return Routed::Again;
+        }
         let (id, repeat) = (self.hop.id, &self.attempt.repeat);
         let user = user_for_scripts(session, request);
         let writes_with = |it| self.command.places.write && self.plane.peer_supports(to, it);
@@ -118,7 +121,8 @@ impl Router<'_> {
         self.plane.node.stats.peers.forwarded.fetch_add(1, Relaxed);
         let written = if write { number } else { 0 };
         for partition in &places.partitions {
-            self.pending.order.follow(*partition, to, written);
+            let order = &mut self.pending.order;
+            order.follow(*partition, to, written, witness.is_some());
         }
         // The search for a lost write asks the owners in all zones.
         let tracer = (write && !is_local).then(|| self.plane.tracer(to, number));

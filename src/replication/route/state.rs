@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::locate::Places;
 use super::path::Split;
+use super::read_batch::Batching;
 use super::{Fence, Router, Waits};
 use crate::config::SafeWrites;
 use crate::node::transaction::Ticket;
@@ -23,6 +24,7 @@ pub(super) struct Batch {
     pub(super) safe_writes: OnceCell<SafeWrites>,
     /// The caller retries a request that cannot run now.
     pub(super) may_postpone: bool,
+    pub(super) batching: Batching,
 }
 
 /// Where a request came from.
@@ -86,6 +88,10 @@ pub(super) struct CommandState {
     pub(super) unread: Vec<(Database, Box<[u8]>)>,
     /// The number of its pending items that have no span yet.
     pub(super) unplaced: usize,
+    /// It is a plain read, which may join the pipeline's batch.
+    pub(super) may_batch: bool,
+    /// It has joined the batch, and has no span yet.
+    pub(super) is_batched: bool,
     /// The digest of the key that it has read, if the entry node compares that with a witness.
     pub(super) unconfirmed: Option<u64>,
 }
@@ -137,7 +143,7 @@ impl Router<'_> {
 
     /// Does the reply of the command that has just run wait for other nodes?
     pub(crate) fn has_unplaced(&self) -> bool {
-        self.command.unplaced > 0
+        self.command.unplaced > 0 || self.command.is_batched
     }
 
     /// Sets the time that remains for a command that has already waited.

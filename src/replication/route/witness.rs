@@ -62,6 +62,25 @@ impl Router<'_> {
         Some(Witness::ask(self.plane, witness, at, key))
     }
 
+    /// A read runs again if an earlier read of its partition is not confirmed by its witness. So later writes of its
+    /// keys must wait. Returns false if the read must wait instead, because it may use keys that it does not name.
+    pub(super) fn prepare_reread(&mut self, request: &Request<'_>) -> bool {
+        let order = &mut self.pending.order;
+        if !order.has_witness(&self.command.places.partitions) {
+            return true;
+        }
+        match *request {
+            Request::Command(command, argv) if !is_script(command) => {
+                let keyspace = &self.plane.node.keyspace;
+                for key in command.keys(argv) {
+                    order.reads(keyspace.token_of(key));
+                }
+                true
+            }
+            Request::Command(..) | Request::Exec => false,
+        }
+    }
+
     /// Whether the entry node can confirm this read with its witness.
     #[inline]
     pub(super) fn is_witnessed(&self, route: &Route, quorum: ReadQuorum) -> bool {

@@ -16,6 +16,7 @@ mod parts;
 mod paths;
 mod published;
 mod quorums;
+mod read_batches;
 mod scripts;
 mod seats;
 mod sloppy;
@@ -649,7 +650,7 @@ impl Peer {
         let pending = pending.unwrap_or(&mut nothing);
         let mut router = match ask {
             Some(ask) => Router::forwarded(&mut self.plane, pending, ask),
-            None => Router::new(&mut self.plane, pending),
+            None => Router::new(&mut self.plane, pending).allow_batching(),
         };
         router.set_consulted(std::mem::take(consulted));
         router.set_compared(std::mem::take(&mut self.compared));
@@ -670,6 +671,7 @@ impl Peer {
             to: output.len(),
             ..Span::default()
         });
+        pending.send_reads(&mut self.plane);
         self.stage.fanout.as_mut().expect("several nodes").on = false;
         ended
     }

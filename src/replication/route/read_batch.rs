@@ -1,0 +1,129 @@
+//! Decides which reads join their pipeline's batch (see `quorum::read_batch`), and which owner confirms each key.
+
+use super::{Consistency, Router};
+use crate::membership::Capability;
+use crate::node::Locked;
+use crate::node::replication::routing_table::{NodeIndex, Route};
+use crate::replication::DataPlane;
+use crate::replication::codec::leaves::Leaf;
+use crate::replication::quorum::read::{ReadQuorum, best_owner};
+use crate::replication::quorum::read_batch::{BATCH_QUORUM, ReadBatch};
+use crate::session::Quorum;
+use crate::types::planted::{Wrong, is_planted};
+
+/// Which reads of a pipeline join its batch.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Batching {
+    #[default]
+    Off,
+    /// Those of several keys. A lone key would save little, and its digest can repair it in the same round trip.
+    SeveralKeys,
+    All,
+}
+
+/// The owner that confirms a key, unless the read could not rely on it.
+#[inline]
+fn confirmer(plane: &DataPlane, batch: &ReadBatch, route: &Route) -> Option<NodeIndex> {
+    let seat = route.seat.filter(|_| route.mine)?;
+    // Only the seat knows the locks and the latest write.
+    let fits = |to| (to == seat || seat == NodeIndex::ME) && route.owners.contains(&to);
+    batch
+        .find_peer(fits)
+        .or_else(|| best_owner(plane, route, &[]).filter(|to| fits(*to) && !plane.lags(*to)))
+}
+
+impl Router<'_> {
+    /// Lets reads be confirmed together. The caller must then call `PendingReplies::send_reads`.
+    #[must_use]
+    pub(crate) fn allow_batching(mut self) -> Self {
+        let plane = &*self.plane;
+        if plane.view.supports(Capability::ReadBatches)
+            // A fallback would cost more time than the batch saves.
+            && !plane.has_long_links()
+            && !plane.read_batches.breaker.is_open(plane.batch_us)
+            // Eviction needs each owner to see which keys are read.
+            && !plane.node.keyspace.eviction.has_policy()
+            && !is_planted(Wrong::ReadsAskNobody)
+        {
+            self.batch.batching = Batching::SeveralKeys;
+        }
+        self
+    }
+
+    /// Records that the pipeline has more than one request.
+    #[inline]
+    pub(crate) fn note_pipelining(&mut self) {
+        if self.batch.batching == Batching::SeveralKeys {
+            self.batch.batching = Batching::All;
+        }
+    }
+
+    /// Makes the reply of a read wait for the batch. Returns false if its keys must be compared one by one.
+    #[inline]
+    pub(super) fn join_batch(&mut self, keys: &mut Locked<'_>, names: &[&[u8]]) -> bool {
+        let keys_min = if self.batch.batching == Batching::All {
+            1
+        } else {
+            2
+        };
+        if names.len() < keys_min
+            || self.command.places.consistency != Consistency::Quorum
+            || keys.is_unlocked()
+            || self.plane.node.wholeness.is_partial()
+        {
+            return false;
+        }
+        let (plane, pending) = (&mut *self.plane, &mut *self.pending);
+        let batch = pending
+            .reads
+            .get_or_insert_with(|| plane.read_batches.take());
+        let quorum = self.command.quorum.unwrap_or_default();
+        for name in names {
+            let Some(leaf) = add_key(plane, batch, keys, (name, quorum)) else {
+                batch.drop_command();
+                if let Some(empty) = pending.reads.take_if(|it| it.len() == 0) {
+                    plane.read_batches.recycle(empty);
+                }
+                return false;
+            };
+            pending.order.reads(leaf.place.token);
+        }
+        batch.end_command(self.command.quorum);
+        if quorum.timeout_ms.is_none() {
+            pending.allow_overtime();
+        }
+        self.command.is_batched = true;
+        true
+    }
+}
+
+/// Adds a key to the batch, if a leaf can confirm it.
+#[inline]
+fn add_key(
+    plane: &DataPlane,
+    batch: &mut ReadBatch,
+    keys: &mut Locked<'_>,
+    (name, quorum): (&[u8], Quorum),
+) -> Option<Leaf> {
+    if ReadQuorum::of(&plane.view, quorum, &plane.policies, name) != BATCH_QUORUM {
+        return None;
+    }
+    let place = keys.place(name);
+    // The tree still covers a record that the disk has failed to deliver. Read repair must replace it.
+    if plane.node.may_be_cold() && keys.is_unreadable(place, name) {
+        return None;
+    }
+    let leaf = Leaf {
+        place,
+        database: keys.database,
+        hash: keys.leaf_hash(place)?,
+    };
+    let route = plane.view.route(place.partition);
+    let to = confirmer(plane, batch, route)?;
+    let is_seat = route.seat == Some(to);
+    if is_seat {
+        plane.node.note_replica_read(place.token);
+    }
+    batch.add_key(leaf, name, to, is_seat);
+    Some(leaf)
+}

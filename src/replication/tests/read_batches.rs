@@ -1,0 +1,173 @@
+//! Reads that are confirmed together by their Merkle leaves.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::steps::{RunningStep, ordinary_terms};
+use super::*;
+use crate::membership::Capabilities;
+use crate::node::repair::anti_entropy::Hashing;
+use crate::protocol::transaction::Key;
+use crate::protocol::transaction::message::{Parts, Step, Want};
+use crate::types::planted::{Wrong, plant};
+
+const MGET: [&str; 3] = ["MGET", "{k}a", "{k}b"];
+const OLD: &str = "*2\r\n$3\r\nold\r\n$-1\r\n";
+const NEW: &str = "*2\r\n$3\r\nnew\r\n$-1\r\n";
+
+/// Three nodes that hold `old` for the first key of `MGET`. Those in `hashed` have their Merkle trees.
+fn stored(mut world: World, hashed: &[usize]) -> World {
+    assert_eq!(world.run(0, &["SET", "{k}a", "old"]), "+OK\r\n");
+    world.pump();
+    for at in hashed {
+        let keyspace = &world.peers[*at].node.keyspace;
+        for id in keyspace.partition_ids() {
+            while keyspace.hash_page(id, 16) != Hashing::Built {}
+        }
+    }
+    world
+}
+
+/// Starts a read, and returns it with the number of its requests.
+fn start(world: &mut World, at: usize, words: &[&str]) -> (Running, usize) {
+    let mut running = Running::new(None, words);
+    world.peers[at].advance(&mut running, false);
+    let links = world.peers[at].plane.links().iter();
+    (running, links.map(|link| link.reads.kept()).sum())
+}
+
+/// Gives a read this many round trips, and returns its reply if it has one then.
+fn reply_after(
+    world: &mut World,
+    at: usize,
+    running: &mut Running,
+    rounds: usize,
+) -> Option<String> {
+    for _ in 0..rounds {
+        world.pump();
+        if !running.is_settled() {
+            world.peers[at].advance(running, false);
+        }
+    }
+    let text = String::from_utf8(running.output.clone()).expect("text");
+    running.is_settled().then_some(text)
+}
+
+/// The seat acknowledges `new`, and its copy for node 2 is lost.
+fn write_past_node_2(world: &mut World) {
+    world.cut.insert((0, 2));
+    assert_eq!(world.run(0, &["SET", "{k}a", "new"]), "+OK\r\n");
+    world.peers[0].plane.link(index(0, 2)).out.clear();
+    world.cut.clear();
+}
+
+#[test]
+fn one_request_and_one_round_confirm_64_keys() {
+    let mut world = stored(World::of_three(), &[0, 1, 2]);
+    let names: Vec<String> = (0..130).map(|n| format!("{{k}}{n}")).collect();
+    let mut words = vec!["MGET", "{k}a"];
+    words.extend(names.iter().map(String::as_str));
+    for at in 0..3 {
+        let (mut running, requests) = start(&mut world, at, &words);
+        assert_eq!(requests, 3);
+        let reply = reply_after(&mut world, at, &mut running, 1).expect("confirmed");
+        assert!(reply.starts_with("*131\r\n$3\r\nold\r\n$-1\r\n"), "{reply}");
+    }
+}
+
+#[test]
+fn an_older_member_or_a_higher_quorum_needs_a_request_for_each_key() {
+    let mut world = stored(World::of_three(), &[0, 1, 2]);
+    let mut view = RoutingTable::clone(&world.peers[1].plane.view);
+    view.capabilities = Capabilities::default();
+    world.peers[1].node.view.store(Arc::new(view));
+    assert_eq!(start(&mut world, 1, &MGET).1, 2);
+    assert_eq!(world.run(2, &["QUORUM", "R", "3"]), "+OK\r\n");
+    assert_eq!(start(&mut world, 2, &MGET).1, 4);
+}
+
+#[test]
+fn a_stale_reader_shows_the_acknowledged_write() {
+    for (bug, shown) in [(None, NEW), (Some(Wrong::BatchIgnoresLeaves), OLD)] {
+        let mut world = stored(World::of_three(), &[0, 1, 2]);
+        write_past_node_2(&mut world);
+        plant(bug);
+        let reply = world.run(2, &MGET);
+        plant(None);
+        assert_eq!(reply, shown);
+        assert_eq!(world.peers[2].own("{k}a").contains("new"), bug.is_none());
+    }
+}
+
+#[test]
+fn a_stale_replica_is_repaired() {
+    let mut world = stored(World::of_three(), &[0, 1, 2]);
+    write_past_node_2(&mut world);
+    world.set_view(0, &[0, 2]);
+    assert_eq!(world.run(0, &MGET), NEW);
+    world.pump();
+    assert_eq!(world.peers[2].own("{k}a"), "$3\r\nnew\r\n");
+}
+
+/// The copy that the fallback finds equals the seat's, but the reply shows the one before it.
+#[test]
+fn a_reply_is_not_confirmed_by_a_copy_that_arrived_after_the_read() {
+    let mut world = stored(World::of_three(), &[0, 1, 2]);
+    world.cut.insert((0, 2));
+    assert_eq!(world.run(0, &["SET", "{k}a", "new"]), "+OK\r\n");
+    let (mut running, _) = start(&mut world, 2, &MGET);
+    world.cut.clear();
+    let reply = reply_after(&mut world, 2, &mut running, ROUNDS);
+    assert_eq!(reply.as_deref(), Some(NEW));
+}
+
+#[test]
+fn an_owner_without_a_tree_confirms_key_by_key() {
+    let mut world = stored(World::of_three(), &[2]);
+    let (mut running, requests) = start(&mut world, 2, &MGET);
+    assert_eq!(requests, 1);
+    assert_eq!(reply_after(&mut world, 2, &mut running, 1), None);
+    let reply = reply_after(&mut world, 2, &mut running, 1);
+    assert_eq!(reply.as_deref(), Some(OLD));
+}
+
+#[test]
+fn a_locked_key_is_not_confirmed() {
+    for (bug, shown) in [(None, None), (Some(Wrong::BatchIgnoresLocks), Some(OLD))] {
+        let mut world = World::seated();
+        world.has_capabilities = true;
+        (0..3).for_each(|me| world.publish(me));
+        let mut world = stored(world, &[0, 1, 2]);
+        let [seat, reader, _] = world.owners("{k}a");
+        let partition = world.peers[0].node.keyspace.partition_of(b"{k}a");
+        let keys = vec![Want {
+            key: Key::new(Database(0), b"{k}a"),
+            parts: Parts::All,
+        }];
+        let lock = RunningStep::new(seat, ordinary_terms(1), partition, Step::Lock { keys });
+        assert!(lock.finish(&mut world).is_success());
+        plant(bug);
+        let (mut running, _) = start(&mut world, reader, &MGET);
+        let reply = reply_after(&mut world, reader, &mut running, 10);
+        plant(None);
+        assert_eq!(reply.as_deref(), shown);
+    }
+}
+
+#[test]
+fn another_owner_replaces_a_silent_one() {
+    for (at, silent) in [(0, 1), (2, 0)] {
+        let mut world = stored(World::of_three(), &[0, 1, 2]);
+        world.cut.insert((at, silent));
+        let (mut running, _) = start(&mut world, at, &MGET);
+        let node = Arc::clone(&world.peers[at].node);
+        while reply_after(&mut world, at, &mut running, 1).is_none() {
+            assert!(node.mono_ms() < 60_000, "no hedge");
+        }
+        assert_eq!(running.output, OLD.as_bytes());
+        assert!(node.stats.hedged_reads.load(Relaxed) > 0);
+        assert_eq!(
+            world.peers[at].plane.link(index(at, silent)).reads.kept(),
+            0
+        );
+    }
+}
