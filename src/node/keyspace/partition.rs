@@ -27,25 +27,28 @@ use crate::store::table::{Directory, Entry, entry};
 use crate::types::{Database, Hlc, Token};
 use crate::version::Floor;
 
-/// One database's keys in one partition.
+/// One database's keys in one partition. The fields that every write needs come first, to share cache lines.
 #[derive(Debug, Default)]
+#[repr(C)]
 pub struct Space {
     /// Hot records, and markers for keys being loaded or known to be missing.
     pub table: Directory,
-    /// The tree-form collections that entries refer to.
-    pub collections: Collections,
     /// The Merkle tree.
     pub hashes: Hashes,
-    /// Pending load requests: the part of each key that a command needs.
-    pub wanted: BTreeMap<Box<[u8]>, Lack>,
-    /// The LSM tree has cells of deleted collections, which the sweep must remove.
-    pub stale: bool,
     /// The latest timestamp written or merged since the start, even if its record has been removed.
     pub newest: Hlc,
     /// Keys that exist, hot or cold; expired ones count until they are reaped, as in Redis.
     pub keys: u64,
+    /// The backups that need the old content of a key before it changes.
+    pub(in crate::node) snapshots: Snapshots,
     /// Deadlines of hot keys, soonest first.
     pub expiring: Deadlines,
+    /// The tree-form collections that entries refer to.
+    pub collections: Collections,
+    /// Pending load requests: the part of each key that a command needs.
+    pub wanted: BTreeMap<Box<[u8]>, Lack>,
+    /// The LSM tree has cells of deleted collections, which the sweep must remove.
+    pub stale: bool,
     /// The schedule of checks for expired fields in resident hashes.
     pub(in crate::node) field_checks: FieldChecks,
     /// The queue of deleted and expired keys whose records can be dropped once the floor covers them.
@@ -56,8 +59,6 @@ pub struct Space {
     pub waiting: Waiting,
     /// The fingerprints of the most recently watched collections. See `rewrites`.
     pub(in crate::node) watches: Watches,
-    /// The backups that need the old content of a key before it changes.
-    pub(in crate::node) snapshots: Snapshots,
 }
 
 impl Space {
@@ -107,14 +108,17 @@ fn space_bit(index: usize) -> u32 {
     1 << index.min(31)
 }
 
-/// What a partition's lock guards.
+/// What a partition's lock guards. The fields that every command needs come first, next to the lock.
 #[derive(Debug)]
+#[repr(C)]
 pub struct Partition {
-    /// Database 0, which holds most keys, is stored inline next to the lock.
-    spaces: SmallVec<[Space; 1]>,
     /// One bit for each space that has been written. Iteration skips the others: transaction ledgers use the last
     /// database, which leaves most spaces before it unused.
     used_spaces: u32,
+    /// The memtable holds every record of the partition, so a lookup never needs the LSM tree.
+    pub complete: bool,
+    /// The Merkle trees have been complete, so a database without a `Space` is known to be empty.
+    pub hashed: bool,
     /// The version vector up to which this node has seen every write of the partition (`protocol::gc`).
     pub floor: Arc<Floor>,
     /// The latest timestamp of a record that was dropped other than by GC or FLUSHDB. A later write of an absent key
@@ -122,13 +126,11 @@ pub struct Partition {
     pub last_dropped: Option<Hlc>,
     /// The dots that this node has assigned in intents, and has not merged.
     pub(in crate::node) reservations: Reservations,
+    /// Database 0, which holds most keys, is stored inline.
+    spaces: SmallVec<[Space; 1]>,
     pub(crate) term: TermState,
-    /// The memtable holds every record of the partition, so a lookup never needs the LSM tree.
-    pub complete: bool,
     /// The filter of keys that may be only in the LSM tree. It applies while `complete` is false.
     pub(in crate::node) cold: ColdFilter,
-    /// The Merkle trees have been complete, so a database without a `Space` is known to be empty.
-    pub hashed: bool,
     /// Set while the tree holds stale records from before a release, until the next ingestion. The value is `evictions`
     /// at the release, which distinguishes a second release during that ingestion.
     pub given_up: Option<u64>,

@@ -54,29 +54,32 @@ impl State {
     }
 }
 
-#[derive(Debug, Default)]
-struct Shared {
-    /// Whether the table has holders. Commands read only this while no transaction runs.
-    is_busy: AtomicBool,
-    state: Mutex<State>,
-}
-
 /// One lock table for each partition, shared by all workers.
 #[derive(Debug)]
-pub(crate) struct Locks(Box<[Shared]>);
+pub(crate) struct Locks {
+    states: Box<[Mutex<State>]>,
+    /// Whether each table has holders. Commands read only this while no transaction runs, and it stays in the CPU cache.
+    busy: Box<[AtomicBool]>,
+}
 
 impl Locks {
     pub(super) fn new(partitions: u16) -> Self {
-        Self((0..partitions).map(|_| Shared::default()).collect())
+        Self {
+            states: (0..partitions).map(|_| Mutex::default()).collect(),
+            busy: (0..partitions).map(|_| AtomicBool::default()).collect(),
+        }
     }
 
     fn with<T>(&self, partition: PartitionId, act: impl FnOnce(&mut State) -> T) -> T {
-        let shared = self.0.get(usize::from(partition.0));
-        let shared = shared.expect("there is a table for every partition");
-        let state = &mut *shared.state.lock();
+        let index = usize::from(partition.0);
+        let table = self.states.get(index).zip(self.busy.get(index));
+        let (state, busy) = table.expect("there is a table for every partition");
+        let state = &mut *state.lock();
         let result = act(state);
         let is_busy = state.table.has_holders();
-        shared.is_busy.store(is_busy, Ordering::Release);
+        if busy.load(Ordering::Relaxed) != is_busy {
+            busy.store(is_busy, Ordering::Release);
+        }
         result
     }
 
@@ -84,8 +87,8 @@ impl Locks {
     #[inline]
     pub(crate) fn may_block(&self, keys: &Locked<'_>) -> bool {
         keys.partitions().any(|(id, partition)| {
-            let shared = self.0.get(usize::from(id.0));
-            shared.is_some_and(|shared| shared.is_busy.load(Ordering::Acquire))
+            let busy = self.busy.get(usize::from(id.0));
+            busy.is_some_and(|busy| busy.load(Ordering::Acquire))
                 || LedgerView::may_have_entries(partition)
         })
     }

@@ -103,10 +103,13 @@ impl Write<'_> {
         let mine = if self.mine { entry::MINE } else { 0 };
         let set = state | mine | if stage.logged { entry::DIRTY } else { 0 } | counted;
         let mut change = i8::from(self.live);
+        // A search of the expiry index misses the CPU cache at each level, so an unchanged deadline avoids it.
+        let mut keeps_expiry = false;
         if let Some(found) = space.table.get_mut(token, self.key, stage.logged) {
             let before = found.bytes();
             change -= i8::from(found.is(entry::COUNTED));
-            let keeps_expiry = self.live
+            keeps_expiry = self.live
+                && found.is(entry::COUNTED)
                 && self.expiry.is_some()
                 && self.expiry == record::simple_expiry(found.record());
             if !keeps_expiry {
@@ -148,7 +151,7 @@ impl Write<'_> {
             note(stage, &entry, change);
             space.table.insert(token, entry);
         }
-        self.index(space, token, change);
+        self.index(space, change, keeps_expiry);
     }
 
     /// Adds the record to the write batch.
@@ -167,9 +170,10 @@ impl Write<'_> {
 
     /// Updates the key count, the expiry index and the queue of tombstones.
     #[inline]
-    fn index(&self, space: &mut Space, token: Token, change: i8) {
+    fn index(&self, space: &mut Space, change: i8, keeps_expiry: bool) {
+        let token = self.place.token;
         space.keys = space.keys.saturating_add_signed(i64::from(change));
-        if let Some(at) = self.expiry.filter(|_| self.live) {
+        if let Some(at) = self.expiry.filter(|_| self.live && !keeps_expiry) {
             space.expiring.insert((at, token));
         }
         if !self.live {
