@@ -88,6 +88,17 @@ def wait_until_complete(nodes: Sequence[Server]) -> None:
     wait_until(lambda: all(is_complete(one, len(nodes)) for one in nodes), "all nodes have their data", 7200)
 
 
+def is_seated(node: Server) -> bool:
+    with contextlib.closing(node.client()) as client:
+        return all(row["seat"] == row["owners"][0] for row in map(fields, client.call("RING", "MAP")))
+
+
+def wait_until_seated(nodes: Sequence[Server]) -> None:
+    """The first node of a new cluster has all seats, and hands most of them over."""
+    wait_until_complete(nodes)
+    wait_until(lambda: all(map(is_seated, nodes)), "the seats settle")
+
+
 def grow(cluster: Cluster, more: int, *settings: str) -> None:
     for _ in range(more):
         node = cluster.prepare()
@@ -142,6 +153,7 @@ class Lab(contextlib.ExitStack):
         cluster = Cluster(argparse.Namespace(binary=binary, workers=None, directory=self.options.directory), 0, engine)
         self.callback(cluster.close)
         grow(cluster, nodes, *settings)
+        wait_until_seated(cluster.nodes)
         return cluster
 
     def cluster(self, engine: str, *settings: str, binary: str | None = None) -> System:

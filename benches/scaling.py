@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from cluster import Cluster, fields
+from cluster import Cluster
 from load import VALUE_BYTES, fill
-from peers import wait_until
+from peers import wait_until_seated
 from servers import Server, tool
 
 CONNECTIONS = 16
@@ -65,14 +65,6 @@ def usage_during(nodes: Sequence[Server], work: Callable[[], None]) -> Usage:
     return usage_so_far(nodes).minus(before)
 
 
-def is_settled(node: Server) -> bool:
-    with contextlib.closing(node.client()) as client:
-        status = fields(client.call("RING", "STATUS"))
-        if status["change"] != b"none" or status["partitions_lacking_data"]:
-            return False
-        return all(row["seat"] == row["owners"][0] for row in map(fields, client.call("RING", "MAP")))
-
-
 def run_load(options: argparse.Namespace, cluster: Cluster, client: str, operation: str) -> None:
     size, requests = len(cluster.nodes), options.requests
     if client == "cluster":
@@ -94,7 +86,7 @@ def measure(options: argparse.Namespace, size: int) -> None:
     settings = argparse.Namespace(binary=options.binary, workers=1, directory=None)
     with contextlib.closing(Cluster(settings, size, has_cluster_ports=True)) as cluster:
         nodes = cluster.nodes
-        wait_until(lambda: all(map(is_settled, nodes)), "the seats settle")
+        wait_until_seated(nodes)
         fill(cluster, options.keys)
         idle = usage_during(nodes, partial(time.sleep, IDLE_S))
         for client in options.clients:
