@@ -371,28 +371,18 @@ mod tests {
     /// A scan would run with all partitions locked.
     #[test]
     fn a_fully_covered_memtable_is_dropped_without_a_scan() {
-        let clock = Clock::System;
-        let mut fixture = Fixture::new(4, false);
-        // Use the best of several runs, to tolerate scheduling delays.
-        let tries = (0..5).map(|_| {
-            let began = clock.now();
-            for number in 0..20_000 {
-                fixture.set(&number.to_string(), "v", None);
-            }
-            let built = clock.now();
-            let marker = [(fixture.keyspace.actor(), fixture.keyspace.clock.last())];
-            let marker: Floor = marker.into_iter().collect();
-            fixture.run(|l| l.flush_below(&[(Database(0), marker)]));
-            let took = clock.now().duration_since(built);
-            assert_eq!(fixture.count(), 0);
-            (built.duration_since(began), took)
+        let mut fixture = Fixture::new(1, false);
+        fixture.set("old", "1", None);
+        let at = fixture.keyspace.clock.last();
+        // A scan would keep this key. The memtable's newest timestamp is set back to hide it.
+        fixture.set("new", "2", None);
+        fixture.run(|l| {
+            let partition = l.partition_mut(PartitionId(0));
+            partition.space_mut(Database(0)).newest = at;
         });
-        let (built, flushed): (Vec<_>, Vec<_>) = tries.unzip();
-        let (built, flushed) = (built.iter().min(), flushed.iter().min());
-        assert!(
-            flushed.map(|took| *took * 100) < built.copied(),
-            "{flushed:?} of {built:?}"
-        );
+        let marker: Floor = [(fixture.keyspace.actor(), at)].into_iter().collect();
+        fixture.run(|l| l.flush_below(&[(Database(0), marker)]));
+        assert_eq!(fixture.count(), 0);
     }
 
     #[test]

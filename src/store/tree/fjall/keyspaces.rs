@@ -66,7 +66,7 @@ impl Drop for Reader {
 #[derive(Default)]
 pub(super) struct Pace {
     tables: (usize, usize, u64),
-    left: u32,
+    pub(super) left: u32,
     pub(super) rotations: u64,
     /// fjall's count of completed compactions when a tick last requested one.
     requested_at: Option<usize>,

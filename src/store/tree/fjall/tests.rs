@@ -127,18 +127,23 @@ fn an_idle_tree_stops_ticking() {
     let directory = tempfile::tempdir().unwrap();
     let tree = open(directory.path());
     ingest(&tree, &[pair("a", "1")]).unwrap();
+    let open = tree.readable().unwrap();
     let settle = || {
-        // Compaction may move a table late, which is one more change to clean up after.
-        let mut last = tree.readable().unwrap().pace.lock().rotations;
+        // A tick skips its rotation while a flush is pending, so a pause in the rotations is not their end. Compaction
+        // may also move a table late, which is one more change to clean up after.
         let mut quiet = 0;
-        while quiet < 10 {
+        let has_stopped = (0..12_000).any(|_| {
             tree.tick().unwrap();
             std::thread::sleep(Duration::from_millis(5));
-            let now = tree.readable().unwrap().pace.lock().rotations;
-            quiet = if now == last { quiet + 1 } else { 0 };
-            last = now;
-        }
-        last
+            quiet = if open.pace.lock().left == 0 {
+                quiet + 1
+            } else {
+                0
+            };
+            quiet == 10
+        });
+        assert!(has_stopped);
+        open.pace.lock().rotations
     };
     let first = settle();
     assert!(
