@@ -36,7 +36,7 @@ const NEXT_BYTES: usize = 16 << 10;
 /// Operations for one node since the last group.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The encoded log entries, with a stub for each large one.
+    /// The encoded log entries, with a placeholder for each large one.
     ops: Vec<u8>,
     large: Vec<LargeEntry>,
     /// The encoded receipts of the forwarded writes among the operations.
@@ -68,7 +68,7 @@ impl Batch {
         append_record_head(&mut head, flags, place, named.key, record.len());
         append(&mut self.ops, flags, named, &[]);
         self.large.push(LargeEntry {
-            stub: from..self.ops.len(),
+            placeholder: from..self.ops.len(),
             head: head.into(),
             record: record.clone(),
         });
@@ -81,9 +81,9 @@ impl Batch {
         if let Some(inner) = hint.large.pop() {
             let mut head = Vec::new();
             append_opaque_head(&mut head, EntryKind::HINT, bytes);
-            hint.ops.truncate(inner.stub.start);
+            hint.ops.truncate(inner.placeholder.start);
             self.large.push(LargeEntry {
-                stub: from..self.ops.len(),
+                placeholder: from..self.ops.len(),
                 head: [&*head, &*hint.ops, &*inner.head].concat().into(),
                 record: inner.record,
             });
@@ -417,9 +417,9 @@ mod tests {
         let (length, copied) = entries(&|batch| append(&mut batch.ops, EXACT, named, &record));
         let (shared_length, shared) = entries(&|batch| batch.share(EXACT, named, &record));
         assert_eq!([shared_length, shared.bytes()], [length; 2]);
-        let omitted: Vec<usize> = shared.stubs().map(|(_, bytes)| bytes).collect();
+        let omitted: Vec<usize> = shared.placeholders().map(|(_, bytes)| bytes).collect();
         assert_eq!(omitted, [0, 300, 300]);
-        let from = shared.large[0].stub.start;
+        let from = shared.large[0].placeholder.start;
         let later = shared.select(from..shared.buffer.len());
         assert_eq!(later.into_joined(), copied.buffer[from..]);
         assert_eq!(shared.into_joined(), copied.buffer);

@@ -1,7 +1,7 @@
 //! Encoded operations that hold their large records by reference.
 //!
-//! The buffer has a *stub* for each large operation: the same entry with an empty record. So the buffer always parses,
-//! and code that needs only keys and flags never touches a large record.
+//! The buffer has a *placeholder* for each large operation: the same entry with an empty record. So the buffer
+//! always parses, and code that needs only keys and flags never touches a large record.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -13,17 +13,17 @@ use crate::store::log::{Entries, EntryRef};
 /// An entry whose record is held by reference.
 #[derive(Clone, Debug)]
 pub(super) struct LargeEntry {
-    /// The position of its stub in the buffer.
-    pub(super) stub: Range<usize>,
+    /// The position of its placeholder in the buffer.
+    pub(super) placeholder: Range<usize>,
     /// The real entry, up to the record.
     pub(super) head: Bytes,
     pub(super) record: Bytes,
 }
 
 impl LargeEntry {
-    /// By how much the entry is longer than its stub.
+    /// By how much the entry is longer than its placeholder.
     pub(super) fn extra_bytes(&self) -> usize {
-        self.head.len() + self.record.len() - self.stub.len()
+        self.head.len() + self.record.len() - self.placeholder.len()
     }
 }
 
@@ -31,7 +31,7 @@ impl LargeEntry {
 #[derive(Debug)]
 pub(crate) struct SharedEntries {
     pub(crate) buffer: Vec<u8>,
-    /// In the order of their stubs.
+    /// In the order of their placeholders.
     pub(super) large: Vec<LargeEntry>,
 }
 
@@ -60,17 +60,18 @@ impl SharedEntries {
     #[inline]
     fn large_in(&self, range: Range<usize>) -> impl Iterator<Item = &LargeEntry> {
         let large = self.large.iter();
-        large.filter(move |entry| range.contains(&entry.stub.start))
+        large.filter(move |entry| range.contains(&entry.placeholder.start))
     }
 
-    /// Each entry or its stub, and the length of the record that it lacks.
-    pub(crate) fn stubs(&self) -> impl Iterator<Item = (EntryRef<'_>, usize)> {
+    /// Each entry or its placeholder, and the length of the record that it lacks.
+    pub(crate) fn placeholders(&self) -> impl Iterator<Item = (EntryRef<'_>, usize)> {
         let (mut entries, mut large) = (Entries::new(&self.buffer), self.large.iter().peekable());
         std::iter::from_fn(move || {
             let at = self.buffer.len() - entries.left();
-            let omitted = large.next_if(|entry| entry.stub.start == at);
+            let omitted = large.next_if(|entry| entry.placeholder.start == at);
             let bytes = omitted.map_or(0, |entry| entry.record.len());
-            Some((entries.next()?.ok()?, bytes))
+            let entry = entries.next()?.expect("this node has encoded the entry");
+            Some((entry, bytes))
         })
     }
 
@@ -79,9 +80,9 @@ impl SharedEntries {
         let copy = |range| Bytes::copy_from_slice(self.slice(range));
         let (mut parts, mut from) = (Vec::new(), range.start);
         for entry in self.large_in(range.clone()) {
-            parts.push(copy(from..entry.stub.start));
+            parts.push(copy(from..entry.placeholder.start));
             parts.extend([entry.head.clone(), entry.record.clone()]);
-            from = entry.stub.end;
+            from = entry.placeholder.end;
         }
         parts.push(copy(from..range.end));
         parts
@@ -112,7 +113,7 @@ impl SharedEntries {
     /// Some of the entries. Large records are not copied.
     pub(crate) fn select(&self, range: Range<usize>) -> Self {
         let large = self.large_in(range.clone()).map(|entry| LargeEntry {
-            stub: entry.stub.start - range.start..entry.stub.end - range.start,
+            placeholder: entry.placeholder.start - range.start..entry.placeholder.end - range.start,
             ..entry.clone()
         });
         Self {

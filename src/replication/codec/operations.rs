@@ -195,7 +195,7 @@ pub(in crate::replication) fn given_up(
     groups: &[SharedEntries],
     noted: &mut Vec<Missed>,
 ) {
-    for (entry, omitted_bytes) in groups.iter().flat_map(SharedEntries::stubs) {
+    for (entry, omitted_bytes) in groups.iter().flat_map(SharedEntries::placeholders) {
         let mut note = |owner, (named, payload): (Named<'_>, Payload<'_>)| {
             let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
             noted.push(Missed {
