@@ -21,10 +21,11 @@ use crate::resp::split_words;
 type Words = VecDeque<OsString>;
 
 /// The verbs that take a fixed last word, each with that word.
-const KEYWORDS: [(&str, &str); 4] = [
+const KEYWORDS: [(&str, &str); 5] = [
     ("backup", "node"),
     ("lost", "anyway"),
     ("restore", "anew"),
+    ("restore", "if-missing"),
     ("stage", "now"),
 ];
 
@@ -300,6 +301,10 @@ mod tests {
             ("admin repair KEY --tls", "admin repair -- KEY --tls"),
             ("admin repair all --tls", "admin repair --tls -- all"),
             ("admin restore --anew d", "admin restore -- d anew"),
+            (
+                "admin restore d --if-missing",
+                "admin restore -- d if-missing",
+            ),
             ("admin stage leave n3 --now", "admin stage -- leave n3 now"),
             ("admin drain --json", "admin drain --json"),
             ("admin backup d -p 1 NODE", "admin backup -p 1 -- d NODE"),

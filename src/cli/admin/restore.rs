@@ -23,7 +23,7 @@ use crate::types::{MAX_BULK_BYTES, Printable};
 
 /// Restore a backup into a running cluster.
 ///
-/// By default the backup is merged, so later writes and deletes prevail. To undo them, add --replace or --anew.
+/// By default the backup is merged, so later writes and deletes prevail. To undo them, add --replace or --if-missing.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin restore monday
@@ -32,8 +32,10 @@ use crate::types::{MAX_BULK_BYTES, Printable};
 pub(in crate::cli) struct RestoreArgs {
     /// The directory or file of the backup, or `-` for standard input.
     dir: PathBuf,
-    /// Write only the keys that do not exist, even if they were deleted after the backup. Also written `--anew`.
-    #[arg(value_name = "anew", value_parser = ["anew"], ignore_case = true, hide_possible_values = true)]
+    /// Write only the keys that do not exist, even if they were deleted after the backup. Also written `--if-missing`
+    /// or `--anew`.
+    #[arg(value_name = "if-missing", value_parser = ["if-missing", "anew"])]
+    #[arg(ignore_case = true, hide_possible_values = true)]
     anew: Option<String>,
     /// Give each key of the backup its value from the backup, whatever was written since.
     #[arg(long, conflicts_with = "anew")]
@@ -222,7 +224,7 @@ fn check_strong_keys(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> 
         ensure!(
             !args.selects(&key) || longest.is_none_or(|it| it.1.plain() != "strong"),
             "nothing was restored: merging the strong key {} needs release 0.4.0 or later on every member; upgrade \
-             them, or add --anew or --replace",
+             them, or add --if-missing or --replace",
             Printable::new(name)
         );
         Ok(())

@@ -318,7 +318,7 @@ fn restore_large_collections(policy: &str) {
             &["--replace"],
             "Restored 5 keys.",
         ),
-        ("DEL zset", &["--anew"], "Restored 1 key."),
+        ("DEL zset", &["--if-missing"], "Restored 1 key."),
     ] {
         run(target, before);
         has(

@@ -74,7 +74,7 @@ impl Outcome {
             (
                 skipped,
                 self.forgotten,
-                "that the cluster has deleted since; to undo that, add --replace or --anew",
+                "that the cluster has deleted since; to undo that, add --replace or --if-missing",
             ),
             (skipped, self.dead, "that had been deleted or had expired"),
             (skipped, self.unmatched, "that --match excludes"),

@@ -221,7 +221,7 @@ impl<'c> Sender<'c> {
         Ok(Value::Simple(result.unwrap_or("known").to_owned()))
     }
 
-    /// Deletes the key and writes a large collection slice by slice, for `--anew` and `--replace`.
+    /// Deletes the key and writes a large collection slice by slice, for `--if-missing` and `--replace`.
     fn write_slices(&mut self, key: &[u8], value: SavedValue) -> anyhow::Result<Value> {
         if self.outcome.mode == Mode::Anew && self.call(&[b"EXISTS", key])? == Value::Integer(1) {
             return Ok(Value::Simple("known".to_owned()));
