@@ -156,7 +156,7 @@ impl Settled<'_> {
             collection.add_dirty(bytes.len());
             stage.dirty_bytes += bytes.len() as isize;
         }
-        let mark = self.entry_bytes(space, stage, (collection, before));
+        let (mark, deadline) = self.entry_bytes(space, stage, (collection, before));
         let kind = if mark.first() == record::collection_mark(0).first() {
             entry::COLLECTION
         } else {
@@ -251,13 +251,13 @@ impl Settled<'_> {
     }
 
     /// Returns the bytes for the memtable entry: a reference to the slab, or a plain record if there are no elements.
-    /// `before` is the collection's previously accounted size.
+    /// Also returns the entry's deadline. `before` is the collection's previously accounted size.
     fn entry_bytes(
         &self,
         space: &mut Space,
         stage: &mut WriteBatch,
         (mut collection, before): (Box<Collection>, usize),
-    ) -> SmallVec<[u8; 32]> {
+    ) -> (SmallVec<[u8; 32]>, Option<WallMs>) {
         let token = self.place.token;
         if collection.is_plain() {
             stage.dirty_bytes -= collection.dirty_bytes() as isize;
@@ -266,16 +266,17 @@ impl Settled<'_> {
                 space.collections.remove(number);
             }
             stage.table_bytes -= before as isize;
-            let mut encoded = Vec::new();
-            record::encode(&collection.into_plain(), &mut encoded);
+            let (plain, mut encoded) = (collection.into_plain(), Vec::new());
+            record::encode(&plain, &mut encoded);
             space.hashes.toggle(token, &encoded);
-            SmallVec::from_vec(encoded)
+            (SmallVec::from_vec(encoded), plain.last_expiry())
         } else {
             stage.table_bytes += collection.settle_bytes() as isize - before as isize;
             space.hashes.enter(token, &mut collection);
             // A collection that already has a slab index goes through `settle_in_place` instead.
             let number = space.collections.add(collection);
-            SmallVec::from_slice(&record::collection_mark(number))
+            let mark = record::collection_mark(number);
+            (SmallVec::from_slice(&mark), self.deadline)
         }
     }
 

@@ -5,7 +5,7 @@ use crate::env::rng::Sampler;
 use crate::node::SetView;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::keyspace::eviction::{drop_overdue, evict_until};
-use crate::node::keyspace::expiry::Ended;
+use crate::node::keyspace::expiry::{Ended, reap_due};
 use crate::node::keyspace::fixture::Fixture;
 use crate::record::Kind;
 use crate::record::collection::stored::Head;
@@ -426,4 +426,16 @@ fn an_abandoned_delete_scan_is_dropped_or_replaced() {
     let (now, is_idle) = (a.now, |ms| ms > 0);
     let idle = a.run(|l| l.collection_at(place, b"s")?.sieve_idle_ms(now, None));
     assert_eq!(idle.map(is_idle), Some(false), "it is another one's");
+}
+
+#[test]
+fn a_replica_reaps_a_string_that_replaced_a_set() {
+    let (mut a, mut b) = (Fixture::new(4, true), Fixture::new(4, true));
+    add(&mut a, "member");
+    a.set("s", "a string", Some(100));
+    deliver(&mut a, &mut b);
+    assert_eq!(b.count(), 1);
+    let later = WallMs(a.now.0 + 200);
+    reap_due(&b.keyspace, &mut b.stage, later, 10, &mut Vec::new());
+    assert_eq!(b.count(), 0);
 }
