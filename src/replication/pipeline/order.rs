@@ -20,7 +20,7 @@ struct Followed {
     to: NodeIndex,
     /// The request number of the last write among them, or 0.
     written: u64,
-    /// A read among them has a witness, and so may run again.
+    /// A read among them has a witness or follows one that has, and so may run again.
     has_witness: bool,
 }
 
@@ -175,13 +175,20 @@ impl Order {
                 Settled::Retry
             }
             Settled::Reply(_) if !write && self.has_refused(partitions) => Settled::Retry,
-            Settled::Reply(_) if !write && self.rereads(partitions) => Settled::Again,
-            Settled::Again if !self.rereads(partitions) => {
-                self.reread.extend(partitions);
-                Settled::Again
-            }
+            Settled::Reply(_) if !write && self.rereads(partitions) => self.reread(partitions),
+            Settled::Again => self.reread(partitions),
             settled => settled,
         }
+    }
+
+    #[cold]
+    fn reread(&mut self, partitions: &[PartitionId]) -> Settled {
+        for partition in partitions {
+            if !self.reread.contains(partition) {
+                self.reread.push(*partition);
+            }
+        }
+        Settled::Again
     }
 
     #[inline]
@@ -236,6 +243,9 @@ mod tests {
         assert_eq!(settle(7, false, reply()), Settled::Again);
         assert_eq!(settle(7, true, reply()), reply(), "it has written");
         assert_eq!(settle(3, false, reply()), reply());
+        let both = [PartitionId(7), PartitionId(3)];
+        assert_eq!(order.kept(false, &both, reply()), Settled::Again);
+        assert_eq!(order.kept(false, &both[1..], reply()), Settled::Again);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::types::{Database, Writes};
 
 /// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
 /// rule out a stale result, so a seat that is slower counts as failed.
-pub(super) const SEAT_HEDGE_DELAY_US: u64 = 100_000;
+pub(in crate::replication) const SEAT_HEDGE_DELAY_US: u64 = 100_000;
 
 /// What a read of one key needs.
 #[derive(Clone, Copy, PartialEq, Eq)]

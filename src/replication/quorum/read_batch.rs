@@ -247,6 +247,8 @@ impl ReadBatch {
     #[cold]
     fn fall_back(&self, plane: &mut DataPlane, items: &mut Vec<Item>) {
         let (unbatched, mut keys_from, mut name_from) = (items.len(), 0, 0);
+        // A read with an unknown digest runs again. Later reads of its key must too, or they could show an older state.
+        let mut unknown = BTreeSet::new();
         for command in &self.commands {
             let (mut read, mut database) = (Read::new(Writes::Global, true), Database(0));
             for key in self.keys.iter().take(command.keys_end).skip(keys_from) {
@@ -254,11 +256,16 @@ impl ReadBatch {
                 let name = self.names.get(name_from..key.name_end).unwrap_or_default();
                 (name_from, database) = (key.name_end, key.leaf.database);
                 if self.doubted.contains(&place.token) {
+                    let digest = digest_as_read(plane, &key.leaf, name);
+                    let digest = digest.filter(|_| !unknown.contains(&place.token));
+                    if digest.is_none() {
+                        unknown.insert(place.token);
+                    }
                     let item = ReadItem {
                         place,
                         database,
                         key: name,
-                        digest: digest_as_read(plane, &key.leaf, name).unwrap_or(UNKNOWN_DIGEST),
+                        digest: digest.unwrap_or(UNKNOWN_DIGEST),
                     };
                     read.add(plane, &item, BATCH_QUORUM, true);
                 }

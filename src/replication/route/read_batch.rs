@@ -6,7 +6,7 @@ use crate::node::Locked;
 use crate::node::replication::routing_table::{NodeIndex, Route};
 use crate::replication::DataPlane;
 use crate::replication::codec::leaves::Leaf;
-use crate::replication::quorum::read::{ReadQuorum, best_owner};
+use crate::replication::quorum::read::{ReadQuorum, SEAT_HEDGE_DELAY_US, best_owner};
 use crate::replication::quorum::read_batch::{BATCH_QUORUM, ReadBatch};
 use crate::session::Quorum;
 use crate::types::planted::{Wrong, is_planted};
@@ -66,7 +66,13 @@ impl Router<'_> {
         } else {
             2
         };
+        let quorum = self.command.quorum.unwrap_or_default();
+        let timeout_ms = quorum.timeout_ms;
+        let timeout_ms = timeout_ms.unwrap_or(self.plane.view.request_timeout_ms);
         if names.len() < keys_min
+            // A batch waits for its slowest seat before any key falls back.
+            || timeout_ms < 2 * SEAT_HEDGE_DELAY_US / 1_000
+            || self.attempt.compared
             || self.command.places.consistency != Consistency::Quorum
             || keys.is_unlocked()
             || self.plane.node.wholeness.is_partial()
@@ -77,7 +83,6 @@ impl Router<'_> {
         let batch = pending
             .reads
             .get_or_insert_with(|| plane.read_batches.take());
-        let quorum = self.command.quorum.unwrap_or_default();
         for name in names {
             let Some(leaf) = add_key(plane, batch, keys, (name, quorum)) else {
                 batch.drop_command();
