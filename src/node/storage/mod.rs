@@ -315,6 +315,11 @@ impl DiskEngine {
         self.dirty_bytes() > self.limits.dirty_bytes()
     }
 
+    /// Whether memory calls for a flush. It starts at half the limit, so that writes can fill the other half meanwhile.
+    fn wants_flush(&self) -> bool {
+        self.dirty_bytes() > self.limits.dirty_bytes() / 2 || self.limit_wants_flush()
+    }
+
     /// The logical size of the unflushed records.
     fn dirty_bytes(&self) -> u64 {
         let bytes = self.keyspace.sums.dirty_bytes.load(Ordering::Relaxed);

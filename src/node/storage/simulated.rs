@@ -64,7 +64,7 @@ impl DiskEngine {
             pause(BETWEEN_FLUSHER_STEPS_MS).await;
             let is_asked = self.applier.serve_waiters();
             let is_due = self.is_dirty() && rng::random_u64().is_multiple_of(STEPS_PER_FLUSH);
-            if is_asked || is_due || self.is_behind() || self.limit_wants_flush() {
+            if is_asked || is_due || self.wants_flush() {
                 let result = self.flush_with_pauses().await;
                 self.applier.answer(&result);
             } else if self.is_log_current() {

@@ -205,8 +205,7 @@ impl DiskEngine {
             let is_asked = applier.serve_waiters();
             let now = self.clock.now();
             // The dirty limit may block writers long before the log reaches `INGEST_BYTES`.
-            let full =
-                applier.pending() >= INGEST_BYTES || self.is_behind() || self.limit_wants_flush();
+            let full = applier.pending() >= INGEST_BYTES || self.wants_flush();
             if self.has_dirty_records() {
                 rests_from = now + REST_AFTER;
             }
