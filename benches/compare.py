@@ -270,11 +270,12 @@ def transfer(lab: Lab) -> Iterator[Result]:
     systems = lab.contenders(DEFAULT_ENGINE, replicated=True)
     bytes_per_key(lab, systems, ["SET", "1000000"])
     command = ["EVAL", TRANSFER, "2", KEY, KEY]
-    for depth, how, target in ((1, ", no pipeline", 0.35), (16, "", 0.3)):
-        for one in systems:
-            gather_seats(lab, one, [lab.options.benchmark, "-p", one.port, "-l", "-r", lab.options.keys, *command])
-        samples = benchmark(lab, systems, command, depth)
-        yield from rates(f"EVAL on two keys{how}, {lab.size}", DURABLE_PEER, samples, target)
+    # Long pipelines leave the seats spread.
+    yield from rates(f"EVAL on two keys, {lab.size}", DURABLE_PEER, benchmark(lab, systems, command), 0.3)
+    for one in systems:
+        gather_seats(lab, one, [lab.options.benchmark, "-p", one.port, "-l", "-r", lab.options.keys, *command])
+    samples = benchmark(lab, systems, command, depth=1)
+    yield from rates(f"EVAL on two keys, no pipeline, {lab.size}", DURABLE_PEER, samples, 0.35)
 
 
 def strong(lab: Lab) -> Iterator[Result]:

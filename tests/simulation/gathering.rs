@@ -10,8 +10,8 @@ use super::scenarios::{HANDOVER_MS, key_of};
 const ACCOUNTS: u64 = 16;
 
 /// A client sends a pipeline of this many scripts at this interval, which makes 200 transactions a second.
-const PIPELINE: u64 = 20;
-const INTERVAL_MS: u64 = 100;
+const PIPELINE: u64 = 10;
+const INTERVAL_MS: u64 = 50;
 
 /// Long enough for five whole periods of load, and for the handover.
 const GATHER_MS: u64 = 7_000;
@@ -219,4 +219,20 @@ fn seats_stay_spread_with_a_hash_tag_with_mostly_plain_writes_or_with_a_long_lin
             assert_host(&cluster, &[0, 1, 2], None).await;
         });
     }
+}
+
+#[test]
+fn long_pipelines_leave_the_seats_spread() {
+    deployment(3, 1, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let transfer = format!("EVAL {TRANSFER} 3 a b count");
+        let (mut client, until) = (cluster.connect(0), simulated_ms() + GATHER_MS);
+        let commands = [transfer.as_str(); 20];
+        while simulated_ms() < until {
+            tokio::join!(client.ask_all(&commands), cluster.wait_ms(2 * INTERVAL_MS));
+        }
+        let count: u64 = cluster.ask(0, "GET count").await.parse().unwrap();
+        assert!(count > 150 * GATHER_MS / 1_000, "{count}");
+        assert_host(&cluster, &[0, 1, 2], None).await;
+    });
 }

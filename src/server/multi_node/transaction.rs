@@ -34,6 +34,9 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 /// A job may spend this many request timeouts on its queries, each of which can scan the keyspace.
 const QUERY_TIMEOUTS_MAX: u32 = 30;
 
+/// A longer pipeline shares the messages of one commit among so many requests that gathered seats only slow it down.
+const GATHERING_PIPELINE_MAX: usize = 12;
+
 /// What runs a command of an EXEC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
@@ -217,6 +220,9 @@ pub(super) async fn run_job(
 /// Counts the job's transactions across partitions, for the decision to gather the seats. Each request of a pipeline is
 /// a transaction of its own.
 fn count_wide(node: &Node, job: &Job, executed: &[Executed]) {
+    if job.is_divisible && job.commands.len() > GATHERING_PIPELINE_MAX {
+        return;
+    }
     let length = if job.is_divisible { 1 } else { usize::MAX };
     for (commands, executed) in job.commands.chunks(length).zip(executed.chunks(length)) {
         let commands = commands.iter().map(OwnedArgv::argv);
