@@ -17,7 +17,6 @@ pub(crate) use self::forwarded::Sent;
 use self::order::Order;
 use self::overtime::Overtime;
 pub(crate) use self::waits::Waits;
-use super::codec::forwarded::TOO_LATE;
 use super::data_plane::DataPlane;
 use super::link::in_flight::ReplyBytes;
 use super::quorum::read_batch::ReadBatch;
@@ -167,6 +166,13 @@ impl PendingReplies {
         self.order.postpone(&[]);
         let silent = false;
         self.push(Waits::Retry { consulted, silent }, span);
+    }
+
+    /// The requests that could not run yet, each with its database.
+    pub(crate) fn to_retry(&self) -> impl Iterator<Item = (Span, Database)> {
+        let items = self.items.iter();
+        let items = items.filter(|item| matches!(item.waits, Waits::Retry { .. }));
+        items.map(|item| (item.span, item.asked.database))
     }
 
     /// Refuses all further writes of this batch and of its successors.
@@ -335,12 +341,12 @@ impl PendingReplies {
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
                 Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, last),
                 Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),
-                Waits::Retry { .. } if last => Some(Settled::Error(TOO_LATE.to_owned())),
+                Waits::Retry { .. } => Some(self.overtime.await_retry(plane, last)),
                 Waits::TooFewNodes { error, .. } if last => {
                     plane.fail_fast();
                     Some(Settled::Error(std::mem::take(error)))
                 }
-                Waits::Retry { .. } | Waits::TooFewNodes { .. } => Some(Settled::Retry),
+                Waits::TooFewNodes { .. } => Some(Settled::Retry),
                 Waits::Unlogged => Some(Settled::Error(LOG_FAILED.to_owned())),
                 Waits::Sent(sent) => {
                     let is_exec = item.asked.unit.is_some();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::lost_writes;
 use crate::env::clock::sleep;
+use crate::node::storage::LoadBatch;
 use crate::replication::{OVERTIME_MAX, PendingReplies, RetryState, SavedSession, Span};
 use crate::resp::{Protocol, Reply};
 use crate::types::Database;
@@ -50,6 +51,9 @@ pub(super) trait Retryable {
         deadline: Instant,
         out: &mut Vec<u8>,
     ) -> Option<ColdKey>;
+
+    /// Adds the keys of the requests that wait for another retry.
+    fn add_cold_keys(&self, batch: &mut LoadBatch<'_>);
 
     /// Commits what the requests have written, and sends what they have for other nodes.
     async fn commit(&mut self);
@@ -100,9 +104,11 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
         );
         *pipeline.output() = output;
         pending.recycle(&mut worker.plane.borrow_mut());
-        // One key per round: later requests wait behind the first.
         if let Some((database, key)) = first_cold {
-            worker.node.load(database, &key).await;
+            // Each round has a pause, so a long pipeline would time out if a round loaded only one key.
+            let mut others = LoadBatch::new(&worker.node.keyspace);
+            pipeline.add_cold_keys(&mut others);
+            worker.node.load_with(database, &key, others).await;
         }
         pipeline.commit().await;
     }

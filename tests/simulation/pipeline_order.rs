@@ -1,7 +1,7 @@
 //! Which commands of a pipeline wait for earlier ones on other nodes.
 
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cluster, script};
+use dynamo::sim::{Cluster, override_settings, script};
 
 use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
@@ -92,5 +92,50 @@ fn pairs_never_time_out_and_do_not_wait_under_one_hash_tag() {
             assert_eq!(cluster.ask_all(0, &commands).await, expected);
             assert!(took_ms.contains(&(simulated_ms() - began)), "{tag}");
         }
+    });
+}
+
+/// Regression: each round of retries loaded one key and paused, so most of the pipeline timed out.
+#[test]
+fn a_postponed_pipeline_of_cold_keys_finishes() {
+    const KEYS: usize = 2_000;
+    override_settings(Some(|config| config.storage.cache_bytes = 64 << 10));
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let tag = key_of(&cluster, |owners| owners[0] == 0);
+        let commands = Vec::from_iter((0..KEYS).map(|key| format!("INCR {{{tag}}}{key}")));
+        let commands = Vec::from_iter(commands.iter().map(String::as_str));
+        assert_eq!(cluster.ask_all(0, &commands).await, ["1"; KEYS]);
+        assert_eq!(cluster.ask(0, "SAVE").await, "OK");
+        cluster.kill(1);
+        cluster.kill(2);
+        cluster.wait_ms(NOTICED_MS).await;
+        let restart = async {
+            cluster.wait_ms(50).await;
+            cluster.start(1);
+        };
+        let mut client = cluster.connect(0);
+        assert_eq!(client.ask_all(&["QUORUM TIMEOUT 2000"]).await, ["OK"]);
+        let (replies, ()) = tokio::join!(client.ask_all(&commands), restart);
+        assert_eq!(replies, ["2"; KEYS]);
+    });
+    override_settings(None);
+}
+
+/// Regression: a retry that met a flush or a pause failed at its timeout, although a first run would have waited.
+#[test]
+fn a_postponed_write_waits_for_a_pause() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let set = format!("SET {} v", key_of(&cluster, |owners| owners[0] == 0));
+        cluster.kill(1);
+        cluster.kill(2);
+        cluster.wait_ms(NOTICED_MS).await;
+        let pause = async {
+            cluster.wait_ms(50).await;
+            assert_eq!(cluster.ask(0, "CLIENT PAUSE 1500 WRITE").await, "OK");
+            cluster.start(1);
+        };
+        assert_eq!(tokio::join!(cluster.ask(0, &set), pause).0, "OK");
     });
 }

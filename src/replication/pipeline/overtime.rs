@@ -3,7 +3,7 @@
 //! A long script or a large merge occupies a worker, but the node's control task keeps answering probes. A peer answers
 //! every request unless the link breaks. So a request to a peer that is still reachable is slow, not lost.
 //!
-//! A request also outlasts its timeout behind a transaction that still has its lease.
+//! A request also outlasts its timeout behind a transaction that still has its lease, and while this node holds writes.
 
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use super::{PendingReplies, Settled, Waits};
 use crate::membership::DOWN_AFTER_MS;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
+use crate::replication::codec::forwarded::TOO_LATE;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::write::Copies;
 
@@ -70,6 +71,19 @@ impl Overtime {
         let long = Duration::from_millis(plane.view.request_timeout_ms / 4);
         if self.wait.is_some_and(|wait| wait.now >= wait.began + long) {
             self.renew(plane);
+        }
+    }
+
+    /// Decides about a request that could not run again yet. Its first run would have waited for a flush or a pause
+    /// without a limit, so that time should not fail a retry.
+    pub(super) fn await_retry(&mut self, plane: &DataPlane, last: bool) -> Settled {
+        if plane.node.holds(true, false) {
+            self.renew(plane);
+        }
+        if last && !self.is_renewed() {
+            Settled::Error(TOO_LATE.to_owned())
+        } else {
+            Settled::Retry
         }
     }
 

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::Forwarded;
 use super::batch::Batch;
-use crate::commands::dispatch::Ended;
+use crate::commands::dispatch::{Ended, add_cold_keys};
+use crate::node::storage::LoadBatch;
 use crate::replication::{NOT_SEAT_REPLY, PendingReplies, RetryState, Span, travel_ms};
 use crate::resp::Protocol;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
@@ -65,6 +66,14 @@ impl Retryable for Running<'_> {
 
     fn settled(&mut self, pending: &mut PendingReplies) {
         self.batch.pending = pending.successor();
+    }
+
+    fn add_cold_keys(&self, keys: &mut LoadBatch<'_>) {
+        for (span, _) in self.batch.pending.to_retry() {
+            if let Some(ask) = self.batch.asks.get(span.asked_from) {
+                add_cold_keys(keys, (ask.database, ask.words.argv()), |_, _| true);
+            }
+        }
     }
 
     async fn commit(&mut self) {

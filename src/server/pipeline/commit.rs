@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::{Pipeline, Step, parse_first};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::commands::{Plan, is_script, resolve};
+use crate::node::storage::LoadBatch;
 use crate::replication::{
     PendingReplies, RetryState, Router, SavedSession, Span, Split, travel_ms,
 };
@@ -291,6 +292,10 @@ impl Retryable for Subrequests<'_> {
         out: &mut Vec<u8>,
     ) -> Option<ColdKey> {
         self.parent.retry(self.session, span, how, by, out)
+    }
+
+    fn add_cold_keys(&self, batch: &mut LoadBatch<'_>) {
+        self.parent.add_retried(batch);
     }
 
     async fn commit(&mut self) {

@@ -1,6 +1,6 @@
 //! Loads the cold keys of a pipeline together.
 
-use super::Pipeline;
+use super::{Pipeline, parse_first};
 use crate::commands::dispatch::add_cold_keys;
 use crate::commands::{Trait, resolve};
 use crate::node::storage::LoadBatch;
@@ -26,11 +26,11 @@ impl Pipeline {
             RequestReader::new().next(rest, &limits, &mut request)
         {
             length = consumed;
-            self.add_keys(session, &mut batch, request.argv(rest));
+            self.add_keys(session.database, &mut batch, request.argv(rest));
         }
         // If the request is an EXEC, it needs the keys of the queued commands.
         for queued in session.queue.iter().flat_map(|queue| &queue.commands) {
-            self.add_keys(session, &mut batch, queued.argv());
+            self.add_keys(session.database, &mut batch, queued.argv());
         }
         // The first batch counts as one load. Most requests need no other, and should not queue to pin the cache.
         self.held.loads += if self.held.loads == 0 {
@@ -67,15 +67,27 @@ impl Pipeline {
             if resolve(argv).is_some_and(|command| command.is(Trait::SelectsDatabase)) {
                 break;
             }
-            self.add_keys(session, batch, argv);
+            self.add_keys(session.database, batch, argv);
             offset += consumed;
         }
         offset
     }
 
-    fn add_keys(&self, session: &Session, batch: &mut LoadBatch<'_>, argv: Argv<'_>) {
+    /// Adds the keys of the requests that wait for a retry.
+    pub(super) fn add_retried(&self, batch: &mut LoadBatch<'_>) {
+        for (span, database) in self.pending.to_retry() {
+            if !batch.is_full()
+                && let Some(asked) = self.input.get(span.asked_from..span.asked_to)
+                && let Some((request, _)) = parse_first(asked)
+            {
+                self.add_keys(database, batch, request.argv(asked));
+            }
+        }
+    }
+
+    fn add_keys(&self, database: Database, batch: &mut LoadBatch<'_>, argv: Argv<'_>) {
         let (plane, keyspace) = (self.worker.plane.borrow(), &self.worker.node.keyspace);
-        add_cold_keys(batch, (session.database, argv), |command, key| {
+        add_cold_keys(batch, (database, argv), |command, key| {
             plane.view.alone
                 || self.is_local
                 || plane.runs_here(command, keyspace.partition_of(key))
