@@ -57,8 +57,8 @@ catalog! {
         Writes are refused at the limit.";
     POLICY_MISSES: Warning "policy-misses", "Run that command. A policy covers the keys that begin with exactly its \
         prefix.";
-    SILENT: Warning "node-silent", "Restart {}. If it will never return, start a new node and run `dynamo admin \
-        stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
+    SILENT: Warning "node-silent", "Restart {}, or repair its links. If it will never return, start a new node and run \
+        `dynamo admin stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
     REFUSES: Warning "node-refuses", "Check peer.secret, peer.tls, the version and the address of {} against this node's. \
         Its server log says why it refused.";
     SECOND_CLUSTER: Warning "second-cluster", "To make them one cluster, back up the node that should join (dynamo \
