@@ -158,9 +158,12 @@ fn an_idle_tree_stops_ticking() {
 #[test]
 fn fjall_is_failed_for_good_after_a_failed_ingestion() {
     let directory = tempfile::tempdir().unwrap();
-    let tree = open(directory.path());
+    let path = directory.path().join("tree");
+    std::fs::create_dir(&path).unwrap();
+    let tree = open(&path);
     ingest(&tree, &[pair("a", "1")]).unwrap();
-    std::fs::remove_dir_all(directory.path()).unwrap();
+    // A removal could fail, because fjall's worker may still be adding a file.
+    std::fs::rename(&path, directory.path().join("elsewhere")).unwrap();
     assert!(matches!(
         ingest(&tree, &[pair("b", "2")]),
         Err(TreeError::Failed(_))
