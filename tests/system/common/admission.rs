@@ -19,9 +19,12 @@ const BUSY: usize = 3;
 /// Needs most of two cores: it asserts how soon a cluster reacts, or keeps five nodes busy. `compat/` gives each node a
 /// session, and Linux may share the CPU between sessions first, so five such nodes starve the test beside them.
 const TIMED: usize = 5;
+/// Runs beside no other test, because a starved node changes what it measures.
+const ALONE: usize = 1_000;
 
 /// The first prefix that matches a test's name gives its weight. Other tests are `LIGHT`.
 const WEIGHTS: &[(&str, usize)] = &[
+    ("cluster::large_values::each_node_holds_", ALONE),
     ("cluster::changes::", TIMED),
     ("cluster::copies::", TIMED),
     ("cluster::growth::", TIMED),
