@@ -42,7 +42,7 @@ def check(node: Member, prefixes: list[str]) -> None:
 
 def await_failover(node: Member) -> None:
     deadline = time.monotonic() + SETTLE_TIMEOUT_S
-    while not {b"peers_believed_down:1", b"partitions_without_seat:0"} <= set(node.call("INFO", "all").text.split()):
+    while not {b"reachable:2", b"partitions_without_seat:0"} <= set(node.call("INFO", "all").text.split()):
         if time.monotonic() > deadline:
             raise NodeFailed(f"{node.name} saw no failover")
         time.sleep(0.5)
