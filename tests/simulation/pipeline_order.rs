@@ -103,9 +103,11 @@ fn a_postponed_pipeline_of_cold_keys_finishes() {
     script(3, |cluster| async move {
         cluster.wait_ms(HANDOVER_MS).await;
         let tag = key_of(&cluster, |owners| owners[0] == 0);
-        let commands = Vec::from_iter((0..KEYS).map(|key| format!("INCR {{{tag}}}{key}")));
-        let commands = Vec::from_iter(commands.iter().map(String::as_str));
-        assert_eq!(cluster.ask_all(0, &commands).await, ["1"; KEYS]);
+        let commands: Vec<_> = (0..KEYS)
+            .map(|key| format!("INCR {{{tag}}}{key}"))
+            .collect();
+        let commands: Vec<_> = commands.iter().map(String::as_str).collect();
+        assert_eq!(cluster.ask_all(0, &commands).await, vec!["1"; KEYS]);
         assert_eq!(cluster.ask(0, "SAVE").await, "OK");
         cluster.kill(1);
         cluster.kill(2);
@@ -117,7 +119,7 @@ fn a_postponed_pipeline_of_cold_keys_finishes() {
         let mut client = cluster.connect(0);
         assert_eq!(client.ask_all(&["QUORUM TIMEOUT 2000"]).await, ["OK"]);
         let (replies, ()) = tokio::join!(client.ask_all(&commands), restart);
-        assert_eq!(replies, ["2"; KEYS]);
+        assert_eq!(replies, vec!["2"; KEYS]);
     });
     override_settings(None);
 }
