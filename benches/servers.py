@@ -18,15 +18,21 @@ def tool(name):
     return shutil.which(name) or shutil.which(os.path.abspath(unpacked))
 
 
+GIVEN_PORTS = set()
+
+
 def free_port():
     """A port below the ephemeral range, with room for the http port and the peer port above it."""
     while True:
         port = random.randrange(11000, 22000)
+        if port in GIVEN_PORTS:  # Its server may not be listening yet.
+            continue
         with socket.socket() as client, socket.socket() as http, socket.socket() as peer:
             try:
                 client.bind(("127.0.0.1", port))
                 http.bind(("127.0.0.1", port + 2000))
                 peer.bind(("127.0.0.1", port + 10000))
+                GIVEN_PORTS.add(port)
                 return port
             except OSError:
                 continue
