@@ -54,7 +54,7 @@ class Operations:
         self.lab, self.keys = lab, keys
         memory = lab.options.memory << 20
         self.settings = [f"storage.cache_bytes={memory // 4}", f"storage.dirty_bytes={memory * 12 // 100}"]
-        # The throttle would take this script's polls for clients, and slow a rebuild severalfold whenever they are late.
+        # The throttle would count this script's polls as clients, and slow a rebuild whenever they are late.
         self.settings.append("repair.foreground_p99_ms=0")
         self.cluster = lab.form(DEFAULT_ENGINE, 3, *self.settings)
         self.system = System(self.cluster.nodes)
