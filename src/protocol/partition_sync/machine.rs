@@ -34,8 +34,8 @@ pub const BEHIND_MS: u64 = 100;
 /// need it.
 pub const AFTER_MS: u64 = 50;
 
-/// The delay before a claim's or move's sync is repeated because the peer was rebuilding. A rebuild
-/// usually takes a few seconds.
+/// The delay before a claim's or move's sync is repeated because the peer was rebuilding. Each
+/// attempt costs one page.
 pub const PARTIAL_MS: u64 = 5_000;
 
 /// The running and queued syncs that this node has initiated.
@@ -299,12 +299,13 @@ impl Exchanges {
         let Some(job) = self.running.get_mut(&id) else {
             return;
         };
+        if !job.whole && matches!(job.purpose, Purpose::Claim(_) | Purpose::Move { .. }) {
+            // The peer is rebuilding and may lack acknowledged writes, so this sync does not count. Its other pages
+            // would only slow the rebuild.
+            return job.restart_at(MonoMs(now.0.saturating_add(PARTIAL_MS)));
+        }
         if job.advance(next) {
             return effects.push(job.read(id));
-        }
-        if !job.whole && matches!(job.purpose, Purpose::Claim(_) | Purpose::Move { .. }) {
-            // The peer is rebuilding and may lack acknowledged writes, so this sync does not count.
-            return job.restart_at(MonoMs(now.0.saturating_add(PARTIAL_MS)));
         }
         if let Some(job) = self.running.remove(&id) {
             debug_assert!(

@@ -467,11 +467,16 @@ fn repairs_of_one_partition_share_one_sync() {
 
 /// Reads and answers the only page of the first sync.
 fn last_page(machine: &mut Exchanges, now: u64, whole: bool) -> Vec<Effect> {
+    first_page(machine, now, None, whole)
+}
+
+/// Reads and answers the first page of the first sync.
+fn first_page(machine: &mut Exchanges, now: u64, to: Option<Place>, whole: bool) -> Vec<Effect> {
     let job = JobId(1);
     let offer = Offer {
         partition: P,
         from: Place::FIRST,
-        to: None,
+        to,
         held: Vec::new(),
     };
     stepped(machine, now, Input::Read { job, offer });
@@ -504,6 +509,29 @@ fn a_claim_does_not_count_a_rebuilding_peer() {
         purpose: claim,
     };
     assert_eq!(last_page(&mut machine, again, true), [done]);
+}
+
+/// Regression: claims scanned whole partitions every few seconds, in vain, for as long as a peer was rebuilding.
+#[test]
+fn only_a_sync_that_can_count_continues_with_a_rebuilding_peer() {
+    let moved = |gives| Purpose::Move { ticket: 1, gives };
+    for (purpose, continues) in [
+        (Purpose::Claim(Hlc(1)), false),
+        (moved(true), false),
+        (moved(false), false),
+        // Two nodes that rebuild must not wait for each other.
+        (Purpose::Whole, true),
+    ] {
+        let mut machine = Exchanges::default();
+        stepped(&mut machine, 0, wanted(3, purpose));
+        let (job, leaves) = (JobId(1), None);
+        stepped(&mut machine, 0, Input::Looked { job, leaves });
+        let effects = first_page(&mut machine, 7, Some(place(1)), false);
+        let reads_on = matches!(effects.as_slice(), [Effect::Read { .. }]);
+        assert_eq!(reads_on, continues, "{purpose:?}");
+        let again = (!continues).then_some(MonoMs(7 + PARTIAL_MS));
+        assert_eq!(machine.deadline(), again, "{purpose:?}");
+    }
 }
 
 /// Writes must wait only for the records that the claimant lacks. A joining peer lacks everything.
