@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use ::fjall::compaction::Leveled;
-use ::fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry};
+use ::fjall::config::{
+    BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
+};
 use ::fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use parking_lot::Mutex;
 
@@ -86,7 +88,11 @@ impl Keyspaces {
             .with_l0_threshold(config.unmerged_threshold)
             .with_table_target_size(TABLE_BYTES);
         let data = database.keyspace("data", || {
+            // A table's index and filter take about a megabyte. Unless they are split into small blocks, a read loads
+            // them whole once the tables outgrow the block cache.
             KeyspaceCreateOptions::default()
+                .index_block_partitioning_policy(PartitioningPolicy::all(true))
+                .filter_block_partitioning_policy(PartitioningPolicy::all(true))
                 .filter_policy(FilterPolicy::all(bloom))
                 .compaction_strategy(Arc::new(levels))
         })?;

@@ -278,6 +278,62 @@ fn a_compaction_needs_as_much_space_as_its_input() {
     assert_eq!(merge_bytes(tables(1_000), 24, 10), tables(34), "it lags");
 }
 
+/// A tree whose one table has an index and a filter of many blocks, and a cache that holds neither.
+fn open_beyond_cache(directory: &Path) -> (FjallTree, Vec<Change>) {
+    let config = FjallConfig {
+        cache_bytes: 16 << 10,
+        ..FjallConfig::default()
+    };
+    let tree = FjallTree::open(directory, config).unwrap();
+    let changes: Vec<Change> = (0..30_000)
+        .map(|k| pair(&format!("key{k:05}"), &format!("{k:200}")))
+        .collect();
+    ingest(&tree, &changes).unwrap();
+    (tree, changes)
+}
+
+/// Regression: once the tables had outgrown the block cache, each read loaded a table's whole index and filter.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_read_beyond_the_cache_loads_three_small_blocks() {
+    let bytes_read = || {
+        let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        let first = counts.split_whitespace().nth(1).unwrap();
+        first.parse::<usize>().unwrap()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let (tree, changes) = open_beyond_cache(directory.path());
+    let (sample, before) = (changes.iter().step_by(300), bytes_read());
+    for (key, value) in sample.clone() {
+        assert_eq!(tree.get(key).unwrap(), *value);
+    }
+    let each = (bytes_read() - before) / sample.len();
+    assert!((4_000..15_000).contains(&each), "{each} bytes");
+}
+
+#[test]
+fn reads_and_scans_cross_the_blocks_of_an_index() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tree, changes) = open_beyond_cache(directory.path());
+    let keys: Vec<&[u8]> = changes.iter().map(|(key, _)| key.as_slice()).collect();
+    for (key, value) in &changes {
+        assert_eq!(tree.get(key).unwrap(), *value);
+    }
+    let short = keys.windows(4).step_by(2);
+    for window in short.chain(keys.windows(5_000).step_by(3_001)) {
+        let (to, expected) = window.split_last().unwrap();
+        let mut found = Vec::new();
+        let mut collect = |key: &[u8], _: &[u8]| {
+            found.push(key.to_vec());
+            ControlFlow::Continue(())
+        };
+        tree.visit(expected[0], Some(to), &mut collect).unwrap();
+        tree.visit_back(expected[0], to, &mut collect).unwrap();
+        let there_and_back = expected.iter().chain(expected.iter().rev());
+        assert!(found.iter().eq(there_and_back), "up to {to:?}");
+    }
+}
+
 /// Opens a tree that starts no merge below 255 tables.
 fn open_unmerged(directory: &Path) -> FjallTree {
     let config = FjallConfig {
