@@ -1,5 +1,6 @@
 //! Randomness: seeded generators for sampling, and system randomness for IDs and keys.
 
+use std::cell::RefCell;
 use std::sync::OnceLock;
 
 use rand::rngs::{SmallRng, SysRng};
@@ -42,6 +43,18 @@ pub fn random_u64() -> u64 {
     u64::from_le_bytes(bytes)
 }
 
+/// 64 random bits without a system call, for numbers that never leave this process.
+pub(crate) fn sample_u64() -> u64 {
+    thread_local! {
+        static SAMPLER: RefCell<Sampler> = RefCell::new(Sampler::from_system());
+    }
+    #[cfg(feature = "simulation")]
+    if SEEDED.with_borrow(Option::is_some) {
+        return random_u64();
+    }
+    SAMPLER.with_borrow_mut(Sampler::bits)
+}
+
 /// 128 bits from the system's generator, as used for node IDs, cluster IDs and keys.
 pub fn random_u128() -> u128 {
     let mut bytes = [0; 16];
@@ -76,7 +89,7 @@ fn fill(bytes: &mut [u8]) {
 
 #[cfg(feature = "simulation")]
 thread_local! {
-    static SEEDED: std::cell::RefCell<Option<SmallRng>> = const { std::cell::RefCell::new(None) };
+    static SEEDED: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
 }
 
 /// Replaces this thread's system randomness with a seeded generator. `None` restores it.

@@ -26,7 +26,7 @@ pub(in crate::node) fn pack(collection: &mut Collection, database: Database) -> 
 
 /// A random number that identifies one partial load of a collection.
 pub(in crate::node) fn serial() -> u64 {
-    crate::env::rng::random_u64()
+    crate::env::rng::sample_u64()
 }
 
 /// A slab of collections.

@@ -16,6 +16,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::load_batch::{LoadBatch, Need};
@@ -29,7 +30,7 @@ use crate::record::collection::Lack;
 use crate::record::{self, CodecError};
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
-use crate::types::{Database, PartitionId};
+use crate::types::{Database, PartitionId, Token};
 
 /// Reader threads. Two saturate a disk with a shallow queue, and reads of cached blocks are short.
 const THREADS: usize = 2;
@@ -48,12 +49,30 @@ const UNREADABLE_S: u32 = 1;
 
 pub(in crate::node::storage) type Job = Box<dyn FnOnce() + Send>;
 
+/// Identifies a key among those being read. The token decides nearly every comparison.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node::storage) struct Name {
+    token: Token,
+    pub(super) database: Database,
+    pub(super) key: SmallVec<[u8; 32]>,
+}
+
+impl Name {
+    fn of((place, database, key): Named<'_>) -> Self {
+        Self {
+            token: place.token,
+            database,
+            key: SmallVec::from_slice(key),
+        }
+    }
+}
+
 /// A key that is being read.
 #[derive(Default)]
 pub(in crate::node::storage) struct Waiting {
     /// The number of the current read. An earlier read has lost its placeholder, so its result may be stale.
     pub(super) reading: u64,
-    pub(in crate::node::storage) waiters: Vec<oneshot::Sender<()>>,
+    pub(in crate::node::storage) waiters: SmallVec<[oneshot::Sender<()>; 1]>,
 }
 
 /// A key that could not be read, and the second at which it was tried.
@@ -66,7 +85,7 @@ pub(super) const READ_ERROR_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Default)]
 pub(in crate::node::storage) struct Loads {
     /// The waiters for each key. This lock is taken after the partition's.
-    pub(in crate::node::storage) waiting: Mutex<BTreeMap<(Database, Vec<u8>), Waiting>>,
+    pub(in crate::node::storage) waiting: Mutex<BTreeMap<Name, Waiting>>,
     pub(in crate::node::storage) unreadable: Mutex<VecDeque<Unreadable>>,
     /// Partly loaded collections whose remaining cells are unreadable.
     pub(super) flawed: Mutex<Vec<FailedPartial>>,
@@ -212,7 +231,7 @@ impl Loader {
         if matches!(known, Known::Here(_) | Known::Absent) {
             return None;
         }
-        let (name, is_cold) = ((database, key.to_vec()), matches!(known, Known::Cold));
+        let (name, is_cold) = (Name::of(of), matches!(known, Known::Cold));
         let mut waiting = self.loads.waiting.lock();
         // A running read may not cover all that this caller needs, so each waiter checks again afterwards.
         let (one, reading) = match extent.filter(|_| is_cold || !waiting.contains_key(&name)) {
@@ -256,7 +275,7 @@ impl Loader {
             return;
         }
         let mut waiting = self.loads.waiting.lock();
-        let one = waiting.entry((database, key.to_vec())).or_default();
+        let one = waiting.entry(Name::of((place, database, key))).or_default();
         let reading = self.reading(
             keyspace,
             &mut partition,
@@ -394,8 +413,7 @@ impl Loader {
             loads: Arc::clone(&self.loads),
             number: waiting.reading,
             place,
-            database,
-            key: key.to_vec(),
+            name: Name::of((place, database, key)),
             ended: is_here,
             is_required: true,
             extent,

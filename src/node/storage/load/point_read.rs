@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry::Occupied;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use super::loader::{Extent, Loads, Named, READ_ERROR_PAUSE};
+use super::loader::{Extent, Loads, Name, Named, READ_ERROR_PAUSE};
 use super::partial_load::{More, PartialTarget};
 use crate::node::keyspace::collection::slab::pack;
 use crate::node::keyspace::partition::{Known, Space};
@@ -26,8 +26,7 @@ pub(in crate::node::storage) struct Reading {
     /// Identifies this read. Only the latest read of a key may replace its placeholder.
     pub(in crate::node::storage) number: u64,
     pub(in crate::node::storage) place: Place,
-    pub(in crate::node::storage) database: Database,
-    pub(in crate::node::storage) key: Vec<u8>,
+    pub(in crate::node::storage) name: Name,
     pub(in crate::node::storage) extent: Extent,
     /// This read owns no placeholder. Any placeholder for the key belongs to another read.
     pub(in crate::node::storage) ended: bool,
@@ -41,7 +40,7 @@ impl Reading {
         let Some(keyspace) = self.keyspace.upgrade() else {
             return 0;
         };
-        let of = (self.place, self.database, self.key.as_slice());
+        let of = (self.place, self.name.database, &*self.name.key);
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
         let read = self.loads.read(&keyspace, (tree, name_key), of, extent);
         if matches!(read, Read::FailedPartial) {
@@ -59,7 +58,7 @@ impl Reading {
     }
 
     fn install(mut self, keyspace: &Keyspace, read: Read) -> usize {
-        let of @ (place, database, key) = (self.place, self.database, self.key.as_slice());
+        let of @ (place, database, key) = (self.place, self.name.database, &*self.name.key);
         let mut partition = keyspace.lock(place.partition);
         let space = partition.space_mut(database);
         let was_here = std::mem::replace(&mut self.ended, true);
@@ -85,9 +84,9 @@ impl Reading {
     /// Removes this read's placeholder. Returns false if it is already gone.
     fn take_placeholder(&self, space: &mut Space) -> bool {
         let waiting = self.loads.waiting.lock();
-        let latest = waiting.get(&(self.database, self.key.clone()));
+        let latest = waiting.get(&self.name);
         latest.is_some_and(|latest| latest.reading == self.number)
-            && take_placeholder(space, self.place.token, &self.key)
+            && take_placeholder(space, self.place.token, &self.name.key)
     }
 }
 
@@ -112,7 +111,7 @@ impl Loads {
         (place, database, key): Named<'_>,
         extent: Extent,
     ) -> Read {
-        let mut name = Vec::new();
+        let mut name = Vec::with_capacity(key.len() + 16);
         let named = (place.partition, database, place.token);
         append_record_key(&mut name, named, key, name_key);
         let actors = keyspace.actors.lock().clone();
@@ -188,10 +187,9 @@ impl Drop for Reading {
             && let Some(keyspace) = self.keyspace.upgrade()
         {
             let mut partition = keyspace.lock(self.place.partition);
-            self.take_placeholder(partition.space_mut(self.database));
+            self.take_placeholder(partition.space_mut(self.name.database));
         }
-        let name = (self.database, std::mem::take(&mut self.key));
-        let waiting = match self.loads.waiting.lock().entry(name) {
+        let waiting = match self.loads.waiting.lock().entry(self.name.clone()) {
             Occupied(latest) if latest.get().reading == self.number => latest.remove(),
             _ => return,
         };

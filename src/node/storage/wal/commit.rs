@@ -12,7 +12,7 @@ use crate::env::rng::{self, Sampler};
 use crate::node::keyspace::eviction::replicated::Evictor;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::keyspace::eviction::{Room, evict_until, used_bytes};
-use crate::node::storage::{CacheHold, DiskEngine};
+use crate::node::storage::{CacheHold, DiskEngine, LoadBatch};
 use crate::node::{HeldPage, Locked, Node, Wanted, WriteBatch};
 use crate::protocol::anti_entropy::Row;
 use crate::types::{Actor, ActorIndex, Database, Hlc};
@@ -161,10 +161,8 @@ impl Node {
 
     /// Makes a key ready for a retry: loads what the last attempt lacked, or advances its incremental delete.
     pub async fn load(&self, database: Database, key: &[u8]) {
-        if let Some(durable) = &self.durable {
-            durable.load(database, key).await;
-        }
-        self.sift(database, key).await;
+        let batch = LoadBatch::new(&self.keyspace);
+        self.load_with(database, key, batch).await;
     }
 
     /// Loads several keys from disk together.
