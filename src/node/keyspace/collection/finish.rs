@@ -147,8 +147,8 @@ impl Settled<'_> {
         if self.number.is_some() {
             space.hashes.leave(token, &collection);
         }
-        let deadline = self.deadline.filter(|_| !collection.is_plain());
-        if let Some(at) = collection.index(deadline) {
+        let indexed = self.deadline.filter(|_| !collection.is_plain());
+        if let Some(at) = collection.index(indexed) {
             space.expiring.remove(&(at, token));
         }
         if logged {
