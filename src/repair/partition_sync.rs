@@ -6,6 +6,8 @@
 mod compare;
 mod pages;
 mod records;
+#[cfg(test)]
+mod tests;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -246,7 +246,7 @@ impl Reclaimer<'_> {
     async fn evict(&self, mut keys: Vec<Key>) {
         let (worker, node) = (self.worker, &self.worker.node);
         for _ in 0..LOAD_ATTEMPTS {
-            while node.is_paused() || self.durable.is_behind() && !node.refuses_writes() {
+            while node.is_paused() || node.is_flush_behind() {
                 node.hold().await;
             }
             if keys.is_empty() || self.durable.may_remove().is_err() {

@@ -46,6 +46,20 @@ impl Node {
         }
     }
 
+    /// Waits while the flusher is behind, before this node asks for more records. Otherwise a transfer would fill the
+    /// write buffer, and the node would refuse its records and the copies of client writes alike.
+    pub(crate) async fn await_flusher(&self) {
+        const STEP: Duration = Duration::from_millis(10);
+        /// Two seconds, so that repairs advance even while clients keep the buffer full.
+        const STEPS: usize = 200;
+        for _ in 0..STEPS {
+            if !self.is_flush_behind() {
+                return;
+            }
+            sleep(STEP).await;
+        }
+    }
+
     /// Charges a unit of work that began at `began_us`, in [`Node::mono_us`].
     pub fn took_since(&self, work: Work, began_us: u64) {
         let took = self.mono_us().saturating_sub(began_us);

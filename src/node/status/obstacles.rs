@@ -88,9 +88,7 @@ pub(crate) const OBSTACLES: &[Obstacle] = &[
         effect: Effect::StallsWrites,
         cause: "more than storage.dirty_bytes wait for a flush",
         after_ms: STALL_MS,
-        holds: |node| {
-            node.durable.as_ref().is_some_and(|it| it.is_behind()) && !node.refuses_writes()
-        },
+        holds: |node| node.is_flush_behind(),
     },
     Obstacle {
         name: "paused",

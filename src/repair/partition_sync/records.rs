@@ -291,6 +291,9 @@ impl Repair {
             sent.await?;
             self.worker.node.took_since(Work::Answer, began);
         }
+        if !is_urgent && !difference.want.is_empty() {
+            self.worker.node.await_flusher().await;
+        }
         let mut out = Vec::new();
         let answer = Answer {
             compared_to,

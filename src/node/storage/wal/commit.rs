@@ -153,6 +153,11 @@ impl Node {
             .is_none_or(DiskEngine::is_log_current)
     }
 
+    /// Whether the unflushed data exceeds its limit, and a flush can still reduce it.
+    pub(crate) fn is_flush_behind(&self) -> bool {
+        self.durable.as_ref().is_some_and(|it| it.is_behind()) && !self.refuses_writes()
+    }
+
     /// May some key be in the tree only?
     #[inline]
     pub fn may_be_cold(&self) -> bool {
