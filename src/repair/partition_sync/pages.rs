@@ -36,7 +36,10 @@ impl RepairDriver {
     pub(super) async fn read(self: Rc<Self>, job: JobId, partition: PartitionId, stretch: Stretch) {
         if !self.is_urgent(job) {
             self.worker.node.turn(Work::Exchange).await;
-            self.worker.node.await_flusher().await;
+            let only_sends = self.machine.borrow().gives(job);
+            if !only_sends {
+                self.worker.node.await_flusher().await;
+            }
         }
         self.worker.node.keyspace.wait_while_stuck(partition).await;
         let began_us = self.worker.node.mono_us();

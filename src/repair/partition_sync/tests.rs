@@ -31,7 +31,7 @@ fn offer(mode: SyncMode) -> PageOffer {
     }
 }
 
-/// Regression: a joining node asked for records faster than it could flush them, and then refused them.
+/// Regression: a node asked for records faster than it could flush them, and then refused them.
 #[test]
 fn a_node_asks_for_records_only_as_fast_as_it_flushes() {
     let directory = tempfile::tempdir().unwrap();
