@@ -29,6 +29,10 @@ VALUE_BYTES = 200
 DISK_BYTES_PER_KEY = 2200
 # Bounds the file of encoded requests.
 CHUNK_KEYS = 500_000
+SAMPLE_STEP = 40
+# The deadline of the expiring keys allows this many times the duration of the first load, and some slack.
+DEADLINE_MARGIN = 1.5
+DEADLINE_SLACK_S = 15
 TIMEOUT_S = 7200
 GROWTH_TOLERANCE = 1.2
 
@@ -56,12 +60,19 @@ class Operations:
         self.settings = [f"storage.cache_bytes={memory // 4}", f"storage.dirty_bytes={memory * 12 // 100}"]
         # The throttle would count this script's polls as clients, and slow a rebuild whenever they are late.
         self.settings.append("repair.foreground_p99_ms=0")
-        self.cluster = lab.form(DEFAULT_ENGINE, 3, *self.settings)
-        self.system = System(self.cluster.nodes)
         self.chunks = [range(first, min(first + CHUNK_KEYS, keys)) for first in range(0, keys, CHUNK_KEYS)]
+        self.load_s = 0.0  # Including the time to encode the requests.
+        self.form()
+
+    def form(self) -> None:
+        self.cluster = self.lab.form(DEFAULT_ENGINE, 3, *self.settings)
+        self.system = System(self.cluster.nodes)
 
     def load(self) -> float:
-        return sum(self.lab.load(self.system, sets(one.start, len(one), VALUE_BYTES)) for one in self.chunks)
+        began = time.monotonic()
+        seconds = sum(self.lab.load(self.system, sets(one.start, len(one), VALUE_BYTES)) for one in self.chunks)
+        self.load_s = time.monotonic() - began
+        return seconds
 
     def restart(self, end: Callable[[Server], None] = Server.kill) -> None:
         node = self.cluster.nodes[1]
@@ -98,13 +109,28 @@ class Operations:
         grow(self.cluster, 1, *self.settings)
 
     def set_ttls(self) -> float:
-        return sum(self.lab.load(self.system, (["EXPIRE", key(at), 1] for at in one[::2])) for one in self.chunks)
+        """Each call reads a cold key on every owner, while the former owners drop their partitions."""
+        return self.lab.load(self.system, (["EXPIRE", key(at), 1] for at in range(0, self.keys, SAMPLE_STEP)))
 
     def expire(self) -> float:
-        """From the first EXPIRE until DBSIZE counts none of those keys."""
-        seconds, began = self.set_ttls(), time.monotonic()
-        wait_until(lambda: self.system.call("DBSIZE") == self.keys // 2, "half of the keys expire", TIMEOUT_S)
-        return seconds + time.monotonic() - began
+        """On a new cluster, from the deadline of half the keys until DBSIZE counts none of them."""
+        self.cluster.close()
+        self.form()
+        deadline = time.time() + self.load_s * DEADLINE_MARGIN + DEADLINE_SLACK_S
+        for chunk in self.chunks:
+            commands = enumerate(sets(chunk.start, len(chunk), VALUE_BYTES))
+            expiring = ("PXAT", int(deadline * 1000))
+            self.lab.load(self.system, ((*words, *expiring) if at % 2 else words for at, words in commands))
+        if time.time() > deadline:
+            raise RuntimeError("the keys expired before all were loaded")
+        time.sleep(max(deadline - time.time(), 0))
+        left = sum(len(chunk[::2]) for chunk in self.chunks)
+
+        def have_expired() -> bool:
+            return all(System([node]).call("DBSIZE") == left for node in self.cluster.nodes)
+
+        wait_until(have_expired, "half of the keys expire", TIMEOUT_S)
+        return time.time() - deadline
 
 
 # The kill follows the load, so that the node has a log to replay.
@@ -116,6 +142,7 @@ OPERATIONS: dict[str, Callable[[Operations], float | None]] = {
     "Backup": Operations.back_up,
     "Rebuild": Operations.rebuild,
     "Join": Operations.join,
+    "EXPIRE of every 40th key": Operations.set_ttls,
     "Expiry of half the keys": Operations.expire,
 }
 

@@ -92,10 +92,14 @@ impl StablePeriod {
                 .keepers()
                 .any(|owner| owner == NodeIndex::ME)
         };
+        let durable = node.durable.as_deref();
+        if durable.is_some_and(|durable| !durable.has_room_for_release()) {
+            return false;
+        }
         // Under a newer routing table, this node may have just accepted a write as an owner or a fallback.
         let is_calm = || node.view.load().number == self.number;
         for id in node.keyspace.partition_ids().filter(|id| !mine(id)) {
-            match node.keyspace.let_go(id, node.durable.as_deref(), is_calm) {
+            match node.keyspace.let_go(id, durable, is_calm) {
                 Ok(false) => {}
                 Ok(true) => return true,
                 Err(_) => return false,

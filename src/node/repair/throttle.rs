@@ -49,14 +49,13 @@ impl Node {
     /// Waits while the flusher is behind, before this node asks for more records. Otherwise a transfer would fill the
     /// write buffer, and the node would refuse its records and the copies of client writes alike.
     pub(crate) async fn await_flusher(&self) {
-        const STEP: Duration = Duration::from_millis(10);
         /// Two seconds, so that repairs advance even while clients keep the buffer full.
-        const STEPS: usize = 200;
+        const STEPS: usize = 400;
         for _ in 0..STEPS {
             if !self.is_flush_behind() {
                 return;
             }
-            sleep(STEP).await;
+            self.hold().await;
         }
     }
 

@@ -101,7 +101,10 @@ impl Store {
 
     /// Opens a store after `change` has modified its storage.
     fn open_with(config: &DurableConfig, change: impl Fn(&mut Storage)) -> Self {
-        let clock = Clock::System;
+        Self::open_at(config, Clock::System, change)
+    }
+
+    fn open_at(config: &DurableConfig, clock: Clock, change: impl Fn(&mut Storage)) -> Self {
         // A stopped store releases its lock only when its last field is dropped.
         let opened =
             (0..500).find_map(

@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use super::compactor::{BUSY_PERCENT, REST_PERCENT};
-use super::sweep::Walk;
+use super::sweep::{DeadCells, Walk};
 use crate::node::storage::DiskEngine;
 use crate::store::tree::TreeSizes;
 use crate::types::{Database, PartitionId, Token, WallMs};
@@ -64,10 +64,12 @@ pub(in crate::node::storage) struct Applier {
     pub(in crate::node::storage) cells: AtomicBool,
     /// The progress of the sweep.
     pub(in crate::node::storage) walk: Mutex<Walk>,
-    /// Held during each step of the sweep.
-    pub(in crate::node::storage) sweeping: Mutex<()>,
+    /// Held during each step of the sweep. It has the cells that the sweep has yet to delete.
+    pub(in crate::node::storage) sweeping: Mutex<DeadCells>,
     /// The released partitions that the running ingestion deletes, each with its release number. See `released`.
     pub(in crate::node::storage) emptied: Mutex<Vec<(PartitionId, u64)>>,
+    /// The keys of the released partitions that the tree still has.
+    pub(super) released_keys: AtomicU64,
 }
 
 /// A flushed "absent" marker, to be removed from the memtable once the tree has dropped the key.
@@ -89,6 +91,7 @@ impl Applier {
             walk: Mutex::default(),
             sweeping: Mutex::default(),
             emptied: Mutex::default(),
+            released_keys: AtomicU64::new(0),
         }
     }
 
@@ -205,7 +208,9 @@ impl DiskEngine {
             let is_asked = applier.serve_waiters();
             let now = self.clock.now();
             // The dirty limit may block writers long before the log reaches `INGEST_BYTES`.
-            let full = applier.pending() >= INGEST_BYTES || self.wants_flush();
+            let full = applier.pending() >= INGEST_BYTES
+                || self.wants_flush()
+                || !self.has_room_for_release();
             if self.has_dirty_records() {
                 rests_from = now + REST_AFTER;
             }
@@ -229,7 +234,7 @@ impl DiskEngine {
                 }
             } else {
                 self.tend_tree();
-                // The sweep's deletes add runs too.
+                // The sweep's deletes of cells add runs too.
                 if self.tree.is_ready()
                     && !self.stall.holds_log()
                     && !self.disk_limit.is_rewriting()

@@ -34,6 +34,8 @@ pub(in crate::node::storage) struct Flush {
     sweep: bool,
     /// The dirty bytes that it has collected.
     collected: i64,
+    /// The keys of the partitions that were released before it began.
+    released_keys: u64,
     /// What is left of [`LARGE_RECORDS_WAIT`]. The simulator has one thread, and cannot wait.
     wait_left: Duration,
 }
@@ -77,6 +79,7 @@ impl DiskEngine {
             absent: Vec::new(),
             sweep: false,
             collected: 0,
+            released_keys: applier.released_keys.load(Ordering::Relaxed),
             wait_left: Duration::ZERO,
         };
         applier.epoch.store(flush.epoch, Ordering::Release);
@@ -144,7 +147,7 @@ impl DiskEngine {
             .dirty_bytes
             .fetch_sub(flush.collected, Ordering::Relaxed);
         self.forget_absent(flush.absent);
-        self.finish_releases();
+        self.finish_releases(flush.released_keys);
         applier.ingesting.store(0, Ordering::Release);
         applier.drains.fetch_add(1, Ordering::Relaxed);
         applier.last_drain.store(self.now().0, Ordering::Relaxed);
@@ -231,16 +234,16 @@ impl DiskEngine {
     fn forget_absent(&self, absent: Vec<Absent>) {
         for (id, database, token, key) in absent {
             let mut partition = self.keyspace.lock(id);
-            if !partition.complete {
-                // Invalidates reads of the tree that began before this flush.
-                partition.evictions += 1;
-            }
+            // Invalidates reads of the tree that began before this flush.
+            partition.evictions += 1;
             let table = &mut partition.space_mut(database).table;
             let still = table
                 .get(token, &key)
                 .is_some_and(|found| found.is(entry::ABSENT) && !found.is(entry::DIRTY));
             if still && let Some(gone) = table.remove(token, &key) {
                 self.keyspace.add_sums(-(gone.bytes() as isize), 0);
+                // The sweep and repairs fill one partition after another, and the cache does not count empty pages.
+                table.shrink();
             }
         }
     }

@@ -1,9 +1,10 @@
 //! Deletes the data of partitions that this node no longer owns.
 //!
 //! A release (`node::control::rebalance::release`) is logged at once. The next ingestion deletes the partition's
-//! records from the LSM tree.
+//! records from the LSM tree. It holds those deletes in memory and delays the next flush, so releases are paced.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::storage::{DiskEngine, Writer};
 use crate::store::key::partition_range;
@@ -11,12 +12,28 @@ use crate::store::log::{EntryKind, LogError};
 use crate::store::tree::Change;
 use crate::types::PartitionId;
 
+/// The memory that a flush needs to delete one tree entry, roughly.
+const DELETE_BYTES: u64 = 128;
+
 impl DiskEngine {
+    /// Whether the deletes that wait for a flush take less than half of the write buffer.
+    pub(crate) fn has_room_for_release(&self) -> bool {
+        let released = self.applier.released_keys.load(Relaxed);
+        released == 0
+            || self.tree.sizes().is_ok_and(|sizes| {
+                // A collection has an entry for each element.
+                let keys = self.writer.lock().counts.total() + released;
+                let bytes = released.saturating_mul(sizes.entries * DELETE_BYTES / keys);
+                bytes < self.limits.dirty_bytes() / 2
+            })
+    }
+
     /// Logs the release of a partition, which voids all its earlier data. The caller holds the partition's lock.
     pub fn log_given_up(&self, partition: PartitionId) -> Result<(), LogError> {
         let entry = (EntryKind::GIVEN_UP, partition.0.to_le_bytes().to_vec());
         let emptied = |writer: &mut Writer| {
-            writer.counts.clear_partition(partition);
+            let keys = writer.counts.clear_partition(partition);
+            self.applier.released_keys.fetch_add(keys, Relaxed);
             writer.known.give_up(partition);
         };
         let logged = self.append_own(&[entry], emptied);
@@ -54,8 +71,9 @@ impl DiskEngine {
         self.applier.emptied.lock().push((id, time));
     }
 
-    /// Allows tree reads for the released partitions again, now that the ingestion is durable.
-    pub(super) fn finish_releases(&self) {
+    /// Allows tree reads for the released partitions again, now that the delete of their `keys` is durable.
+    pub(super) fn finish_releases(&self, keys: u64) {
+        self.applier.released_keys.fetch_sub(keys, Relaxed);
         for (id, time) in std::mem::take(&mut *self.applier.emptied.lock()) {
             let mut partition = self.keyspace.lock(id);
             // If it was released again meanwhile, the next ingestion must delete what this one wrote.

@@ -1,13 +1,17 @@
 //! Removes expired records and old tombstones from the LSM tree.
 //!
 //! No in-memory index lists cold records that have expired, can be garbage-collected or were deleted by FLUSHDB. The
-//! flusher finds them with a slow scan of the tree, the *sweep*.
+//! flusher finds them with a slow scan of the tree, the *sweep*. It speeds up where it finds many.
+//!
+//! Each ingestion adds a run, and every ten runs start a merge. So the sweep leaves the delete of a key to the next
+//! flush, and deletes the cells of old generations in large batches.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::dirty::is_permanent;
+use crate::node::keyspace::partition::Partition;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{head_of, surviving_flushdb};
 use crate::node::storage::metadata::meta;
@@ -17,15 +21,25 @@ use crate::record::collection::stored::Head;
 use crate::store::key::{
     RecordKey, generation_of, parse_record_key, parse_record_value, partition_of, partition_range,
 };
-use crate::store::tree::{Change, Tree, TreeError};
-use crate::types::{Database, PartitionId, WallMs};
+use crate::store::table::{Entry, entry};
+use crate::store::tree::{Tree, TreeError};
+use crate::types::{PartitionId, WallMs};
 use crate::version::Floor;
 
-/// The most records in one step. There are ten steps a second.
+/// The records in a step that finds nothing. There are up to ten steps a second.
 const STEP_RECORDS: usize = 2_000;
+
+/// Each entry that a step loads or deletes extends it by this many records.
+const RECORDS_PER_FIND: usize = 10;
+
+/// The most records in one step. Active expiry reaps that many before the next step.
+const STEP_RECORDS_MAX: usize = 20_000;
 
 /// The most bytes in one step, which matters for large values.
 const STEP_BYTES: usize = 4 << 20;
+
+/// Dead cells are deleted once their names have this size, or when the scan ends.
+const CELL_BATCH_BYTES: usize = 4 << 20;
 
 /// The pause between two scans is this multiple of a scan's duration, within the bounds below.
 const REST_FACTOR: u32 = 9;
@@ -45,6 +59,14 @@ pub(in crate::node::storage) struct Walk {
     has_gaps: bool,
     /// Identifies the scan, so that a running step notices a restart by FLUSHDB.
     number: u64,
+}
+
+/// The tree keys of cells of old generations, in ascending order. Flushes may run while they wait for their delete,
+/// because a generation never returns.
+#[derive(Default)]
+pub(in crate::node::storage) struct DeadCells {
+    names: Vec<Vec<u8>>,
+    bytes: usize,
 }
 
 impl Walk {
@@ -73,28 +95,31 @@ struct StepFindings {
     last: Vec<u8>,
     /// Another scan is needed.
     again: bool,
-    /// The tree entries to delete.
-    dead: Vec<Change>,
-    /// The names and values of the tombstones among `dead`, which must also leave the Merkle tree.
-    forgotten: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The entries that were loaded or will be deleted.
+    finds: usize,
 }
 
 impl StepFindings {
     fn is_full(&self) -> bool {
-        self.records >= STEP_RECORDS || self.bytes >= STEP_BYTES
+        let records = (STEP_RECORDS + self.finds * RECORDS_PER_FIND).min(STEP_RECORDS_MAX);
+        self.records >= records || self.bytes >= STEP_BYTES
     }
 }
 
 impl DiskEngine {
-    /// Scans the next records of the tree. Deletes collectable tombstones and records that a FLUSHDB covers. Loads
-    /// expired records into the memtable, where they are reaped.
+    /// Scans the next records of the tree. Drops collectable tombstones and records that a FLUSHDB covers. Loads
+    /// expired records into the memtable, where they are reaped. No flush may run meanwhile.
     pub(in crate::node::storage) fn sweep_step(&self) {
         let applier = &self.applier;
         if !applier.sweep.load(Ordering::Acquire) {
             return;
         }
-        let _one_at_a_time = applier.sweeping.lock();
-        if self.stopping.load(Ordering::Acquire) {
+        let mut dead_cells = applier.sweeping.lock();
+        // Dropped keys are dirty. They must leave room for writers, and on the disk for their own flush.
+        let room = self.free_bytes().unwrap_or(u64::MAX);
+        let dirty_max = room.min(self.limits.dirty_bytes()) / 2;
+        let must_wait = || self.dirty_bytes() > dirty_max;
+        if must_wait() || self.stopping.load(Ordering::Acquire) {
             return;
         }
         let now = self.clock.now();
@@ -106,34 +131,35 @@ impl DiskEngine {
             walk.began.get_or_insert(now);
             (walk.from.clone(), walk.number)
         };
+        if from.is_empty() {
+            // A FLUSHDB may have restarted the scan in the middle of a batch.
+            self.delete(&mut dead_cells);
+        }
         let mut met = StepFindings {
             kept: self.stored_floors(),
             ..StepFindings::default()
         };
         let mut heads = Heads::new(&*self.tree);
+        let mut is_cut = false;
         let visited = self.tree.visit(&from, None, &mut |name, value| {
-            self.meet(&mut heads, &mut met, (name, value));
+            self.meet(&mut heads, &mut met, &mut dead_cells, (name, value));
             met.records += 1;
             met.bytes += name.len() + value.len();
             met.last.clear();
             met.last.extend_from_slice(name);
-            if met.is_full() {
+            is_cut = met.is_full() || must_wait();
+            if is_cut {
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
         });
         let next = match &visited {
-            Ok(()) => met.is_full().then(|| [&*met.last, &[0]].concat()),
+            Ok(()) => is_cut.then(|| [&*met.last, &[0]].concat()),
             // Leave the rest of the unreadable partition to the next scan, and continue with the others.
             Err(_) => self.next_partition(from.as_slice().max(&met.last)),
         };
-        if !met.dead.is_empty()
-            && let Err(reason) = self.delete(&met.dead)
-        {
-            self.fail_unless_stopping(&reason);
-        }
-        for (name, value) in &met.forgotten {
-            self.unhash(name, value);
+        if next.is_none() || dead_cells.bytes >= CELL_BATCH_BYTES {
+            self.delete(&mut dead_cells);
         }
         let mut walk = applier.walk.lock();
         if walk.number != number {
@@ -175,127 +201,136 @@ impl DiskEngine {
         floors.map(|(_, floors)| floors).unwrap_or_default()
     }
 
-    /// Fsyncs the log, then deletes the entries. Otherwise a power loss could undo the cause, such as a FLUSHDB, but
-    /// not the deletes.
-    fn delete(&self, dead: &[Change]) -> Result<(), String> {
-        self.sync_all()?;
-        let deleted = self.retry_while_full(|| self.tree.ingest(&mut dead.iter().cloned()));
-        deleted.map(|_| ())
+    /// The flush that replaced their headers is durable, so this needs no fsync of the log.
+    fn delete(&self, batch: &mut DeadCells) {
+        let cells = std::mem::take(batch);
+        if cells.names.is_empty() {
+            return;
+        }
+        let deletes = || cells.names.iter().map(|name| (name.clone(), None));
+        if let Err(reason) = self.retry_while_full(|| self.tree.ingest(&mut deletes())) {
+            self.fail_unless_stopping(&reason);
+        }
     }
 
-    /// Decides what to do with one tree entry, and records that in `met`.
-    fn meet(&self, heads: &mut Heads<'_>, met: &mut StepFindings, (name, value): (&[u8], &[u8])) {
-        if parse_record_key(name).is_some_and(|parsed| !parsed.rest.is_empty()) {
+    /// Handles one tree entry, and records the result in `met`.
+    fn meet(
+        &self,
+        heads: &mut Heads<'_>,
+        met: &mut StepFindings,
+        dead_cells: &mut DeadCells,
+        (name, value): (&[u8], &[u8]),
+    ) {
+        let Some(place) = parse_record_key(name) else {
+            return;
+        };
+        if !place.rest.is_empty() {
             if !heads.has(name) {
-                met.dead.push((name.to_vec(), None));
+                dead_cells.names.push(name.to_vec());
+                dead_cells.bytes += name.len();
+                met.finds += 1;
             }
             return;
         }
         heads.note(name, value);
-        let verdict = self.judge((name, value), &met.kept, self.now());
-        met.again |= !matches!(verdict, Verdict::Keep);
-        match verdict {
-            Verdict::Keep | Verdict::Later => {}
-            Verdict::Delete => met.dead.push((name.to_vec(), None)),
-            Verdict::Forget => {
-                met.dead.push((name.to_vec(), None));
-                met.forgotten.push((name.to_vec(), value.to_vec()));
-            }
-            Verdict::Reap(database, key) => {
-                self.loader.load_detached(&self.keyspace, database, &key);
-            }
-        }
-    }
-
-    /// Removes a collected tombstone from the Merkle tree, unless it was loaded into the memtable meanwhile.
-    fn unhash(&self, name: &[u8], value: &[u8]) {
-        let Some(place) = parse_record_key(name) else {
-            return;
-        };
         let Some((key, bytes)) = parse_record_value(place.name, value) else {
             return;
         };
-        let mut partition = self.keyspace.lock(place.partition);
-        // Invalidates reads of the tree that began before the delete.
-        partition.evictions += 1;
-        let space = partition.space_mut(place.database);
-        if !Head::is(bytes)
-            && space.table.get(place.token, key).is_none()
-            && let Some(left) = surviving_flushdb(&self.keyspace, place.database, bytes)
-        {
-            space.hashes.toggle(place.token, &left);
-        }
-    }
-
-    /// Decides on a collection header. One that a FLUSHDB covers is deleted, and its cells follow in a later step. An
-    /// expired one is reaped like any other key.
-    fn judge_head(&self, place: &RecordKey<'_>, key: &[u8], bytes: &[u8], now: WallMs) -> Verdict {
-        if surviving_flushdb(&self.keyspace, place.database, bytes).is_some() {
-            let actors = || self.keyspace.actors.lock().clone();
-            // If it were loaded before the grace period ends, it would only be evicted again.
-            let late = |at: WallMs| WallMs(at.0.saturating_add(self.keyspace.grace_ms()));
-            let due = Head::decode(bytes).ok().and_then(|head| {
-                let fields = head.field_deadlines.map(|fields| fields.first);
-                head.deadline(actors)
-                    .map(late)
-                    .into_iter()
-                    .chain(fields)
-                    .min()
-            });
-            return match due {
-                None => Verdict::Keep,
-                Some(at) if at <= now => Verdict::Reap(place.database, key.to_vec()),
-                Some(_) => Verdict::Later,
-            };
-        }
-        let partition = self.keyspace.lock(place.partition);
-        let known = partition
-            .space(place.database)
-            .and_then(|s| s.table.get(place.token, key));
-        if known.is_none() {
-            Verdict::Delete
+        let outcome = if Head::is(bytes) {
+            self.meet_head(&place, key, bytes)
         } else {
-            Verdict::Later
+            self.meet_record(&place, key, bytes, &met.kept)
+        };
+        met.again |= outcome != Outcome::Permanent;
+        met.finds += usize::from(outcome == Outcome::Found);
+    }
+
+    /// Loads an expired key, so that active expiry finds it.
+    fn load_expired(&self, place: &RecordKey<'_>, key: &[u8]) -> Outcome {
+        if self.loader.load_head(&self.keyspace, place.database, key) {
+            Outcome::Found
+        } else {
+            Outcome::Later
         }
     }
 
-    /// Decides on a record or a collection header. `kept` has the floors that the tree's metadata stores.
-    fn judge(&self, (name, value): (&[u8], &[u8]), kept: &Floors, now: WallMs) -> Verdict {
-        let Some(place) = parse_record_key(name) else {
-            return Verdict::Keep;
-        };
-        let Some((key, bytes)) = parse_record_value(place.name, value) else {
-            return Verdict::Keep;
-        };
-        if Head::is(bytes) {
-            return self.judge_head(&place, key, bytes, now);
+    /// Makes the next flush delete a key from the tree. `hashed` is the record that the Merkle tree has for it.
+    fn drop_key(
+        &self,
+        partition: &mut Partition,
+        (place, key): (&RecordKey<'_>, &[u8]),
+        hashed: Option<&[u8]>,
+    ) -> Outcome {
+        let is_released = partition.given_up.is_some();
+        // The Merkle trees of a complete partition have only what its memtable has.
+        let hashed = hashed.filter(|_| !partition.complete);
+        let space = partition.space_mut(place.database);
+        // A version in the memtable is at least as new. The next flush deletes a released partition anyway.
+        if is_released || space.table.get(place.token, key).is_some() {
+            return Outcome::Later;
         }
+        if let Some(record) = hashed {
+            space.hashes.toggle(place.token, record);
+        }
+        let marker = Entry::marker(key, entry::ABSENT | entry::DIRTY);
+        let bytes = marker.bytes() as isize;
+        space.table.insert(place.token, marker);
+        self.keyspace.add_sums(bytes, bytes);
+        Outcome::Found
+    }
+
+    /// Drops a collection header that a FLUSHDB covers, whose cells follow in a later scan. Loads an expired one.
+    fn meet_head(&self, place: &RecordKey<'_>, key: &[u8], bytes: &[u8]) -> Outcome {
+        if surviving_flushdb(&self.keyspace, place.database, bytes).is_none() {
+            return self.drop_key(&mut self.keyspace.lock(place.partition), (place, key), None);
+        }
+        let actors = || self.keyspace.actors.lock().clone();
+        // If it were loaded before the grace period ends, it would only be evicted again.
+        let late = |at: WallMs| WallMs(at.0.saturating_add(self.keyspace.grace_ms()));
+        let due = Head::decode(bytes).ok().and_then(|head| {
+            let fields = head.field_deadlines.map(|fields| fields.first);
+            head.deadline(actors)
+                .map(late)
+                .into_iter()
+                .chain(fields)
+                .min()
+        });
+        match due {
+            None => Outcome::Permanent,
+            Some(at) if at <= self.now() => self.load_expired(place, key),
+            Some(_) => Outcome::Later,
+        }
+    }
+
+    /// Drops a record that a FLUSHDB or the floors cover, and loads an expired one. `kept` has the floors that the
+    /// tree's metadata stores.
+    fn meet_record(
+        &self,
+        place: &RecordKey<'_>,
+        key: &[u8],
+        bytes: &[u8],
+        kept: &Floors,
+    ) -> Outcome {
         let left = surviving_flushdb(&self.keyspace, place.database, bytes);
         let (flushed, bytes) = (left.is_none(), left.as_deref().unwrap_or(bytes));
         if !flushed && is_permanent(bytes) {
-            return Verdict::Keep;
+            return Outcome::Permanent;
         }
         let Ok(decoded) = record::decode(bytes) else {
-            return Verdict::Keep;
+            return Outcome::Permanent;
         };
-        let partition = self.keyspace.lock(place.partition);
+        let now = self.now();
+        let mut partition = self.keyspace.lock(place.partition);
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
         let goes = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
         // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
         let kept = kept.get(&place.partition).unwrap_or(Floor::NONE);
         let has_ended = !decoded.has_value() && floors.has_ended_everywhere(&decoded, now);
-        let dead = has_ended && goes(&partition.floor) && goes(kept);
-        if flushed || dead {
-            // A version in the memtable is newer, and will replace this one.
-            let known = partition
-                .space(place.database)
-                .and_then(|s| s.table.get(place.token, key));
-            return match known {
-                Some(_) => Verdict::Later,
-                None if flushed => Verdict::Delete,
-                None => Verdict::Forget,
-            };
+        if flushed || has_ended && goes(&partition.floor) && goes(kept) {
+            // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
+            let hashed = surviving_flushdb(&self.keyspace, place.database, bytes);
+            return self.drop_key(&mut partition, (place, key), hashed.as_deref());
         }
         if has_ended {
             floors
@@ -304,9 +339,9 @@ impl DiskEngine {
         }
         drop(partition);
         if decoded.has_value() && decoded.is_dead(now) {
-            return Verdict::Reap(place.database, key.to_vec());
+            return self.load_expired(place, key);
         }
-        Verdict::Later
+        Outcome::Later
     }
 }
 
@@ -354,15 +389,13 @@ impl<'t> Heads<'t> {
     }
 }
 
-enum Verdict {
+/// What the sweep has done with a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
     /// The record needs no further visit.
-    Keep,
+    Permanent,
     /// The record must be checked again in a later scan.
     Later,
-    /// Deleted by FLUSHDB, and already absent from the Merkle tree.
-    Delete,
-    /// A tombstone below the floor.
-    Forget,
-    /// The key has expired data. The sweep loads it, so that active expiry finds it.
-    Reap(Database, Vec<u8>),
+    /// The key was loaded or dropped. A later scan checks that it is gone.
+    Found,
 }

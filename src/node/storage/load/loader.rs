@@ -261,31 +261,27 @@ impl Loader {
         }
     }
 
-    /// Like [`Self::begin`], but only for a cold key, and reads only the header of a large collection. The sweep uses
-    /// it.
-    pub(in crate::node::storage) fn load_detached(
+    /// Loads a cold key on the calling thread, and of a large collection only the header if that suffices. Returns false
+    /// if the key is not cold. Blocks, but holds no lock. The sweep uses it, so that it never fills the clients' queue.
+    pub(in crate::node::storage) fn load_head(
         &self,
         keyspace: &Arc<Keyspace>,
         database: Database,
         key: &[u8],
-    ) {
-        let place = keyspace.place(key);
+    ) -> bool {
+        let of @ (place, ..) = (keyspace.place(key), database, key);
         let mut partition = keyspace.lock(place.partition);
         if !matches!(partition.look(database, place.token, key), Known::Cold) {
-            return;
+            return false;
         }
         let mut waiting = self.loads.waiting.lock();
-        let one = waiting.entry(Name::of((place, database, key))).or_default();
-        let reading = self.reading(
-            keyspace,
-            &mut partition,
-            ((place, database, key), one),
-            Extent::Cells(Vec::new(), serial()),
-        );
+        let one = waiting.entry(Name::of(of)).or_default();
+        let extent = Extent::Cells(Cells::new(), serial());
+        let reading = self.reading(keyspace, &mut partition, (of, one), extent);
         drop(waiting);
         drop(partition);
-        // If the queue is full, dropping the job removes its placeholder.
-        let _ = self.try_submit(self.job(vec![reading], Arc::default()));
+        reading.read(&*self.tree, &self.name_key);
+        true
     }
 
     /// Loads a key on the calling thread, under its partition's lock. Blocks.

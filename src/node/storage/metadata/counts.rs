@@ -66,11 +66,11 @@ impl Counts {
         }
     }
 
-    /// Resets the counts of a partition.
-    pub(in crate::node::storage) fn clear_partition(&mut self, partition: PartitionId) {
-        if let Some(of) = self.partitions.get_mut(usize::from(partition.0)) {
-            of.clear();
-        }
+    /// Resets the counts of a partition, and returns their sum.
+    pub(in crate::node::storage) fn clear_partition(&mut self, partition: PartitionId) -> u64 {
+        let of = self.partitions.get_mut(usize::from(partition.0));
+        let keys: i64 = of.map_or(0, |of| of.drain(..).sum());
+        keys.max(0).cast_unsigned()
     }
 
     /// The positive counts.

@@ -63,7 +63,7 @@ impl DiskEngine {
     /// it after writes have ended and the engine was told to stop. Any further write makes the next start rebuild the
     /// trees.
     pub fn log_hashes(&self, databases: u8) -> Result<usize, LogError> {
-        // The sweep updates the LSM tree before the Merkle tree, so wait for its step to end.
+        // The sweep changes the Merkle trees, so wait for its last step to end.
         let _nothing_is_swept = self.applier.sweeping.lock();
         let before = self.keyspace.moment();
         if !before.is_logged() {

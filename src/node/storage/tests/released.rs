@@ -2,6 +2,7 @@
 
 use super::ingestion::open_halfway;
 use super::*;
+use crate::types::PartitionId;
 
 #[test]
 fn a_release_drops_earlier_writes_and_keeps_later_ones() {
@@ -79,5 +80,46 @@ fn a_second_release_drops_a_write_made_after_the_first() {
         (1, 1),
         "it was let go of twice, not for ever"
     );
+    store.stop();
+}
+
+/// Regression: after a join, one flush held the deletes of five million keys in memory.
+#[test]
+fn a_flush_takes_only_the_releases_that_fit_the_write_buffer() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut config = config(directory.path());
+    let store = Store::open(&config);
+    for i in 0..6_400 {
+        store.set(&format!("k{i}"), "v");
+    }
+    store.drain();
+    store.stop();
+    config.dirty_bytes = 64 << 10;
+    let store = Store::open_with(&config, |storage| storage.threads = false);
+    let (keyspace, durable) = (&store.keyspace, &*store.durable);
+    let release_all = |ids: &[PartitionId]| {
+        let (mut ids, mut batches) = (ids.iter().peekable(), Vec::new());
+        while ids.peek().is_some() {
+            let mut batch = 0;
+            while let Some(id) = ids.next_if(|_| durable.has_room_for_release()) {
+                keyspace.let_go(*id, Some(durable), || true).expect("logs");
+                batch += 1;
+            }
+            assert!(batch > 0, "a flush makes room");
+            batches.push(batch);
+            durable.ingest_dirty().expect("flushes");
+        }
+        batches
+    };
+    let ids: Vec<PartitionId> = keyspace.partition_ids().take(32).collect();
+    let batches = release_all(&ids);
+    assert!(batches.iter().all(|batch| *batch <= 4), "{batches:?}");
+    // After a restart, a node releases its empty partitions again.
+    for id in &ids {
+        keyspace.lock(*id).complete = false;
+    }
+    assert_eq!(release_all(&ids), [32]);
+    let left = durable.tree().range(&[], None, 6_400).expect("readable");
+    assert_eq!(left.len() as u64, keyspace.count(Database(0)));
     store.stop();
 }

@@ -1,7 +1,7 @@
 //! Tests that dead records which are only on disk are removed.
 
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use super::ingestion::open_faulty;
 use super::order::Worker;
@@ -9,6 +9,7 @@ use super::*;
 use crate::node::keyspace::expiry::{Ended, reap_due};
 use crate::node::keyspace::partition::Known;
 use crate::node::storage::metadata::meta;
+use crate::store::disk::simulated::SimDisk;
 use crate::store::key::partition_range;
 use crate::version::Floor;
 
@@ -33,6 +34,18 @@ impl Store {
         });
         visited.expect("readable");
         entries
+    }
+
+    /// Flushes if the sweep has dropped keys. Flushes without pause would leave it no turn.
+    fn drain_dropped(&self) {
+        if self.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0 {
+            self.drain();
+        }
+    }
+
+    fn is_swept_empty(&self) -> bool {
+        self.drain_dropped();
+        self.entries() == 0
     }
 
     pub(super) fn flush(&self) {
@@ -67,7 +80,7 @@ fn flushdb_during_an_ingestion_is_swept() {
     let flushed = meta::decode_flushed(&flushed).expect("markers");
     // The marker may not be fsynced in the log yet. If only the tree had it, the FLUSHDB would be half applied.
     assert!(flushed.iter().all(Floor::is_empty));
-    soon("the flushed records stay", || store.entries() == 0);
+    soon("the flushed records stay", || store.is_swept_empty());
     store.stop();
 }
 
@@ -124,12 +137,12 @@ fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
     });
     store.durable.applier.sweep_all();
     store.durable.sweep_step();
-    assert_eq!(store.entries(), 1);
+    assert!(!store.is_swept_empty());
     store.stop();
     let store = Store::open(&cold);
     assert_eq!(store.get("k"), None);
     store.drain();
-    soon("it is remembered for ever", || store.entries() == 0);
+    soon("it is remembered for ever", || store.is_swept_empty());
     store.stop();
 }
 
@@ -171,7 +184,7 @@ fn flushdb_is_durable_before_the_sweep_deletes_records() {
     }));
     let before = store.durable.report().log_sequence;
     store.flush();
-    soon("the flushed record stays", || store.entries() == 0);
+    soon("the flushed record stays", || store.is_swept_empty());
     let synced = synced.load(Ordering::Relaxed);
     assert!(
         synced > before,
@@ -200,9 +213,158 @@ fn the_sweep_skips_an_unreadable_partition() {
     is_damaged.store(true, Ordering::Relaxed);
     store.flush();
     soon("what stands behind the damage stays", || {
+        store.drain_dropped();
         !left(&[], &bad_from) && !left(&bad_to, &[0xff])
     });
     is_damaged.store(false, Ordering::Relaxed);
     assert!(left(&bad_from, &bad_to), "it could not be read");
+    store.stop();
+}
+
+/// An ingestion for each step would start a merge of the tree every second.
+#[test]
+fn the_sweep_leaves_the_deletes_of_keys_to_a_flush() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (store, _, meanwhile) = open_faulty(&config(directory.path()));
+    store.set("k", "v");
+    store.drain();
+    let (epoch, durable) = (Arc::new(AtomicU8::new(0)), Arc::clone(&store.durable));
+    let noted = Arc::clone(&epoch);
+    *meanwhile.lock() = Some(Box::new(move || {
+        let running = durable.applier.epoch.load(Ordering::Relaxed);
+        noted.store(running, Ordering::Relaxed);
+    }));
+    store.flush();
+    soon("the flushed record stays", || store.is_swept_empty());
+    assert_ne!(epoch.load(Ordering::Relaxed), 0, "no flush was running");
+    store.stop();
+}
+
+#[test]
+fn the_cells_of_several_steps_are_deleted_together() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = Store::open(&config(directory.path()));
+    store.add("s", 0..25_000);
+    store.drain();
+    store.set("s", "v");
+    store.drain();
+    soon("the cells stay", || {
+        let entries = store.entries();
+        assert!(entries == 1 || entries == 25_001, "{entries}");
+        entries == 1
+    });
+    store.stop();
+}
+
+/// At its usual pace, the sweep would fall behind keys that expire faster than 20,000 a second.
+#[test]
+fn a_step_goes_on_while_it_finds_expired_keys() {
+    const KEYS: u64 = 15_000;
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cold = config(directory.path());
+    cold.cache_bytes = 0;
+    let store = Store::open(&config(directory.path()));
+    let at = WallMs(store.clock.wall().0 + 3_600_000);
+    for key in (0..KEYS).map(|i| format!("k{i}")) {
+        let set = store.on(&key, |l| l.set(key.as_bytes(), b"v", Deadline::At(at)));
+        set.expect("sets");
+    }
+    store.drain();
+    store.stop();
+    let time = Arc::new(AtomicU64::new(at.0 - 1));
+    let store = Store::open_at(&cold, Clock::Manual(Arc::clone(&time)), |_| ());
+    {
+        let _between_steps = store.durable.applier.sweeping.lock();
+        time.store(at.0 + 1, Ordering::Relaxed);
+        store.durable.applier.sweep_all();
+    }
+    store.durable.sweep_step();
+    let loaded = store.keyspace.sums.cold_reads.load(Ordering::Relaxed);
+    assert!(loaded >= KEYS, "{loaded}");
+    store.stop();
+}
+
+#[test]
+fn a_write_survives_the_pending_delete_of_its_key() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cold = config(directory.path());
+    cold.cache_bytes = 0;
+    let store = Store::open(&cold);
+    store.set("k", "old");
+    store.drain();
+    store.flush();
+    store.durable.sweep_step();
+    store.set("k", "new");
+    store.drain();
+    store.stop();
+    let store = Store::open(&cold);
+    assert_eq!(store.get("k").as_deref(), Some("new"));
+    store.stop();
+}
+
+/// A flush needs room for all dirty records, and only flushes free the space.
+#[test]
+fn the_sweep_leaves_room_for_its_flush_on_a_nearly_full_disk() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let disk = SimDisk::new();
+    let store = Store::open_with(&config(directory.path()), |storage| {
+        (storage.log, storage.threads) = (disk.clone().into(), false);
+    });
+    for i in 0..5_000 {
+        store.set(&format!("k{i}"), "v");
+    }
+    store.durable.ingest_dirty().expect("flushes");
+    store.flush();
+    let used = {
+        disk.set_capacity(Some(1 << 30));
+        (1 << 30) - store.durable.free_bytes().expect("known")
+    };
+    disk.set_capacity(Some(used + 100_000));
+    for _ in 0..20 {
+        store.durable.sweep_step();
+        store.durable.sweep_step();
+        store.durable.ingest_dirty().expect("has room");
+    }
+    assert_eq!(store.entries(), 0);
+    store.stop();
+}
+
+#[test]
+fn a_restart_of_the_scan_deletes_the_cells_that_it_has_found() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = Store::open_with(&config(directory.path()), |storage| storage.threads = false);
+    store.add("s", 0..25_000);
+    store.durable.ingest_dirty().expect("flushes");
+    store.set("s", "v");
+    store.durable.ingest_dirty().expect("flushes");
+    let mut entries = Vec::new();
+    for _ in 0..2 {
+        store.durable.applier.sweep_all();
+        store.durable.sweep_step();
+        entries.push(store.entries());
+    }
+    // The first step ends before the last cell, and deletes none yet.
+    assert_eq!(entries, [25_001, 1]);
+    store.stop();
+}
+
+/// Regression: after ten million keys had expired, empty pages held 500 MB.
+#[test]
+fn the_memtable_shrinks_after_the_flush_of_dropped_keys() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = Store::open_with(&config(directory.path()), |storage| storage.threads = false);
+    for i in 0..5_000 {
+        store.set(&format!("{{a}}{i}"), "v");
+    }
+    store.durable.ingest_dirty().expect("flushes");
+    store.flush();
+    store.durable.sweep_step();
+    let pages = || {
+        let partition = store.keyspace.lock(store.keyspace.place(b"a").partition);
+        partition.space(Database(0)).expect("used").table.pages()
+    };
+    assert!(pages() > 10);
+    store.durable.ingest_dirty().expect("flushes");
+    assert_eq!((pages(), store.entries()), (1, 0));
     store.stop();
 }
