@@ -261,8 +261,8 @@ impl Loader {
         }
     }
 
-    /// Loads a cold key on the calling thread, and of a large collection only the header if that suffices. Returns false
-    /// if the key is not cold. Blocks, but holds no lock. The sweep uses it, so that it never fills the clients' queue.
+    /// Loads a cold key on the calling thread, so that the sweep never fills the clients' queue. Of a large collection,
+    /// it reads only the header if that suffices. Returns false if the key is not cold. Blocks, but holds no lock.
     pub(in crate::node::storage) fn load_head(
         &self,
         keyspace: &Arc<Keyspace>,

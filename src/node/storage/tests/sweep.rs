@@ -137,7 +137,8 @@ fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
     });
     store.durable.applier.sweep_all();
     store.durable.sweep_step();
-    assert!(!store.is_swept_empty());
+    store.drain_dropped();
+    assert_eq!(store.entries(), 1);
     store.stop();
     let store = Store::open(&cold);
     assert_eq!(store.get("k"), None);
