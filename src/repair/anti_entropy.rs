@@ -1,12 +1,12 @@
 //! Anti-entropy driver: compares Merkle trees with other replicas.
 //!
-//! It runs `protocol::anti_entropy`: it builds this node's trees, requests the other owners'
-//! hashes, and starts partition syncs for differences and for repairs that an operator requests.
+//! It runs `protocol::anti_entropy`: it requests the other owners' hashes, and starts partition syncs for differences
+//! and for repairs that an operator requests.
 //!
 //! A *look* is one request for hashes. The results also go to `gc.rising`, which holds the floors that wait for a
-//! successful comparison. `is_early`, `turn` and `stepped` apply the throttle on background work.
+//! successful comparison.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,21 +14,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::partition_sync::{RepairDriver, STEP};
 use crate::env::{rng, task};
+use crate::node::Node;
 use crate::node::repair::anti_entropy::status::{Compared, Demand};
-use crate::node::repair::throttle::Work;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::jobs::Job;
-use crate::node::{Hashing, Node};
 use crate::protocol::anti_entropy::{Comparer, Effect, Input, Moment, Row};
 use crate::protocol::gc::retirement::Progress;
 use crate::protocol::partition_sync::{self, Place, Purpose, Stretch};
 use crate::types::{Database, MonoMs, NodeId, PartitionId, Token};
-
-/// The memtable pages hashed per step, which takes about half a millisecond in every twenty.
-const PAGES: usize = 32;
-
-/// The interval between checks once all trees are built. FLUSHDB resets them.
-const IDLE_MS: u64 = 500;
 
 /// The state of the anti-entropy driver.
 #[derive(Default)]
@@ -36,21 +29,6 @@ pub(crate) struct AntiEntropyState {
     machine: RefCell<Comparer>,
     /// The routing table from which the machine's shared partitions were last computed.
     view: RefCell<Arc<RoutingTable>>,
-    /// The partition being hashed.
-    build_cursor: Cell<u16>,
-    /// The complete partitions found in this pass.
-    built: Cell<u64>,
-    /// When the next pass starts, or 0 during a pass.
-    idle_until: Cell<MonoMs>,
-    /// The disk is being read for a tree.
-    reading: Cell<bool>,
-}
-
-impl AntiEntropyState {
-    /// Whether tree building is idle.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.idle_until.get() > MonoMs(0)
-    }
 }
 
 impl RepairDriver {
@@ -61,7 +39,7 @@ impl RepairDriver {
         if view.alone {
             return;
         }
-        self.build_trees(&view);
+        self.trees.step(STEP);
         let repairing = self.machine.borrow().count(Purpose::Repair);
         node.repairs.running.store(repairing as u64, Relaxed);
         let before = self.anti_entropy.view.replace(Arc::clone(&view));
@@ -186,74 +164,6 @@ impl RepairDriver {
                 stretches: VecDeque::from([stretch.clone()]),
             });
         }
-    }
-
-    /// Adds the next few pages to the Merkle trees.
-    fn build_trees(self: &Rc<Self>, view: &RoutingTable) {
-        let AntiEntropyState {
-            build_cursor,
-            built,
-            idle_until,
-            reading,
-            ..
-        } = &self.anti_entropy;
-        let node = &self.worker.node;
-        if node.is_early(Work::Trees) {
-            return;
-        }
-        if idle_until.get() > MonoMs(node.mono_ms()) {
-            return;
-        }
-        idle_until.set(MonoMs(0));
-        let databases = node.config.load().client.databases;
-        let partitions = node.keyspace.partition_count();
-        let mut pages = 0;
-        while pages < PAGES {
-            let id = build_cursor.get();
-            if id >= partitions {
-                node.repairs.hashed.store(built.take(), Relaxed);
-                build_cursor.set(0);
-                return idle_until.set(MonoMs(node.mono_ms() + IDLE_MS));
-            }
-            let partition = PartitionId(id);
-            let hashing = if view.route(partition).mine && !node.keyspace.is_stuck(partition) {
-                node.keyspace.hash_page(partition, databases)
-            } else {
-                build_cursor.set(id + 1);
-                continue;
-            };
-            match hashing {
-                Hashing::Built => {
-                    built.set(built.get() + 1);
-                    build_cursor.set(id + 1);
-                }
-                Hashing::Going => pages += 1,
-                Hashing::Cold => {
-                    if !reading.replace(true) {
-                        task::local(
-                            "hash",
-                            Rc::clone(self).build_cold_trees(partition, databases),
-                        );
-                    }
-                    // Continue with other partitions, which may be in memory.
-                    build_cursor.set(id + 1);
-                }
-            }
-        }
-        node.stepped(Work::Trees, STEP);
-    }
-
-    /// Adds the next few pages of a partition that is partly on disk.
-    async fn build_cold_trees(self: Rc<Self>, partition: PartitionId, databases: u8) {
-        let node = &self.worker.node;
-        node.turn(Work::Trees).await;
-        let began = node.mono_us();
-        // Start the next pass at once, unless the disk read failed.
-        if self.hash_cold(partition, databases, PAGES).await != Hashing::Cold {
-            self.anti_entropy.idle_until.set(MonoMs(0));
-        }
-        node.took_since(Work::Trees, began);
-        self.anti_entropy.reading.set(false);
     }
 }
 

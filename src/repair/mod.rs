@@ -3,6 +3,7 @@
 //! - `hints`: hinted handoff.
 //! - `read_repair`: read repair of keys that are on disk.
 //! - `anti_entropy`: Merkle tree comparison.
+//! - `tree_builder`: builds the Merkle trees.
 //! - `partition_sync`, `collection_sync`: transfer of the data that differs.
 //! - `gc`: tombstone garbage collection.
 //! - `rebuild`: refills a replica after data loss.
@@ -19,6 +20,7 @@ pub(crate) mod partition_sync;
 pub(crate) mod read_repair;
 mod rebuild;
 pub(crate) mod sender;
+mod tree_builder;
 pub(crate) mod writers;
 mod zone_lag;
 

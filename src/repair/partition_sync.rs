@@ -12,6 +12,7 @@ mod tests;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use self::pages::Page;
@@ -19,6 +20,7 @@ pub(crate) use self::records::PageId;
 use super::activation::ActivationState;
 use super::anti_entropy::AntiEntropyState;
 use super::gc::GcState;
+use super::tree_builder::TreeBuilder;
 use super::{Repair, RepairError};
 use crate::env::clock::sleep;
 use crate::env::task;
@@ -60,6 +62,7 @@ pub(crate) struct RepairDriver {
     pub(crate) worker: Rc<Worker>,
     repair: Rc<Repair>,
     pub(crate) machine: RefCell<Exchanges>,
+    pub(super) trees: Rc<TreeBuilder>,
     pub(super) anti_entropy: AntiEntropyState,
     pub(super) gc: GcState,
     pub(super) activation: ActivationState,
@@ -80,6 +83,7 @@ impl RepairDriver {
     pub(crate) fn start(repair: Rc<Repair>) -> Rc<Self> {
         let exchanger = Rc::new(Self {
             worker: Rc::clone(&repair.worker),
+            trees: TreeBuilder::new(Arc::clone(&repair.worker.node)),
             repair,
             machine: RefCell::default(),
             anti_entropy: AntiEntropyState::default(),
@@ -99,7 +103,7 @@ impl RepairDriver {
         let mut up: BTreeMap<NodeId, bool> = BTreeMap::new();
         loop {
             let alone = self.worker.node.view.load().alone;
-            let is_idle = self.machine.borrow().load() == (0, 0) && self.anti_entropy.is_idle();
+            let is_idle = self.machine.borrow().load() == (0, 0) && self.trees.is_idle();
             sleep(match (alone, is_idle) {
                 (true, _) => ALONE_STEP,
                 (false, true) => IDLE_STEP,

@@ -28,7 +28,7 @@ pub(crate) mod retire;
 #[cfg(feature = "simulation")]
 mod simulated;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(super) mod wal;
 
 use std::path::PathBuf;

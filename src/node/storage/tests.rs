@@ -27,6 +27,8 @@ mod sweep;
 mod trimmed;
 mod unreadable;
 
+pub(crate) use unreadable::with_bad_keys;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

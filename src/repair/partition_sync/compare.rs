@@ -4,18 +4,13 @@
 //! reading the partition for the sync, and saves the peer from reading it too.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use super::RepairDriver;
-use crate::node::Hashing;
-use crate::node::repair::throttle::Work;
 use crate::protocol::anti_entropy::{Descent, Row};
 use crate::protocol::partition_sync::{Input, JobId, Leaves};
+use crate::repair::tree_builder::Priority;
 use crate::replication::rpc::{self, RpcError};
 use crate::types::{NodeId, PartitionId};
-
-/// The memtable pages hashed before yielding to other tasks.
-const PAGES: usize = 8;
 
 impl RepairDriver {
     /// Executes [`Effect::Look`](crate::protocol::partition_sync::Effect::Look).
@@ -25,7 +20,13 @@ impl RepairDriver {
         with: NodeId,
         partition: PartitionId,
     ) {
-        self.build(partition, self.is_urgent(job)).await;
+        let priority = if self.is_urgent(job) {
+            Priority::Urgent
+        } else {
+            Priority::Sync
+        };
+        // Without a Merkle tree, the sync compares the whole partition.
+        self.trees.build(partition, priority).await;
         match self.differing(with, partition).await {
             Ok(leaves) => self.step(Input::Looked { job, leaves }),
             Err(error) => self.fail(job, error.into()),
@@ -67,56 +68,4 @@ impl RepairDriver {
         self.repair.note_compared(call.body_bytes());
         Ok(self.worker.call(with, &call).await?.0)
     }
-
-    /// Builds the partition's Merkle trees until they are complete or a disk read fails. An urgent build is not
-    /// throttled.
-    async fn build(&self, partition: PartitionId, is_urgent: bool) {
-        let node = &self.worker.node;
-        let databases = node.config.load().client.databases;
-        loop {
-            if !is_urgent {
-                node.turn(Work::Trees).await;
-            }
-            let keyspace = &node.keyspace;
-            keyspace.wait_while_stuck(partition).await;
-            let began = node.mono_us();
-            let mut hashing = hash_pages(PAGES, || keyspace.hash_page(partition, databases));
-            if hashing == Hashing::Cold {
-                hashing = self.hash_cold(partition, databases, 1).await;
-            }
-            if !is_urgent {
-                node.took_since(Work::Trees, began);
-            }
-            if hashing != Hashing::Going {
-                return;
-            }
-            tokio::task::yield_now().await;
-        }
-    }
-
-    /// Hashes up to `pages` pages of a partition that is partly on disk.
-    pub(in crate::repair) async fn hash_cold(
-        &self,
-        partition: PartitionId,
-        databases: u8,
-        pages: usize,
-    ) -> Hashing {
-        let node = &self.worker.node;
-        let Some(durable) = &node.durable else {
-            return Hashing::Cold;
-        };
-        let (engine, keyspace) = (Arc::clone(durable), Arc::clone(&node.keyspace));
-        let job = move || {
-            let page = || keyspace.hash_cold(partition, databases, &engine);
-            hash_pages(pages, page)
-        };
-        durable.run_blocking(job).await.unwrap_or(Hashing::Cold)
-    }
-}
-
-/// Calls `step` up to `steps` times, while it has more to do.
-fn hash_pages(steps: usize, step: impl Fn() -> Hashing) -> Hashing {
-    let mut all = (0..steps).map(|_| step());
-    let end = all.find(|hashing| *hashing != Hashing::Going);
-    end.unwrap_or(Hashing::Going)
 }

@@ -67,6 +67,10 @@ impl Keyspace {
             let Some((database, from)) = partition.unhashed(databases) else {
                 return Hashing::Built;
             };
+            // After a release, the LSM tree has stale records until the next flush.
+            if partition.complete {
+                return Hashing::Going;
+            }
             let space = partition.space(database);
             let to = space.and_then(|space| space.table.page_end(from));
             let at = Where {

@@ -115,6 +115,11 @@ impl DiskEngine {
             return;
         }
         let mut dead_cells = applier.sweeping.lock();
+        let now = self.clock.now();
+        let rests_until = applier.walk.lock().rests_until;
+        if rests_until.is_some_and(|until| now < until) {
+            return;
+        }
         // Dropped keys are dirty. They must leave room for writers, and on the disk for their own flush.
         let room = self.free_bytes().unwrap_or(u64::MAX);
         let dirty_max = room.min(self.limits.dirty_bytes()) / 2;
@@ -122,12 +127,8 @@ impl DiskEngine {
         if must_wait() || self.stopping.load(Ordering::Acquire) {
             return;
         }
-        let now = self.clock.now();
         let (from, number) = {
             let mut walk = applier.walk.lock();
-            if walk.rests_until.is_some_and(|until| now < until) {
-                return;
-            }
             walk.began.get_or_insert(now);
             (walk.from.clone(), walk.number)
         };
@@ -327,10 +328,16 @@ impl DiskEngine {
         // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
         let kept = kept.get(&place.partition).unwrap_or(Floor::NONE);
         let has_ended = !decoded.has_value() && floors.has_ended_everywhere(&decoded, now);
-        if flushed || has_ended && goes(&partition.floor) && goes(kept) {
+        if flushed {
+            return self.drop_key(&mut partition, (place, key), None);
+        }
+        if has_ended && goes(&partition.floor) && goes(kept) {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
             let hashed = surviving_flushdb(&self.keyspace, place.database, bytes);
-            return self.drop_key(&mut partition, (place, key), hashed.as_deref());
+            let outcome = self.drop_key(&mut partition, (place, key), hashed.as_deref());
+            let forgotten = &self.keyspace.sums.forgotten;
+            forgotten.fetch_add(u64::from(outcome == Outcome::Found), Ordering::Relaxed);
+            return outcome;
         }
         if has_ended {
             floors

@@ -46,9 +46,7 @@ impl Store {
     /// partition is unlocked.
     fn evict_first(&self, key: &str) -> bool {
         // Wait for warming, which clears `may_be_cold` when it ends.
-        while !self.durable.warmed.load(Ordering::Acquire) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        self.durable.await_warm_up();
         let may_be_cold = &self.keyspace.may_be_cold;
         assert!(!may_be_cold.load(Ordering::Acquire));
         let place = self.keyspace.place(key.as_bytes());
@@ -56,6 +54,14 @@ impl Store {
         let mut sampler = Sampler::seeded(1);
         assert_eq!(self.durable.evict_from(&mut partition, &mut sampler), 1);
         may_be_cold.load(Ordering::Acquire)
+    }
+}
+
+impl DiskEngine {
+    pub(crate) fn await_warm_up(&self) {
+        while !self.warmed.load(Ordering::Acquire) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 }
 

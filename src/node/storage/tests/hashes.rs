@@ -80,6 +80,23 @@ fn cold_and_resident_records_hash_alike() {
     store.stop();
 }
 
+/// Regression: a read that was queued before a release hashed the stale records of the LSM tree.
+#[test]
+fn a_released_partition_has_an_empty_merkle_tree() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cold = config(directory.path());
+    cold.cache_bytes = 0;
+    let store = Store::open(&cold);
+    store.set("k", "v");
+    store.drain();
+    let (id, durable) = (store.keyspace.place(b"k").partition, &*store.durable);
+    let released = store.keyspace.let_go(id, Some(durable), || true);
+    assert_eq!(released.ok(), Some(true));
+    store.keyspace.hash_cold(id, 2, durable);
+    assert!(roots(&store).iter().all(|root| *root == 0));
+    store.stop();
+}
+
 #[test]
 fn merkle_trees_are_recovered_only_from_the_end_of_the_log() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -147,6 +147,35 @@ fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
     store.stop();
 }
 
+/// Regression: the metric counted only the tombstones that GC found in the memtable.
+#[test]
+fn the_sweep_counts_a_collected_tombstone_but_no_flushed_key() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cold = config(directory.path());
+    cold.cache_bytes = 0;
+    let store = Store::open(&cold);
+    let keyspace = &store.keyspace;
+    store.set("deleted", "v");
+    store.set("flushed", "v");
+    assert!(store.delete("deleted"));
+    store.drain();
+    soon("the cache keeps them", || {
+        keyspace.sums.cache_evictions.load(Ordering::Relaxed) >= 2
+    });
+    let own = keyspace.own_floors(&keyspace.moment(), keyspace.partition_ids());
+    store.durable.log_floors(&own).expect("logs");
+    keyspace.raise_own_floor(keyspace.clock.last());
+    store.drain();
+    soon("the tombstone stays", || {
+        store.drain_dropped();
+        store.entries() == 1
+    });
+    store.flush();
+    soon("the flushed key stays", || store.is_swept_empty());
+    assert_eq!(keyspace.sums.forgotten.load(Ordering::Relaxed), 1);
+    store.stop();
+}
+
 /// An endless sweep would read hundreds of megabytes a second on an idle node.
 #[test]
 fn the_sweep_stops_when_no_record_can_expire() {

@@ -11,7 +11,7 @@ use crate::node::keyspace::merge::{Incoming, NotAbsorbed};
 use crate::record::{CodecError, Kind};
 use crate::store::tree::{Change, Pair, Pairs, Tree, TreeError, TreeSizes, Visit};
 
-/// A tree in which keys that contain "bad" are unreadable.
+/// A tree in which keys that contain "bad" are unreadable. Keys that contain "scan-only" fail in point reads.
 pub(super) struct FaultyTree {
     pub(super) tree: Arc<dyn Tree>,
     pub(super) is_damaged: Arc<AtomicBool>,
@@ -23,6 +23,16 @@ pub(super) struct FaultyTree {
 
 pub(super) type Meanwhile = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
 pub(super) type Halfway = Arc<Mutex<Option<Box<dyn FnOnce() -> Result<(), TreeError> + Send>>>>;
+
+/// Wraps a tree, so that keys that contain "bad" stay unreadable.
+pub(crate) fn with_bad_keys(tree: Arc<dyn Tree>) -> Arc<dyn Tree> {
+    Arc::new(FaultyTree {
+        tree,
+        is_damaged: Arc::new(AtomicBool::new(true)),
+        meanwhile: Meanwhile::default(),
+        halfway: Halfway::default(),
+    })
+}
 
 impl FaultyTree {
     fn check(&self, key: &[u8]) -> Result<(), TreeError> {
@@ -36,6 +46,9 @@ impl FaultyTree {
 
 impl Tree for FaultyTree {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
+        if key.windows(9).any(|part| part == b"scan-only") {
+            return Err(TreeError::Unreadable("a point read".into()));
+        }
         self.check(key).and_then(|()| self.tree.get(key))
     }
 
@@ -240,12 +253,7 @@ fn a_read_error_during_replay_fails_the_start() {
     add(&store, b"in the log");
     store.stop();
     let mut storage = rebuild_tree::opened(directory.path());
-    storage.tree = Arc::new(FaultyTree {
-        tree: Arc::clone(&storage.tree),
-        is_damaged: Arc::new(AtomicBool::new(true)),
-        meanwhile: Meanwhile::default(),
-        halfway: Halfway::default(),
-    });
+    storage.tree = with_bad_keys(storage.tree);
     let refused = crate::node::storage::open(config(directory.path()), Clock::System, storage);
     assert!(refused.is_err_and(|error| error.is_damage()));
     let store = Store::open(&config(directory.path()));
