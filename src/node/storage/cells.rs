@@ -160,10 +160,22 @@ enum Looked {
 }
 
 fn look(tree: &dyn Tree, name: &[u8], key: &[u8]) -> Result<Looked, TreeError> {
-    let Some(value) = tree.get(name)? else {
-        return Ok(Looked::Nothing);
-    };
-    let parsed = parse_record_key(name).and_then(|parsed| parse_record_value(parsed.name, &value));
+    match tree.get(name)? {
+        Some(value) => classify((name, key), &value),
+        None => Ok(Looked::Nothing),
+    }
+}
+
+/// The key's record, if this value from the LSM tree is an intact one and not the header of a collection.
+pub(super) fn whole_record(named: (&[u8], &[u8]), value: &[u8]) -> Option<Vec<u8>> {
+    match classify(named, value) {
+        Ok(Looked::Record(bytes)) => Some(bytes),
+        Ok(Looked::Head(_) | Looked::Nothing) | Err(_) => None,
+    }
+}
+
+fn classify((name, key): (&[u8], &[u8]), value: &[u8]) -> Result<Looked, TreeError> {
+    let parsed = parse_record_key(name).and_then(|parsed| parse_record_value(parsed.name, value));
     let (found, bytes) = parsed.ok_or_else(|| unknown(CodecError::Unknown))?;
     if found != key {
         return Ok(Looked::Nothing);

@@ -5,6 +5,7 @@ mod clock;
 mod cold;
 mod collections;
 mod counters;
+mod dense;
 mod ends;
 mod filter;
 mod floors;

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::dense_read::{ENTRIES_PER_KEY_MAX, KEYS_MIN};
 use crate::node::Node;
 use crate::node::keyspace::partition::{Cells, Known};
 use crate::node::keyspace::{Keyspace, Place};
@@ -19,7 +20,7 @@ const ITEMS_MAX: usize = 256;
 const REPEATS_MAX: u8 = 3;
 
 /// A key, in the order of the LSM tree.
-type Name = (PartitionId, Database, Token, Box<[u8]>);
+type OrderedKey = (PartitionId, Database, Token, Box<[u8]>);
 
 /// What a batch needs of one key.
 #[derive(Debug, Default)]
@@ -64,8 +65,10 @@ impl Searches {
 #[derive(Debug)]
 pub(crate) struct LoadBatch<'k> {
     keyspace: &'k Keyspace,
-    keys: BTreeMap<Name, Need>,
+    keys: BTreeMap<OrderedKey, Need>,
     items: usize,
+    /// False if clients wait. A scan also passes the LSM tree's delete markers, and nothing bounds their number.
+    may_scan: bool,
 }
 
 impl<'k> LoadBatch<'k> {
@@ -74,6 +77,7 @@ impl<'k> LoadBatch<'k> {
             keyspace,
             keys: BTreeMap::new(),
             items: 0,
+            may_scan: false,
         }
     }
 
@@ -125,6 +129,28 @@ impl<'k> LoadBatch<'k> {
         self.keys.entry(name).or_default()
     }
 
+    /// Whether the keys lie so close together in the LSM tree that one scan should read them. Tokens are uniform, so
+    /// their distance gives the number of keys between them.
+    pub(super) fn is_dense(&self) -> bool {
+        let mut keys = self.keys.keys();
+        let (Some((id, database, from, _)), Some((last_id, last_database, to, _))) =
+            (keys.next(), keys.next_back())
+        else {
+            return false;
+        };
+        let is_one_range = (id, database) == (last_id, last_database);
+        if !self.may_scan || !is_one_range || self.keys.len() < KEYS_MIN {
+            return false;
+        }
+        let all = self
+            .keyspace
+            .lock(*id)
+            .space(*database)
+            .map_or(0, |it| it.keys);
+        let between = (u128::from(to.0 - from.0) * u128::from(all)) >> u64::BITS;
+        between <= (self.keys.len() * ENTRIES_PER_KEY_MAX) as u128
+    }
+
     pub(super) fn into_keys(self) -> impl Iterator<Item = (Place, Database, Box<[u8]>, Need)> {
         let keys = self.keys.into_iter();
         keys.map(|((partition, database, token, key), need)| {
@@ -148,6 +174,21 @@ impl DiskEngine {
             batch.require(*database, key);
         }
         self.loader.load_batch(&self.keyspace, batch).await;
+    }
+
+    /// Loads the cold ones among the first `ITEMS_MAX` keys, for background work. Returns the number of keys checked.
+    pub(in crate::node::storage) async fn load_ahead<'a>(
+        &self,
+        keys: impl Iterator<Item = (Database, &'a [u8])>,
+    ) -> usize {
+        let (mut batch, mut checked) = (LoadBatch::new(&self.keyspace), 0);
+        batch.may_scan = true;
+        for key in keys.take(ITEMS_MAX) {
+            batch.add(key, []);
+            checked += 1;
+        }
+        self.loader.load_batch(&self.keyspace, batch).await;
+        checked
     }
 
     /// Begins to load a key, and does not wait.
@@ -180,15 +221,9 @@ impl Node {
         &self,
         keys: impl Iterator<Item = (Database, &'a [u8])>,
     ) -> usize {
-        let Some(durable) = self.durable.as_ref().filter(|_| self.may_be_cold()) else {
-            return keys.count();
-        };
-        let (mut batch, mut checked) = (LoadBatch::new(&self.keyspace), 0);
-        for key in keys.take(ITEMS_MAX) {
-            batch.add(key, []);
-            checked += 1;
+        match self.durable.as_ref().filter(|_| self.may_be_cold()) {
+            Some(durable) => durable.load_ahead(keys).await,
+            None => keys.count(),
         }
-        durable.loader.load_batch(&self.keyspace, batch).await;
-        checked
     }
 }

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
+use super::dense_read;
 use super::load_batch::{LoadBatch, Need};
 use super::partial_load::PartialTarget;
 use super::point_read::{Reading, take_placeholder, unreadable};
@@ -184,17 +185,20 @@ impl Loader {
     ) {
         let (mut receivers, mut readings) = (Vec::new(), Vec::new());
         let loaded = Arc::default();
+        let is_dense = batch.is_dense();
         for (place, database, key, need) in batch.into_keys() {
             if let Some((receiver, reading)) = self.join(keyspace, (place, database, &key), need) {
                 receivers.push(receiver);
                 readings.extend(reading);
             }
-            if readings.len() == JOB_KEYS {
+            if readings.len() == JOB_KEYS && !is_dense {
                 let job = self.job(std::mem::take(&mut readings), Arc::clone(&loaded));
                 self.submit(job).await;
             }
         }
-        if !readings.is_empty() {
+        if is_dense && readings.len() >= dense_read::KEYS_MIN {
+            self.submit(self.scanning_job(readings)).await;
+        } else if !readings.is_empty() {
             self.submit(self.job(readings, loaded)).await;
         }
         // Wait for the last key first, so that this task is not woken for each key.
@@ -419,12 +423,28 @@ impl Loader {
     /// A job that reads these keys. `loaded` counts the bytes of their batch.
     fn job(&self, readings: Vec<Reading>, loaded: Arc<AtomicUsize>) -> Job {
         let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
+        Box::new(move || read_each(readings, (&*tree, &name_key), &loaded))
+    }
+
+    /// A job that reads a whole batch of neighbouring keys.
+    fn scanning_job(&self, readings: Vec<Reading>) -> Job {
+        let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
         Box::new(move || {
-            for reading in readings {
-                if reading.is_required || loaded.load(Relaxed) < BATCH_BYTES {
-                    loaded.fetch_add(reading.read(&*tree, &name_key), Relaxed);
-                }
-            }
+            let scan = dense_read::scan(readings, &*tree, &name_key, BATCH_BYTES);
+            read_each(scan.left, (&*tree, &name_key), &scan.bytes.into());
         })
+    }
+}
+
+/// Reads keys one by one. `loaded` counts the bytes of their batch. Blocks.
+fn read_each(
+    readings: Vec<Reading>,
+    (tree, name_key): (&dyn Tree, &[u8; 16]),
+    loaded: &AtomicUsize,
+) {
+    for reading in readings {
+        if reading.is_required || loaded.load(Relaxed) < BATCH_BYTES {
+            loaded.fetch_add(reading.read(tree, name_key), Relaxed);
+        }
     }
 }

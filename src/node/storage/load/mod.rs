@@ -1,5 +1,6 @@
 //! The read path from the LSM tree to the memtable: cold keys, ranges of collections and cache warming.
 
+mod dense_read;
 pub(super) mod filter_scan;
 pub(super) mod load_batch;
 pub(super) mod loader;

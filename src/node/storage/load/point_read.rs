@@ -47,6 +47,26 @@ impl Reading {
             std::thread::sleep(READ_ERROR_PAUSE);
             return 0;
         }
+        self.finish(keyspace, read)
+    }
+
+    /// The key's name in the LSM tree.
+    pub(super) fn tree_key(&self, name_key: &[u8; 16]) -> Vec<u8> {
+        tree_key((self.place, self.name.database, &self.name.key), name_key)
+    }
+
+    /// Like [`Self::read`], with the record from a scan that began after this read had its placeholder.
+    pub(super) fn install_scanned(self, record: Vec<u8>) -> usize {
+        let Some(keyspace) = self.keyspace.upgrade() else {
+            return 0;
+        };
+        keyspace.sums.cold_reads.fetch_add(1, Relaxed);
+        self.finish(keyspace, Read::Key(Some(Found::Record(record))))
+    }
+
+    /// Installs the result. A simulated machine does that after a delay.
+    #[allow(clippy::needless_pass_by_value, reason = "the simulator's job owns it")]
+    fn finish(self, keyspace: Arc<Keyspace>, read: Read) -> usize {
         #[cfg(feature = "simulation")]
         if self.loads.is_simulated.load(Relaxed) {
             crate::node::storage::simulated::run_later(Box::new(move || {
@@ -111,9 +131,7 @@ impl Loads {
         (place, database, key): Named<'_>,
         extent: Extent,
     ) -> Read {
-        let mut name = Vec::with_capacity(key.len() + 16);
-        let named = (place.partition, database, place.token);
-        append_record_key(&mut name, named, key, name_key);
+        let name = tree_key((place, database, key), name_key);
         let actors = keyspace.actors.lock().clone();
         let decoding = DecodeContext {
             element_key: keyspace.element_key(),
@@ -198,6 +216,13 @@ impl Drop for Reading {
             let _ = waiter.send(());
         }
     }
+}
+
+fn tree_key((place, database, key): Named<'_>, name_key: &[u8; 16]) -> Vec<u8> {
+    let mut name = Vec::with_capacity(key.len() + 16);
+    let named = (place.partition, database, place.token);
+    append_record_key(&mut name, named, key, name_key);
+    name
 }
 
 /// Removes a key's placeholder. Returns false if FLUSHALL or a synchronous load has already removed it.

@@ -1,0 +1,64 @@
+//! Reads neighbouring cold keys in one scan of the LSM tree, as a partition sync needs them.
+//!
+//! A point read searches the filter and the index of each run. A scan does that once for all its keys. Their
+//! placeholders are in the memtable before it begins, so its values are as current as those of point reads.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use super::loader::Extent;
+use super::point_read::Reading;
+use crate::node::storage::cells::whole_record;
+use crate::store::tree::Tree;
+
+/// A scan pays off from this many keys.
+pub(super) const KEYS_MIN: usize = 32;
+
+/// A scan pays off if it visits at most this many entries for each key that it needs.
+pub(super) const ENTRIES_PER_KEY_MAX: usize = 4;
+
+/// What a scan has done.
+pub(super) struct Scan {
+    /// The size of the installed records.
+    pub(super) bytes: usize,
+    /// The keys that need a point read: collections, absent or unreadable keys, and those beyond the scan's limits.
+    pub(super) left: Vec<Reading>,
+}
+
+/// Installs the records that it finds within `bytes_max` of the first key, except collections. Blocks.
+pub(super) fn scan(
+    readings: Vec<Reading>,
+    tree: &dyn Tree,
+    name_key: &[u8; 16],
+    bytes_max: usize,
+) -> Scan {
+    let is_cold = |reading: &Reading| !matches!(reading.extent, Extent::More(..));
+    let (cold, mut left): (Vec<_>, Vec<_>) = readings.into_iter().partition(is_cold);
+    let named = cold.into_iter().map(|it| (it.tree_key(name_key), it));
+    let mut wanted: BTreeMap<Vec<u8>, Reading> = named.collect();
+    let (Some(first), Some(last)) = (wanted.keys().next(), wanted.keys().next_back()) else {
+        return Scan { bytes: 0, left };
+    };
+    let (from, to) = (first.clone(), [last, &[0][..]].concat());
+    let (mut entries_left, mut bytes_left) = (wanted.len() * ENTRIES_PER_KEY_MAX, bytes_max);
+    let mut found = Vec::with_capacity(wanted.len());
+    // After an error, the point reads report which keys are unreadable.
+    let _ = tree.visit(&from, Some(&to), &mut |name, value| {
+        if let Some(reading) = wanted.remove(name) {
+            match whole_record((name, &reading.name.key), value) {
+                Some(record) => found.push((reading, record)),
+                None => left.push(reading),
+            }
+        }
+        entries_left -= 1;
+        bytes_left = bytes_left.saturating_sub(value.len());
+        if entries_left == 0 || bytes_left == 0 {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    });
+    left.extend(wanted.into_values());
+    let install = |(reading, record): (Reading, _)| reading.install_scanned(record);
+    let bytes = found.into_iter().map(install).sum();
+    Scan { bytes, left }
+}
