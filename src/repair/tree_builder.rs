@@ -1,7 +1,7 @@
 //! Builds this node's Merkle trees: all of them in the background, or one on demand for a partition sync.
 //!
-//! A *pass* visits the owned partitions, and hashes those that are in memory. It leaves the partitions with cold keys to
-//! one task, which reads them in turn.
+//! A *pass* visits the owned partitions, and hashes those that are in memory. It leaves the partitions with cold keys
+//! to one task, which reads them in turn.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
