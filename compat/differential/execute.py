@@ -9,6 +9,7 @@ from generate import NOW
 from resp import CLOSED, SILENT, Connection, encode, parse, quote, shape
 
 SENTINEL = b"sentinel-7f3a"
+MAY_SORT = (b"SORT", b"SORT_RO", b"EXEC", b"EVAL")
 # Of ours: an eleventh wrong password within a second ends the connection.
 TRIES_PER_SECOND = 9
 _tries = collections.deque(maxlen=TRIES_PER_SECOND)
@@ -76,6 +77,14 @@ class Side:
             connection.send(raw)
             connection.send(encode([b"PING", SENTINEL]))
             return b"".join(self.until_sentinel(connection, seconds))
+        finally:
+            connection.close()
+
+    def clear_errno(self) -> None:
+        """Redis 7.0's SORT fails if an earlier command left ERANGE in errno. Parsing a score resets it."""
+        connection = Connection(self.port)
+        try:
+            connection.call("ZINCRBY", "unused", "not-a-score", "member")
         finally:
             connection.close()
 
@@ -203,6 +212,8 @@ def run_step(item, oracle, ours, queues, comparison):
     if kind == "chance":
         return by_chance(args, oracle, ours)
     pace(args)
+    if args and args[0].upper() in MAY_SORT:
+        oracle.clear_errno()
     request, conn = encode(args), item["conn"]
     began = time.monotonic()
     for side in (oracle, ours):
