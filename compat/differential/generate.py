@@ -512,9 +512,8 @@ class Generator(sorted_sets.SortedSets, lists.Lists, hyperloglogs.HyperLogLogs):
         text = self.random.choices(self.templates, self.weights)[0]
         words = self.mutate(self.fill(text))
         # Redis 7.0 refuses a name alone, and a PFMERGE without sources. `replies_7_2.toml` has both cases.
-        while len(words) < (3 if words[:1] and words[0].upper() == b"PFMERGE" else 2):
-            words.append(b"key")
-        return words
+        least = 3 if words and words[0].upper() == b"PFMERGE" else 2
+        return words + [b"key"] * (least - len(words))
 
     def draw_infos(self):
         names = [self.choice(COMMANDS) for _ in range(self.choice([1, 2]))]

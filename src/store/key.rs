@@ -72,6 +72,17 @@ pub fn append_record_key(
     append_name(out, key, hash_key);
 }
 
+/// Like [`append_record_key`], into a new buffer.
+pub(crate) fn record_key(
+    place: (PartitionId, Database, Token),
+    key: &[u8],
+    hash_key: &[u8; 16],
+) -> Vec<u8> {
+    let mut name = Vec::with_capacity(PLACE_BYTES + size_of::<u16>() + key.len());
+    append_record_key(&mut name, place, key, hash_key);
+    name
+}
+
 fn append_name(out: &mut Vec<u8>, key: &[u8], hash_key: &[u8; 16]) {
     if key.len() <= MAX_INLINE_KEY_BYTES {
         out.extend_from_slice(&(key.len() as u16).to_be_bytes());

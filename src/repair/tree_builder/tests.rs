@@ -8,7 +8,7 @@ use crate::env::Clock;
 use crate::node::storage::Storage;
 use crate::node::storage::tests::with_bad_keys;
 use crate::node::{Identity, Part};
-use crate::store::key::append_record_key;
+use crate::store::key::record_key;
 use crate::types::{Database, Token};
 
 /// Runs one pass and its reading task. Returns the partitions that still lack a tree. `key` is in the first one.
@@ -34,8 +34,7 @@ fn unbuilt_after_one_pass(key: &[u8]) -> Vec<PartitionId> {
     let node = Node::open_on(&identity, config, Clock::System, part, open).unwrap();
     let durable = node.durable.as_ref().unwrap();
     durable.await_warm_up();
-    let (mut name, place) = (Vec::new(), (PartitionId(0), Database(0), Token(0)));
-    append_record_key(&mut name, place, key, &[0; 16]);
+    let name = record_key((PartitionId(0), Database(0), Token(0)), key, &[0; 16]);
     let mut record = std::iter::once((name, Some(Vec::new())));
     tree.unwrap().ingest(&mut record).unwrap();
     for id in node.keyspace.partition_ids() {

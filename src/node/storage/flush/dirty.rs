@@ -13,7 +13,7 @@ use crate::node::storage::cells::{cell_change, head_change, index_change};
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES};
 use crate::record::collection::{Changed, Indexed, packed_deadline};
 use crate::record::{self, Peek, Simple};
-use crate::store::key::{append_record_key, append_record_value};
+use crate::store::key::{append_record_value, record_key};
 use crate::store::table::{Content, entry};
 use crate::store::tree::{Change, Value, ValueChange};
 use crate::types::{Database, PartitionId, Token};
@@ -153,8 +153,7 @@ impl DiskEngine {
             } = space;
             table.collect_dirty(epoch, |token, found| {
                 let key = found.key();
-                let mut name = Vec::with_capacity(13 + key.len());
-                append_record_key(&mut name, (id, database, token), key, &self.name_key);
+                let name = record_key((id, database, token), key, &self.name_key);
                 *collected += found.bytes() as i64;
                 *sweep |= found.is(entry::HAS_CELLS);
                 if found.is(entry::ABSENT) {

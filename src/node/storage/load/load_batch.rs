@@ -132,14 +132,16 @@ impl<'k> LoadBatch<'k> {
     /// Whether the keys lie so close together in the LSM tree that one scan should read them. Tokens are uniform, so
     /// their distance gives the number of keys between them.
     pub(super) fn is_dense(&self) -> bool {
+        if !self.may_scan || self.keys.len() < KEYS_MIN {
+            return false;
+        }
         let mut keys = self.keys.keys();
         let (Some((id, database, from, _)), Some((last_id, last_database, to, _))) =
             (keys.next(), keys.next_back())
         else {
             return false;
         };
-        let is_one_range = (id, database) == (last_id, last_database);
-        if !self.may_scan || !is_one_range || self.keys.len() < KEYS_MIN {
+        if (id, database) != (last_id, last_database) {
             return false;
         }
         let all = self

@@ -12,7 +12,7 @@ use crate::node::keyspace::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Change, Happened};
 use crate::node::storage::cells::{self, DecodeContext, Found, surviving_flushdb};
 use crate::record::{self, CodecError, Collection, Record};
-use crate::store::key::append_record_key;
+use crate::store::key::record_key;
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
 use crate::types::{Database, Token};
@@ -47,12 +47,13 @@ impl Reading {
             std::thread::sleep(READ_ERROR_PAUSE);
             return 0;
         }
-        self.finish(keyspace, read)
+        self.finish(&keyspace, read)
     }
 
     /// The key's name in the LSM tree.
     pub(super) fn tree_key(&self, name_key: &[u8; 16]) -> Vec<u8> {
-        tree_key((self.place, self.name.database, &self.name.key), name_key)
+        let place = (self.place.partition, self.name.database, self.place.token);
+        record_key(place, &self.name.key, name_key)
     }
 
     /// Like [`Self::read`], with the record from a scan that began after this read had its placeholder.
@@ -61,20 +62,20 @@ impl Reading {
             return 0;
         };
         keyspace.sums.cold_reads.fetch_add(1, Relaxed);
-        self.finish(keyspace, Read::Key(Some(Found::Record(record))))
+        self.finish(&keyspace, Read::Key(Some(Found::Record(record))))
     }
 
     /// Installs the result. A simulated machine does that after a delay.
-    #[allow(clippy::needless_pass_by_value, reason = "the simulator's job owns it")]
-    fn finish(self, keyspace: Arc<Keyspace>, read: Read) -> usize {
+    fn finish(self, keyspace: &Arc<Keyspace>, read: Read) -> usize {
         #[cfg(feature = "simulation")]
         if self.loads.is_simulated.load(Relaxed) {
+            let keyspace = Arc::clone(keyspace);
             crate::node::storage::simulated::run_later(Box::new(move || {
                 self.install(&keyspace, read);
             }));
             return 0;
         }
-        self.install(&keyspace, read)
+        self.install(keyspace, read)
     }
 
     fn install(mut self, keyspace: &Keyspace, read: Read) -> usize {
@@ -131,7 +132,7 @@ impl Loads {
         (place, database, key): Named<'_>,
         extent: Extent,
     ) -> Read {
-        let name = tree_key((place, database, key), name_key);
+        let name = record_key((place.partition, database, place.token), key, name_key);
         let actors = keyspace.actors.lock().clone();
         let decoding = DecodeContext {
             element_key: keyspace.element_key(),
@@ -216,13 +217,6 @@ impl Drop for Reading {
             let _ = waiter.send(());
         }
     }
-}
-
-fn tree_key((place, database, key): Named<'_>, name_key: &[u8; 16]) -> Vec<u8> {
-    let mut name = Vec::with_capacity(key.len() + 16);
-    let named = (place.partition, database, place.token);
-    append_record_key(&mut name, named, key, name_key);
-    name
 }
 
 /// Removes a key's placeholder. Returns false if FLUSHALL or a synchronous load has already removed it.

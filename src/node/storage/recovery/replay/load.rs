@@ -12,7 +12,7 @@ use crate::node::keyspace::partition::Cells;
 use crate::node::storage::cells::{self, DecodeContext, Found, learn, read_cells};
 use crate::record::collection::Arrival;
 use crate::record::{self, Collection};
-use crate::store::key::append_record_key;
+use crate::store::key::record_key;
 use crate::store::tree::TreeError;
 
 /// Retries for transient read errors.
@@ -109,9 +109,7 @@ impl Replay {
     }
 
     fn name_of(&self, place: Named, key: &[u8]) -> Vec<u8> {
-        let mut name = Vec::new();
-        append_record_key(&mut name, place, key, &self.name_key);
-        name
+        record_key(place, key, &self.name_key)
     }
 
     fn decoding(&self) -> DecodeContext<'_> {
