@@ -56,11 +56,7 @@ enum Path {
 
 /// The lines of one section of `costs.txt`.
 fn section(name: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/simulation/costs.txt"
-    ))
-    .unwrap();
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/costs.txt")).unwrap();
     let (_, rest) = text.split_once(&format!("\n[{name}]\n")).unwrap();
     let lines = rest.lines().take_while(|line| !line.starts_with('['));
     lines

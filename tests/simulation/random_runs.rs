@@ -35,8 +35,7 @@ impl Kind {
             Self::Strong => simulate_strong(seed, variant),
             Self::Local => simulate_sites(seed, variant),
             Self::LongOutage => {
-                let file =
-                    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/long_outages.txt");
+                let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("long_outages.txt");
                 simulate_long_outage(seed, variant, &std::fs::read_to_string(file).unwrap())
             }
             Self::SafeWrites => safe_writes::simulate(seed, variant),

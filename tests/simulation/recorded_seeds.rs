@@ -53,7 +53,7 @@ impl Control {
 }
 
 pub(crate) fn assert_all_caught(controls: impl IntoIterator<Item = Control>) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/recorded_seeds.txt");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded_seeds.txt");
     let controls: Vec<_> = controls.into_iter().collect();
     let mut missed = stale(&file, &controls);
     let mut problem =

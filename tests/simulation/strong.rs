@@ -15,7 +15,7 @@ use crate::{number, show_logs};
 
 pub(super) fn scenarios() -> Vec<(String, Scenario)> {
     show_logs();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/strong");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("strong");
     let wanted = std::env::var("SIM_SCENARIO").unwrap_or_default();
     let mut all = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {

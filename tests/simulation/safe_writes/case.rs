@@ -94,8 +94,7 @@ pub(super) struct Case {
 
 impl Case {
     pub(super) fn load_all() -> Vec<Self> {
-        let file =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/safe_writes/cases.txt");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("safe_writes/cases.txt");
         let text = std::fs::read_to_string(file).unwrap();
         let lines = text
             .lines()
