@@ -124,7 +124,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         let start = out.len();
         let ended = self.tracked(session, placed, out);
         self.stage.ahead.clear();
-        self.stage.published.clear();
+        self.stage.pushes.clear();
         self.stage.reset_route();
         // The connection replies to a waiting command, or reruns it, later. A forwarded command has no reply yet.
         if matches!(ended, Ended::Replied | Ended::Close | Ended::Sent) {

@@ -68,6 +68,7 @@ use crate::membership::{
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
+use crate::protocol::pubsub::Incarnation;
 use crate::protocol::rebalance::Input;
 use crate::types::{Actor, Hlc, MonoMs, NodeId};
 pub(crate) use crate::worker::inbox::Event;
@@ -176,6 +177,11 @@ impl Control {
         me.actor = actor.expect("this life's actor was interned when the keyspace was made");
         // Read the entry before gossip replaces it with the current incarnation's.
         let former = memory.state().members().get(node.id);
+        node.messages.start(Incarnation {
+            node: node.id,
+            actor: me.actor,
+            former: former.filter(|it| it.has_started()).map(|it| it.actor),
+        });
         // A lone founder has no peer to rebuild from.
         let knows_layout = memory.state().layouts().newest().is_some();
         let is_alone = memory.is_alone() && knows_layout;

@@ -284,6 +284,10 @@ fn traffic(node: &Node, page: &mut Page) {
                 node.pubsub.channels(None).len() as u64,
             ),
             (catalog::PUBSUB_PATTERNS, node.pubsub.patterns() as u64),
+            (
+                catalog::PUBSUB_GAP_DISCONNECTIONS,
+                node.messages.closed_subscribers.load(Relaxed),
+            ),
         ],
     );
     page.head(catalog::ERRORS);

@@ -78,6 +78,8 @@ pub(crate) enum Capability {
     Gathering = 44,
     /// Owners that confirm a batch of reads by the leaves of their Merkle trees.
     ReadBatches = 53,
+    /// Numbered pub/sub messages, which a peer can fetch again.
+    MessageBacklog = 37,
 }
 
 impl Capability {
@@ -112,6 +114,7 @@ impl Capability {
         Self::Witnesses,
         Self::Gathering,
         Self::ReadBatches,
+        Self::MessageBacklog,
     ];
 
     /// The name that operators see.
@@ -146,6 +149,7 @@ impl Capability {
             Self::Witnesses => "witnesses",
             Self::Gathering => "gathering",
             Self::ReadBatches => "read-batches",
+            Self::MessageBacklog => "message-backlog",
         }
     }
 

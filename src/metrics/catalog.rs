@@ -80,6 +80,8 @@ catalog! {
 
     PUBSUB_CHANNELS: Gauge "pubsub_channels" [], "channels", "Channels with subscribers.";
     PUBSUB_PATTERNS: Gauge "pubsub_patterns" [], "patterns", "Patterns with subscribers.";
+    PUBSUB_GAP_DISCONNECTIONS: Counter "pubsub_gap_disconnections_total" [], "connections",
+        "Subscribers that were closed because they may have missed a message.";
 
     PARTITIONS: Gauge "ring_partitions" [], "partitions", "Partitions of the ring.";
     MEMBERS: Gauge "ring_members" [], "nodes", "Members of the cluster.";

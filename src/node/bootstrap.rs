@@ -156,6 +156,7 @@ impl Node {
             ),
             clients: Clients::default(),
             pubsub: PubSub::default(),
+            messages: super::clients::message_bus::MessageBus::new(identity.node),
             stats: Stats::default(),
             repairs: super::repair::anti_entropy::status::Repairs::default(),
             wholeness: Wholeness::new(keeps.then(|| directory.to_owned())),

@@ -138,6 +138,8 @@ pub struct Node {
     pub clients: Clients,
     /// Pub/sub subscriptions.
     pub pubsub: PubSub,
+    /// Published messages on their way between nodes.
+    pub(crate) messages: clients::message_bus::MessageBus,
     /// Anti-entropy counters and repair requests.
     pub repairs: Repairs,
     /// Tracks whether the node has lost acknowledged data.

@@ -3,6 +3,8 @@
 //! Fields follow each other in the order in which `wire_struct!` and `wire_enum!` list them. Numbers are varints.
 //! Lists and byte strings begin with their length, and enums and options with a tag.
 
+use std::sync::Arc;
+
 use crate::protocol::seat::Epoch;
 use crate::record::Kind;
 use crate::types::{Actor, Database, Hlc, NodeId, PartitionId, Token, WallMs};
@@ -210,6 +212,16 @@ impl<T: Wire> Wire for Option<T> {
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         bool::take(reader)?.then(|| T::take(reader)).transpose()
+    }
+}
+
+impl<T: Wire> Wire for Arc<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        T::put(self, out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        T::take(reader).map(Self::new)
     }
 }
 

@@ -8,6 +8,7 @@
 //! - `hints`: hinted handoff.
 //! - `missed_keys`: keys that a replica missed when no fallback existed.
 //! - `partition_sync`: page-by-page sync of a partition between two replicas.
+//! - `pubsub`: the delivery of published messages to other nodes.
 //! - `rebalance`: the change from one layout to the next.
 //! - `seat`: the choice of the coordinator of each partition.
 //! - `throttle`: rate control of background work.
@@ -23,6 +24,7 @@ pub mod gc;
 pub mod hints;
 pub mod missed_keys;
 pub mod partition_sync;
+pub(crate) mod pubsub;
 pub mod rebalance;
 pub(crate) mod receipts;
 pub mod seat;

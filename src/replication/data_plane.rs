@@ -127,6 +127,7 @@ impl DataPlane {
                 // A network partition can end without a reconnect. The peer still needs the flush markers.
                 if !before.is_reachable(to) && self.is_up(to) {
                     self.tell_markers(to);
+                    self.announce_messages(to);
                 }
             }
             if let Some(fanout) = &mut stage.fanout {
@@ -288,6 +289,7 @@ impl DataPlane {
             .connected(&header, &actors, |ops| stamps(&view, to, ops));
         self.actors = actors;
         self.tell_markers(to);
+        self.announce_messages(to);
         let latencies = Arc::clone(&self.link(to).timer.latencies);
         self.node.stats.peer_latencies.register(to, &latencies);
         self.node.stats.peers.links.fetch_add(1, Relaxed);

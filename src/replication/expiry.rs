@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::data_plane::DataPlane;
+use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::events::{EXPIRED, KEY_MISS};
 use crate::node::keyspace::eviction::drop_overdue;
 use crate::node::keyspace::expiry::{Ended, Overdue};
@@ -132,8 +133,10 @@ impl DataPlane {
                 continue;
             }
             for message in events.messages(event.kind, event.database, &event.key) {
-                node.pubsub.deliver(message.argv(), false);
-                self.broadcast(message.argv());
+                let published = Bus(&node).publish(message.argv(), false);
+                if let Some(push) = published.and_then(|it| it.push) {
+                    self.push_message(&push, None, |_, _| {});
+                }
                 has_published = true;
             }
         }

@@ -10,6 +10,7 @@ pub(crate) mod client;
 mod collection_sync;
 mod gc;
 mod messages;
+mod pubsub;
 mod receipts;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub use crate::released_paths::rpc::*;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::codec::{Malformed, put_numbers};
+use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::flushdb::{Fixed, Marker};
 use crate::node::{Locked, Node, WriteBatch};
 use crate::resp::Reply;
@@ -86,6 +88,9 @@ fn serve(
             let counts = channels.iter().map(|it| node.pubsub.audience(it) as u64);
             Audience::reply(&counts.collect(), out);
         }
+        Request::PushMessage(push) => PushMessage::reply(&(Bus(node).pushed(&push) as i64), out),
+        Request::FetchMessages(wanted) => FetchMessages::reply(&Bus(node).page(wanted), out),
+        Request::OfferMessages(page) => OfferMessages::reply(&Bus(node).offered(&page), out),
         Request::Changes(from) => Changes::reply(&from.read_feed(node), out),
         Request::Changed(owner) => {
             owner.wake_reader(node);

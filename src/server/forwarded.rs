@@ -302,6 +302,11 @@ impl Forwarded {
         if ask.inner {
             return self.inner(ask, stage, output);
         }
+        if ask.local
+            && let Some(ran) = self.plain_message(ask, output)
+        {
+            return ran;
+        }
         let shipped = tools.plane.view.request_timeout_ms;
         if self.is_over.get() || is_too_late(ask, tools.began_us, shipped) {
             Reply::new(output, protocol_of(ask)).error(TOO_LATE);

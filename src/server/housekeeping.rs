@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::env::clock::sleep;
+use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::eviction::Room;
 use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
 use crate::node::replication::routing_table::NodeIndex;
@@ -262,6 +263,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         node.fit_snapshots_to_disk(0);
         node.keyspace.drop_idle_sieves(now);
         node.keyspace.tracking.publish_due(now);
+        Bus(&node).trim();
         remove_unreachable_waiters(&node, &mut down, now);
         steps += 1;
         if steps.is_multiple_of(SILENT_STEPS) {

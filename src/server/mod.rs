@@ -11,6 +11,7 @@
 //! - `housekeeping`, `idle_clients`: periodic tasks.
 //! - `eviction`, `disk_limit`: eviction at the memory limit in a cluster, and at the disk limit.
 //! - `snapshot`: snapshots of the cluster, for backups and exports.
+//! - `pubsub`: published messages that a node has missed.
 //! - `tracking`: client-side caching between nodes.
 //! - `watch`: WATCH at a node that is not yet seated.
 
@@ -27,6 +28,7 @@ mod lost_writes;
 mod multi_node;
 mod peers;
 mod pipeline;
+mod pubsub;
 mod retry;
 pub(crate) mod shutdown;
 #[cfg(feature = "simulation")]

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::env::clock::sleep;
+use crate::node::clients::message_bus::Bus;
 use crate::node::control::admin_queue::Request;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{DiskEngine, Node};
@@ -116,7 +117,8 @@ pub(crate) async fn stop(
     while (!node.clients.is_empty() || serves()) && node.clock.now() - begun < FINISH {
         sleep(Duration::from_millis(5)).await;
     }
-    if !node.clients.is_empty() {
+    let is_idle = node.clients.is_empty();
+    if !is_idle {
         let clients = node.clients.len();
         tracing::warn!(clients, "closing connections that did not finish in time");
     }
@@ -132,6 +134,15 @@ pub(crate) async fn stop(
         biased;
         () = node.parting.closed() => {}
         () = sleep(NOTIFY_TIMEOUT) => tracing::warn!("not all nodes were notified of the shutdown"),
+    }
+    // A command that still runs could publish. Without the handover, the peers close their subscribers.
+    if is_idle
+        && !serves()
+        && tokio::time::timeout(NOTIFY_TIMEOUT, Bus(node).hand_over())
+            .await
+            .is_err()
+    {
+        tracing::warn!("not all nodes confirmed the last published messages before shutdown");
     }
     if let Some(durable) = &node.durable {
         durable.stop();

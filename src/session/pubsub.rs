@@ -11,7 +11,7 @@ use super::handle::ClientHandle;
 use super::login::Account;
 use crate::acl::notified_key;
 use crate::glob;
-use crate::resp::{Argv, Protocol, Reply};
+use crate::resp::{Protocol, Reply};
 
 type Listeners = BTreeMap<u64, Arc<ClientHandle>>;
 
@@ -39,8 +39,11 @@ impl Message {
         }
     }
 
-    /// Returns false if the subscriber's mailbox has overflowed.
+    /// Returns false if the subscriber is being closed. It must not hear a message that follows a gap.
     fn deliver(&mut self, to: &ClientHandle, parts: &[&[u8]]) -> bool {
+        if to.killed.load(Ordering::Relaxed) {
+            return false;
+        }
         let resp3 = to.resp.load(Ordering::Relaxed) == 3;
         let (kept, protocol) = if resp3 {
             (&mut self.resp3, Protocol::Resp3)
@@ -155,8 +158,7 @@ impl PubSub {
     }
 
     /// Delivers the message of a PUBLISH or SPUBLISH command, and returns the number of receivers.
-    pub(crate) fn deliver(&self, command: Argv<'_>, is_sharded: bool) -> usize {
-        let [channel, message] = [1, 2].map(|at| command.get(at).unwrap_or_default());
+    pub(crate) fn deliver(&self, channel: &[u8], message: &[u8], is_sharded: bool) -> usize {
         if !is_sharded {
             return self.publish(channel, message);
         }
@@ -168,13 +170,35 @@ impl PubSub {
     }
 
     /// How many would receive the message of such a command.
-    pub(crate) fn receivers(&self, command: Argv<'_>, is_sharded: bool) -> usize {
-        let channel = command.get(1).unwrap_or_default();
+    pub(crate) fn receivers(&self, channel: &[u8], is_sharded: bool) -> usize {
         if is_sharded {
             self.shard_listeners(channel)
         } else {
             self.audience(channel)
         }
+    }
+
+    /// Whether there is a subscription to a name that is not exempt.
+    pub(crate) fn has_subscribers(&self, is_exempt: fn(&[u8]) -> bool) -> bool {
+        let all = [&self.channels, &self.patterns, &self.shard_channels];
+        all.iter()
+            .any(|names| names.read().keys().any(|name| !is_exempt(name)))
+    }
+
+    /// Closes the connections that have such a subscription, and returns their number.
+    pub(crate) fn close_subscribers(&self, is_exempt: fn(&[u8]) -> bool) -> u64 {
+        let mut closed = 0;
+        for names in [&self.channels, &self.patterns, &self.shard_channels] {
+            let names = names.read();
+            let affected = names.iter().filter(|(name, _)| !is_exempt(name));
+            for handle in affected.flat_map(|(_, listeners)| listeners.values()) {
+                if !handle.killed.load(Ordering::Acquire) {
+                    handle.kill();
+                    closed += 1;
+                }
+            }
+        }
+        closed
     }
 
     pub(crate) fn shard_channels(&self, pattern: Option<&[u8]>) -> Vec<Bytes> {

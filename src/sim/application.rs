@@ -11,6 +11,7 @@ mod jobs;
 mod long_outage;
 mod outage;
 mod overwrites;
+mod pubsub;
 mod schedule;
 mod sites;
 mod snapshots;
@@ -23,6 +24,7 @@ use std::rc::Rc;
 
 pub use self::long_outage::simulate_long_outage;
 use self::outage::Outage;
+pub use self::pubsub::{Incident, play_pubsub, simulate_pubsub};
 pub use self::sites::simulate_sites;
 pub use self::strong::simulate_strong;
 use super::direct::{Outcome, formed};

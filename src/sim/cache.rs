@@ -54,11 +54,7 @@ impl Cache {
         reads_from: Host,
         prepare: fn(i64) -> Option<String>,
     ) -> Option<Self> {
-        let stream = Stream::connect(&client_address(node)).await.ok()?;
-        let mut subscriber = Subscriber {
-            stream,
-            arrived: Vec::new(),
-        };
+        let mut subscriber = Subscriber::connect(node).await?;
         let Reply::Integer(id) = subscriber.ask("CLIENT ID").await? else {
             return None;
         };
@@ -116,11 +112,7 @@ pub struct Subscription(Rc<RefCell<Vec<String>>>);
 impl Subscription {
     /// Subscribes to `channel` at `node`.
     pub async fn to(node: Host, channel: &str) -> Option<Self> {
-        let stream = Stream::connect(&client_address(node)).await.ok()?;
-        let mut subscriber = Subscriber {
-            stream,
-            arrived: Vec::new(),
-        };
+        let mut subscriber = Subscriber::connect(node).await?;
         subscriber.ask(&format!("SUBSCRIBE {channel}")).await?;
         let messages = Rc::new(RefCell::new(Vec::<String>::new()));
         let subscription = Self(Rc::clone(&messages));
@@ -138,21 +130,30 @@ impl Subscription {
     }
 }
 
-struct Subscriber {
+pub(super) struct Subscriber {
     stream: Stream,
     arrived: Vec<u8>,
 }
 
 impl Subscriber {
+    pub(super) async fn connect(node: Host) -> Option<Self> {
+        let stream = Stream::connect(&client_address(node)).await.ok()?;
+        Some(Self {
+            stream,
+            arrived: Vec::new(),
+        })
+    }
+
+    pub(super) async fn send(&mut self, command: &str) -> Option<()> {
+        self.stream.write_all(&request(&words(command))).await.ok()
+    }
+
     async fn ask(&mut self, command: &str) -> Option<Reply> {
-        self.stream
-            .write_all(&request(&words(command)))
-            .await
-            .ok()?;
+        self.send(command).await?;
         self.next().await
     }
 
-    async fn next(&mut self) -> Option<Reply> {
+    pub(super) async fn next(&mut self) -> Option<Reply> {
         loop {
             let mut end = 0;
             if let Some(reply) = Reply::take(&self.arrived, &mut end) {

@@ -147,6 +147,11 @@ wrong! {
     StubGoesEarly "a seat removes a stub while its executor may still ask for the verdict"
     BaseIsNotSaved "an owner keeps no copy of the string that the patch of an intent applies to"
     AnyOwnerIsAHolder "a prepare counts an owner that lacks the string that its patch applies to"
+    MissedMessagesAreSkipped "a node delivers a pushed message although earlier ones are missing"
+    FetchedMessagesRepeat "a node delivers a message twice if it is both pushed and fetched"
+    MessagesOvertake "a node delivers a message before an earlier one of another node"
+    SilentPublisherIsTrusted "subscribers stay connected while a peer does not confirm its messages"
+    PublisherRestartIsIgnored "subscribers stay connected when a peer returns from a crash"
 }
 
 #[cfg(any(test, feature = "simulation"))]

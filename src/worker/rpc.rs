@@ -65,6 +65,26 @@ impl Worker {
         calls.replies(self, deadline).await.remove(0)
     }
 
+    /// Like [`Self::call`], but also tries a connected peer that is marked down. After repeated failures, that mark
+    /// outlasts the failure by many seconds. The caller checks the peer's capability.
+    pub(crate) async fn call_connected<R: Response>(
+        &self,
+        to: NodeId,
+        call: &Call<R>,
+    ) -> Result<R, RpcError> {
+        let mut calls = Calls::new();
+        {
+            let mut plane = self.refreshed();
+            let to = plane.view.index_of(to).filter(|to| plane.is_linked(*to));
+            let to = to.ok_or(RpcError::Unreachable)?;
+            plane.inquire(to, call.words().into_iter(), &mut calls.pending);
+        }
+        calls.sent.push(Ok(()));
+        self.want_fan_out();
+        let deadline = self.node.clock.now() + RPC_TIMEOUT;
+        calls.replies(self, deadline).await.remove(0)
+    }
+
     /// The part of [`Calls::replies`] that is compiled once for all types of reply.
     async fn answers(
         &self,

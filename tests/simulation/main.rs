@@ -33,6 +33,7 @@ mod oracle;
 mod partial_failures;
 mod pipeline_order;
 mod pipelined_scripts;
+mod pubsub;
 mod quorums;
 mod random_runs;
 mod read_batches;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dynamo::sim::{
     Outcome, Variant, Workload, simulate, simulate_application, simulate_long_outage,
-    simulate_sites, simulate_strong,
+    simulate_pubsub, simulate_sites, simulate_strong,
 };
 use parking_lot::Mutex;
 
@@ -25,6 +25,7 @@ pub(crate) enum Kind {
     LongOutage,
     RollingRestart,
     SafeWrites,
+    PubSub,
 }
 
 impl Kind {
@@ -38,6 +39,7 @@ impl Kind {
                 let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("long_outages.txt");
                 simulate_long_outage(seed, variant, &std::fs::read_to_string(file).unwrap())
             }
+            Self::PubSub => simulate_pubsub(seed, variant),
             Self::SafeWrites => safe_writes::simulate(seed, variant),
             Self::RollingRestart => rolling_restart::simulate(seed, variant.bug()),
         }
@@ -51,6 +53,7 @@ impl Kind {
             Self::Strong => "strong_keys_on_fresh_seeds",
             Self::Local => "local_keys_on_fresh_seeds",
             Self::LongOutage => "long_outages_on_fresh_seeds",
+            Self::PubSub => "pubsub_on_fresh_seeds",
             Self::SafeWrites => "safe_writes_on_fresh_seeds",
             Self::RollingRestart => "rolling_restarts_on_fresh_seeds",
         }
@@ -66,7 +69,7 @@ impl Kind {
                     && it.simulated_ms >= 100_000
             }),
             Self::Application => all.all(|it| it.acknowledged >= 30),
-            Self::Strong | Self::Local | Self::LongOutage | Self::SafeWrites => {
+            Self::Strong | Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
             }
             // Any request that fails is a violation.
@@ -195,6 +198,12 @@ fn long_outages_on_fresh_seeds() {
 #[ignore = "second tier: fresh seeds"]
 fn rolling_restarts_on_fresh_seeds() {
     Kind::RollingRestart.search(4);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn pubsub_on_fresh_seeds() {
+    Kind::PubSub.search(4);
 }
 
 #[test]

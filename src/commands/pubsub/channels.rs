@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 use crate::commands::{CommandError, Context, Flow, Outcome, Trait, resolve};
+use crate::node::clients::message_bus::Bus;
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{KEPT_BYTES_MAX, Session, kept_bytes};
 
@@ -98,6 +99,7 @@ fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
             }
         }
     }
+    Bus(context.node).subscribed();
     publish_counts(context);
     Ok(Flow::Done)
 }
@@ -169,16 +171,18 @@ pub(in crate::commands) fn send(context: &mut Context<'_>, argv: Argv<'_>) -> us
     let node = context.node;
     let is_sharded = resolve(argv).is_some_and(|command| command.is(Trait::Sharded));
     // On copies, the script's writes are not stored yet. Defer the message, so that its receivers can read them.
-    let is_early = context.is_on_copies();
-    let listeners = if is_early {
-        node.pubsub.receivers(argv, is_sharded)
-    } else {
-        node.pubsub.deliver(argv, is_sharded)
-    };
-    if is_early || !node.view.load().alone {
+    if context.is_on_copies() {
         context.keys.stage.published.push(OwnedArgv::from(argv));
+        return node
+            .pubsub
+            .receivers(argv.get(1).unwrap_or_default(), is_sharded);
     }
-    listeners
+    let Some(published) = Bus(node).publish(argv, is_sharded) else {
+        // The node is about to exit, and has no client left.
+        return 0;
+    };
+    context.keys.stage.pushes.extend(published.push);
+    published.receivers
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N+M), N subscribers of the channel, M patterns",
         args: &[Arg::string("channel"), Arg::string("message")],
         divergence: Some(
-            "Subscribers on a node that is unreachable or far behind miss the message and are not counted.",
+            "Subscribers on an unreachable node are not counted. They get the message late, or are disconnected.",
         ),
         plan: Plan::Broadcast(Broadcast::PubSub),
         traits: &[Trait::Publishes],

@@ -270,6 +270,7 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "pubsub_channels" => context.node.pubsub.channels(None).len(),
         "pubsub_patterns" => context.node.pubsub.patterns(),
         "pubsubshard_channels" => context.node.pubsub.shard_channels(None).len(),
+        "pubsub_gap_disconnections" => context.node.messages.closed_subscribers.load(Relaxed),
         "latest_fork_usec" => 0,
         "total_forks" => 0,
         "tracking_total_keys" => keys,

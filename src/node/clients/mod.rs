@@ -3,6 +3,7 @@
 //! - `auth_limiter`: the rate limit on failed AUTH.
 //! - `users`, `denial_log`: ACL users, and ACL LOG.
 //! - `monitor`: MONITOR.
+//! - `message_bus`: pub/sub between nodes.
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
@@ -16,6 +17,7 @@ pub(crate) mod denial_log;
 pub(crate) mod departures;
 pub(crate) mod functions;
 pub(crate) mod isolation;
+pub(crate) mod message_bus;
 pub(super) mod monitor;
 pub mod script_cache;
 pub(crate) mod script_traits;

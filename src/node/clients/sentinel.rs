@@ -15,6 +15,7 @@ use crate::session::ClientHandle;
 const SWITCH: &str = "+switch-master";
 const REPLICA_DOWN: &str = "+sdown";
 const REPLICA_UP: &str = "+slave";
+pub(super) const CHANNELS: [&str; 3] = [SWITCH, REPLICA_DOWN, REPLICA_UP];
 
 /// The sentinels of one routing table, for the clients of the plain port or of the TLS port.
 #[derive(Clone, Copy)]
@@ -147,8 +148,7 @@ pub(crate) fn reported_master(node: &Node, client: &ClientHandle) -> Option<(Str
 
 /// Tells this node's subscribers of each master and replica that has changed.
 pub(crate) fn announce_switches(node: &Node, before: &RoutingTable, next: &RoutingTable) {
-    let channels = [SWITCH, REPLICA_DOWN, REPLICA_UP];
-    if channels
+    if CHANNELS
         .iter()
         .all(|it| node.pubsub.audience(it.as_bytes()) == 0)
     {

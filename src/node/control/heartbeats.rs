@@ -102,6 +102,16 @@ impl Pulses {
         }
     }
 
+    /// The actor in a peer's gossiped member entry, once it has started.
+    pub(crate) fn announced(&self, peer: NodeIndex) -> Option<Actor> {
+        let actor = self
+            .all
+            .get(usize::from(peer.0))?
+            .entry
+            .load(Ordering::Acquire);
+        (actor != 0).then_some(Actor(actor))
+    }
+
     /// The actor of a peer's previous incarnation, and the last hybrid time received from it.
     pub fn former(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
         *self.all.get(usize::from(peer.0))?.former.lock()

@@ -109,12 +109,10 @@ impl Router<'_> {
         w: Option<u8>,
         dw: Option<u8>,
     ) {
-        // A plain PUBLISH already runs on every node.
-        if self.hop.origin != Origin::Direct {
-            for words in keys.stage.published.drain(..) {
-                let (writes, told) = (self.command.places.writes(), &mut self.pending.told);
-                self.plane.publish_to_peers(words.argv(), writes, told);
-            }
+        for push in keys.stage.pushes.drain(..) {
+            let (writes, told) = (self.command.places.writes(), &mut self.pending.told);
+            self.plane
+                .push_message(&push, Some(writes), |to, number| told.push((to, number)));
         }
         if let Some(deadline_us) = self.hop.deadline_us {
             self.plane.again.limit(deadline_us);

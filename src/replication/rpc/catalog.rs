@@ -14,7 +14,7 @@ use crate::protocol::anti_entropy::Row;
 use crate::protocol::gc::retirement::Presence;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::protocol::transaction::{Key, TransactionId};
-use crate::protocol::{activation, copies, receipts, snapshot};
+use crate::protocol::{activation, copies, pubsub, receipts, snapshot};
 use crate::resp::Reply;
 use crate::types::{Actor, PartitionId};
 
@@ -86,6 +86,13 @@ rpcs! {
     Fingerprint "print": WatchedKey => i64, BatchOrTask;
     /// Reports on writes whose seat has failed.
     Receipts "receipts": Inquiry => Vec<receipts::Report>, Task, Replies;
+
+    /// Delivers a published message, and counts its receivers.
+    PushMessage "message": pubsub::Push => i64, Batch, MessageBacklog;
+    /// Reads the receiver's backlog of messages.
+    FetchMessages "backlog": Option<pubsub::Wanted> => pubsub::Page, Batch, MessageBacklog;
+    /// Offers a page of the sender's backlog. The reply says what the receiver still lacks.
+    OfferMessages "offer": pubsub::Page => Option<pubsub::Wanted>, Batch, MessageBacklog;
 
     /// Adds a client to wait queues, and counts the keys that have data for it.
     Enter "enter": WaitRequest => i64, Batch;

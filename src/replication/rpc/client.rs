@@ -14,7 +14,7 @@ use crate::replication::pipeline::{PendingReplies, Span, Waits};
 use crate::replication::rpc::{self, RpcError};
 use crate::resp::Argv;
 use crate::session::Session;
-use crate::types::{PartitionId, Writes};
+use crate::types::PartitionId;
 
 /// A request to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,14 +61,17 @@ impl DataPlane {
         members
     }
 
-    /// The nodes that receive a published message, this node first. It skips unreachable nodes, and those whose link
-    /// has used half of its in-flight limit: there, messages would take memory and leave no room for writes.
+    /// The reachable nodes whose links are not congested, this node first.
     pub fn publish_targets(&self) -> Vec<NodeIndex> {
-        let most = self.in_flight_bytes_max / 2;
-        let is_behind = |to: &NodeIndex| self.link_of(*to).is_some_and(|link| link.is_behind(most));
         let mut members = self.members().up;
-        members.retain(|to| !is_behind(to));
+        members.retain(|to| !self.is_congested(*to));
         members
+    }
+
+    /// Whether a link has used half of its in-flight limit. Further messages would leave no room for writes.
+    pub(super) fn is_congested(&self, to: NodeIndex) -> bool {
+        self.link_of(to)
+            .is_some_and(|link| link.is_behind(self.in_flight_bytes_max / 2))
     }
 
     /// Owners of a partition that can be asked: this node first, if it is one.
@@ -139,7 +142,7 @@ impl DataPlane {
         self.tracer(to, number)
     }
 
-    fn await_answer(to: NodeIndex, number: u64, pending: &mut PendingReplies) {
+    pub(super) fn await_answer(to: NodeIndex, number: u64, pending: &mut PendingReplies) {
         pending.push(Waits::answer(to, number), Span::default());
     }
 
@@ -148,28 +151,6 @@ impl DataPlane {
         let words = request.words.iter().map(|word| &**word);
         let item = item(session, if request.inner { INNER } else { LOCAL });
         self.link(request.to).tell(&item, words);
-    }
-
-    /// Sends a publishing command to the other nodes, and adds each node and request number to `told`. A request on
-    /// local keys waits only for its own zone.
-    pub(in crate::replication) fn publish_to_peers(
-        &mut self,
-        words: Argv<'_>,
-        writes: Writes,
-        told: &mut Vec<(NodeIndex, u64)>,
-    ) {
-        let item = CommandItem {
-            flags: LOCAL,
-            ..PLAIN
-        };
-        for to in self.publish_targets() {
-            if writes == Writes::Local && self.view.condition(to).is_in_other_zone {
-                self.link(to).tell(&item, words.iter());
-            } else if to != NodeIndex::ME {
-                let number = self.link(to).command(&item, words.iter());
-                told.push((to, number));
-            }
-        }
     }
 
     /// Lets the other nodes run a command, and does not wait for them.

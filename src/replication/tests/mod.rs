@@ -775,6 +775,21 @@ impl Peer {
         let mut out = std::mem::take(&mut served.out);
         self.served[from] = served;
         for ask in asks {
+            if ask.inner && ask.words.argv().get(0) == rpc::PushMessage::NAME.first().copied() {
+                let words: Vec<Box<[u8]>> = ask.words.argv().iter().map(Box::from).collect();
+                let mut output = Vec::new();
+                let mut reply = Reply::new(&mut output, crate::resp::Protocol::Resp2);
+                rpc::answer(
+                    &self.node,
+                    &mut self.stage,
+                    ask.database,
+                    &words,
+                    &mut reply,
+                );
+                drop(reply);
+                put_answers(&self.plane, &[(ask.number, Some(&output[..]))], &mut out);
+                continue;
+            }
             let text = |word: &[u8]| std::str::from_utf8(word).expect("text").to_owned();
             let words: Vec<String> = ask.words.argv().iter().map(text).collect();
             let words: Vec<&str> = words.iter().map(String::as_str).collect();

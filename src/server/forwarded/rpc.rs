@@ -10,6 +10,7 @@ use super::backpressure::Serving;
 use super::batch::Ran;
 use super::session::protocol_of;
 use crate::commands::dispatch::Ended;
+use crate::commands::{Trait, resolve};
 use crate::env::task;
 use crate::node::WriteBatch;
 use crate::repair::gc::replication_barrier::Barrier;
@@ -62,6 +63,24 @@ impl Forwarded {
             wrote: stage.entries != entries,
             refused: false,
         }
+    }
+
+    /// Delivers the message if the request is PUBLISH or SPUBLISH, which older releases send to every node.
+    pub(super) fn plain_message(
+        &self,
+        ask: &ForwardedRequest,
+        output: &mut Vec<u8>,
+    ) -> Option<Ran> {
+        let (argv, pubsub) = (ask.words.argv(), &self.worker.node.pubsub);
+        let command = resolve(argv).filter(|command| command.publishes)?;
+        let receivers = pubsub.deliver(argv.get(1)?, argv.get(2)?, command.is(Trait::Sharded));
+        Reply::new(output, protocol_of(ask)).integer(receivers as i64);
+        Some(Ran {
+            digest: None,
+            ended: Ended::Replied,
+            wrote: false,
+            refused: false,
+        })
     }
 
     /// Serves an RPC in a task of its own.

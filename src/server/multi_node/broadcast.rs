@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Subrequests, With, error, unexpected};
+use super::{Subrequests, With, error, publish, unexpected};
 use crate::commands::acl::channel_filter;
 use crate::commands::ring::{check_report, name};
-use crate::commands::{Broadcast, Command, Trait, resolve};
+use crate::commands::{Broadcast, Command};
 use crate::env::clock::sleep;
 use crate::node::keyspace::flushdb::joined;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::{NodeRequest, rpc};
-use crate::resp::{Argv, ErrorCode, OwnedArgv, Value, request_of};
+use crate::replication::rpc;
+use crate::resp::{Argv, ErrorCode, Value, request_of};
 use crate::types::Database;
 
 /// Gossip takes milliseconds. A member that lacks a setting after this long counts as unreachable.
@@ -33,6 +33,9 @@ pub(super) async fn run(
         Broadcast::FlushDb => return flush(sub, argv, false).await,
         Broadcast::FlushAll => return flush(sub, argv, true).await,
         Broadcast::Others => return reports_of_others(sub, argv.from(2)).await,
+        Broadcast::PubSub if command.publishes => {
+            return Value::Integer(publish::run(sub, command, argv).await);
+        }
         Broadcast::PubSub => merge_subscribers,
         Broadcast::Transfers => merge_rows,
         // This node's reply is the first. Clients of a node that missed a script fall back to EVAL.
@@ -44,7 +47,7 @@ pub(super) async fn run(
         },
     };
     // A cluster client adds up the replies to PUBSUB itself.
-    let is_local = sub.session.handle.is_cluster_client && !command.publishes;
+    let is_local = sub.session.handle.is_cluster_client;
     let nodes = match kind {
         Broadcast::PubSub if is_local => vec![NodeIndex::ME],
         Broadcast::PubSub => sub.worker.plane.borrow().publish_targets(),
@@ -118,38 +121,6 @@ async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value
     Value::Map(named.collect())
 }
 
-/// Delivers the messages of a committed command on every node. With `has_local_keys`, it waits only for this zone.
-pub(super) async fn publish(
-    sub: &mut Subrequests<'_>,
-    messages: &[OwnedArgv],
-    has_local_keys: bool,
-) {
-    if messages.is_empty() {
-        return;
-    }
-    let mut others = sub.worker.plane.borrow().publish_targets();
-    others.retain(|to| *to != NodeIndex::ME);
-    let mut questions = Vec::new();
-    for message in messages.iter().map(OwnedArgv::argv) {
-        let is_sharded = resolve(message).is_some_and(|command| command.is(Trait::Sharded));
-        sub.worker.node.pubsub.deliver(message, is_sharded);
-        questions.extend(others.iter().map(|to| NodeRequest {
-            to: *to,
-            inner: false,
-            words: message.iter().map(Box::from).collect(),
-        }));
-    }
-    if has_local_keys {
-        let mut plane = sub.worker.plane.borrow_mut();
-        let view = Arc::clone(&plane.view);
-        for question in questions.extract_if(.., |it| view.condition(it.to).is_in_other_zone) {
-            plane.tell(sub.session, &question);
-        }
-        sub.worker.want_fan_out();
-    }
-    sub.ask(&questions).await;
-}
-
 /// Changes settings, policies, users or functions here, and waits until gossip has brought the change to the
 /// reachable members. The others learn it when they reconnect.
 pub(super) async fn change_setting(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
@@ -180,7 +151,7 @@ fn merge_rows(replies: Vec<Value>) -> Option<Value> {
     Some(Value::Array(rows.map(Value::paired).collect()))
 }
 
-/// PUBLISH and PUBSUB: adds up counts, and lists each channel once.
+/// PUBSUB: adds up counts, and lists each channel once.
 fn merge_subscribers(replies: Vec<Value>) -> Option<Value> {
     let mut all = replies.into_iter().reduce(merge_pair)?;
     if let Value::Array(channels) = &mut all

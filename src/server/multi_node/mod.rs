@@ -9,6 +9,7 @@ mod listing;
 mod migrate_keys;
 mod per_key;
 mod policy;
+mod publish;
 mod scan;
 mod scripts;
 pub(super) mod snapshot;

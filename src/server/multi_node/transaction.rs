@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::{Subrequests, With, broadcast};
+use super::{Subrequests, With, publish};
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
 use crate::commands::{
@@ -251,7 +251,7 @@ fn is_transient_refusal(error: &str) -> bool {
 pub(super) async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
     let worker = Rc::clone(&sub.worker);
     report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
-    broadcast::publish(sub, &executed.published, false).await;
+    publish::committed(sub, &executed.published, false).await;
     executed.reply
 }
 

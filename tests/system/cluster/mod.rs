@@ -30,6 +30,7 @@ mod nodes;
 mod operations;
 mod pairs;
 mod planted;
+mod pubsub;
 mod quorums;
 mod repair;
 mod scenarios;

@@ -8,6 +8,7 @@ mod cluster;
 mod data;
 mod field_expiry;
 mod interface;
+mod pubsub;
 mod restarts;
 mod streams;
 mod transactions;

@@ -184,7 +184,7 @@ fn publish(context: &mut Context<'_>, argv: Argv<'_>, is_sharded: bool) -> Ended
     let draft = stage.draft();
     let guess = || context.node.pubsub.audience(channel) as i64;
     let count = match draft.audiences.get(channel) {
-        _ if is_sharded => context.node.pubsub.receivers(argv, true) as i64,
+        _ if is_sharded => context.node.pubsub.receivers(channel, true) as i64,
         Some(count) => *count,
         None => *draft.guessed.entry(channel.into()).or_insert_with(guess),
     };

@@ -15,6 +15,7 @@ use crate::node::keyspace::large_values::{Ahead, OmittedRecords};
 use crate::node::keyspace::write::patch::LONG_BYTES;
 use crate::node::replication::outbox::{Fanout, Named};
 use crate::node::transaction::{Captured, Draft};
+use crate::protocol::pubsub::Push;
 use crate::resp::OwnedArgv;
 use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
@@ -78,8 +79,10 @@ pub struct WriteBatch {
     pub(in crate::node::storage) is_full: bool,
     /// The blocked clients to wake after the command, because their key has received data.
     pub invited: Vec<Waiter>,
-    /// PUBLISH commands that EXEC or a script has run locally, and that must be forwarded to the other nodes.
+    /// PUBLISH commands that have run on copies, and wait for the commit.
     pub published: Vec<OwnedArgv>,
+    /// The messages that the running command has published in place, for the other nodes.
+    pub(crate) pushes: Vec<Push>,
     /// The events that the running command has emitted. `None`: notifications are off.
     pub(crate) events: Option<Vec<Event>>,
     /// The changed keys, for client-side caching.
@@ -125,6 +128,7 @@ impl WriteBatch {
             is_full: false,
             invited: Vec::new(),
             published: Vec::new(),
+            pushes: Vec::new(),
             events: None,
             notices: Notices::default(),
             is_in_script: false,
@@ -387,7 +391,7 @@ impl WriteBatch {
     /// Whether the running command has had a visible effect. `writes` is the write count before the command.
     #[inline]
     pub fn has_acted(&self, writes: u64) -> bool {
-        self.writes != writes || !self.published.is_empty()
+        self.writes != writes || !self.published.is_empty() || !self.pushes.is_empty()
     }
 
     /// Bytes that wait for the log and for other nodes.

@@ -16,9 +16,9 @@ use crate::commands::scratch::{
     Again, Held, Made, Scratch, Touched, amends, keys_of, replaced, stand_in,
 };
 use crate::resp::{Argv, ErrorCode, Value, request};
-use crate::server::multi_node::broadcast::publish;
 use crate::server::multi_node::is_local;
 use crate::server::multi_node::per_key::PARTIAL_WRITE;
+use crate::server::multi_node::publish;
 use crate::server::multi_node::watch::{KEYS_AT_ONCE, watch_keys};
 use crate::session::Watched;
 use crate::types::Database;
@@ -228,7 +228,7 @@ async fn on_copies(
     }
     // Messages follow the writes, so that subscribers can read them.
     let has_local_keys = command.keys(argv).any(|key| is_local(sub, key));
-    publish(sub, &published, has_local_keys).await;
+    publish::committed(sub, &published, has_local_keys).await;
     Ok(reply)
 }
 

@@ -1,0 +1,239 @@
+//! The node's backlog and inbox of pub/sub messages (`protocol::pubsub`), which all workers share.
+//!
+//! One lock covers numbering, delivery and closing, so subscribers get messages in the order that the inbox decides.
+//! A node without peers delivers its messages directly.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::sentinel;
+use crate::membership::Capability;
+use crate::node::Node;
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
+use crate::protocol::pubsub::{
+    Backlog, Gap, Inbox, Incarnation, Message, Page, Peer, Push, Subscribers, Wanted,
+};
+use crate::resp::Argv;
+use crate::types::{Actor, NodeId};
+
+#[derive(Debug)]
+struct State {
+    backlog: Backlog,
+    inbox: Inbox,
+}
+
+#[derive(Debug)]
+pub(crate) struct MessageBus {
+    state: Mutex<State>,
+    /// Wakes the driver at the first subscription.
+    pub(crate) subscribed: Notify,
+    /// Asks the driver to hand over the last messages, and reports that it has done so.
+    pub(crate) sealed: Notify,
+    pub(crate) handed_over: Notify,
+    /// The connections that were closed because they may have missed a message.
+    pub(crate) closed_subscribers: AtomicU64,
+}
+
+impl MessageBus {
+    pub(crate) fn new(node: NodeId) -> Self {
+        let unstarted = Incarnation {
+            node,
+            actor: Actor(0),
+            former: None,
+        };
+        Self {
+            state: Mutex::new(State {
+                backlog: Backlog::new(unstarted),
+                inbox: Inbox::new(node),
+            }),
+            subscribed: Notify::new(),
+            sealed: Notify::new(),
+            handed_over: Notify::new(),
+            closed_subscribers: AtomicU64::new(0),
+        }
+    }
+
+    /// Names this incarnation, before the node knows any peer.
+    pub(crate) fn start(&self, me: Incarnation) {
+        self.state.lock().backlog = Backlog::new(me);
+    }
+}
+
+/// A message that this node has accepted.
+pub(crate) struct Published {
+    /// The subscribers on this node.
+    pub(crate) receivers: usize,
+    /// What the caller should send to the peers, if there are any.
+    pub(crate) push: Option<Push>,
+}
+
+/// The operations on a node's [`MessageBus`].
+#[derive(Clone, Copy)]
+pub(crate) struct Bus<'a>(pub(crate) &'a Node);
+
+/// Whether each node writes a channel's messages itself, so that no other node's failure can cause a gap.
+fn is_node_local(channel: &[u8]) -> bool {
+    channel == b"__redis__:invalidate"
+        || sentinel::CHANNELS.iter().any(|it| it.as_bytes() == channel)
+}
+
+fn has_backlog(peer: &NodeInfo) -> bool {
+    peer.capabilities.contains(Capability::MessageBacklog)
+}
+
+impl Subscribers for Bus<'_> {
+    fn deliver(&mut self, message: &Message) -> usize {
+        self.0
+            .pubsub
+            .deliver(&message.channel, &message.payload, message.is_sharded)
+    }
+
+    fn close(&mut self, node: NodeId, gap: Gap) {
+        let clients = self.0.pubsub.close_subscribers(is_node_local);
+        if clients > 0 {
+            self.0
+                .messages
+                .closed_subscribers
+                .fetch_add(clients, Relaxed);
+            let view = self.0.view.load();
+            let known = view.nodes.iter().find(|it| it.id == node);
+            let node = known.map_or_else(|| node.to_string(), |it| it.name.clone());
+            tracing::warn!(
+                clients,
+                node,
+                "closed subscribers that may have missed messages: {gap}"
+            );
+        }
+    }
+}
+
+impl Bus<'_> {
+    /// Reads the clock under the lock, so that the state machines never see it go back.
+    fn with<T>(mut self, act: impl FnOnce(&mut State, u64, &mut Self) -> T) -> T {
+        let node = self.0;
+        let mut state = node.messages.state.lock();
+        act(&mut state, node.mono_us(), &mut self)
+    }
+
+    /// Accepts the message of a PUBLISH or SPUBLISH command. `None`: the node has already told its peers that it stops.
+    pub(crate) fn publish(self, command: Argv<'_>, is_sharded: bool) -> Option<Published> {
+        let [channel, payload] = [1, 2].map(|at| command.get(at).unwrap_or_default());
+        let view = self.0.view.load();
+        let peers = view.nodes.iter().skip(1);
+        if view.alone && peers.clone().all(|it| it.gone) {
+            let receivers = self.0.pubsub.deliver(channel, payload, is_sharded);
+            return Some(Published {
+                receivers,
+                push: None,
+            });
+        }
+        let older = peers.filter(|it| it.linked && !has_backlog(it));
+        let older = older.map(|it| it.id).collect();
+        let message = Message {
+            is_sharded,
+            channel: channel.into(),
+            payload: payload.into(),
+        };
+        let (delivered, push) = self.with(|State { backlog, inbox }, now_us, to| {
+            let push = backlog.append(message, inbox.take_dependencies(), older, now_us)?;
+            Some((inbox.pushed(&push, now_us, to), push))
+        })?;
+        let receivers = delivered.unwrap_or_else(|| self.receivers(&push));
+        Some(Published {
+            receivers,
+            push: Some(push),
+        })
+    }
+
+    /// Handles a peer's new message. Returns its subscribers here, even if they get it a moment later.
+    pub(crate) fn pushed(self, push: &Push) -> usize {
+        self.with(|state, now_us, to| state.inbox.pushed(push, now_us, to))
+            .unwrap_or_else(|| self.receivers(push))
+    }
+
+    fn receivers(self, push: &Push) -> usize {
+        let message = &push.entry.message;
+        self.0
+            .pubsub
+            .receivers(&message.channel, message.is_sharded)
+    }
+
+    /// Call this after adding a subscription, and before the client gets its confirmation.
+    pub(crate) fn subscribed(self) {
+        self.with(|state, now_us, _| {
+            if !state.inbox.is_listening() && self.0.pubsub.has_subscribers(is_node_local) {
+                state.inbox.listen(&self.peers(), now_us);
+                self.0.messages.subscribed.notify_one();
+            }
+        });
+    }
+
+    /// Checks the time limits. Returns the peers to poll, or `None` if there is no subscriber.
+    pub(crate) fn tick(self) -> Option<Vec<NodeId>> {
+        self.with(|State { inbox, .. }, now_us, to| {
+            if !inbox.is_listening() || !self.0.pubsub.has_subscribers(is_node_local) {
+                inbox.rest();
+                return None;
+            }
+            let peers = self.peers();
+            inbox.tick(&peers, now_us, to);
+            Some(
+                peers
+                    .iter()
+                    .filter(|it| it.is_polled)
+                    .map(|it| it.id)
+                    .collect(),
+            )
+        })
+    }
+
+    pub(crate) fn peers(self) -> Vec<Peer> {
+        let view = self.0.view.load();
+        let others = (0..).map(NodeIndex).zip(&view.nodes).skip(1);
+        let peer = |(index, known): (NodeIndex, &NodeInfo)| Peer {
+            id: known.id,
+            actor: self.0.pulses.announced(index),
+            is_polled: known.linked && !known.gone && has_backlog(known),
+            is_removed: known.gone,
+        };
+        others.map(peer).collect()
+    }
+
+    /// See [`Inbox::polling`].
+    pub(crate) fn polling(self, peer: NodeId) {
+        self.with(|state, _, _| state.inbox.polling(peer));
+    }
+
+    /// See [`Inbox::polled`].
+    pub(crate) fn polled(self, page: &Page) -> Option<Wanted> {
+        self.with(|state, now_us, to| state.inbox.polled(page, now_us, to))
+    }
+
+    /// See [`Inbox::read`].
+    pub(crate) fn offered(self, page: &Page) -> Option<Wanted> {
+        self.with(|state, now_us, to| state.inbox.read(page, now_us, to))
+    }
+
+    /// Reads this node's backlog.
+    pub(crate) fn page(self, wanted: Option<Wanted>) -> Page {
+        self.with(|state, now_us, _| state.backlog.read(wanted, now_us))
+    }
+
+    pub(crate) fn has_published(self) -> bool {
+        self.with(|state, _, _| state.backlog.end() > 0)
+    }
+
+    /// Frees old messages.
+    pub(crate) fn trim(self) {
+        self.with(|state, now_us, _| state.backlog.trim(now_us));
+    }
+
+    /// Ends publishing, and waits until the driver has offered the last messages to the peers.
+    pub(crate) async fn hand_over(self) {
+        self.with(|state, _, _| state.backlog.seal());
+        self.0.messages.sealed.notify_one();
+        self.0.messages.handed_over.notified().await;
+    }
+}

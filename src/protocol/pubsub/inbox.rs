@@ -1,0 +1,431 @@
+//! Delivers the messages of all nodes to this node's subscribers, once and in causal order, or closes the subscribers.
+//!
+//! While there are subscribers, a message is skipped only if it is older than all of them. Every other way past a
+//! message leads through [`Inbox::close`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::stream::Stream;
+use super::{Entry, Incarnation, Message, Page, Position, Push, Wanted};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Actor, NodeId};
+
+/// The subscribers close when a peer's messages have been in doubt for this long. It outlasts a stall of 3 s and the
+/// reconnect after it.
+pub(super) const DOUBT_MAX_US: u64 = 5_000_000;
+
+/// A shorter doubt is normal: a poll or a large message may be on its way.
+const DOUBT_USUAL_US: u64 = 1_000_000;
+
+/// A longer time between ticks is a stall of this node, which says nothing about its peers.
+const TICK_MAX_US: u64 = 500_000;
+
+/// The limit on messages that wait for earlier ones: two full backlogs.
+pub(super) const HELD_BYTES_MAX: usize = 2 * super::backlog::BYTES_MAX;
+
+/// The rates of two monotonic clocks differ by at most one part in this many. NTP slews each by half of that.
+const DRIFT: u64 = 1_000;
+
+/// This node's subscribers.
+pub(crate) trait Subscribers {
+    /// Returns the number of receivers.
+    fn deliver(&mut self, message: &Message) -> usize;
+    /// Closes all of them, because they may have missed a message of `node`.
+    fn close(&mut self, node: NodeId, gap: Gap);
+}
+
+/// Why subscribers may have missed a node's messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Gap {
+    #[error("the node has not confirmed its messages in time")]
+    Silent,
+    #[error("the node has restarted without handing over its last messages")]
+    Restarted,
+    #[error("the node was removed without handing over its last messages")]
+    Removed,
+    #[error("the messages no longer fit in the node's buffer")]
+    Overflow,
+    #[error("the node has sent messages in the form of an older release")]
+    Unnumbered,
+}
+
+/// What membership says about another node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Peer {
+    pub(crate) id: NodeId,
+    /// The actor in its member entry.
+    pub(crate) actor: Option<Actor>,
+    /// It is in a layout, and its release has a backlog.
+    pub(crate) is_polled: bool,
+    pub(crate) is_removed: bool,
+}
+
+/// Since when a peer may have published messages that this node lacks. Times are those of [`Inbox::running_us`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Doubt {
+    Since(u64),
+    /// Since before the subscribers were last closed. Nothing waits for the peer, and its silence closes no others.
+    Outage,
+}
+
+/// A peer had published at most `end` messages when it was polled.
+#[derive(Clone, Copy, Debug)]
+struct Goal {
+    end: u64,
+    polled_us: u64,
+}
+
+/// The polling of one peer.
+#[derive(Debug)]
+struct Watch {
+    doubt: Doubt,
+    polled_us: u64,
+    goal: Option<Goal>,
+}
+
+impl Watch {
+    fn has_doubted(&self, for_us: u64, running_us: u64) -> bool {
+        match self.doubt {
+            Doubt::Since(since_us) => running_us >= since_us + for_us,
+            Doubt::Outage => true,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    me: NodeId,
+    /// The latest incarnation of each node, including this one.
+    streams: BTreeMap<NodeId, Stream>,
+    watches: BTreeMap<NodeId, Watch>,
+    /// No subscription is older than this. `None`: there is none.
+    since_us: Option<u64>,
+    /// A clock that advances with the ticks, and omits this node's stalls.
+    running_us: u64,
+    ticked_us: u64,
+}
+
+impl Inbox {
+    pub(crate) fn new(me: NodeId) -> Self {
+        Self {
+            me,
+            streams: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            since_us: None,
+            running_us: 0,
+            ticked_us: 0,
+        }
+    }
+
+    pub(crate) fn is_listening(&self) -> bool {
+        self.since_us.is_some()
+    }
+
+    /// Handles the first subscription.
+    pub(crate) fn listen(&mut self, peers: &[Peer], now_us: u64) {
+        debug_assert!(!self.is_listening());
+        (self.since_us, self.ticked_us) = (Some(now_us), now_us);
+        for peer in peers {
+            if peer.is_polled {
+                self.watch(peer.id);
+            } else {
+                self.watches.remove(&peer.id);
+            }
+        }
+    }
+
+    /// Handles the end of the last subscription. It keeps the outages, because closed subscribers soon return.
+    pub(crate) fn rest(&mut self) {
+        self.since_us = None;
+        self.streams.values_mut().for_each(Stream::reset);
+        self.watches.retain(|_, it| it.doubt == Doubt::Outage);
+    }
+
+    /// The messages of other nodes that this node's next message must follow.
+    pub(crate) fn take_dependencies(&mut self) -> Vec<Position> {
+        let me = self.me;
+        let others = self.streams.values_mut().filter(|it| it.of.node != me);
+        others.filter_map(Stream::take_news).collect()
+    }
+
+    /// Handles a new message of this node or a peer. Returns its receivers if it was delivered at once.
+    pub(crate) fn pushed(
+        &mut self,
+        push: &Push,
+        now_us: u64,
+        to: &mut impl Subscribers,
+    ) -> Option<usize> {
+        let Push { from, entry } = push;
+        let is_listening = self.is_listening();
+        let stream = self.meet(*from, entry.at_us, now_us, to)?;
+        stream.known = stream.known.max(entry.number.saturating_add(1));
+        if !is_listening {
+            stream.reset();
+            return Some(to.deliver(&entry.message));
+        }
+        if is_planted(Wrong::MissedMessagesAreSkipped) {
+            stream.advance(entry.number);
+        }
+        self.accept(from.node, entry, now_us, to)
+    }
+
+    /// Handles a page, which the peer may have sent on its own. Returns what is still missing, if the peer has it.
+    pub(crate) fn read(
+        &mut self,
+        page: &Page,
+        now_us: u64,
+        to: &mut impl Subscribers,
+    ) -> Option<Wanted> {
+        let node = page.from.node;
+        let stream = self.meet(page.from, page.uptime_us, now_us, to)?;
+        stream.known = stream.known.max(page.end);
+        stream.is_final |= page.is_final;
+        let Some(since_us) = stream.since_us else {
+            stream.reset();
+            return None;
+        };
+        if page.preceding_us < since_us {
+            stream.advance(page.first);
+        }
+        if stream.received < page.first {
+            let running_us = self.running_us;
+            if self.watch(node).has_doubted(DOUBT_USUAL_US, running_us) {
+                self.close(node, Gap::Overflow, now_us, to);
+            }
+            return None;
+        }
+        self.release(to);
+        for entry in &page.entries {
+            self.accept(node, entry, now_us, to);
+        }
+        let stream = self.streams.get(&node)?;
+        let had_room = page.entries.iter().all(|it| stream.has(it.number));
+        stream.wanted().filter(|_| had_room)
+    }
+
+    /// Records that a poll leaves. A peer has at most one open poll.
+    pub(crate) fn polling(&mut self, peer: NodeId) {
+        if let Some(watch) = self.watches.get_mut(&peer) {
+            watch.polled_us = self.running_us;
+        }
+    }
+
+    /// Handles the reply to a poll. Returns the next request, if one is due at once.
+    pub(crate) fn polled(
+        &mut self,
+        page: &Page,
+        now_us: u64,
+        to: &mut impl Subscribers,
+    ) -> Option<Wanted> {
+        let wanted = self.read(page, now_us, to);
+        let stream = self
+            .streams
+            .get(&page.from.node)
+            .filter(|it| it.of == page.from)?;
+        let watch = self.watches.get_mut(&page.from.node)?;
+        // A busy peer is always a little ahead, so an earlier goal stays until it is met.
+        let latest = Goal {
+            end: page.end,
+            polled_us: watch.polled_us,
+        };
+        let goals = [latest, *watch.goal.get_or_insert(latest)];
+        let Some(met) = goals.iter().find(|goal| stream.received >= goal.end) else {
+            return wanted;
+        };
+        let since_us = match watch.doubt {
+            Doubt::Since(since_us) => since_us.max(met.polled_us),
+            Doubt::Outage => self.running_us,
+        };
+        (watch.doubt, watch.goal) = (Doubt::Since(since_us), None);
+        None
+    }
+
+    /// Closes the subscribers if a peer's messages have been in doubt for too long. Call it several times a second.
+    pub(crate) fn tick(&mut self, peers: &[Peer], now_us: u64, to: &mut impl Subscribers) {
+        debug_assert!(self.is_listening());
+        self.running_us += (now_us - self.ticked_us).min(TICK_MAX_US);
+        self.ticked_us = now_us;
+        let running_us = self.running_us;
+        for peer in peers {
+            if !peer.is_polled && !self.watches.contains_key(&peer.id) {
+                continue;
+            }
+            let is_stopped = self.streams.get(&peer.id).is_some_and(|it| {
+                it.has_ended() && [None, Some(it.of.actor), it.of.former].contains(&peer.actor)
+            });
+            let watch = self.watch(peer.id);
+            if is_stopped || is_planted(Wrong::SilentPublisherIsTrusted) {
+                watch.doubt = Doubt::Since(running_us);
+            }
+            if !watch.has_doubted(DOUBT_MAX_US, running_us) {
+                continue;
+            }
+            if peer.is_removed {
+                self.watches.remove(&peer.id);
+                self.close(peer.id, Gap::Removed, now_us, to);
+            } else if watch.doubt != Doubt::Outage {
+                self.close(peer.id, Gap::Silent, now_us, to);
+            }
+        }
+    }
+
+    fn watch(&mut self, peer: NodeId) -> &mut Watch {
+        self.watches.entry(peer).or_insert(Watch {
+            doubt: Doubt::Since(self.running_us),
+            polled_us: self.running_us,
+            goal: None,
+        })
+    }
+
+    /// Returns the stream of an incarnation that has run for at least `uptime_us`, unless its successor is known.
+    fn meet(
+        &mut self,
+        from: Incarnation,
+        uptime_us: u64,
+        now_us: u64,
+        to: &mut impl Subscribers,
+    ) -> Option<&mut Stream> {
+        let last = self.streams.get(&from.node);
+        if last.is_none_or(|it| it.of != from) {
+            if last.is_some_and(|it| it.of.former == Some(from.actor)) {
+                return None;
+            }
+            let continues =
+                last.map(|it| it.of.actor) == from.former && last.is_none_or(Stream::has_ended);
+            // Earlier incarnations do not matter if this one is older than every subscription.
+            let is_older = last.is_none_or(|it| it.since_us.is_none())
+                && self.listened_us(now_us).is_none_or(|it| it < uptime_us);
+            let has_gap = !continues && !is_older && from.node != self.me;
+            if let Some(watch) = self.watches.get_mut(&from.node) {
+                watch.goal = None;
+            }
+            self.streams.insert(from.node, Stream::new(from));
+            if has_gap && !is_planted(Wrong::PublisherRestartIsIgnored) {
+                self.close(from.node, Gap::Restarted, now_us, to);
+            }
+        }
+        let since_us = self
+            .listened_us(now_us)
+            .map(|it| uptime_us.saturating_sub(it));
+        if since_us.is_some() && from.node != self.me {
+            self.watch(from.node);
+        }
+        let stream = self.streams.get_mut(&from.node)?;
+        stream.since_us = stream.since_us.or(since_us);
+        Some(stream)
+    }
+
+    /// An upper bound on the age of the oldest subscription, on any node's clock.
+    fn listened_us(&self, now_us: u64) -> Option<u64> {
+        let age_us = now_us - self.since_us?;
+        Some(age_us + age_us.div_ceil(DRIFT))
+    }
+
+    /// Delivers or holds an entry. Returns its receivers if it was delivered.
+    fn accept(
+        &mut self,
+        node: NodeId,
+        entry: &Arc<Entry>,
+        now_us: u64,
+        to: &mut impl Subscribers,
+    ) -> Option<usize> {
+        let stream = self.streams.get(&node)?;
+        if stream.has(entry.number) {
+            return is_planted(Wrong::FetchedMessagesRepeat).then(|| to.deliver(&entry.message));
+        }
+        let is_next = entry.number == stream.delivered();
+        if entry.older_peers.contains(&self.me) {
+            // The plain command may or may not have arrived.
+            self.close(node, Gap::Unnumbered, now_us, to);
+            return None;
+        }
+        self.await_returning(node, entry);
+        if is_next && self.is_ready(entry) {
+            self.streams.get_mut(&node)?.advance(entry.number + 1);
+            let receivers = to.deliver(&entry.message);
+            self.release(to);
+            return Some(receivers);
+        }
+        // Without room, a later poll fetches a peer's entry again.
+        if self.streams.values().map(|it| it.held_bytes).sum::<usize>() < HELD_BYTES_MAX {
+            self.streams.get_mut(&node)?.hold(Arc::clone(entry));
+        } else if node == self.me {
+            self.close(node, Gap::Overflow, now_us, to);
+        }
+        None
+    }
+
+    /// After a network partition, peers return one by one. Lets an entry of the first wait for those of the others.
+    fn await_returning(&mut self, node: NodeId, entry: &Entry) {
+        if entry.after.is_empty() || self.is_awaited(node) || node == self.me {
+            return;
+        }
+        for position in &entry.after {
+            let behind = self
+                .stream_of(position)
+                .filter(|it| it.received < position.count);
+            if let Some(peer) = behind.map(|it| it.of.node)
+                && let Some(watch) = self.watches.get_mut(&peer)
+                && watch.doubt == Doubt::Outage
+            {
+                watch.doubt = Doubt::Since(self.running_us);
+            }
+        }
+    }
+
+    /// Whether a missing message of this peer will arrive or close the subscribers, within the time limit.
+    fn is_awaited(&self, peer: NodeId) -> bool {
+        self.watches
+            .get(&peer)
+            .is_some_and(|it| it.doubt != Doubt::Outage)
+    }
+
+    fn stream_of(&self, position: &Position) -> Option<&Stream> {
+        self.streams
+            .values()
+            .find(|it| it.of.actor == position.actor)
+    }
+
+    /// Whether an entry waits for no message of another node.
+    fn is_ready(&self, entry: &Entry) -> bool {
+        if is_planted(Wrong::MessagesOvertake) {
+            return true;
+        }
+        !entry.after.iter().any(|position| {
+            self.stream_of(position).is_some_and(|it| {
+                it.delivered() < position.count
+                    && (it.next_held().is_some() || self.is_awaited(it.of.node))
+            })
+        })
+    }
+
+    /// Delivers the held entries that no longer wait for any other.
+    fn release(&mut self, to: &mut impl Subscribers) {
+        while let Some((node, entry)) = self.next_ready()
+            && let Some(stream) = self.streams.get_mut(&node)
+        {
+            stream.advance(entry.number + 1);
+            to.deliver(&entry.message);
+        }
+    }
+
+    fn next_ready(&self) -> Option<(NodeId, Arc<Entry>)> {
+        self.streams.iter().find_map(|(node, stream)| {
+            let entry = stream.next_held().filter(|it| self.is_ready(it))?;
+            Some((*node, Arc::clone(entry)))
+        })
+    }
+
+    /// Closes the subscribers, and starts afresh for their successors. One close covers all peers that are overdue.
+    fn close(&mut self, node: NodeId, gap: Gap, now_us: u64, to: &mut impl Subscribers) {
+        to.close(node, gap);
+        self.since_us = Some(now_us);
+        self.streams.values_mut().for_each(Stream::reset);
+        for watch in self.watches.values_mut() {
+            if watch.has_doubted(DOUBT_USUAL_US, self.running_us) {
+                watch.doubt = Doubt::Outage;
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Pub/sub between nodes: a subscriber hears every acknowledged message, or its connection closes.
+//!
+//! Each node numbers the messages that it publishes, pushes them to its peers, and keeps them in a [`Backlog`]. Each
+//! peer's [`Inbox`] delivers them in order, fetches the missing ones and decides when to close the subscribers
+//! (`docs/internals/pubsub.md`). This file has what they exchange. The encodings are frozen.
+
+mod backlog;
+mod inbox;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+pub(crate) use self::backlog::Backlog;
+pub(crate) use self::inbox::{Gap, Inbox, Peer, Subscribers};
+use super::codec::wire_struct;
+use crate::types::{Actor, NodeId};
+
+/// One run of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Incarnation {
+    pub(crate) node: NodeId,
+    /// The actor in its member entry.
+    pub(crate) actor: Actor,
+    /// The actor of the node's previous run, if there was one.
+    pub(crate) former: Option<Actor>,
+}
+
+/// The first `count` messages of an incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    actor: Actor,
+    count: u64,
+}
+
+/// The arguments of PUBLISH or SPUBLISH.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Message {
+    pub(crate) is_sharded: bool,
+    pub(crate) channel: Box<[u8]>,
+    pub(crate) payload: Box<[u8]>,
+}
+
+/// A message in its node's backlog.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    number: u64,
+    /// The publishing node's uptime.
+    at_us: u64,
+    /// The messages of other nodes that come first. It omits the positions that an earlier entry has stated.
+    after: Vec<Position>,
+    /// The peers that get a plain command instead, because they seem to run an older release.
+    pub(crate) older_peers: Vec<NodeId>,
+    pub(crate) message: Message,
+}
+
+impl Entry {
+    /// The memory that it takes.
+    fn bytes(&self) -> usize {
+        /// Reference counts, a place in a queue, and the allocator's rounding.
+        const OVERHEAD: usize = 40;
+        let lists = size_of_val(&*self.after) + size_of_val(&*self.older_peers);
+        let texts = self.message.channel.len() + self.message.payload.len();
+        size_of::<Self>() + OVERHEAD + lists + texts
+    }
+}
+
+/// A new message, as its node sends it to each peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Push {
+    from: Incarnation,
+    pub(crate) entry: Arc<Entry>,
+}
+
+/// A request for the entries from a position up to the number `until`, except those from before `since_us`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Wanted {
+    from: Position,
+    until: u64,
+    since_us: u64,
+}
+
+/// The state of a backlog, and some of its entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Page {
+    from: Incarnation,
+    uptime_us: u64,
+    /// How many messages the incarnation has published.
+    end: u64,
+    /// It is stopping, and will publish no more.
+    is_final: bool,
+    /// The number at which `entries` begins, and the time of the message before that.
+    first: u64,
+    preceding_us: u64,
+    entries: Vec<Arc<Entry>>,
+}
+
+wire_struct!(Incarnation {
+    node,
+    actor,
+    former
+});
+wire_struct!(Position { actor, count });
+wire_struct!(Message {
+    is_sharded,
+    channel,
+    payload
+});
+wire_struct!(Entry {
+    number,
+    at_us,
+    after,
+    older_peers,
+    message
+});
+wire_struct!(Push { from, entry });
+wire_struct!(Wanted {
+    from,
+    until,
+    since_us
+});
+wire_struct!(Page {
+    from,
+    uptime_us,
+    end,
+    is_final,
+    first,
+    preceding_us,
+    entries
+});

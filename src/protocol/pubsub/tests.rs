@@ -1,0 +1,280 @@
+//! Tests of backlogs and an inbox, without a network.
+
+use super::backlog::{BYTES_MAX, RETENTION_US};
+use super::inbox::{DOUBT_MAX_US, HELD_BYTES_MAX};
+use super::*;
+use crate::protocol::codec::{decode, encode};
+
+const TICK_US: u64 = 200_000;
+
+/// The channel of each message, and the reason for each close.
+impl Subscribers for Vec<String> {
+    fn deliver(&mut self, message: &Message) -> usize {
+        self.push(String::from_utf8_lossy(&message.channel).into());
+        1
+    }
+
+    fn close(&mut self, _: NodeId, gap: Gap) {
+        self.push(format!("{gap:?}"));
+    }
+}
+
+fn incarnation(node: usize, run: u64) -> Incarnation {
+    let actor = |run| Actor(10 * node as u64 + run);
+    Incarnation {
+        node: NodeId(node as u128),
+        actor: actor(run),
+        former: (run > 1).then(|| actor(run - 1)),
+    }
+}
+
+/// The inbox of node 0, and the backlogs of nodes 0 to 2.
+struct Rig {
+    inbox: Inbox,
+    backlogs: [Backlog; 3],
+    started_us: [u64; 3],
+    peers: [Peer; 2],
+    now_us: u64,
+    events: Vec<String>,
+}
+
+impl Rig {
+    fn idle() -> Self {
+        Self {
+            inbox: Inbox::new(NodeId(0)),
+            backlogs: [0, 1, 2].map(|node| Backlog::new(incarnation(node, 2))),
+            started_us: [0; 3],
+            peers: [1, 2].map(|id| Peer {
+                id: NodeId(id),
+                actor: None,
+                is_polled: true,
+                is_removed: false,
+            }),
+            now_us: 1_000_000,
+            events: Vec::new(),
+        }
+    }
+
+    fn listening() -> Self {
+        let mut rig = Self::idle();
+        rig.listen();
+        assert_eq!(rig.pass(TICK_US, &[1, 2]), "");
+        rig
+    }
+
+    fn listen(&mut self) {
+        self.inbox.listen(&self.peers, self.now_us);
+    }
+
+    fn append(&mut self, node: usize, channel: &str, bytes: usize, after: Vec<Position>) -> Push {
+        let message = Message {
+            is_sharded: false,
+            channel: channel.as_bytes().into(),
+            payload: vec![0; bytes].into(),
+        };
+        let uptime_us = self.now_us - self.started_us[node];
+        self.backlogs[node]
+            .append(message, after, Vec::new(), uptime_us)
+            .unwrap()
+    }
+
+    fn publish(&mut self, node: usize, channel: &str) -> Push {
+        self.append(node, channel, 0, Vec::new())
+    }
+
+    fn publish_after(&mut self, node: usize, channel: &str, earlier: &Push) -> Push {
+        let position = Position {
+            actor: earlier.from.actor,
+            count: earlier.entry.number + 1,
+        };
+        self.append(node, channel, 0, vec![position])
+    }
+
+    fn push(&mut self, push: &Push) -> String {
+        self.inbox.pushed(push, self.now_us, &mut self.events);
+        self.pass(0, &[])
+    }
+
+    fn restart(&mut self, node: usize, run: u64) {
+        self.backlogs[node] = Backlog::new(incarnation(node, run));
+        self.started_us[node] = self.now_us;
+    }
+
+    /// Lets time pass while these peers answer polls. Returns the events.
+    fn pass(&mut self, time_us: u64, answering: &[usize]) -> String {
+        for _ in 0..time_us / TICK_US {
+            self.now_us += TICK_US;
+            self.inbox.tick(&self.peers, self.now_us, &mut self.events);
+            answering.iter().for_each(|node| self.poll(*node, None));
+        }
+        std::mem::take(&mut self.events).join(" ")
+    }
+
+    fn poll(&mut self, node: usize, wanted: Option<Wanted>) {
+        let uptime_us = self.now_us - self.started_us[node];
+        self.inbox.polling(NodeId(node as u128));
+        self.backlogs[node].trim(uptime_us);
+        let page = self.backlogs[node].read(wanted, uptime_us);
+        if let Some(more) = self.inbox.polled(&page, self.now_us, &mut self.events) {
+            self.poll(node, Some(more));
+        }
+    }
+}
+
+#[test]
+fn reordered_lost_and_repeated_pushes_are_delivered_once_in_order() {
+    let mut rig = Rig::listening();
+    let pushes = ["a", "b", "c", "d", "e"].map(|it| rig.publish(1, it));
+    assert_eq!(
+        [1, 0, 3, 1].map(|at| rig.push(&pushes[at])),
+        ["", "a b", "", ""]
+    );
+    assert_eq!(rig.pass(TICK_US, &[1]), "c d e");
+    assert_eq!(rig.push(&pushes[2]), "");
+}
+
+#[test]
+fn a_message_waits_for_those_that_its_node_knew_of() {
+    let mut rig = Rig::listening();
+    let first = rig.publish(2, "a");
+    let second = rig.publish_after(1, "b", &first);
+    assert_eq!(rig.push(&second), "");
+    let after = rig.inbox.take_dependencies();
+    let own = rig.append(0, "c", 0, after);
+    assert_eq!([rig.push(&own), rig.push(&first)], ["", "a b c"]);
+}
+
+#[test]
+fn the_first_subscriber_gets_only_later_messages() {
+    let mut rig = Rig::idle();
+    rig.append(1, "dropped", BYTES_MAX, Vec::new());
+    rig.publish(1, "before");
+    rig.now_us += TICK_US;
+    rig.listen();
+    rig.publish(1, "after");
+    assert_eq!(rig.pass(3_000_000, &[2]), "");
+    assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[1, 2]), "after");
+}
+
+#[test]
+fn an_outage_closes_once_and_again_only_for_a_gap() {
+    for (time_us, expected) in [(DOUBT_MAX_US, "a b"), (2 * RETENTION_US, "Overflow")] {
+        let mut rig = Rig::listening();
+        assert_eq!(rig.pass(TICK_US, &[2]), "");
+        assert_eq!(rig.pass(DOUBT_MAX_US - 2 * TICK_US, &[]), "");
+        assert_eq!(rig.pass(TICK_US, &[]), "Silent");
+        rig.inbox.rest();
+        rig.listen();
+        let first = rig.publish(2, "a");
+        rig.publish_after(1, "b", &first);
+        assert_eq!(rig.pass(time_us, &[]), "");
+        assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[1, 2]), expected);
+        assert_eq!(rig.pass(DOUBT_MAX_US, &[2]), "Silent");
+    }
+}
+
+#[test]
+fn a_stall_of_this_node_is_no_silence_of_its_peers() {
+    let mut rig = Rig::listening();
+    rig.publish(1, "a");
+    rig.now_us += 2 * DOUBT_MAX_US;
+    assert_eq!(rig.pass(TICK_US, &[1, 2]), "a");
+}
+
+#[test]
+fn only_the_successor_of_a_clean_stop_keeps_the_subscribers() {
+    for (is_clean, run, expected) in [
+        (true, 3, "a"),
+        (false, 3, "Restarted"),
+        (true, 4, "Restarted"),
+    ] {
+        let mut rig = Rig::listening();
+        let last = rig.publish(1, "last");
+        if is_clean {
+            rig.backlogs[1].seal();
+        }
+        assert_eq!(rig.pass(TICK_US, &[1, 2]), "last");
+        rig.restart(1, run);
+        rig.publish(1, "a");
+        assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[1, 2]), expected);
+        assert!(run == 4 || rig.push(&last).is_empty());
+    }
+}
+
+#[test]
+fn a_stopped_peer_is_in_doubt_once_it_is_known_to_run() {
+    let mut rig = Rig::listening();
+    rig.backlogs[1].seal();
+    rig.poll(1, None);
+    assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[2]), "");
+    rig.peers[0].actor = Some(incarnation(1, 3).actor);
+    assert_eq!(rig.pass(DOUBT_MAX_US, &[2]), "Silent");
+    (rig.peers[0].is_polled, rig.peers[0].is_removed) = (false, true);
+    assert_eq!(rig.pass(3 * DOUBT_MAX_US, &[2]), "Removed");
+}
+
+#[test]
+fn a_message_larger_than_the_backlog_closes_only_if_its_push_is_lost() {
+    let mut rig = Rig::listening();
+    let large = rig.append(1, "a", BYTES_MAX, Vec::new());
+    assert_eq!([rig.pass(TICK_US, &[1, 2]), rig.push(&large)], ["", "a"]);
+    rig.append(1, "b", BYTES_MAX, Vec::new());
+    assert_eq!(rig.pass(6 * TICK_US, &[1, 2]), "Overflow");
+}
+
+#[test]
+fn a_full_inbox_fetches_a_peers_message_again_and_closes_for_its_own() {
+    for (node, expected) in [(1, ["", "a b", "c"]), (0, ["Overflow", "a", ""])] {
+        let mut rig = Rig::listening();
+        let first = rig.publish(2, "a");
+        let after = vec![Position {
+            actor: first.from.actor,
+            count: 1,
+        }];
+        let large = rig.append(node, "b", HELD_BYTES_MAX, after);
+        assert_eq!(rig.push(&large), "");
+        let last = rig.publish(node, "c");
+        assert_eq!(
+            [
+                rig.push(&last),
+                rig.push(&first),
+                rig.pass(TICK_US, &[1, 2])
+            ],
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_message_that_was_sent_as_a_plain_command_is_not_repeated() {
+    let mut rig = Rig::listening();
+    let message = rig.publish(1, "a").entry.message.clone();
+    rig.backlogs[1].append(message, Vec::new(), vec![NodeId(0)], rig.now_us);
+    assert_eq!(rig.pass(DOUBT_MAX_US, &[1, 2]), "a Unnumbered");
+}
+
+#[test]
+fn the_encodings_are_frozen() {
+    let mut rig = Rig::idle();
+    rig.now_us = 9;
+    let position = |actor, count| Position {
+        actor: Actor(actor),
+        count,
+    };
+    let push = rig.append(1, "c", 2, vec![position(22, 5)]);
+    let wanted = Wanted {
+        from: position(12, 0),
+        until: 4,
+        since_us: 3,
+    };
+    let page = rig.backlogs[1].read(Some(wanted), 10);
+    let head = [&[1][..], &1_u128.to_le_bytes(), &[12, 1, 11]].concat();
+    let entry = [0, 9, 1, 22, 5, 0, 0, 1, b'c', 2, 0, 0];
+    assert_eq!(encode(&push), [&head[..], &entry].concat());
+    assert_eq!(encode(&Some(wanted)), [1, 1, 12, 0, 4, 3]);
+    assert_eq!(
+        encode(&page),
+        [&head[..], &[10, 1, 0, 0, 0, 1], &entry].concat()
+    );
+    assert_eq!(decode(&encode(&page)), Ok(page));
+}

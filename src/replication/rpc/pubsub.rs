@@ -1,0 +1,84 @@
+//! Sends published messages to the peers. A peer with subscribers fetches those that do not arrive.
+
+use super::{OfferMessages, PushMessage};
+use crate::membership::Capability;
+use crate::node::clients::message_bus::Bus;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::pubsub::Push;
+use crate::replication::codec::transaction::PLAIN;
+use crate::replication::codec::{CommandItem, LOCAL};
+use crate::replication::data_plane::DataPlane;
+use crate::replication::pipeline::PendingReplies;
+use crate::types::Writes;
+
+impl DataPlane {
+    /// Sends a message to each connected peer whose link has room. Passes the requests that the publisher should wait
+    /// for to `awaits`: those to reachable peers, and for local keys only in this zone. `None` waits for no peer.
+    pub(in crate::replication) fn push_message(
+        &mut self,
+        push: &Push,
+        writes: Option<Writes>,
+        mut awaits: impl FnMut(NodeIndex, u64),
+    ) {
+        let (call, message) = (PushMessage::call(push), &push.entry.message);
+        for to in (1..self.view.nodes.len()).map(|place| NodeIndex(place as u16)) {
+            let has_room = self.is_linked(to) && !self.is_congested(to);
+            let Some(peer) = self.view.node(to).filter(|it| it.linked && has_room) else {
+                continue;
+            };
+            let is_remote = writes == Some(Writes::Local) && peer.condition.is_in_other_zone;
+            let is_awaited = writes.is_some() && peer.reachable && !is_remote;
+            let number = if push.entry.older_peers.contains(&peer.id) {
+                let name: &[u8] = if message.is_sharded {
+                    b"SPUBLISH"
+                } else {
+                    b"PUBLISH"
+                };
+                let words = [name, &*message.channel, &*message.payload];
+                self.link(to).command(
+                    &CommandItem {
+                        flags: LOCAL,
+                        ..PLAIN
+                    },
+                    words.into_iter(),
+                )
+            } else {
+                self.link(to).command(&PLAIN, call.words().into_iter())
+            };
+            if is_awaited {
+                awaits(to, number);
+            } else {
+                self.link(to).commands.forget(number);
+            }
+        }
+    }
+
+    /// Like `push_message`. `pending` collects each peer's number of receivers.
+    pub(crate) fn push_and_count(
+        &mut self,
+        push: &Push,
+        writes: Writes,
+        pending: &mut PendingReplies,
+    ) {
+        self.push_message(push, Some(writes), |to, number| {
+            Self::await_answer(to, number, pending)
+        });
+    }
+
+    /// Whether a message would skip a reachable peer for lack of room.
+    pub(crate) fn has_congested_peer(&self) -> bool {
+        let mut peers = (1..self.view.nodes.len()).map(|place| NodeIndex(place as u16));
+        peers.any(|to| self.is_congested(to) && self.is_up(to))
+    }
+
+    /// Tells a peer that is back how many messages there are, so that its own do not overtake them.
+    pub(in crate::replication) fn announce_messages(&mut self, to: NodeIndex) {
+        let (bus, peer) = (Bus(&self.node), self.view.node(to));
+        if peer.is_some_and(|it| it.capabilities.contains(Capability::MessageBacklog))
+            && bus.has_published()
+        {
+            let call = OfferMessages::call(&bus.page(None));
+            self.link(to).tell(&PLAIN, call.words().into_iter());
+        }
+    }
+}

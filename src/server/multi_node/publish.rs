@@ -1,0 +1,76 @@
+//! PUBLISH and SPUBLISH on a cluster, and the messages of a committed transaction.
+//!
+//! The reply waits for the reachable peers. So it counts their subscribers, and a client cannot outrun them.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::Subrequests;
+use crate::commands::{Command, Trait, resolve};
+use crate::env::clock::sleep;
+use crate::node::clients::message_bus::Bus;
+use crate::replication::PendingReplies;
+use crate::replication::rpc::decode_reply;
+use crate::resp::{Argv, OwnedArgv};
+use crate::types::Writes;
+
+/// How often a publisher checks a congested link.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Publishes the messages of a committed command. With `has_local_keys`, it waits only for this zone.
+pub(super) async fn committed(
+    sub: &mut Subrequests<'_>,
+    messages: &[OwnedArgv],
+    has_local_keys: bool,
+) {
+    if !messages.is_empty() {
+        let writes = if has_local_keys {
+            Writes::Local
+        } else {
+            Writes::Global
+        };
+        send(sub, messages.iter().map(OwnedArgv::argv), writes).await;
+    }
+}
+
+/// Runs PUBLISH or SPUBLISH, and returns the number of receivers.
+pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv<'_>) -> i64 {
+    sub.session
+        .handle
+        .last_command
+        .store(command.number, Relaxed);
+    let deadline = sub.deadline();
+    while sub.worker.refreshed().has_congested_peer() && sub.now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
+    send(sub, [argv], Writes::Global).await
+}
+
+async fn send<'a>(
+    sub: &mut Subrequests<'_>,
+    commands: impl IntoIterator<Item = Argv<'a>>,
+    writes: Writes,
+) -> i64 {
+    let (mut pending, mut receivers) = (PendingReplies::default(), 0);
+    for argv in commands {
+        let is_sharded = resolve(argv).is_some_and(|command| command.is(Trait::Sharded));
+        let Some(published) = Bus(&sub.worker.node).publish(argv, is_sharded) else {
+            // The node is about to exit, and must not acknowledge the message.
+            sub.socket.is_gone = true;
+            break;
+        };
+        receivers += published.receivers as i64;
+        if let Some(push) = published.push {
+            sub.worker
+                .refreshed()
+                .push_and_count(&push, writes, &mut pending);
+            sub.worker.want_fan_out();
+        }
+    }
+    sub.worker.settle(&mut pending, sub.deadline()).await;
+    let answers = pending.take_answers().into_iter().flatten();
+    receivers
+        + answers
+            .filter_map(|it| decode_reply::<i64>(&it).ok())
+            .sum::<i64>()
+}

@@ -1,0 +1,75 @@
+//! Drives pub/sub between nodes: polls the backlogs of peers, and hands this node's over when it stops.
+//!
+//! While this node has no subscriber, the task sleeps and sends nothing.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use crate::env::clock::sleep;
+use crate::env::task;
+use crate::node::clients::message_bus::Bus;
+use crate::replication::rpc;
+use crate::types::NodeId;
+use crate::worker::Worker;
+
+/// The time between two polls of a peer, which is how long a lost message delays the later ones.
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// Runs until the node stops.
+pub(super) async fn drive(worker: Rc<Worker>) {
+    let (bus, messages) = (Bus(&worker.node), &worker.node.messages);
+    let mut polls: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
+    loop {
+        let peers = bus.tick();
+        polls.retain(|_, it| !it.is_finished());
+        for &peer in peers.iter().flatten() {
+            let start = || task::local("message poll", poll(Rc::clone(&worker), peer));
+            polls.entry(peer).or_insert_with(start);
+        }
+        tokio::select! {
+            biased;
+            () = messages.sealed.notified() => break,
+            () = messages.subscribed.notified() => {}
+            () = sleep(PERIOD), if peers.is_some() => {}
+        }
+    }
+    let peers = bus.peers().into_iter().filter(|it| it.is_polled);
+    let offers = peers.map(|it| task::local("last messages", offer(Rc::clone(&worker), it.id)));
+    for task in offers.collect::<Vec<_>>() {
+        // A peer that gets no offer closes its subscribers.
+        let _ = task.await;
+    }
+    messages.handed_over.notify_one();
+}
+
+/// Asks a peer how many messages it has published, and fetches the missing ones. The inbox's time limit handles failure.
+async fn poll(worker: Rc<Worker>, peer: NodeId) {
+    let (bus, mut wanted) = (Bus(&worker.node), None);
+    loop {
+        bus.polling(peer);
+        let call = rpc::FetchMessages::call(&wanted);
+        let page = worker.call_connected(peer, &call).await;
+        wanted = page.ok().and_then(|page| bus.polled(&page));
+        if wanted.is_none() {
+            return;
+        }
+    }
+}
+
+/// Tells a peer that the backlog is final, and sends the messages that it lacks.
+async fn offer(worker: Rc<Worker>, peer: NodeId) {
+    let mut wanted = None;
+    loop {
+        let call = rpc::OfferMessages::call(&Bus(&worker.node).page(wanted));
+        match worker.call_connected(peer, &call).await {
+            Ok(Some(more)) => wanted = Some(more),
+            Ok(None) => return,
+            Err(error) => {
+                return tracing::debug!(%peer, %error, "failed to hand over the last messages");
+            }
+        }
+    }
+}

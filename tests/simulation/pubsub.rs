@@ -1,0 +1,102 @@
+//! Chosen incidents for the publishers, subscribers and checker of the random pub/sub runs.
+
+use dynamo::sim::plan::Fault;
+use dynamo::sim::{Incident, Subscription, Variant, Wrong, play_pubsub, script};
+
+const HEARS: &str = "a subscriber hears every";
+
+fn passes(nodes: u8, incident: Incident) {
+    let outcome = play_pubsub(1, nodes, vec![incident], Variant::Correct);
+    assert_eq!(outcome.violations, []);
+    assert!(outcome.acknowledged > 30);
+}
+
+fn stall() -> Incident {
+    Incident::Faults(vec![Fault::Stop(2)], 3_000)
+}
+
+/// The node acknowledges messages that never leave it.
+fn lonely_death(lasts_ms: u64) -> Incident {
+    Incident::Faults(
+        vec![
+            Fault::Split(vec![0]),
+            Fault::Reset(0, 1),
+            Fault::PowerLoss(0, 1),
+        ],
+        lasts_ms,
+    )
+}
+
+fn catches(wrong: Wrong, incident: &Incident, invariant: &str) {
+    let is_caught = |seed| {
+        let outcome = play_pubsub(seed, 3, vec![incident.clone()], Variant::With(wrong));
+        outcome
+            .violations
+            .iter()
+            .any(|it| it.invariant.starts_with(invariant))
+    };
+    assert!((1..=10).any(is_caught), "{wrong:?} was not caught");
+}
+
+/// Regression: the subscribers of such a node missed messages, and stayed connected.
+#[test]
+fn a_node_that_was_marked_down_gets_its_messages_late() {
+    script(2, |cluster| async move {
+        let subscription = Subscription::to(1, "news").await.unwrap();
+        assert_eq!(cluster.ask(0, "PUBLISH news a").await, "1");
+        cluster.part(&[1]);
+        assert_eq!(cluster.ask(0, "PUBLISH news b").await, "0");
+        cluster.reset(0, 1);
+        assert_eq!(cluster.ask(0, "PUBLISH news c").await, "0");
+        cluster.heal();
+        cluster.wait_ms(2_000).await;
+        assert_eq!(subscription.messages(), ["a", "b", "c"]);
+    });
+}
+
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn the_messages_of_a_stall_arrive_late() {
+    passes(3, stall());
+}
+
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn a_clean_restart_closes_no_subscriber_of_another_node() {
+    passes(3, Incident::Restart(1, 6_000));
+}
+
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn each_side_of_a_lasting_split_keeps_its_subscribers() {
+    passes(4, Incident::Faults(vec![Fault::Split(vec![0, 1])], 30_000));
+}
+
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn the_death_of_a_publishers_node_closes_subscribers() {
+    for (lasts_ms, wrong) in [
+        (500, Wrong::PublisherRestartIsIgnored),
+        (8_000, Wrong::SilentPublisherIsTrusted),
+    ] {
+        passes(3, lonely_death(lasts_ms));
+        catches(wrong, &lonely_death(lasts_ms), HEARS);
+    }
+}
+
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn the_checker_catches_skipped_repeated_and_reordered_messages() {
+    let broken = Incident::Faults(vec![Fault::Split(vec![2]), Fault::Reset(0, 2)], 1_000);
+    catches(Wrong::MissedMessagesAreSkipped, &broken, HEARS);
+    catches(
+        Wrong::FetchedMessagesRepeat,
+        &broken,
+        "a subscriber hears a message once",
+    );
+    catches(
+        Wrong::MessagesOvertake,
+        &stall(),
+        "a publisher's messages keep",
+    );
+}
