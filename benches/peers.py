@@ -55,7 +55,7 @@ class System:
         """Finishes deferred work, so that it does not slow the system that runs next."""
         for server in self.servers:
             if server.drains:
-                # Left alone, a node starts to flush only after ten seconds.
+                # Left alone, a node starts to flush only after ten seconds or more.
                 System([server]).call("SAVE")
         before = -1.0
         while (now := self.cpu_seconds()) - before > 0.05:

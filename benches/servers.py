@@ -181,6 +181,8 @@ class Server:
                     break
                 if int(left) == 0 and field(info, "tree_compacting") in (None, "0"):
                     break
+                if time.monotonic() - began > 12 and int(left) > 0:
+                    client.call("SAVE")
                 time.sleep(0.05)
             else:
                 raise RuntimeError("%s did not drain in %d s" % (self.name, seconds))

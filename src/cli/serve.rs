@@ -146,6 +146,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
                 "without a peer port, other members cannot reach this node and will consider it down; see peer.port"
             );
         }
+        crate::node::status::headroom::guard_process()?;
         let node = Node::open_as(&entered.identity, config, Clock::System, entered.part)?;
         if allow_faults {
             node.faults.allow();

@@ -40,7 +40,7 @@ use super::{blocking, cluster, notifications, scripting, sort};
 use crate::membership::Capability;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, WriteBatch};
-use crate::resp::{Argv, REPLY_TOO_LONG, Reply};
+use crate::resp::{Argv, Reply};
 use crate::session::Session;
 use crate::types::{Database, WallMs};
 
@@ -395,7 +395,7 @@ fn run_timed(
         context.keys.stage.notices.withdraw(mark);
     }
     if context.reply.is_too_long() {
-        outcome = Err(CommandError::text(REPLY_TOO_LONG));
+        outcome = Err(CommandError::text(context.reply.too_long_error()));
     }
     let failed = outcome.is_err();
     let ended = match outcome {

@@ -14,9 +14,17 @@ where
 {
     /// Room for a script's deepest values. Untouched pages take no memory.
     const STACK_BYTES: usize = 16 << 20;
+    thread_with_stack(name, STACK_BYTES, Box::new(run))
+}
+
+/// Like [`thread`], with a stack of this size.
+pub(crate) fn thread_with_stack(
+    name: &str,
+    stack_bytes: usize,
+    run: Box<dyn FnOnce() + Send>,
+) -> std::io::Result<JoinHandle<()>> {
     let builder = std::thread::Builder::new().name(name.to_owned());
-    let run: Box<dyn FnOnce() + Send> = Box::new(run);
-    builder.stack_size(STACK_BYTES).spawn(run)
+    builder.stack_size(stack_bytes).spawn(run)
 }
 
 /// A thread's CPU share when it competes with a normal thread. The value is the nice level.

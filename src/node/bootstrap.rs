@@ -17,6 +17,7 @@ use super::identity::{Identity, IdentityError};
 use super::keyspace::{Founding, Keyspace};
 use super::replication::routing_table::RoutingTable;
 use super::replication::zone_lag::ZoneLag;
+use super::status::headroom::memory_limit;
 use super::storage::{self, DiskEngine, DurableConfig, OpenError, Storage};
 use super::{Conflict, Guesses, Monitors, Node, Policies, Policy, SlowLog, Stats, Wholeness};
 use crate::config::{Config, Engine};
@@ -83,11 +84,10 @@ impl Node {
         clock: Clock,
         part: Part,
     ) -> Result<Arc<Self>, BootError> {
-        let storage = if part.has_copies {
-            storage::open_directory
-        } else {
-            Storage::of_directory
-        };
+        let (limits, has_copies) = (&config.storage, part.has_copies);
+        let block_cache =
+            storage::block_cache_bytes(limits.cache_bytes, limits.max_memory, memory_limit());
+        let storage = |directory: &Path| Storage::of_node(directory, block_cache, has_copies);
         Self::open_on(identity, config, clock, part, storage)
     }
 

@@ -25,6 +25,7 @@ pub use limits::{
 };
 pub use reply::Reply;
 pub(crate) use reply::UNMEASURED_BYTES;
+pub(crate) use reply::memory::{ReplyMemory, gathered_bytes_max, too_long_error};
 pub use request::{Progress, Request, RequestReader};
 pub(crate) use value::{ErrorCode, Value};
 

@@ -3,13 +3,15 @@
 //! RESP2 gets Redis's substitutes for the types that it lacks: a flat array for a map, a bulk string for a double, and
 //! an integer for a boolean. After an aggregate's header, the caller must write exactly that many elements.
 //!
-//! An error replaces any reply that would take the output beyond [`MAX_REPLY_BYTES`]. Only errors are exempt from that
-//! limit.
+//! An error replaces any reply that would take the output beyond [`MAX_REPLY_BYTES`], or beyond the free memory. Only
+//! errors are exempt from those limits.
+
+pub(super) mod memory;
 
 use std::convert::Infallible;
 
 use super::Protocol;
-use super::limits::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
+use super::limits::MAX_REPLY_BYTES;
 use super::number::format_double;
 
 /// The maximum framing of a string: a type byte, 19 digits, a verbatim string's format, and two CR LFs.
@@ -18,14 +20,19 @@ const HEAD_BYTES_MAX: usize = 28;
 /// [`Reply::measured`] writes this many bytes before it knows that the whole reply fits.
 pub(crate) const UNMEASURED_BYTES: usize = 8 << 20;
 
+/// A shorter output grows without a check of the memory, which takes several system calls.
+const UNCHECKED_BYTES: usize = 2 << 20;
+
 /// Writes replies at the end of a connection's output.
 #[derive(Debug)]
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
     start: usize,
-    /// The output may grow to this length.
+    /// The output may grow to this length without a check.
     limit: usize,
+    /// The limit may rise to this length.
+    ceiling: usize,
     /// Bytes that were left out for lack of room.
     omitted: usize,
 }
@@ -38,7 +45,8 @@ impl<'a> Reply<'a> {
             out,
             protocol,
             start,
-            limit: MAX_REPLY_BYTES,
+            limit: UNCHECKED_BYTES,
+            ceiling: MAX_REPLY_BYTES,
             omitted: 0,
         }
     }
@@ -63,6 +71,11 @@ impl<'a> Reply<'a> {
         self.omitted > 0
     }
 
+    /// The error that replaces a reply that [is too long](Self::is_too_long).
+    pub(crate) fn too_long_error(&self) -> &'static str {
+        memory::too_long_error(self.out.len().saturating_add(self.omitted))
+    }
+
     /// Writes a reply that can be far longer than the data and the request behind it, such as one value repeated.
     ///
     /// Beyond [`UNMEASURED_BYTES`] the bytes are only counted. If they fit, `write` runs a second time, and must
@@ -80,15 +93,19 @@ impl<'a> Reply<'a> {
         mut write: impl FnMut(&mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
         let (from, omitted) = (self.out.len(), self.omitted);
-        self.limit = MAX_REPLY_BYTES.min(from + UNMEASURED_BYTES);
+        self.ceiling = MAX_REPLY_BYTES.min(from + UNMEASURED_BYTES);
+        self.limit = self.limit.min(self.ceiling);
         let written = write(self);
-        self.limit = MAX_REPLY_BYTES;
+        self.ceiling = MAX_REPLY_BYTES;
         if written.is_err() {
             self.omitted = omitted;
             return written;
         }
         let end = self.out.len().saturating_add(self.omitted);
-        if self.omitted == omitted || end > MAX_REPLY_BYTES {
+        if self.omitted == omitted
+            || end > MAX_REPLY_BYTES
+            || !memory::grow(self.out, end + HEAD_BYTES_MAX)
+        {
             return Ok(());
         }
         self.out.truncate(from);
@@ -314,13 +331,33 @@ impl<'a> Reply<'a> {
     }
 
     fn reserve(&mut self, more: usize) {
-        if self.out.len() + more <= self.limit {
+        if self.out.len() + more <= self.limit || self.raise_limit(more) {
             self.out.reserve(more);
         }
     }
 
+    /// Tries to make room for `more` bytes beyond the limit.
+    #[cold]
+    fn raise_limit(&mut self, more: usize) -> bool {
+        let (length, capacity) = (self.out.len(), self.out.capacity());
+        if self.is_too_long() || length + more > self.ceiling {
+            return false;
+        }
+        let wanted = if length + more <= capacity {
+            capacity
+        } else {
+            length + more.max(length / 2)
+        };
+        let wanted = wanted.min(self.ceiling);
+        let has_room = memory::grow(self.out, wanted);
+        if has_room {
+            self.limit = wanted;
+        }
+        has_room
+    }
+
     fn has_room(&mut self, more: usize) -> bool {
-        let has_room = self.out.len() + more <= self.limit;
+        let has_room = self.out.len() + more <= self.limit || self.raise_limit(more);
         if !has_room {
             self.omitted = self.omitted.saturating_add(more);
         }
@@ -338,8 +375,9 @@ fn without_line_ends(mut text: &[u8]) -> &[u8] {
 impl Drop for Reply<'_> {
     fn drop(&mut self) {
         if self.is_too_long() {
+            let error = self.too_long_error();
             self.truncate(0);
-            self.error(REPLY_TOO_LONG);
+            self.error(error);
         }
     }
 }

@@ -17,9 +17,7 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let on = bits::parse_bit(argv.get(3).unwrap_or_default()).map_err(text)?;
     let at = (offset / 8) as usize;
     let mut string = context.keys.string(key)?.unwrap_or_default();
-    context
-        .node
-        .check_headroom(at.saturating_sub(string.len()))?;
+    context.node.check_growth(string.len(), at + 1)?;
     let byte = string.byte(at);
     let (changed, before) = bits::set(byte.unwrap_or(0), offset, on);
     // Skip the write if nothing changes.

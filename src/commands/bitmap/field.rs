@@ -16,10 +16,12 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
     let mut string = string.unwrap_or_default();
     let mut windows = fields::Windows::of(&operations, |range| string.read(range).into_owned());
     let results: Vec<_> = operations.iter().map(|it| windows.run(*it)).collect();
-    let furthest = windows.changes().map(|(at, _)| at).max().unwrap_or(0);
-    context
-        .node
-        .check_headroom(furthest.saturating_sub(string.len()))?;
+    let furthest = windows
+        .changes()
+        .map(|(at, bytes)| at + bytes.len())
+        .max()
+        .unwrap_or(0);
+    context.node.check_growth(string.len(), furthest)?;
     for (at, bytes) in windows.changes() {
         context.keys.put_part(key, at, bytes)?;
     }

@@ -11,8 +11,8 @@ use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::node::Locked;
 use crate::record::collection::{Reach, Value};
 use crate::record::{Collection, Kind, Record, Version};
+use crate::resp::Argv;
 use crate::resp::number::format_double;
-use crate::resp::{Argv, REPLY_TOO_LONG};
 use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ContextKey, History, decode_context, encode_context, lww_order};
@@ -202,7 +202,7 @@ pub(super) fn mgetversions(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         write_versions(context, key, &record, &history);
         entry.insert(from..context.reply.len() - start);
         if context.reply.is_too_long() {
-            return Err(CommandError::text(REPLY_TOO_LONG));
+            return Err(CommandError::text(context.reply.too_long_error()));
         }
     }
     if has_repeats {

@@ -73,8 +73,8 @@ pub(super) fn memory_malloc_stats(context: &mut Context<'_>, _argv: Argv<'_>) ->
     Ok(Flow::Done)
 }
 
-/// A no-op, because the allocator releases pages by itself.
 pub(super) fn memory_purge(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    crate::node::status::memory::purge();
     context.reply.ok();
     Ok(Flow::Done)
 }

@@ -177,7 +177,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 name: "purge",
                 arity: 2,
                 summary: "Asks the allocator to give memory back.",
-                divergence: Some("It has no effect."),
                 complexity: "By allocator",
                 tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
                 run: memory::memory_purge,

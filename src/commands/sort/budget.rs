@@ -2,10 +2,11 @@
 
 use super::options::{Name, Sort};
 use super::{CommandError, Text};
-use crate::resp::MAX_REPLY_BYTES;
+use crate::resp::gathered_bytes_max;
 
-const TOO_LARGE: CommandError =
-    CommandError::text("ERR the BY or GET patterns of this SORT name more than 1 GB");
+const TOO_LARGE: CommandError = CommandError::text(
+    "ERR the BY or GET patterns of this SORT name more than 1 GB, or too much for the memory",
+);
 
 /// The bytes that one list of names or values may still take.
 #[derive(Debug)]
@@ -15,7 +16,7 @@ impl Budget {
     /// Allows the largest reply, on top of one copy of the elements.
     pub(crate) fn new(elements: &[Text]) -> Self {
         let own = elements.iter().map(|element| cost(element.len()));
-        Self(MAX_REPLY_BYTES + own.sum::<usize>())
+        Self(gathered_bytes_max() + own.sum::<usize>())
     }
 
     /// Accounts for a value of this length.

@@ -15,7 +15,7 @@ use crate::node::{Change, Locked};
 use crate::record::Kind;
 use crate::record::stream::{Entry, Group, Pending, Read, Stream, name};
 use crate::resp::number::parse_i64;
-use crate::resp::{Argv, MAX_REPLY_BYTES, Protocol, REPLY_TOO_LONG, Reply};
+use crate::resp::{Argv, Protocol, Reply, gathered_bytes_max};
 use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
 
@@ -24,7 +24,9 @@ use crate::types::planted::{Wrong, is_planted};
 const SEEN_INTERVAL_MS: u64 = 1_000;
 
 /// XREADGROUP delivers no further entry once its reply has this size. A reply that is too long would lose its entries.
-const DELIVERY_BYTES: usize = MAX_REPLY_BYTES / 4;
+fn delivery_bytes() -> usize {
+    gathered_bytes_max() / 4
+}
 
 /// The positions of a call's keys. There are none if its options are invalid.
 pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
@@ -337,7 +339,7 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
             !entries.is_empty()
         };
         if reply.is_too_long() {
-            return Err(CommandError::text(REPLY_TOO_LONG));
+            return Err(CommandError::text(reply.too_long_error()));
         }
         served += usize::from(is_served);
         if !is_served {
@@ -387,7 +389,7 @@ impl GroupRead<'_, '_, '_> {
     /// running the command again.
     fn next(&mut self, is_retry: bool, reply: &mut Reply<'_>) -> Read<bool> {
         let ((name, consumer), mut count) = (self.reader, self.request.count);
-        if reply.len() >= DELIVERY_BYTES {
+        if reply.len() >= delivery_bytes() {
             return Ok(false);
         }
         let is_gapless = self.change.writer().is_gapless;
@@ -397,7 +399,7 @@ impl GroupRead<'_, '_, '_> {
         count -= claimed.len();
         let (mut entries, mut group) = (before.undelivered(stream, count)?, before.clone());
         let all = claimed.iter().map(|(entry, _)| entry).chain(&entries);
-        let fitting = fitting(all, DELIVERY_BYTES - reply.len());
+        let fitting = fitting(all, delivery_bytes() - reply.len());
         claimed.truncate(fitting);
         if fitting < claimed.len() + entries.len() {
             count = fitting - claimed.len();

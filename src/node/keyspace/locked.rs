@@ -42,8 +42,16 @@ pub enum Refusal {
     #[error("TOOMANYSIBLINGS {0} concurrent versions of this key; resolve them first")]
     TooManySiblings(usize),
     /// The stored bytes do not decode: disk or memory damage that the checksums let through.
-    #[error("ERR the record of this key is damaged: {0}")]
+    #[error("ERR the record of this key is damaged{or}: {0}", or = other_cause(.0))]
     Damaged(#[from] CodecError),
+}
+
+/// The loader also marks a key as unreadable if memory has no room for it.
+fn other_cause(error: impl std::borrow::Borrow<CodecError>) -> &'static str {
+    match error.borrow() {
+        CodecError::Unreadable => ", or the keys of one command have filled the memory",
+        _ => "",
+    }
 }
 
 /// Locked partitions of one command, or of one EXEC.

@@ -109,9 +109,13 @@ impl Floors {
 
     /// Whether a dead record has met all concurrent writes, and its expiry time has passed on every node's clock.
     pub(in crate::node) fn has_ended_everywhere(&self, record: &Record, now: WallMs) -> bool {
+        self.is_stable(record, now) && record.last_deadline() <= Some(self.passed_everywhere())
+    }
+
+    /// The latest expiry time that all owners treat as past.
+    pub(in crate::node) fn passed_everywhere(&self) -> WallMs {
         let until = Hlc(self.until.load(Ordering::Relaxed)).wall();
-        let ended = WallMs(self.ended.load(Ordering::Relaxed));
-        self.is_stable(record, now) && record.last_deadline() <= Some(until.min(ended))
+        until.min(WallMs(self.ended.load(Ordering::Relaxed)))
     }
 
     /// Records the floors that are now durable in the LSM tree's metadata.

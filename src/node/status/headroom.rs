@@ -1,14 +1,19 @@
-//! Refuses a large value whose copies would exceed the memory limit of the process.
+//! Refuses a large value or reply whose copies would exceed the memory limit of the process.
 //!
 //! No memory is set aside. A request or frame is checked again as its bytes arrive, so concurrent ones see each other's
 //! buffers, and a client that only announces a length takes no room.
 
+use std::time::Duration;
+
+use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::doctor::words::size;
-use super::memory::{allocated, resident_set};
+use super::memory::{allocated, purge, resident_set, run_purge_thread};
 use crate::config::machine_memory;
+use crate::env::task;
 use crate::node::{AHEAD_BYTES, Node};
+use crate::resp::ReplyMemory;
 
 /// Smaller values are not checked, because the check takes several system calls.
 const CHECKED_BYTES: usize = 4 << 20;
@@ -26,11 +31,21 @@ const MAPPED_FACTOR: u64 = 4;
 /// Spare room in a buffer, so that the small arguments after a value do not double it.
 const SPARE_BYTES: usize = 256 << 10;
 
+/// Replies and loads leave this fraction of the memory to the allocations that are not checked.
+const MARGIN_FRACTION: u64 = 8;
+
+/// The parts of a reply may take this fraction of the memory. They are copied up to three times.
+const GATHERED_FRACTION: u64 = 6;
+
 impl Node {
-    /// Checks that a command may build a value of `bytes`. The error is the reply.
+    /// Checks that a string of `before` bytes may grow to `after`. The error is the reply. Small steps are checked
+    /// whenever they add up to [`CHECKED_BYTES`].
     #[inline]
-    pub(crate) fn check_headroom(&self, bytes: usize) -> Result<(), String> {
-        self.admit_request(&mut Vec::new(), bytes, 0)
+    pub(crate) fn check_growth(&self, before: usize, after: usize) -> Result<(), String> {
+        if after / CHECKED_BYTES <= before / CHECKED_BYTES {
+            return Ok(());
+        }
+        self.admit_request(&mut Vec::new(), after, 0)
     }
 
     /// Checks that a client's request of `bytes` fits, and makes room in `buffer` for those that are `missing`.
@@ -78,27 +93,109 @@ fn admit(buffer: &mut Vec<u8>, bytes: usize, missing: usize, copies: u64) -> Res
         let [bytes, needed] = [bytes as u64, needed].map(size);
         format!("OOM a value of {bytes} needs {needed} of memory, {why}; nothing was written")
     };
-    let check = |needed: u64, used: u64, limit: u64| {
-        if used + needed <= limit {
-            return Ok(());
-        }
+    if let Some(Shortage {
+        needed,
+        used,
+        limit,
+    }) = shortage(needed, buffer)
+    {
         let [used, limit] = [used, limit].map(size);
-        Err(refusal(
+        return Err(refusal(
             needed,
             &format!("and this process uses {used} of its limit of {limit}"),
-        ))
-    };
-    let resident = resident_set().saturating_sub(buffer.len() as u64);
-    let ulimits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
-    if let Some(limit) = ulimits.into_iter().flatten().min() {
-        let mapped = allocated().saturating_sub(buffer.capacity() as u64);
-        check(needed * MAPPED_FACTOR, mapped.max(resident), limit)?;
+        ));
     }
-    check(needed, resident, machine_memory())?;
     // Size the buffer once, because each doubling copies it.
     if buffer.len() >= AHEAD_BYTES && buffer.capacity() - buffer.len() < missing {
         let reserved = buffer.try_reserve(missing + SPARE_BYTES);
         reserved.map_err(|_| refusal(needed, "which the system has refused"))?;
     }
     Ok(())
+}
+
+/// A limit that an allocation would exceed, in bytes.
+struct Shortage {
+    needed: u64,
+    used: u64,
+    limit: u64,
+}
+
+/// Checks for room for `needed` bytes, which include `buffer`. Freed memory counts as room.
+fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
+    let check = |needed, used, limit| {
+        (used + needed > limit).then_some(Shortage {
+            needed,
+            used,
+            limit,
+        })
+    };
+    let check_all = || {
+        let resident = resident_set().saturating_sub(buffer.len() as u64);
+        let of_ulimit = ulimit().and_then(|limit| {
+            let mapped = allocated().saturating_sub(buffer.capacity() as u64);
+            check(needed * MAPPED_FACTOR, mapped.max(resident), limit)
+        });
+        of_ulimit.or_else(|| check(needed, resident, machine_memory()))
+    };
+    check_all()?;
+    purge();
+    check_all()
+}
+
+fn ulimit() -> Option<u64> {
+    let limits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
+    limits.into_iter().flatten().min()
+}
+
+/// The memory that this process can fill with data.
+pub(in crate::node) fn memory_limit() -> u64 {
+    machine_memory().min(ulimit().map_or(u64::MAX, |limit| limit / MAPPED_FACTOR))
+}
+
+/// Whether a reply or a loaded value fits, with one more copy: in a frame for a peer, or in the memtable.
+fn fits_twice(bytes: usize) -> bool {
+    shortage(
+        2 * bytes as u64 + memory_limit() / MARGIN_FRACTION,
+        &Vec::new(),
+    )
+    .is_none()
+}
+
+/// Gives the cache up to two seconds to make room for a value from the disk. Blocks.
+pub(in crate::node) fn wait_for_room(bytes: usize) {
+    for _ in 0..100 {
+        if bytes < CHECKED_BYTES || fits_twice(bytes) {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
+    /// Workers take turns, so that each sees the memory that the others have taken.
+    static TURN: Mutex<()> = Mutex::new(());
+    let (_turn, length) = (TURN.lock(), buffer.len());
+    if !fits_twice(capacity) || buffer.try_reserve_exact(capacity - length).is_err() {
+        return false;
+    }
+    // Only touched pages count as resident.
+    for byte in buffer
+        .spare_capacity_mut()
+        .iter_mut()
+        .step_by(rustix::param::page_size())
+    {
+        byte.write(1);
+    }
+    true
+}
+
+/// Bounds the replies of this process by its memory, and starts to return freed memory to the system.
+pub(crate) fn guard_process() -> std::io::Result<()> {
+    let limit = memory_limit();
+    ReplyMemory {
+        grow: grow_reply,
+        gathered_bytes: (limit / GATHERED_FRACTION) as usize,
+    }
+    .install();
+    task::thread_with_stack("purge", 1 << 20, Box::new(move || run_purge_thread(limit))).map(drop)
 }

@@ -1,6 +1,7 @@
 //! Memory as the allocator and the kernel see it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use crate::node::Node;
 
@@ -64,6 +65,52 @@ fn allocator() -> Option<(u64, u64, u64)> {
 #[cfg(not(feature = "jemalloc"))]
 fn allocator() -> Option<(u64, u64, u64)> {
     None
+}
+
+/// Returns the allocator's free pages to the system.
+#[cfg(feature = "jemalloc")]
+pub(crate) fn purge() {
+    use tikv_jemalloc_ctl::{Access, AsName as _, arenas};
+    /// A second caller would take the first one's 0 for the usual decay time.
+    static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _turn = TURN.lock();
+    for arena in 0..arenas::narenas::read().unwrap_or(0) {
+        // A decay time of 0 purges at once. `arena.N.purge` has no safe binding.
+        let setting = format!("arena.{arena}.dirty_decay_ms\0");
+        let name = setting.as_str().name();
+        // An unused arena has no settings.
+        if let Ok(usual) = Access::<isize>::read(name)
+            && let Err(error) = name.write(0_isize).and_then(|()| name.write(usual))
+        {
+            tracing::warn!(%error, "failed to return free memory to the system");
+        }
+    }
+}
+
+/// The system's allocator decides by itself.
+#[cfg(not(feature = "jemalloc"))]
+pub(crate) fn purge() {}
+
+/// Returns freed memory to the system, for ever. jemalloc does that only while the same thread keeps allocating. Its
+/// own background threads are not available on every system.
+pub(super) fn run_purge_thread(limit: u64) {
+    /// Less is not worth the page faults of its next use.
+    const SPARE_BYTES: u64 = 8 << 20;
+    /// How long spare pages may wait for reuse, as in jemalloc, unless memory is short.
+    const SPARE_S: u32 = 10;
+    let mut spare_s = 0;
+    while let Some((_, active, resident)) = allocator() {
+        spare_s = if resident > active + SPARE_BYTES {
+            spare_s + 1
+        } else {
+            0
+        };
+        if spare_s >= SPARE_S || spare_s > 0 && resident > limit / 2 {
+            purge();
+            spare_s = 0;
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
 }
 
 pub(super) fn resident_set() -> u64 {

@@ -15,7 +15,7 @@ pub mod doctor;
 pub(crate) mod durations;
 mod events;
 mod hash_tags;
-mod headroom;
+pub(crate) mod headroom;
 pub(crate) mod history;
 mod hot_keys;
 pub(crate) mod jobs;

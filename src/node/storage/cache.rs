@@ -17,6 +17,7 @@ use crate::node::keyspace::cold_filter::Budget;
 use crate::node::keyspace::lazy_free::free_collection;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
+use crate::node::status::headroom::memory_limit;
 use crate::node::transaction::LedgerView;
 use crate::record::collection::{Lack, packed_deadline};
 use crate::record::{self, Collection, Peek, Simple};
@@ -39,6 +40,10 @@ const CLEAN_FRACTION: u64 = 8;
 
 /// The filters of cold keys take at most this fraction of the cache.
 const FILTER_FRACTION: u64 = 2;
+
+/// The keys of one command may exceed the cache, or its default size, by this fraction of the memory. The rest is for
+/// the loads in flight and the reply.
+const HELD_FRACTION: u64 = 8;
 
 /// The most steps that a command waits for the memtable to shrink to its limit before it holds the cache.
 const TURN_STEPS: usize = 200;
@@ -63,6 +68,11 @@ pub struct CacheHold {
 
 impl Drop for CacheHold {
     fn drop(&mut self) {
+        self.durable
+            .loader
+            .loads
+            .ceiling_bytes
+            .store(0, Ordering::Relaxed);
         self.durable.cache_held.store(false, Ordering::Release);
         self.durable.cache_signal.notify_all();
     }
@@ -79,6 +89,16 @@ impl DiskEngine {
             }
             sleep(TURN_STEP).await;
         }
+        let usual = self
+            .limits
+            .cache_bytes()
+            .max(self.dirty_bytes())
+            .max(memory_limit() / 4);
+        let ceiling = usual.saturating_add(memory_limit() / HELD_FRACTION);
+        self.loader
+            .loads
+            .ceiling_bytes
+            .store(ceiling, Ordering::Relaxed);
         self.cache_held.store(true, Ordering::Release);
         Some(CacheHold {
             durable: Arc::clone(self),

@@ -5,16 +5,21 @@ use std::sync::Arc;
 
 use super::OpenError;
 use super::recovery::rebuild_tree;
+use super::recovery::salvage::open_or_replace;
 use crate::env::directory::create_durably;
+use crate::node::status::headroom::{memory_limit, wait_for_room};
 use crate::store::disk::{NodeDisk, RealDisk};
 use crate::store::lock::DirectoryLock;
-use crate::store::tree::{FjallConfig, FjallTree, Tree};
+use crate::store::tree::{FjallConfig, FjallTree, LargeValues, Tree};
 
 /// The subdirectory of the LSM tree.
 pub(super) const TREE: &str = "tree";
 
 /// The subdirectory in which a replacement tree is built.
 pub(super) const NEW_TREE: &str = "tree.new";
+
+/// A value above this fraction of the memory is stored in pieces. A merge of 24 runs then holds a tenth at most.
+const INLINE_FRACTION: u64 = 256;
 
 /// The files of an open data directory.
 #[derive(Clone)]
@@ -34,11 +39,29 @@ pub struct Storage {
 
 impl Storage {
     /// Opens and locks a directory on the real file system.
+    pub fn of_directory(directory: &Path) -> Result<Self, OpenError> {
+        Self::with_block_cache(directory, FjallConfig::default().cache_bytes)
+    }
+
+    /// Opens a node's directory. If other nodes have copies, a damaged tree is set aside.
+    pub(in crate::node) fn of_node(
+        directory: &Path,
+        block_cache_bytes: u64,
+        has_copies: bool,
+    ) -> Result<Self, OpenError> {
+        let open = || Self::with_block_cache(directory, block_cache_bytes);
+        if has_copies {
+            open_or_replace(directory, open)
+        } else {
+            open()
+        }
+    }
+
     #[allow(
         clippy::useless_conversion,
         reason = "with the simulator a node's disk is one of two kinds"
     )]
-    pub fn of_directory(directory: &Path) -> Result<Self, OpenError> {
+    fn with_block_cache(directory: &Path, cache_bytes: u64) -> Result<Self, OpenError> {
         create_durably(directory)?;
         let lock = DirectoryLock::acquire(directory)?;
         rebuild_tree::finish(directory)?;
@@ -46,15 +69,36 @@ impl Storage {
             lock: Some(Arc::new(lock)),
             log: RealDisk::open_directory(directory.join("log"))?.into(),
             own: RealDisk::open_directory(directory)?.into(),
-            tree: open_tree(&directory.join(TREE), &directory.display().to_string())?,
+            tree: open_cached(
+                &directory.join(TREE),
+                &directory.display().to_string(),
+                cache_bytes,
+            )?,
             threads: true,
         })
     }
 }
 
 pub(super) fn open_tree(directory: &Path, shown: &str) -> Result<Arc<dyn Tree>, OpenError> {
+    open_cached(directory, shown, FjallConfig::default().cache_bytes)
+}
+
+fn open_cached(
+    directory: &Path,
+    shown: &str,
+    cache_bytes: u64,
+) -> Result<Arc<dyn Tree>, OpenError> {
     create_durably(directory)?;
-    let tree = FjallTree::open(directory, FjallConfig::default())
+    let config = FjallConfig {
+        cache_bytes,
+        ..FjallConfig::default()
+    };
+    let inline_bytes =
+        LargeValues::INLINE_BYTES_MIN.max((memory_limit() / INLINE_FRACTION) as usize);
+    let tree = FjallTree::open(directory, config)
         .map_err(|error| OpenError::Tree(error, shown.to_owned()))?;
-    Ok(Arc::new(tree))
+    Ok(Arc::new(tree.with_large_values(LargeValues {
+        inline_bytes,
+        wait_for_room,
+    })))
 }

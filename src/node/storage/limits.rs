@@ -43,9 +43,37 @@ impl Limits {
     }
 }
 
+/// The size of the LSM tree's block cache, which is fixed at a start: an eighth of the cache of records. Indexes and
+/// filters need room even if that cache is small.
+pub(in crate::node) fn block_cache_bytes(
+    cache_bytes: u64,
+    max_memory: u64,
+    machine_bytes: u64,
+) -> u64 {
+    let memory = match max_memory {
+        0 => machine_bytes,
+        _ => max_memory.min(machine_bytes),
+    };
+    (cache_bytes / 8)
+        .max(32 << 20)
+        .min(memory / 16)
+        .max(SMALLEST_TOTAL)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_block_cache_follows_the_memory() {
+        let mebibytes = |cache: u64, max: u64, machine: u64| {
+            block_cache_bytes(cache << 20, max << 20, machine << 20) >> 20
+        };
+        assert_eq!(mebibytes(64, 0, 256), 16);
+        assert_eq!(mebibytes(4_096, 0, 16_384), 512);
+        assert_eq!(mebibytes(4_096, 64, 16_384), 4);
+        assert_eq!(mebibytes(0, 0, 16_384), 32);
+    }
 
     #[test]
     fn the_total_lowers_the_settings_and_never_raises_them() {

@@ -42,6 +42,7 @@ use tokio::sync::{Semaphore, watch};
 pub use cache::CacheHold;
 pub(super) use cells::surviving_flushdb;
 pub use data_dir::Storage;
+pub(super) use limits::block_cache_bytes;
 pub(crate) use load::load_batch::{LoadBatch, Searches};
 pub use recovery::rebuild_tree::{adopt, read_through, salvage};
 pub use recovery::salvage::{Checked, Mended, check, mend, open_directory, open_patiently};

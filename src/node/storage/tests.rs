@@ -1,5 +1,6 @@
 //! Tests of the disk engine on real files: durability across restarts, key counts, cold reads and the cache limit.
 
+mod agenda;
 mod bases;
 mod clock;
 mod cold;

@@ -8,7 +8,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Standing};
 use crate::replication::quorum::witness::Witness;
-use crate::resp::{ErrorCode, MAX_REPLY_BYTES, REPLY_TOO_LONG};
+use crate::resp::{ErrorCode, gathered_bytes_max, too_long_error};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
 
@@ -153,11 +153,17 @@ impl PendingReplies {
 
 /// Replaces a reply with an error if the buffered replies of the batch would exceed the output limit.
 pub(super) fn bounded(settled: Settled, bytes: &mut usize) -> Settled {
+    /// The error would take as much memory as a reply of this size.
+    const SHORT_BYTES: usize = 128;
     let Settled::Reply(reply) = &settled else {
         return settled;
     };
-    if *bytes + reply.len() > MAX_REPLY_BYTES {
-        return Settled::Error(REPLY_TOO_LONG.to_owned());
+    // A single long reply has been admitted as a frame.
+    if *bytes > SHORT_BYTES
+        && reply.len() > SHORT_BYTES
+        && *bytes + reply.len() > gathered_bytes_max()
+    {
+        return Settled::Error(too_long_error(*bytes + reply.len()).to_owned());
     }
     *bytes += reply.len();
     settled

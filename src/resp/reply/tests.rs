@@ -251,6 +251,6 @@ fn a_reply_beyond_the_limit_gives_way_to_an_error() {
     assert!(!reply.is_too_long(), "what was too long is gone");
     reply.bulk(&[b'x'; 100]);
     drop(reply);
-    let error = format!("-{REPLY_TOO_LONG}\r\n");
+    let error = format!("-{}\r\n", crate::resp::REPLY_TOO_LONG);
     assert_eq!(out[held..], *error.as_bytes());
 }

@@ -47,6 +47,10 @@ impl Pipeline {
             self.held.cache = worker.node.hold_cache().await;
         }
         worker.node.load_with(database, key, batch).await;
+        // A few large values fill the cache too, and would displace each other.
+        if self.held.loads > 1 && worker.node.has_large_record(database, key) {
+            self.held.loads += LOADS_UNHELD;
+        }
     }
 
     /// Adds the keys of the requests from this offset of the input on. Gives the offset where it has stopped.

@@ -8,6 +8,7 @@
 //! check that the worker lives, limits on the lengths of keys and values, and no write after a failed one.
 
 mod keyspaces;
+mod pieces;
 
 use std::io;
 use std::ops::{Bound, ControlFlow};
@@ -16,10 +17,12 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ::fjall::{Guard, Keyspace, PersistMode};
+use ::fjall::{Guard, Keyspace, PersistMode, Readable as _, Slice};
 use parking_lot::RwLock;
 
 use self::keyspaces::Keyspaces;
+pub(crate) use self::pieces::LargeValues;
+use self::pieces::{Joiner, Splitter};
 use super::{Change, Order, Pair, Pairs, Tree, TreeError, TreeSizes, Value, ValueChange, Visit};
 use crate::store::disk::{is_out_of_room, is_unreadable};
 
@@ -67,6 +70,7 @@ impl Default for FjallConfig {
 pub struct FjallTree {
     directory: PathBuf,
     config: FjallConfig,
+    large: LargeValues,
     /// `None` after a failed attempt to reopen. Every user holds the `Arc` for as long as it uses the files.
     open: RwLock<Option<Arc<Keyspaces>>>,
     failure: OnceLock<String>,
@@ -81,10 +85,24 @@ impl FjallTree {
         Ok(Self {
             directory: directory.to_owned(),
             config,
+            large: LargeValues::default(),
             open: RwLock::new(Some(Arc::new(open))),
             failure: OnceLock::new(),
             recently_full: AtomicU32::new(0),
         })
+    }
+
+    /// Stores large values in pieces from now on.
+    pub(crate) fn with_large_values(self, large: LargeValues) -> Self {
+        Self { large, ..self }
+    }
+
+    fn joiner(&self, open: &Keyspaces) -> Joiner {
+        Joiner {
+            snapshot: open.database.snapshot(),
+            data: open.data.clone(),
+            large: self.large,
+        }
     }
 
     fn readable(&self) -> Result<Arc<Keyspaces>, TreeError> {
@@ -171,10 +189,18 @@ fn find(keyspace: &Keyspace, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
 }
 
 /// Passes each pair to `visit`, until it breaks.
-fn visit_all(pairs: impl Iterator<Item = Guard>, visit: &mut Visit<'_>) -> Result<(), TreeError> {
+fn visit_all(
+    pairs: impl Iterator<Item = Guard>,
+    joiner: &Joiner,
+    visit: &mut Visit<'_>,
+) -> Result<(), TreeError> {
     for pair in pairs {
         let (key, value) = pair.into_inner().map_err(unreadable)?;
-        if visit(&key, &value) == ControlFlow::Break(()) {
+        if pieces::is_internal(&key) {
+            continue;
+        }
+        let joined = joiner.join(&key, &value)?;
+        if visit(&key, joined.as_deref().unwrap_or(&value)) == ControlFlow::Break(()) {
             break;
         }
     }
@@ -183,7 +209,12 @@ fn visit_all(pairs: impl Iterator<Item = Guard>, visit: &mut Visit<'_>) -> Resul
 
 impl Tree for FjallTree {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
-        find(&self.readable()?.data, key)
+        let open = self.readable()?;
+        match find(&open.data, key)? {
+            // An ingestion may have replaced the pieces since, so read the stub again with them.
+            Some(stub) if pieces::stub_length(&stub).is_some() => self.joiner(&open).get(key),
+            found => Ok(found),
+        }
     }
 
     fn visit(
@@ -197,10 +228,9 @@ impl Tree for FjallTree {
         }
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
         let open = self.readable()?;
-        visit_all(
-            open.data.range::<&[u8], _>((Bound::Included(from), end)),
-            visit,
-        )
+        let (joiner, range) = (self.joiner(&open), (Bound::Included(from), end));
+        let pairs = joiner.snapshot.range::<&[u8], _>(&open.data, range);
+        visit_all(pairs, &joiner, visit)
     }
 
     fn visit_back(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), TreeError> {
@@ -209,7 +239,9 @@ impl Tree for FjallTree {
         }
         let range = (Bound::Included(from), Bound::Excluded(to));
         let open = self.readable()?;
-        visit_all(open.data.range::<&[u8], _>(range).rev(), visit)
+        let joiner = self.joiner(&open);
+        let pairs = joiner.snapshot.range::<&[u8], _>(&open.data, range);
+        visit_all(pairs.rev(), &joiner, visit)
     }
 
     fn pairs(&self, from: &[u8], to: &[u8]) -> Pairs {
@@ -218,12 +250,19 @@ impl Tree for FjallTree {
             Ok(open) => open,
             Err(error) => return Box::new(std::iter::once(Err(error))),
         };
-        let pairs = open.data.range::<&[u8], _>(range);
-        let reader = keyspaces::Reader::new(open);
+        let joiner = self.joiner(&open);
+        let pairs = joiner
+            .snapshot
+            .range::<&[u8], _>(&open.data, range)
+            .map(Guard::into_inner);
+        let pairs =
+            pairs.filter(|pair| !pair.as_ref().is_ok_and(|(key, _)| pieces::is_internal(key)));
+        // The snapshot must end before the reader does.
+        let in_use = (joiner, keyspaces::Reader::new(open));
         Box::new(pairs.map(move |pair| {
-            let _in_use = &reader;
-            let (key, value) = pair.into_inner().map_err(unreadable)?;
-            Ok((key.to_vec(), value.to_vec()))
+            let ((joiner, _reader), (key, value)) = (&in_use, pair.map_err(unreadable)?);
+            let joined = joiner.join(&key, &value)?;
+            Ok((key.to_vec(), joined.unwrap_or_else(|| value.to_vec())))
         }))
     }
 
@@ -246,23 +285,38 @@ impl Tree for FjallTree {
             std::thread::sleep(MERGE_PAUSE);
             self.tick()?;
         }
+        let mut splitter = Splitter::new(&open.data, self.large)?;
         let mut ingestion = self.written(&open, open.data.start_ingestion())?;
+        let mut write = |(key, value): (Vec<u8>, Option<Slice>)| {
+            let written = match value {
+                Some(value) => ingestion.write(key, value),
+                None => ingestion.write_tombstone(key),
+            };
+            self.written(&open, written)
+        };
         let mut order = Order::default();
         let mut count = 0;
         for (key, value) in changes {
             // Check first, because fjall panics on unsorted keys. An abandoned ingestion leaves orphan files, which the
             // next start deletes.
             order.check(&key)?;
-            let written = match value {
-                Some(value) if value.as_ref().len() > VALUE_BYTES_MAX => {
-                    return Err(self.fail("a record is too large for the tree"));
-                }
-                Some(value) => ingestion.write(key, value.into_slice()),
-                None => ingestion.write_tombstone(key),
-            };
-            self.written(&open, written)?;
+            if value
+                .as_ref()
+                .is_some_and(|it| it.as_ref().len() > VALUE_BYTES_MAX)
+            {
+                return Err(self.fail("a record is too large for the tree"));
+            }
+            if pieces::is_internal(&key) {
+                return Err(TreeError::Unsorted);
+            }
+            if pieces::is_behind(&key) {
+                splitter.take().try_for_each(&mut write)?;
+            }
+            let stored = splitter.split(&key, value.map(Value::into_slice));
+            write((key, stored))?;
             count += 1;
         }
+        splitter.take().try_for_each(write)?;
         self.written(&open, ingestion.finish())?;
         Ok(count)
     }
@@ -287,10 +341,10 @@ impl Tree for FjallTree {
     fn meta_prefix(&self, prefix: &[u8]) -> Result<Vec<Pair>, TreeError> {
         let mut pairs = Vec::new();
         let open = self.readable()?;
-        visit_all(open.meta.prefix(prefix), &mut |key, value| {
+        for pair in open.meta.prefix(prefix) {
+            let (key, value) = pair.into_inner().map_err(unreadable)?;
             pairs.push((key.to_vec(), value.to_vec()));
-            ControlFlow::Continue(())
-        })?;
+        }
         Ok(pairs)
     }
 

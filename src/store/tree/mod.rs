@@ -14,6 +14,7 @@ mod value;
 
 use std::ops::ControlFlow;
 
+pub(crate) use self::fjall::LargeValues;
 pub use self::fjall::{FjallConfig, FjallTree};
 pub use memory::{MemoryTree, When};
 pub use salvage::Readable;

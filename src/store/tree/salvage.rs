@@ -10,7 +10,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use super::{Change, Tree, TreeError};
+use super::{Change, LargeValues, Tree, TreeError};
 
 /// The first four bytes of a name: the partition, the database and the token's top byte. All entries of a key are in
 /// the same part.
@@ -23,6 +23,9 @@ const END: Part = Part::MAX;
 /// of them dropped the data, no copy would remain.
 const READ_TRIES: u32 = 30;
 const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// An ingestion holds its large values in memory, so a copy starts another after this many bytes of them.
+const LARGE_BYTES_MAX: usize = 32 << 20;
 
 /// The readable ranges of a damaged tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,23 +75,30 @@ impl Readable {
 
     /// Copies the readable data into an empty tree. The metadata comes last, so that no node adopts an unfinished copy.
     pub fn copy(&self, from: &dyn Tree, into: &dyn Tree) -> Result<(), TreeError> {
-        let mut failed = None;
         let runs = self.runs.iter();
         let pairs = runs.flat_map(|(at, to)| from.pairs(&at.to_be_bytes(), &to.to_be_bytes()));
-        let mut changes = pairs.map(|pair| match pair {
-            Ok((name, value)) => (name, Some(value)),
-            Err(error) => {
-                failed = Some(error);
-                // An empty key is invalid, so it aborts the entire ingestion.
-                (Vec::new(), None)
-            }
-        });
-        let taken = into.ingest(&mut changes);
-        drop(changes);
-        if let Some(error) = failed {
-            return Err(error);
+        let mut pairs = pairs.peekable();
+        while pairs.peek().is_some() {
+            let (mut failed, mut large_bytes) = (None, 0);
+            let mut changes = std::iter::from_fn(|| {
+                Some(match pairs.next_if(|_| large_bytes < LARGE_BYTES_MAX)? {
+                    Ok((name, value)) => {
+                        if value.len() > LargeValues::INLINE_BYTES_MIN {
+                            large_bytes += value.len();
+                        }
+                        (name, Some(value))
+                    }
+                    Err(error) => {
+                        failed = Some(error);
+                        // An empty key is invalid, so it aborts the entire ingestion.
+                        (Vec::new(), None)
+                    }
+                })
+            });
+            let taken = into.ingest(&mut changes);
+            failed.map_or(taken, Err)?;
+            into.tick()?;
         }
-        taken?;
         let kept = from.meta_prefix(&[])?.into_iter();
         let kept: Vec<Change> = kept.map(|(name, value)| (name, Some(value))).collect();
         into.put_meta_all(&kept)

@@ -49,6 +49,8 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("compat::strong_keys_", TIMED),
     ("compat::transactions_", TIMED),
     ("compat::", BUSY),
+    ("crash::light_load::", LIGHT),
+    ("crash::memory_limit::freed_", LIGHT),
     ("crash::", BUSY),
     ("demo::", BUSY),
     ("hostile::", MEDIUM),

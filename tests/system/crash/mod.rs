@@ -6,8 +6,10 @@
 mod faults;
 mod health;
 mod large_values;
+mod light_load;
 mod max_disk;
 mod max_memory;
+mod memory_limit;
 mod model;
 mod power;
 mod pressure;

@@ -16,7 +16,7 @@ use crate::node::{Locked, Node};
 use crate::protocol::gc::retirement::Presence;
 use crate::protocol::seat::Partitions;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Actor, NodeId, PartitionId};
+use crate::types::{Actor, ActorIndex, Hlc, NodeId, PartitionId};
 use crate::version::{Floor, History};
 
 /// The result of a round. It is not persisted, so a node on an old disk starts without one.
@@ -89,10 +89,19 @@ impl Retirement {
     /// Asks the next round to raise `floor` until it covers `history`. Skips an actor that has no entry in `floor`,
     /// because that actor may be known only from a backup.
     pub(in crate::node) fn want_covered(&self, history: &History, floor: &Floor) {
+        self.want_writes_covered(history.iter().map(|(actor, span)| (actor, span.to)), floor);
+    }
+
+    /// Like [`Self::want_covered`], for the times of some writes.
+    pub(in crate::node) fn want_writes_covered(
+        &self,
+        writes: impl Iterator<Item = (ActorIndex, Hlc)>,
+        floor: &Floor,
+    ) {
         let mut uncovered = self.uncovered.lock();
-        for (actor, interval) in history.iter() {
-            if floor.get(actor).is_some_and(|end| end < interval.to) {
-                uncovered.raise(actor, interval.to);
+        for (actor, at) in writes {
+            if floor.get(actor).is_some_and(|end| end < at) {
+                uncovered.raise(actor, at);
             }
         }
     }

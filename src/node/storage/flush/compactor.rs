@@ -48,6 +48,13 @@ impl Compactor {
         self.ingested.fetch_add(entries, Ordering::Relaxed);
     }
 
+    /// Lowers the estimate of what a compaction would leave.
+    pub(super) fn note_deleted(&self, entries: u64) {
+        let base = self.base.load(Ordering::Relaxed);
+        self.base
+            .fetch_min(base.saturating_sub(entries), Ordering::Relaxed);
+    }
+
     pub(in crate::node::storage) fn is_running(&self) -> bool {
         self.running
             .lock()

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::agenda::{Agenda, Event};
 use super::flusher::Absent;
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::cells::{cell_change, head_change, index_change};
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES};
-use crate::record::collection::{Changed, Indexed, packed_deadline};
-use crate::record::{self, Peek, Simple};
+use crate::record::collection::{Changed, Indexed};
+use crate::record::{self, Peek};
 use crate::store::key::{append_record_value, record_key};
 use crate::store::table::{Content, entry};
 use crate::store::tree::{Change, Value, ValueChange};
@@ -62,18 +63,18 @@ struct TakenCells {
 
 impl DiskEngine {
     /// Takes the dirty records of one partition for the flush `epoch`, sorted in tree order. Adds the dropped keys to
-    /// `absent` and the dirty bytes to `collected`. Sets `sweep` if the GC scan will have work. It may wait for
+    /// `absent` and the dirty bytes to `collected`. Adds what they wait for to `agenda`. It may wait for
     /// large records as long as `wait_left` lasts.
     pub(in crate::node::storage) fn collect(
         &self,
         id: PartitionId,
         epoch: u8,
         absent: &mut Vec<Absent>,
-        sweep: &mut bool,
+        agenda: &mut Agenda,
         collected: &mut i64,
         wait_left: &mut Duration,
     ) -> impl Iterator<Item = ValueChange> + use<> {
-        let mut taken = self.take_dirty(id, epoch, absent, sweep, collected);
+        let mut taken = self.take_dirty(id, epoch, absent, agenda, collected);
         let (given_up, large) = (taken.given_up, std::mem::take(&mut taken.shared));
         let shared = large
             .into_iter()
@@ -133,7 +134,7 @@ impl DiskEngine {
         id: PartitionId,
         epoch: u8,
         absent: &mut Vec<Absent>,
-        sweep: &mut bool,
+        agenda: &mut Agenda,
         collected: &mut i64,
     ) -> Taken {
         let mut taken = Taken::default();
@@ -147,7 +148,7 @@ impl DiskEngine {
         *given_up = partition.given_up;
         for (database, space) in partition.spaces_mut() {
             space.seal_snapshots();
-            *sweep |= std::mem::take(&mut space.stale);
+            agenda.extend(std::mem::take(&mut space.stale).then_some(Event::NextScan));
             let Space {
                 table, collections, ..
             } = space;
@@ -155,7 +156,7 @@ impl DiskEngine {
                 let key = found.key();
                 let name = record_key((id, database, token), key, &self.name_key);
                 *collected += found.bytes() as i64;
-                *sweep |= found.is(entry::HAS_CELLS);
+                agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
                 if found.is(entry::ABSENT) {
                     absent.push((id, database, token, key.into()));
                     changes.push((name, None));
@@ -164,8 +165,9 @@ impl DiskEngine {
                         return;
                     };
                     *collected += collection.take_dirty() as i64;
-                    *sweep |=
-                        collection.indexed().is_some() || collection.field_deadlines().is_some();
+                    agenda.extend(collection.indexed().map(Event::CollectionExpires));
+                    let fields = collection.field_deadlines();
+                    agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
                     self.applier.cells.store(true, Ordering::Relaxed);
                     let mut indexed = collection.take_indexed();
                     indexed.extend(collection.take_deadline_entries());
@@ -177,7 +179,7 @@ impl DiskEngine {
                         indexed,
                     });
                 } else {
-                    *sweep |= !is_permanent(found.record());
+                    agenda.extend(Event::of_record(found.record()));
                     if let Some(record) = found.shared().cloned() {
                         let large = LargeRecord {
                             database,
@@ -212,14 +214,5 @@ impl Taken {
             changes.extend(indexed.map(|entry| index_change(of, &entry, name_key)));
         }
         changes
-    }
-}
-
-/// Whether the record has a value and no TTL, so that the sweep can ignore it.
-pub(super) fn is_permanent(record: &[u8]) -> bool {
-    match record::peek(record) {
-        Ok(Peek::Simple(Simple { expiry, value, .. })) => expiry.is_none() && value.is_some(),
-        Ok(Peek::Packed) => packed_deadline(record).is_none(),
-        _ => false,
     }
 }

@@ -12,17 +12,12 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use super::compactor::{BUSY_PERCENT, REST_PERCENT};
+use super::schedule::{INGEST_BYTES, MassDelete, Observed, Schedule};
 use super::sweep::{DeadCells, Walk};
 use crate::node::storage::DiskEngine;
+use crate::protocol::disk_limit::Admission;
 use crate::store::tree::TreeSizes;
 use crate::types::{Database, PartitionId, Token, WallMs};
-
-/// The log size that triggers a flush, about half a million small records. It amortizes the fsync and the new run in
-/// the tree.
-const INGEST_BYTES: u64 = 64 << 20;
-
-/// The longest interval between flushes of dirty data.
-const INGEST_AFTER: Duration = Duration::from_secs(10);
 
 /// With this many unmerged runs in the tree, the flusher waits for compaction if memory allows. The tree also has a
 /// hard limit, at which writers wait.
@@ -64,6 +59,8 @@ pub(in crate::node::storage) struct Applier {
     pub(in crate::node::storage) cells: AtomicBool,
     /// The progress of the sweep.
     pub(in crate::node::storage) walk: Mutex<Walk>,
+    /// The cells and flushed keys that the sweep has discarded since the flusher last looked.
+    pub(super) swept: AtomicU64,
     /// Held during each step of the sweep. It has the cells that the sweep has yet to delete.
     pub(in crate::node::storage) sweeping: Mutex<DeadCells>,
     /// The released partitions that the running ingestion deletes, each with its release number. See `released`.
@@ -76,7 +73,7 @@ pub(in crate::node::storage) struct Applier {
 pub(in crate::node::storage) type Absent = (PartitionId, Database, Token, Box<[u8]>);
 
 impl Applier {
-    pub(in crate::node::storage) fn new(sweep: bool, cells: bool) -> Self {
+    pub(in crate::node::storage) fn new(partitions: u16, sweep: bool, cells: bool) -> Self {
         Self {
             pending: AtomicU64::new(0),
             ingesting: AtomicU64::new(0),
@@ -88,7 +85,8 @@ impl Applier {
             epoch: AtomicU8::new(0),
             sweep: AtomicBool::new(sweep),
             cells: AtomicBool::new(cells),
-            walk: Mutex::default(),
+            walk: Mutex::new(Walk::new(partitions, sweep)),
+            swept: AtomicU64::new(0),
             sweeping: Mutex::default(),
             emptied: Mutex::default(),
             released_keys: AtomicU64::new(0),
@@ -165,18 +163,8 @@ impl Applier {
     /// Restarts the sweep, because the tree holds records that a FLUSHDB has deleted.
     pub(in crate::node::storage) fn sweep_all(&self) {
         let mut walk = self.walk.lock();
-        walk.restart();
+        walk.restart_everywhere();
         self.sweep.store(true, Ordering::Release);
-    }
-
-    /// Requests another sweep if `any` flushed record needs one. Returns whether a sweep is pending.
-    pub(super) fn request_sweep_if(&self, any: bool) -> bool {
-        let mut walk = self.walk.lock();
-        if any {
-            walk.want_again();
-            self.sweep.store(true, Ordering::Release);
-        }
-        self.sweep.load(Ordering::Acquire)
     }
 
     /// Bytes of log that wait for the next ingestion.
@@ -195,8 +183,9 @@ impl Applier {
 impl DiskEngine {
     /// The flusher thread. Runs until the node stops.
     pub(in crate::node::storage) fn run_flusher_thread(self: &Arc<Self>) {
-        let mut last = self.clock.now();
-        let mut rests_from = last + REST_AFTER;
+        let started = self.clock.now();
+        let (mut schedule, mut mass_delete) = (Schedule::default(), MassDelete::default());
+        let (mut rests_from, mut frees_space) = (REST_AFTER, false);
         while !self.stopping.load(Ordering::Acquire) {
             let applier = &self.applier;
             let is_due = applier.pending() >= INGEST_BYTES && self.tree_has_room();
@@ -206,7 +195,8 @@ impl DiskEngine {
             }
             drop(waiters);
             let is_asked = applier.serve_waiters();
-            let now = self.clock.now();
+            let now = self.clock.now().duration_since(started);
+            frees_space |= self.has_mass_delete_ended(&mut mass_delete, now);
             // The dirty limit may block writers long before the log reaches `INGEST_BYTES`.
             let full = applier.pending() >= INGEST_BYTES
                 || self.wants_flush()
@@ -214,13 +204,16 @@ impl DiskEngine {
             if self.has_dirty_records() {
                 rests_from = now + REST_AFTER;
             }
-            let due = full || (self.is_dirty() && now.duration_since(last) >= INGEST_AFTER);
-            if (due && self.tree_has_room()) || is_asked {
-                last = now;
+            let seen = self.observe(now, frees_space);
+            if is_asked
+                || self.is_dirty() && self.tree_has_room() && (full || schedule.take_turn(seen))
+            {
+                schedule.flushed(now);
                 let result = self.wait_for_tree().and_then(|()| self.ingest_dirty());
                 if result.is_ok() && !is_asked {
-                    let is_full = self.disk_full.load(Ordering::Acquire);
-                    self.compact_past(if is_full { REST_PERCENT } else { BUSY_PERCENT });
+                    let is_eager =
+                        std::mem::take(&mut frees_space) || self.disk_full.load(Ordering::Acquire);
+                    self.compact_past(if is_eager { REST_PERCENT } else { BUSY_PERCENT });
                     // Under steady load there is no idle step, and only ticks delete merged tables.
                     self.tend_tree();
                 } else if result.is_ok() {
@@ -247,6 +240,37 @@ impl DiskEngine {
                 }
             }
         }
+    }
+
+    fn observe(&self, now: Duration, frees_space: bool) -> Observed {
+        let applier = &self.applier;
+        let lacks_space = self.disk_full.load(Ordering::Acquire)
+            || self.disk_limit.is(Admission::Refuse)
+            || self.holds_writes();
+        // A replayed log is not counted as pending, so repeated crashes could make it grow.
+        let is_first = applier.drains() == 0;
+        let has_released = applier.released_keys.load(Ordering::Relaxed) > 0;
+        Observed {
+            now,
+            log_bytes: applier.pending(),
+            dirty_bytes: self.dirty_bytes(),
+            tree_bytes: self.tree.sizes().map_or(0, |sizes| sizes.data_bytes),
+            is_awaited: frees_space || lacks_space || is_first || has_released,
+        }
+    }
+
+    fn has_mass_delete_ended(&self, detector: &mut MassDelete, now: Duration) -> bool {
+        if !detector.wants_observation(now) {
+            return false;
+        }
+        let Ok(sizes) = self.tree.sizes() else {
+            return false;
+        };
+        let keys = self.writer.lock().counts.total();
+        let swept = self.applier.swept.swap(0, Ordering::Relaxed);
+        let deleted = detector.observe(now, keys, swept, sizes.entries);
+        self.compactor.note_deleted(deleted.unwrap_or(0));
+        deleted.is_some()
     }
 
     /// Waits a limited time until the tree can take an ingestion.

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::agenda::Agenda;
 use super::flusher::Absent;
 use super::retained::Retained;
 use crate::node::storage::disk_full::NO_ROOM;
@@ -30,8 +31,8 @@ pub(in crate::node::storage) struct Flush {
     /// Tags the collected entries, so that the cache keeps them until this flush ends.
     epoch: u8,
     absent: Vec<Absent>,
-    /// It holds records that the sweep must visit.
-    sweep: bool,
+    /// What its records wait for, in the partitions that the sweep must visit.
+    agendas: Vec<(PartitionId, Agenda)>,
     /// The dirty bytes that it has collected.
     collected: i64,
     /// The keys of the partitions that were released before it began.
@@ -77,7 +78,7 @@ impl DiskEngine {
             metadata: [counts, flushed, floors],
             epoch: next_epoch(applier.drains()),
             absent: Vec::new(),
-            sweep: false,
+            agendas: Vec::new(),
             collected: 0,
             released_keys: applier.released_keys.load(Ordering::Relaxed),
             wait_left: Duration::ZERO,
@@ -100,12 +101,17 @@ impl DiskEngine {
         let Flush {
             epoch,
             absent,
-            sweep,
+            agendas,
             collected,
             wait_left,
             ..
         } = flush;
-        self.collect(id, *epoch, absent, sweep, collected, wait_left)
+        let mut agenda = Agenda::default();
+        let changes = self.collect(id, *epoch, absent, &mut agenda, collected, wait_left);
+        if !agenda.is_empty() {
+            agendas.push((id, agenda));
+        }
+        changes
     }
 
     /// Writes the collected records to the LSM tree. The ingestion commits only after `log_first` has succeeded.
@@ -123,7 +129,8 @@ impl DiskEngine {
     pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
         let (applier, (sealed, _)) = (&self.applier, flush.sealed);
         // A FLUSHDB may have requested a sweep meanwhile. The sweep does not run during a flush.
-        let sweep = applier.request_sweep_if(flush.sweep);
+        let has_changes = flush.collected != 0 || !applier.emptied.lock().is_empty();
+        let sweep = self.plan_sweep(flush.agendas, has_changes);
         self.put_meta(flush.sealed, flush.metadata, sweep)?;
         self.keyspace.floors.set_flushed(self.stored_floors());
         debug_assert_eq!(

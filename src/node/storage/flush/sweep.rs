@@ -1,16 +1,18 @@
 //! Removes expired records and old tombstones from the LSM tree.
 //!
 //! No in-memory index lists cold records that have expired, can be garbage-collected or were deleted by FLUSHDB. The
-//! flusher finds them with a slow scan of the tree, the *sweep*. It speeds up where it finds many.
+//! flusher finds them with a slow scan of the tree, the *sweep*. It speeds up where it finds many, and skips each
+//! partition whose [`Agenda`] has nothing due.
 //!
 //! Each ingestion adds a run, and every ten runs start a merge. So the sweep leaves the delete of a key to the next
 //! flush, and deletes the cells of old generations in large batches.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::dirty::is_permanent;
+use super::agenda::{Agenda, Event, Present};
 use crate::node::keyspace::partition::Partition;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{head_of, surviving_flushdb};
@@ -19,11 +21,11 @@ use crate::protocol::gc::Floors;
 use crate::record;
 use crate::record::collection::stored::Head;
 use crate::store::key::{
-    RecordKey, generation_of, parse_record_key, parse_record_value, partition_of, partition_range,
+    RecordKey, generation_of, parse_record_key, parse_record_value, partition_range,
 };
 use crate::store::table::{Entry, entry};
 use crate::store::tree::{Tree, TreeError};
-use crate::types::{PartitionId, WallMs};
+use crate::types::PartitionId;
 use crate::version::Floor;
 
 /// The records in a step that finds nothing. There are up to ten steps a second.
@@ -49,11 +51,15 @@ const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// The progress of one scan of the whole tree.
 #[derive(Default)]
 pub(in crate::node::storage) struct Walk {
-    from: Vec<u8>,
+    /// What each partition waits for. It outlasts the scan.
+    agendas: Vec<Agenda>,
+    partition: u16,
+    /// The next tree key, if the scan has begun that partition.
+    from: Option<Vec<u8>>,
     began: Option<Instant>,
     /// When the next scan may begin.
     rests_until: Option<Instant>,
-    /// Some record will expire or become collectable later, so another scan is needed.
+    /// A flush has asked for another scan.
     again: bool,
     /// A part of the tree could not be read.
     has_gaps: bool,
@@ -70,31 +76,65 @@ pub(in crate::node::storage) struct DeadCells {
 }
 
 impl Walk {
-    /// Begins again, at once.
+    /// Agendas are not stored. If the tree `has_work`, the first scan reads all partitions.
+    pub(super) fn new(partitions: u16, has_work: bool) -> Self {
+        let mut walk = Self {
+            agendas: vec![Agenda::default(); partitions.into()],
+            ..Self::default()
+        };
+        if has_work {
+            walk.restart_everywhere();
+        }
+        walk
+    }
+
+    /// Begins again at once, and skips no partition.
+    pub(super) fn restart_everywhere(&mut self) {
+        self.restart();
+        self.agendas
+            .iter_mut()
+            .for_each(|it| it.add(Event::NextScan));
+    }
+
+    /// Begins again at once.
     pub(in crate::node::storage) fn restart(&mut self) {
         *self = Self {
+            agendas: std::mem::take(&mut self.agendas),
             number: self.number + 1,
             ..Self::default()
         };
     }
 
-    /// Requests another scan after this one.
-    pub(super) fn want_again(&mut self) {
-        self.again = true;
+    fn agenda(&mut self, id: PartitionId) -> &mut Agenda {
+        self.agendas
+            .get_mut(usize::from(id.0))
+            .expect("each partition has an agenda")
+    }
+
+    /// Ends the scan, and returns whether another is needed.
+    fn end(&mut self, now: Instant) -> bool {
+        let again = self.again || !self.agendas.iter().all(Agenda::is_empty);
+        let took = self
+            .began
+            .map_or(Duration::ZERO, |began| now.duration_since(began));
+        let least = if self.has_gaps { PAUSE_MAX } else { PAUSE_MIN };
+        self.restart();
+        self.rests_until = Some(now + (took * REST_FACTOR).clamp(least, PAUSE_MAX));
+        again
     }
 }
 
-/// The findings of one step.
-#[derive(Default)]
+/// The inputs and findings of one step.
 struct StepFindings {
+    present: Present,
     /// The floors stored in the tree's metadata.
-    kept: Floors,
+    kept: Arc<Floors>,
+    /// The step ends when dirty records exceed this size.
+    dirty_max: u64,
     records: usize,
     bytes: usize,
-    /// The last tree key visited.
-    last: Vec<u8>,
-    /// Another scan is needed.
-    again: bool,
+    /// What the visited records of the current partition wait for.
+    agenda: Agenda,
     /// The entries that were loaded or will be deleted.
     finds: usize,
 }
@@ -108,91 +148,152 @@ impl StepFindings {
 
 impl DiskEngine {
     /// Scans the next records of the tree. Drops collectable tombstones and records that a FLUSHDB covers. Loads
-    /// expired records into the memtable, where they are reaped. No flush may run meanwhile.
-    pub(in crate::node::storage) fn sweep_step(&self) {
+    /// expired records into the memtable, where they are reaped. Returns the number of entries read. No flush may run
+    /// meanwhile.
+    pub(in crate::node::storage) fn sweep_step(&self) -> usize {
         let applier = &self.applier;
         if !applier.sweep.load(Ordering::Acquire) {
-            return;
+            return 0;
         }
         let mut dead_cells = applier.sweeping.lock();
         let now = self.clock.now();
         let rests_until = applier.walk.lock().rests_until;
         if rests_until.is_some_and(|until| now < until) {
-            return;
+            return 0;
         }
         // Dropped keys are dirty. They must leave room for writers, and on the disk for their own flush.
         let room = self.free_bytes().unwrap_or(u64::MAX);
         let dirty_max = room.min(self.limits.dirty_bytes()) / 2;
-        let must_wait = || self.dirty_bytes() > dirty_max;
-        if must_wait() || self.stopping.load(Ordering::Acquire) {
-            return;
+        if self.dirty_bytes() > dirty_max || self.stopping.load(Ordering::Acquire) {
+            return 0;
         }
-        let (from, number) = {
+        let (is_first, number) = {
             let mut walk = applier.walk.lock();
+            let is_first = walk.began.is_none();
             walk.began.get_or_insert(now);
-            (walk.from.clone(), walk.number)
+            (is_first, walk.number)
         };
-        if from.is_empty() {
+        if is_first {
             // A FLUSHDB may have restarted the scan in the middle of a batch.
             self.delete(&mut dead_cells);
         }
         let mut met = StepFindings {
-            kept: self.stored_floors(),
-            ..StepFindings::default()
+            present: Present::of(&self.keyspace, self.now()),
+            kept: self.keyspace.floors.flushed().unwrap_or_default(),
+            dirty_max,
+            records: 0,
+            bytes: 0,
+            agenda: Agenda::default(),
+            finds: 0,
         };
-        let mut heads = Heads::new(&*self.tree);
-        let mut is_cut = false;
-        let visited = self.tree.visit(&from, None, &mut |name, value| {
-            self.meet(&mut heads, &mut met, &mut dead_cells, (name, value));
-            met.records += 1;
-            met.bytes += name.len() + value.len();
-            met.last.clear();
-            met.last.extend_from_slice(name);
-            is_cut = met.is_full() || must_wait();
-            if is_cut {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        });
-        let next = match &visited {
-            Ok(()) => is_cut.then(|| [&*met.last, &[0]].concat()),
-            // Leave the rest of the unreadable partition to the next scan, and continue with the others.
-            Err(_) => self.next_partition(from.as_slice().max(&met.last)),
-        };
-        if next.is_none() || dead_cells.bytes >= CELL_BATCH_BYTES {
+        while self
+            .sweep_partition(number, &mut met, &mut dead_cells)
+            .is_continue()
+        {}
+        let has_ended = applier.walk.lock().partition == self.keyspace.partition_count();
+        if has_ended || dead_cells.bytes >= CELL_BATCH_BYTES {
             self.delete(&mut dead_cells);
         }
         let mut walk = applier.walk.lock();
-        if walk.number != number {
-            return;
-        }
-        walk.again |= met.again || visited.is_err();
-        if let Err(error) = visited
-            && !std::mem::replace(&mut walk.has_gaps, true)
-        {
-            tracing::warn!(%error, "the GC scan is skipping an unreadable part of the LSM tree");
-        }
-        if let Some(next) = next {
-            walk.from = next;
-            return;
-        }
-        if !walk.again {
+        if has_ended && walk.number == number && !walk.end(now) {
             applier.sweep.store(false, Ordering::Release);
         }
-        let took = walk
-            .began
-            .map_or(Duration::ZERO, |began| now.duration_since(began));
-        let least = if walk.has_gaps { PAUSE_MAX } else { PAUSE_MIN };
-        let rest = (took * REST_FACTOR).clamp(least, PAUSE_MAX);
-        walk.restart();
-        walk.rests_until = Some(now + rest);
+        met.records
     }
 
-    /// The first tree key of the partition after that of `name`, if there is one.
-    fn next_partition(&self, name: &[u8]) -> Option<Vec<u8>> {
-        let next = partition_of(name).0.saturating_add(1);
-        let is_there = next < self.keyspace.partition_count();
-        is_there.then(|| partition_range(PartitionId(next)).0)
+    /// Scans or skips the current partition of scan `number`. Breaks when the step is over.
+    fn sweep_partition(
+        &self,
+        number: u64,
+        met: &mut StepFindings,
+        dead_cells: &mut DeadCells,
+    ) -> ControlFlow<()> {
+        let lock_walk = || match self.applier.walk.lock() {
+            walk if walk.number == number => ControlFlow::Continue(walk),
+            _ => ControlFlow::Break(()),
+        };
+        let id = PartitionId(lock_walk()?.partition);
+        if id.0 == self.keyspace.partition_count() {
+            return ControlFlow::Break(());
+        }
+        // FLUSHDB locks the walk under the partitions' locks, so never take them in the other order.
+        let Ok((floor, is_resident)) = self
+            .keyspace
+            .lock_unless_busy(id)
+            .map(|it| (Arc::clone(&it.floor), it.complete))
+        else {
+            // A long script must not hold up the flusher.
+            return ControlFlow::Break(());
+        };
+        let mut walk = lock_walk()?;
+        let from = walk.from.take();
+        if from.is_none() {
+            let (agenda, kept) = (walk.agenda(id), met.kept.get(&id).unwrap_or(Floor::NONE));
+            if !agenda.is_due(&met.present, &[&floor, kept], is_resident) {
+                agenda.request_progress(&self.keyspace, &floor);
+                walk.partition += 1;
+                return ControlFlow::Continue(());
+            }
+            *agenda = Agenda::default();
+        }
+        drop(walk);
+        let (first, end) = partition_range(id);
+        let (mut heads, mut next) = (Heads::new(&*self.tree), None);
+        let visited = self
+            .tree
+            .visit(&from.unwrap_or(first), Some(&end), &mut |name, value| {
+                self.meet(&mut heads, met, dead_cells, (name, value));
+                met.records += 1;
+                met.bytes += name.len() + value.len();
+                if met.is_full() || self.dirty_bytes() > met.dirty_max {
+                    next = Some([name, &[0]].concat());
+                    return ControlFlow::Break(());
+                }
+                ControlFlow::Continue(())
+            });
+        met.agenda.request_progress(&self.keyspace, &floor);
+        let mut walk = lock_walk()?;
+        walk.agenda(id).join(std::mem::take(&mut met.agenda));
+        if next.is_some() {
+            walk.from = next;
+            return ControlFlow::Break(());
+        }
+        walk.partition += 1;
+        let Err(error) = visited else {
+            return ControlFlow::Continue(());
+        };
+        // Leave the rest of the unreadable partition to the next scan, and continue with the others.
+        walk.agenda(id).add(Event::NextScan);
+        if !std::mem::replace(&mut walk.has_gaps, true) {
+            tracing::warn!(%error, "the GC scan is skipping an unreadable part of the LSM tree");
+        }
+        ControlFlow::Break(())
+    }
+
+    /// Adds what the records of a flush wait for. Returns whether a sweep is pending.
+    pub(super) fn plan_sweep(
+        &self,
+        flushed: Vec<(PartitionId, Agenda)>,
+        has_changes: bool,
+    ) -> bool {
+        // A flush leaves the events of replaced records behind. If one step can clear them all, the sweep may end.
+        let refreshes = has_changes
+            && self
+                .tree
+                .sizes()
+                .is_ok_and(|it| it.entries < STEP_RECORDS as u64);
+        let mut walk = self.applier.walk.lock();
+        for (id, agenda) in flushed {
+            walk.agenda(id).join(agenda);
+            walk.again = true;
+            self.applier.sweep.store(true, Ordering::Release);
+        }
+        for agenda in &mut walk.agendas {
+            if agenda.awaits_flush() || refreshes && !agenda.is_empty() {
+                agenda.add(Event::NextScan);
+            }
+        }
+        self.applier.sweep.load(Ordering::Acquire)
     }
 
     /// The floors stored in the tree's metadata. Recovery replays no write at or below them.
@@ -208,6 +309,9 @@ impl DiskEngine {
         if cells.names.is_empty() {
             return;
         }
+        self.applier
+            .swept
+            .fetch_add(cells.names.len() as u64, Ordering::Relaxed);
         let deletes = || cells.names.iter().map(|name| (name.clone(), None));
         if let Err(reason) = self.retry_while_full(|| self.tree.ingest(&mut deletes())) {
             self.fail_unless_stopping(&reason);
@@ -237,38 +341,60 @@ impl DiskEngine {
         let Some((key, bytes)) = parse_record_value(place.name, value) else {
             return;
         };
-        let outcome = if Head::is(bytes) {
-            self.meet_head(&place, key, bytes)
-        } else {
-            self.meet_record(&place, key, bytes, &met.kept)
-        };
-        met.again |= outcome != Outcome::Permanent;
-        met.finds += usize::from(outcome == Outcome::Found);
-    }
-
-    /// Loads an expired key, so that active expiry finds it.
-    fn load_expired(&self, place: &RecordKey<'_>, key: &[u8]) -> Outcome {
-        if self.loader.load_head(&self.keyspace, place.database, key) {
-            Outcome::Found
-        } else {
-            Outcome::Later
+        match surviving_flushdb(&self.keyspace, place.database, bytes) {
+            // The cells of a collection follow in a later scan.
+            None => {
+                let is_dropped = self.drop_key(
+                    met,
+                    &mut self.keyspace.lock(place.partition),
+                    (&place, key),
+                    None,
+                );
+                self.applier
+                    .swept
+                    .fetch_add(is_dropped.into(), Ordering::Relaxed);
+            }
+            Some(_) if Head::is(bytes) => self.meet_head(met, (&place, key), bytes),
+            Some(left) => self.meet_record(met, (&place, key), &left),
         }
     }
 
-    /// Makes the next flush delete a key from the tree. `hashed` is the record that the Merkle tree has for it.
+    /// Loads a key after its `expiry`, so that active expiry finds it. A later scan checks that it is gone.
+    fn load_expired(
+        &self,
+        met: &mut StepFindings,
+        (place, key): (&RecordKey<'_>, &[u8]),
+        expiry: Event,
+    ) {
+        if self.loader.load_head(&self.keyspace, place.database, key) {
+            met.finds += 1;
+        } else if is_dirty(&self.keyspace.lock(place.partition), (place, key)) {
+            return met.agenda.add(Event::NextFlush);
+        }
+        met.agenda.add(expiry);
+    }
+
+    /// Makes the next flush delete a key from the tree, and returns whether it did. `hashed` is the record that the
+    /// Merkle tree has for it.
     fn drop_key(
         &self,
+        met: &mut StepFindings,
         partition: &mut Partition,
         (place, key): (&RecordKey<'_>, &[u8]),
         hashed: Option<&[u8]>,
-    ) -> Outcome {
-        let is_released = partition.given_up.is_some();
+    ) -> bool {
+        met.agenda.add(Event::NextFlush);
+        // The next flush replaces a dirty key, and deletes a released partition.
+        if partition.given_up.is_some() || is_dirty(partition, (place, key)) {
+            return false;
+        }
         // The Merkle trees of a complete partition have only what its memtable has.
         let hashed = hashed.filter(|_| !partition.complete);
         let space = partition.space_mut(place.database);
-        // A version in the memtable is at least as new. The next flush deletes a released partition anyway.
-        if is_released || space.table.get(place.token, key).is_some() {
-            return Outcome::Later;
+        // A version in the memtable is at least as new. It may be evicted before GC finds it there.
+        if space.table.get(place.token, key).is_some() {
+            met.agenda.add(Event::NextScan);
+            return false;
         }
         if let Some(record) = hashed {
             space.hashes.toggle(place.token, record);
@@ -277,79 +403,83 @@ impl DiskEngine {
         let bytes = marker.bytes() as isize;
         space.table.insert(place.token, marker);
         self.keyspace.add_sums(bytes, bytes);
-        Outcome::Found
+        met.finds += 1;
+        true
     }
 
-    /// Drops a collection header that a FLUSHDB covers, whose cells follow in a later scan. Loads an expired one.
-    fn meet_head(&self, place: &RecordKey<'_>, key: &[u8], bytes: &[u8]) -> Outcome {
-        if surviving_flushdb(&self.keyspace, place.database, bytes).is_none() {
-            return self.drop_key(&mut self.keyspace.lock(place.partition), (place, key), None);
-        }
-        let actors = || self.keyspace.actors.lock().clone();
-        // If it were loaded before the grace period ends, it would only be evicted again.
-        let late = |at: WallMs| WallMs(at.0.saturating_add(self.keyspace.grace_ms()));
-        let due = Head::decode(bytes).ok().and_then(|head| {
-            let fields = head.field_deadlines.map(|fields| fields.first);
-            head.deadline(actors)
-                .map(late)
-                .into_iter()
-                .chain(fields)
-                .min()
-        });
-        match due {
-            None => Outcome::Permanent,
-            Some(at) if at <= self.now() => self.load_expired(place, key),
-            Some(_) => Outcome::Later,
+    /// Loads a collection that has expired, or has an expired field.
+    fn meet_head(&self, met: &mut StepFindings, named: (&RecordKey<'_>, &[u8]), bytes: &[u8]) {
+        let Ok(head) = Head::decode(bytes) else {
+            return;
+        };
+        let whole = head.deadline(|| self.keyspace.actors.lock().clone());
+        let field = head.field_deadlines.map(|it| Event::FieldExpires(it.first));
+        for expiry in whole.map(Event::CollectionExpires).into_iter().chain(field) {
+            if met.present.has_come(expiry, &[]) {
+                self.load_expired(met, named, expiry);
+            } else {
+                met.agenda.add(expiry);
+            }
         }
     }
 
-    /// Drops a record that a FLUSHDB or the floors cover, and loads an expired one. `kept` has the floors that the
-    /// tree's metadata stores.
+    /// Drops a tombstone that the floors cover, and loads an expired string.
     fn meet_record(
         &self,
-        place: &RecordKey<'_>,
-        key: &[u8],
+        met: &mut StepFindings,
+        named @ (place, _): (&RecordKey<'_>, &[u8]),
         bytes: &[u8],
-        kept: &Floors,
-    ) -> Outcome {
-        let left = surviving_flushdb(&self.keyspace, place.database, bytes);
-        let (flushed, bytes) = (left.is_none(), left.as_deref().unwrap_or(bytes));
-        if !flushed && is_permanent(bytes) {
-            return Outcome::Permanent;
+    ) {
+        match Event::of_record(bytes) {
+            Some(event) if met.present.has_come(event, &[]) => {}
+            later => return met.agenda.extend(later),
         }
         let Ok(decoded) = record::decode(bytes) else {
-            return Outcome::Permanent;
+            return;
         };
         let now = self.now();
+        if decoded.has_value() && decoded.is_dead(now) {
+            return self.load_expired(
+                met,
+                named,
+                Event::StringExpires(decoded.last_expiry().unwrap_or(now)),
+            );
+        }
+        if decoded.has_value() {
+            return met.agenda.add(Event::string_expires(decoded.last_expiry()));
+        }
         let mut partition = self.keyspace.lock(place.partition);
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
         let goes = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
         // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
-        let kept = kept.get(&place.partition).unwrap_or(Floor::NONE);
-        let has_ended = !decoded.has_value() && floors.has_ended_everywhere(&decoded, now);
-        if flushed {
-            return self.drop_key(&mut partition, (place, key), None);
-        }
+        let kept = met.kept.get(&place.partition).unwrap_or(Floor::NONE);
+        let has_ended = floors.has_ended_everywhere(&decoded, now);
         if has_ended && goes(&partition.floor) && goes(kept) {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
             let hashed = surviving_flushdb(&self.keyspace, place.database, bytes);
-            let outcome = self.drop_key(&mut partition, (place, key), hashed.as_deref());
+            let is_dropped = self.drop_key(met, &mut partition, named, hashed.as_deref());
             let forgotten = &self.keyspace.sums.forgotten;
-            forgotten.fetch_add(u64::from(outcome == Outcome::Found), Ordering::Relaxed);
-            return outcome;
+            forgotten.fetch_add(is_dropped.into(), Ordering::Relaxed);
+            return;
         }
         if has_ended {
-            floors
-                .retirement
-                .want_covered(decoded.history(), &partition.floor);
+            for (actor, span) in decoded.history().iter() {
+                met.agenda.uncovered.raise(actor, span.to);
+            }
         }
-        drop(partition);
-        if decoded.has_value() && decoded.is_dead(now) {
-            return self.load_expired(place, key);
-        }
-        Outcome::Later
+        let is_awaited = |event: &Event| !met.present.has_come(*event, &[&partition.floor, kept]);
+        let awaited = Event::of_tombstone(&decoded).find(is_awaited);
+        met.agenda.add(awaited.unwrap_or(Event::NextScan));
     }
+}
+
+/// Whether the memtable has a version of the key that the next flush will store.
+fn is_dirty(partition: &Partition, (place, key): (&RecordKey<'_>, &[u8])) -> bool {
+    let found = partition
+        .space(place.database)
+        .and_then(|it| it.table.get(place.token, key));
+    found.is_some_and(|it| it.is(entry::DIRTY))
 }
 
 /// Finds the current generation of the collection that a scanned cell belongs to.
@@ -394,15 +524,4 @@ impl<'t> Heads<'t> {
         };
         generation_of(parsed.rest).is_none_or(|of| Some(of) == generation)
     }
-}
-
-/// What the sweep has done with a key.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Outcome {
-    /// The record needs no further visit.
-    Permanent,
-    /// The record must be checked again in a later scan.
-    Later,
-    /// The key was loaded or dropped. A later scan checks that it is gone.
-    Found,
 }

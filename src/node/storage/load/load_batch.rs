@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::dense_read::{ENTRIES_PER_KEY_MAX, KEYS_MIN};
+use super::loader::BATCH_BYTES;
 use crate::node::Node;
 use crate::node::keyspace::partition::{Cells, Known};
 use crate::node::keyspace::{Keyspace, Place};
@@ -208,6 +209,17 @@ impl DiskEngine {
 }
 
 impl Node {
+    /// Whether the key is in memory, and as large as a whole batch may be.
+    pub(crate) fn has_large_record(&self, database: Database, key: &[u8]) -> bool {
+        let place = self.keyspace.place(key);
+        self.keyspace
+            .lock_unless_busy(place.partition)
+            .is_ok_and(|partition| {
+                let known = partition.look(database, place.token, key);
+                matches!(known, Known::Here(found) if found.bytes() >= BATCH_BYTES)
+            })
+    }
+
     /// [`Self::load`], together with the keys of a batch.
     pub(crate) async fn load_with(&self, database: Database, key: &[u8], mut batch: LoadBatch<'_>) {
         if let Some(durable) = &self.durable {

@@ -23,7 +23,7 @@ use super::dense_read;
 use super::load_batch::{LoadBatch, Need};
 use super::partial_load::PartialTarget;
 use super::point_read::{Reading, take_placeholder, unreadable};
-use crate::env::task;
+use super::readers::Readers;
 use crate::node::keyspace::collection::slab::serial;
 use crate::node::keyspace::partition::{Cells, Known, Partition, Space};
 use crate::node::keyspace::{Keyspace, Place};
@@ -33,17 +33,8 @@ use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
 use crate::types::{Database, PartitionId, Token};
 
-/// Reader threads. Two saturate a disk with a shallow queue, and reads of cached blocks are short.
-const THREADS: usize = 2;
-
-/// The capacity of the job queue. When it is full, callers wait.
-const QUEUE: usize = 4_096;
-
-/// A batch is split into jobs of this many keys, which the threads share.
-const JOB_KEYS: usize = 16;
-
 /// Once a batch has loaded this much, it skips the keys that no command waits for yet.
-const BATCH_BYTES: usize = 4 << 20;
+pub(super) const BATCH_BYTES: usize = 4 << 20;
 
 /// Seconds before an unreadable key may be read again.
 const UNREADABLE_S: u32 = 1;
@@ -92,6 +83,8 @@ pub(in crate::node::storage) struct Loads {
     pub(super) flawed: Mutex<Vec<FailedPartial>>,
     /// Partitions whose filter of cold keys is due to be built.
     pub(super) scans: Mutex<VecDeque<PartitionId>>,
+    /// While a command holds the cache, the size of the memtable above which loads are refused. Otherwise 0.
+    pub(in crate::node::storage) ceiling_bytes: AtomicU64,
     /// Jobs run as tasks of a simulated machine.
     #[cfg(feature = "simulation")]
     pub(in crate::node::storage) is_simulated: std::sync::atomic::AtomicBool,
@@ -138,14 +131,20 @@ impl Extent {
 /// A key, and where it lives.
 pub(in crate::node::storage) type Named<'k> = (Place, Database, &'k [u8]);
 
-/// The pool of reader threads.
+/// Turns loads into jobs for the reader threads.
 pub(in crate::node::storage) struct Loader {
-    jobs: mpsc::SyncSender<Job>,
+    readers: Arc<Readers>,
     pub(in crate::node::storage) loads: Arc<Loads>,
     tree: Arc<dyn Tree>,
     name_key: [u8; 16],
     /// The number of reads started.
     readings: AtomicU64,
+}
+
+impl Drop for Loader {
+    fn drop(&mut self) {
+        self.readers.close();
+    }
 }
 
 impl Loader {
@@ -154,22 +153,8 @@ impl Loader {
         name_key: [u8; 16],
         threads: bool,
     ) -> std::io::Result<Self> {
-        let (jobs, queue) = mpsc::sync_channel::<Job>(QUEUE);
-        let queue = Arc::new(Mutex::new(queue));
-        for number in 0..if threads { THREADS } else { 0 } {
-            let queue = Arc::clone(&queue);
-            task::thread(&format!("reader-{number}"), move || {
-                loop {
-                    let job = queue.lock().recv();
-                    match job {
-                        Ok(job) => job(),
-                        Err(mpsc::RecvError) => return,
-                    }
-                }
-            })?;
-        }
         Ok(Self {
-            jobs,
+            readers: Readers::start(threads)?,
             loads: Arc::default(),
             tree,
             name_key,
@@ -185,13 +170,13 @@ impl Loader {
     ) {
         let (mut receivers, mut readings) = (Vec::new(), Vec::new());
         let loaded = Arc::default();
-        let is_dense = batch.is_dense();
+        let (is_dense, job_keys) = (batch.is_dense(), self.readers.job_keys());
         for (place, database, key, need) in batch.into_keys() {
             if let Some((receiver, reading)) = self.join(keyspace, (place, database, &key), need) {
                 receivers.push(receiver);
                 readings.extend(reading);
             }
-            if readings.len() == JOB_KEYS && !is_dense {
+            if readings.len() == job_keys && !is_dense {
                 let job = self.job(std::mem::take(&mut readings), Arc::clone(&loaded));
                 self.submit(job).await;
             }
@@ -377,7 +362,7 @@ impl Loader {
             crate::node::storage::simulated::run_later(job);
             return Ok(());
         }
-        self.jobs.try_send(job)
+        self.readers.try_send(job)
     }
 
     async fn submit(&self, mut job: Job) {
@@ -423,7 +408,12 @@ impl Loader {
     /// A job that reads these keys. `loaded` counts the bytes of their batch.
     fn job(&self, readings: Vec<Reading>, loaded: Arc<AtomicUsize>) -> Job {
         let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
-        Box::new(move || read_each(readings, (&*tree, &name_key), &loaded))
+        let readers = Arc::clone(&self.readers);
+        Box::new(move || {
+            readers.measure(readings.len(), || {
+                read_each(readings, (&*tree, &name_key), &loaded)
+            });
+        })
     }
 
     /// A job that reads a whole batch of neighbouring keys.
@@ -436,15 +426,18 @@ impl Loader {
     }
 }
 
-/// Reads keys one by one. `loaded` counts the bytes of their batch. Blocks.
+/// Reads keys one by one, and returns their bytes. `loaded` counts those of their batch. Blocks.
 fn read_each(
     readings: Vec<Reading>,
     (tree, name_key): (&dyn Tree, &[u8; 16]),
     loaded: &AtomicUsize,
-) {
-    for reading in readings {
-        if reading.is_required || loaded.load(Relaxed) < BATCH_BYTES {
-            loaded.fetch_add(reading.read(tree, name_key), Relaxed);
-        }
+) -> usize {
+    let is_wanted = |it: &Reading| it.is_required || loaded.load(Relaxed) < BATCH_BYTES;
+    let mut total = 0;
+    for reading in readings.into_iter().filter(is_wanted) {
+        let bytes = reading.read(tree, name_key);
+        loaded.fetch_add(bytes, Relaxed);
+        total += bytes;
     }
+    total
 }

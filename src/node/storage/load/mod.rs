@@ -7,4 +7,5 @@ pub(super) mod loader;
 pub(super) mod partial_load;
 pub(super) mod point_read;
 pub(super) mod range_read;
+mod readers;
 pub(super) mod warm;

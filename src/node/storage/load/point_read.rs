@@ -115,7 +115,7 @@ impl Reading {
 pub(in crate::node::storage) enum Read {
     /// The value of a cold key, if the tree has one.
     Key(Option<Found>),
-    /// Reading a cold key failed.
+    /// Reading a cold key failed, or memory has no room for it.
     Unreadable,
     /// More cells of a partly loaded collection.
     More(PartialTarget, More),
@@ -132,6 +132,21 @@ impl Loads {
         (place, database, key): Named<'_>,
         extent: Extent,
     ) -> Read {
+        let refuse = || {
+            let at = keyspace.use_clock.load(Relaxed);
+            self.unreadable
+                .lock()
+                .push_back((at, place, database, key.to_vec()));
+            Read::Unreadable
+        };
+        let ceiling = self.ceiling_bytes.load(Relaxed) as i64;
+        if ceiling > 0
+            && database != Database::INTERNAL
+            && keyspace.sums.table_bytes.load(Relaxed) > ceiling
+            && !matches!(extent, Extent::More(..))
+        {
+            return refuse();
+        }
         let name = record_key((place.partition, database, place.token), key, name_key);
         let actors = keyspace.actors.lock().clone();
         let decoding = DecodeContext {
@@ -162,10 +177,7 @@ impl Loads {
             |error| {
                 tracing::error!(%error, "failed to read a key from the LSM tree; commands on it are refused");
                 keyspace.sums.unreadable.fetch_add(1, Relaxed);
-                let at = keyspace.use_clock.load(Relaxed);
-                let unreadable = &mut *self.unreadable.lock();
-                unreadable.push_back((at, place, database, key.to_vec()));
-                Read::Unreadable
+                refuse()
             },
             Read::Key,
         )

@@ -26,6 +26,9 @@ const LOAD_WAIT_MS: usize = 1_000;
 /// Records installed under one hold of a partition's lock while warming.
 const WARM_BATCH: usize = 512;
 
+/// A batch also ends at this size, because the cache does not count it yet.
+const WARM_BATCH_BYTES: usize = 4 << 20;
+
 impl DiskEngine {
     /// Whether warming has finished.
     pub fn is_warm(&self) -> bool {
@@ -84,7 +87,9 @@ impl DiskEngine {
         let (mut went_well, mut read) = (true, Ok(()));
         let visited = self.tree.visit(&from, Some(&to), &mut |name, value| {
             read = batch.take(name, value, decoding);
-            if batch.keys.len() >= WARM_BATCH {
+            batch.bytes += value.len();
+            if batch.keys.len() >= WARM_BATCH || batch.bytes >= WARM_BATCH_BYTES {
+                batch.bytes = 0;
                 went_well = self.install_warm(id, evictions, &mut batch);
             }
             if went_well && read.is_ok() && !self.stopping.load(Ordering::Relaxed) {
@@ -148,6 +153,7 @@ impl DiskEngine {
 #[derive(Default)]
 struct Batch {
     keys: Vec<(Database, Token, Vec<u8>, Found)>,
+    bytes: usize,
     /// The collection whose cells are being read.
     open: Option<Open>,
 }

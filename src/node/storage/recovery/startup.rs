@@ -260,7 +260,7 @@ pub fn open(
         syncing: Mutex::new(()),
         sync_wanted: Mutex::new(false),
         sync_signal: Condvar::new(),
-        applier: Applier::new(sweep, cells),
+        applier: Applier::new(config.partitions, sweep, cells),
         compactor: Compactor::default(),
         loader: Loader::start(tree, config.name_key, threads)?,
         stopping: AtomicBool::new(false),

@@ -1,0 +1,50 @@
+//! Lets a server bound replies by its memory. Without that, only [`MAX_REPLY_BYTES`] applies.
+
+use std::sync::OnceLock;
+
+use crate::resp::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
+
+/// Its prefix is not `OOM`, which promises that nothing was written.
+const NO_MEMORY: &str =
+    "ERR the reply does not fit in the node's memory and was dropped; the command's writes remain";
+
+static MEMORY: OnceLock<ReplyMemory> = OnceLock::new();
+
+/// The memory that this process has for replies.
+pub(crate) struct ReplyMemory {
+    /// Raises a buffer's capacity to this size. Returns false if the process has no room.
+    pub(crate) grow: fn(&mut Vec<u8>, usize) -> bool,
+    /// The limit on the parts of a reply that are gathered before it is written.
+    pub(crate) gathered_bytes: usize,
+}
+
+impl ReplyMemory {
+    /// Applies these limits to all later replies of the process.
+    pub(crate) fn install(self) {
+        MEMORY.get_or_init(|| self);
+    }
+}
+
+/// Whether the buffer may hold `capacity` bytes from now on.
+pub(super) fn grow(buffer: &mut Vec<u8>, capacity: usize) -> bool {
+    capacity <= buffer.capacity()
+        || MEMORY
+            .get()
+            .is_none_or(|memory| (memory.grow)(buffer, capacity))
+}
+
+/// The most bytes that a command or a pipeline may gather for its replies.
+pub(crate) fn gathered_bytes_max() -> usize {
+    MEMORY.get().map_or(MAX_REPLY_BYTES, |memory| {
+        memory.gathered_bytes.min(MAX_REPLY_BYTES)
+    })
+}
+
+/// The error that replaces a reply that would have taken the output to this length.
+pub(crate) fn too_long_error(length: usize) -> &'static str {
+    if length > MAX_REPLY_BYTES {
+        REPLY_TOO_LONG
+    } else {
+        NO_MEMORY
+    }
+}
