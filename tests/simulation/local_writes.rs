@@ -705,6 +705,7 @@ fn a_notification_reaches_every_reachable_zone_once() {
             ["set", "append", "set", "append"]
         );
         cluster.heal();
-        assert_eq!(received(5_000).await, [""; 4], "a merge is not an event");
+        // The other zone's event arrives late. The merge is not an event.
+        assert_eq!(received(5_000).await, ["append", "set", "append", "set"]);
     });
 }

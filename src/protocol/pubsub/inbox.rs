@@ -340,7 +340,7 @@ impl Inbox {
             self.close(node, Gap::Unnumbered, now_us, to);
             return None;
         }
-        self.await_returning(node, entry);
+        self.expect_returning(node, entry);
         if is_next && self.is_ready(entry) {
             self.streams.get_mut(&node)?.advance(entry.number + 1);
             let receivers = to.deliver(&entry.message);
@@ -357,7 +357,7 @@ impl Inbox {
     }
 
     /// After a network partition, peers return one by one. Lets an entry of the first wait for those of the others.
-    fn await_returning(&mut self, node: NodeId, entry: &Entry) {
+    fn expect_returning(&mut self, node: NodeId, entry: &Entry) {
         if entry.after.is_empty() || self.is_awaited(node) || node == self.me {
             return;
         }
