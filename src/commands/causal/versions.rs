@@ -229,8 +229,6 @@ pub(super) fn first_cold<'a>(
         let mut options = argv.from(3 + usize::from(puts)).iter();
         options.any(|word| word.eq_ignore_ascii_case(option))
     };
-    // With KEEPTTL, the command fails with WRONGTYPE.
-    let is_refused = has(b"KEEPTTL") && keys.partly(key).is_some() && keys.exists(key) == Ok(true);
     let reach = |collection: &Collection| {
         let mut actors = keyspace.actors.lock().clone();
         let (secret, intern) = (ContextKey(keyspace.context_key), |actor| {
@@ -241,7 +239,7 @@ pub(super) fn first_cold<'a>(
             _ => Reach::Head,
         }
     };
-    (!is_refused && keys.lacks_reach(key, reach)).then_some(key)
+    keys.lacks_reach(key, reach).then_some(key)
 }
 
 pub(super) fn putctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

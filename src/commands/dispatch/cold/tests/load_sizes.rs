@@ -136,6 +136,19 @@ fn a_covering_context_overwrites_without_loading() {
     assert_eq!(left, [":0", "new", "[unseen]"]);
 }
 
+/// With KEEPTTL, PUTCTX once rewrote a collection from its loaded elements alone.
+#[test]
+fn putctx_with_keepttl_keeps_the_unseen_elements_on_disk() {
+    let (Pair(mut cold, _), _) = Pair::filled("h");
+    let length = cold.run("HLEN h");
+    cold.run_words(&[b"PUTCTX", b"h", b"", b"new", b"KEEPTTL"]);
+    assert_eq!(cold.run("GET h"), "new");
+    let versions = cold.run("GETVERSIONS h");
+    let context = elements(&versions).next().expect("a context");
+    cold.run(&format!("DELCTX h {context} TYPE string"));
+    assert_eq!(cold.run("HLEN h"), length);
+}
+
 #[test]
 fn an_expired_collection_is_not_loaded() {
     let (mut pair, whole) = Pair::filled("l s h z");
