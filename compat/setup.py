@@ -21,6 +21,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 DEFAULT_DIR = HERE.parent / "target" / "compat"
+CLIENTS = HERE.parent / "clients"
 
 # Debian replaces a package's revision with each security fix, so the upstream version is the pin.
 REDIS_VERSION = "7.0.15"
@@ -59,7 +60,7 @@ MAVEN_COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-depend
 JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 GO_OPTIONS = ["-gcflags=all=-N -l -dwarf=false"]
 # These take minutes to compile, so they are installed only with --only.
-ON_REQUEST = {"java", "go"}
+ON_REQUEST = {"java", "go", "helpers"}
 STEP_TIMEOUT_S = 900
 
 
@@ -397,12 +398,37 @@ def make_go(root: Path) -> None:
         run(["go", verb, *GO_OPTIONS, "-buildvcs=false", *options], cwd=HERE / "go", env=environment, timeout=None)
 
 
+def make_helpers(root: Path) -> None:
+    """Installs the sibling helpers as packages, and checks and compiles their drivers."""
+    require_programs("Node.js and Go (1.26 or later)", "npm", "go")
+    folder, drivers = root / "helpers", HERE / "helpers"
+    shutil.rmtree(folder, ignore_errors=True)
+    package = shutil.copytree(CLIENTS / "typescript", folder / "source", ignore=shutil.ignore_patterns("node_modules"))
+    pip = [root / "venv" / "bin" / "python", "-m", "pip"]
+    run([*pip, "install", "--no-deps", "--target", folder / "python", CLIENTS / "python"])
+
+    npm = ["npm", "--no-audit", "--no-fund"]
+    run([*npm, "ci", "--prefix", package])
+    run([*npm, "install", "--prefix", folder, "--install-links", package])
+    for name in "ioredis", "redis":
+        (folder / "node_modules" / name).symlink_to(root / "node" / "node_modules" / name)
+    tools = package / "node_modules"
+    run([
+        tools / ".bin" / "tsc", "--strict", "--skipLibCheck", "--target", "es2023", "--module", "nodenext",
+        "--typeRoots", tools / "@types", shutil.copy(drivers / "driver.mts", folder),
+    ])  # fmt: skip
+
+    environment = dict(os.environ, CGO_ENABLED="0", GOGC="800")
+    for verb, *options in ["vet", ".", "dynamo/siblings"], ["build", "-ldflags=-s", "-o", folder / "go-driver"]:
+        run(["go", verb, *GO_OPTIONS, "-buildvcs=false", *options], cwd=drivers, env=environment, timeout=None)
+
+
 def parts(root):
     def text(path):
         return (HERE / path).read_text()
 
     def sources(folder: str) -> list[str]:
-        return [str(root), *(path.read_text() for path in sorted((HERE / folder).glob("*.*")))]
+        return [str(root), *(path.read_text() for path in sorted((HERE / folder).glob("*.*")) if path.is_file())]
 
     # Where valkey-glide can be had, a failure to install it is one.
     has_wheels = platform.libc_ver()[0] == "glibc" and platform.machine() in ("x86_64", "aarch64")
@@ -411,6 +437,9 @@ def parts(root):
     debian = [REDIS_VERSION, str(root), *DEBIAN_PACKAGES]
     node = [text("nodejs/package.json"), text("nodejs/package-lock.json")]
     sidekiq = [SIDEKIQ_VERSION, str(root), *SIDEKIQ_PACKAGES]
+    helpers = sources("helpers")
+    for package in "python", "python/dynamo_siblings", "typescript", "go":
+        helpers += sources(f"../clients/{package}")
     # The pinned Sidekiq and Ruby are those of Debian 12.
     is_bookworm = Path("/etc/debian_version").is_file() and text("/etc/debian_version").startswith("12.")
     return [
@@ -424,6 +453,7 @@ def parts(root):
         Part(root, "dashboards", [*clients, text("python/dashboards.txt")], make_dashboards, optional=not is_bookworm),
         Part(root, "java", sources("java"), make_java),
         Part(root, "go", sources("go"), make_go),
+        Part(root, "helpers", [*node, *helpers], make_helpers),
     ]
 
 
@@ -439,6 +469,8 @@ def main():
     if unknown:
         arguments.error(f"no such part: {' '.join(sorted(unknown))}")
     names = chosen.only or {part.name for part in every} - ON_REQUEST
+    if "helpers" in names:
+        names = {*names, "python", "node"}
     wanted = [part for part in every if part.name in names]
     results = []
     for part in wanted:

@@ -2,7 +2,7 @@
 -- Merges the siblings of a shopping cart on the server. README.md describes the format.
 --
 --     redis-cli -x FUNCTION LOAD < examples/cart.lua
---     redis-cli POLICY SET cart: MERGE cart_merge
+--     redis-cli POLICY SET basket: MERGE cart_merge
 
 local function cart_merge(_, versions)
     local items, tags = {}, {}

@@ -1,43 +1,37 @@
-"""A shopping cart with GETVERSIONS and PUTCTX: read, merge, write. README.md describes the format and the errors.
+"""A shopping cart on the sibling helper. README.md describes the format.
 
     python3 examples/cart.py PORT KEY [add ITEM | remove ITEM]
 """
 
 import secrets
 import sys
-import time
-from collections.abc import Callable, Iterable
-from typing import TypeVar
+from collections.abc import Callable
+from datetime import timedelta
 
 import redis
-
-T = TypeVar("T")
+from dynamo_siblings import Siblings
 
 # The item that each add has put in, by the add's unique tag. A removed item is the empty string.
 Cart = dict[str, str]
-Change = Callable[[Cart], Cart]
-
-TRANSIENT = {"NOQUORUM", "CLUSTERDOWN", "TRYAGAIN", "BUSY", "TOOMANYSIBLINGS"}
-RETRY_FOR_S = 60
+Change = Callable[[Cart | None], Cart]
 
 
-def merge(versions: Iterable[str]) -> Cart:
-    """The union of the versions, in which a removal wins over the add of the same tag."""
-    cart: Cart = {}
-    for version in versions:
-        for line in filter(None, version.split("\n")):
-            tag, item = line.split("=", 1)
-            if cart.get(tag) != "":
-                cart[tag] = item
-    return cart
+def merge(carts: list[Cart]) -> Cart:
+    """The union of the carts, in which a removal wins over the add of the same tag."""
+    removals = {tag: "" for cart in carts for tag, item in cart.items() if not item}
+    return {tag: item for cart in carts for tag, item in cart.items()} | removals
+
+
+def decode(stored: bytes) -> Cart:
+    return dict(line.split("=", 1) for line in stored.decode().split("\n") if line)
 
 
 def encode(cart: Cart) -> str:
     return "".join(f"{tag}={item}\n" for tag, item in sorted(cart.items()))
 
 
-def items(cart: Cart) -> list[str]:
-    return sorted(set(cart.values()) - {""})
+def items(cart: Cart | None) -> list[str]:
+    return sorted(set((cart or {}).values()) - {""})
 
 
 def add(item: str) -> Change:
@@ -45,42 +39,15 @@ def add(item: str) -> Change:
     if not item or "\n" in item:
         raise ValueError("an item is one line of text")
     tag = secrets.token_hex(8)
-    return lambda cart: {tag: item} | cart
+    return lambda cart: {tag: item} | (cart or {})
 
 
 def remove(item: str) -> Change:
-    return lambda cart: {tag: "" if held == item else held for tag, held in cart.items()}
+    return lambda cart: {tag: "" if held == item else held for tag, held in (cart or {}).items()}
 
 
-def is_transient(error: redis.RedisError) -> bool:
-    if isinstance(error, redis.AuthenticationError):
-        return False
-    # redis-py moves the first word of the errors that it knows into `status_code`.
-    code = error.status_code or str(error).partition(" ")[0]
-    return code in TRANSIENT or isinstance(error, redis.ConnectionError | redis.TimeoutError | redis.WatchError)
-
-
-def retrying(attempt: Callable[[], T]) -> T:
-    """After NOQUORUM or a lost connection a write may have happened, so `attempt` must be safe to repeat."""
-    deadline, pause = time.monotonic() + RETRY_FOR_S, 0.05
-    while True:
-        try:
-            return attempt()
-        except redis.RedisError as error:
-            if not is_transient(error) or time.monotonic() > deadline:
-                raise
-            print(f"retrying: {error}", file=sys.stderr)
-        time.sleep(pause)
-        pause = min(2 * pause, 1.0)
-
-
-def read_merge_write(client: redis.Redis, key: str, change: Change | None) -> Cart:
-    context, versions = client.execute_command("GETVERSIONS", key)
-    cart = merge(versions)
-    if change is not None:
-        cart = change(cart)
-        client.execute_command("PUTCTX", key, context, encode(cart))
-    return cart
+def carts(client: redis.Redis) -> Siblings[Cart]:
+    return Siblings(client, merge, encode=encode, decode=decode, retry_for=timedelta(minutes=1))
 
 
 def main(arguments: list[str]) -> None:
@@ -94,8 +61,8 @@ def main(arguments: list[str]) -> None:
             change = remove(item)
         case _:
             sys.exit("usage: cart.py PORT KEY [add ITEM | remove ITEM]")
-    client = redis.Redis(host="127.0.0.1", port=int(port), decode_responses=True, socket_timeout=15)
-    print(*items(retrying(lambda: read_merge_write(client, key, change))))
+    store = carts(redis.Redis(host="127.0.0.1", port=int(port), socket_timeout=15))
+    print(*items(store.update(key, change) if change else store.get(key)))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import sys
 
 import redis
 
-BOARD = "leaderboard"
+BOARD = "example:leaderboard"
 
 
 def won(client, player, points):

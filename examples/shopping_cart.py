@@ -9,10 +9,28 @@ milk is removed and eggs are added on the other. The cart is kept in three ways,
 
 import subprocess
 import sys
+import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 import cart
 import redis
+from dynamo_siblings import is_transient
+
+T = TypeVar("T")
+
+
+def retrying(attempt: Callable[[], T]) -> T:
+    """After NOQUORUM or a lost connection a write may have happened, so `attempt` must be safe to repeat."""
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            return attempt()
+        except redis.RedisError as error:
+            if not (is_transient(error) or isinstance(error, redis.WatchError)) or time.monotonic() > deadline:
+                raise
+        time.sleep(0.1)
 
 
 class SetCart:
@@ -24,13 +42,13 @@ class SetCart:
         self.client = client
 
     def add(self, item: str) -> None:
-        cart.retrying(lambda: self.client.sadd(self.key, item))
+        retrying(lambda: self.client.sadd(self.key, item))
 
     def remove(self, item: str) -> None:
-        cart.retrying(lambda: self.client.srem(self.key, item))
+        retrying(lambda: self.client.srem(self.key, item))
 
     def items(self) -> list[str]:
-        return sorted(cart.retrying(lambda: self.client.smembers(self.key)))
+        return sorted(retrying(lambda: self.client.smembers(self.key)))
 
 
 class MergedCart:
@@ -52,15 +70,15 @@ class MergedCart:
             with self.client.pipeline() as pipeline:
                 # Without WATCH, the SET would also replace a sibling that arrives after the GET.
                 pipeline.watch(self.key)
-                changed = change(cart.merge([pipeline.get(self.key) or ""]))
+                changed = change(cart.decode((pipeline.get(self.key) or "").encode()))
                 pipeline.multi()
-                pipeline.set(self.key, cart.encode(changed))
+                pipeline.set(self.key, cart.encode(changed), keepttl=True)
                 pipeline.execute()
 
-        cart.retrying(attempt)
+        retrying(attempt)
 
     def items(self) -> list[str]:
-        return cart.items(cart.merge([cart.retrying(lambda: self.client.get(self.key)) or ""]))
+        return cart.items(cart.decode((retrying(lambda: self.client.get(self.key)) or "").encode()))
 
 
 class VersionedCart:
@@ -77,11 +95,11 @@ class VersionedCart:
     def remove(self, item: str) -> None:
         self.update(cart.remove(item))
 
-    def update(self, change: cart.Change | None) -> cart.Cart:
-        return cart.retrying(lambda: cart.read_merge_write(self.client, self.key, change))
+    def update(self, change: cart.Change) -> None:
+        cart.carts(self.client).update(self.key, change)
 
     def items(self) -> list[str]:
-        return cart.items(self.update(None))
+        return cart.items(cart.carts(self.client).get(self.key))
 
 
 class Cluster:
@@ -117,7 +135,7 @@ def main(program, port):
     try:
         here, there, everywhere = (redis.Redis(port=port + node, decode_responses=True) for node in (0, 2, 3))
         library = Path(__file__).with_name("cart.lua").read_text()
-        cart.retrying(lambda: here.function_load(library, replace=True))
+        retrying(lambda: here.function_load(library, replace=True))
         # A side that has only one of a cart's three copies reads from that one.
         for policy in "set: LWW", "merged: MERGE cart_merge", "versioned: SIBLINGS":
             here.execute_command("POLICY", "SET", *policy.split(), "READS", "AVAILABLE")

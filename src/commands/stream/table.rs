@@ -126,7 +126,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::integer("count").with("IDMP-MAXSIZE").maybe(),
         ],
         divergence: Some(
-            "An export omits these settings and the messages. Only dynamo restores them from a DUMP.",
+            "An export omits these settings and the messages. Only dynamo restores them from a DUMP. \
+             CONFIG has no `stream-idmp-*` settings.",
         ),
         traits: &[Trait::NeedsRedis8],
         run: idempotent::xcfgset,

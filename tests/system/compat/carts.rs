@@ -18,19 +18,22 @@ use crate::common::server::{Launch, Server, binary};
 const LIBRARY: &str = include_str!("../../../examples/cart.lua");
 const KEYS: [&str; 3] = ["cart:node", "cart:python", "cart:rust"];
 
-fn connect(server: &Server) -> Connection {
+pub(super) fn connect(server: &Server) -> Connection {
     let client = redis::Client::open(("127.0.0.1", server.port)).unwrap();
     client.get_connection().unwrap()
 }
 
-fn ask<T: FromRedisValue>(server: &Server, words: &[&str]) -> RedisResult<T> {
+pub(super) fn ask<T: FromRedisValue>(server: &Server, words: &[&str]) -> RedisResult<T> {
     redis::cmd(words[0])
         .arg(&words[1..])
         .query(&mut connect(server))
 }
 
 /// Polls until `probe` returns `wanted`. A cluster that forms or heals may answer with errors meanwhile.
-fn until<T: PartialEq + std::fmt::Debug>(wanted: &T, probe: impl Fn() -> RedisResult<T>) {
+pub(super) fn until<T: PartialEq + std::fmt::Debug>(
+    wanted: &T,
+    mut probe: impl FnMut() -> RedisResult<T>,
+) {
     let deadline = Instant::now() + Duration::from_mins(2);
     loop {
         let found = probe();
@@ -56,7 +59,7 @@ fn cart(server: &Server, key: &str, change: &[&str]) -> String {
         _ => return rust_cart::run(&arguments).unwrap(),
     };
     let mut command = Command::new(program);
-    command.env("NODE_PATH", installed.join("node/node_modules"));
+    command.env("NODE_PATH", installed.join("helpers/node_modules"));
     run(command.arg(root().join(source)).args(arguments))
         .trim()
         .to_owned()
@@ -114,7 +117,7 @@ fn three_nodes(directory: &Path) -> [Server; 3] {
 #[test]
 #[ignore = "second tier: outside programs"]
 fn a_removed_item_stays_removed_in_python_node_and_rust() {
-    require!(Part("python"), Part("node"));
+    require!(Part("helpers"));
     let directory = tempfile::tempdir().unwrap();
     let nodes = three_nodes(directory.path());
     let [alone, second, third] = &nodes;
@@ -135,6 +138,16 @@ fn a_removed_item_stays_removed_in_python_node_and_rust() {
     });
     until(&(), || ask(alone, &policy));
     for key in KEYS {
+        until(&(), || ask(second, &["SET", key, "", "EX", "3600"]));
+        for node in &nodes {
+            until(&1, || {
+                Ok(
+                    ask::<(String, Vec<String>)>(node, &["GETVERSIONS", key, "LOCAL"])?
+                        .1
+                        .len(),
+                )
+            });
+        }
         cart(second, key, &["add", "milk"]);
     }
     for node in &nodes {
@@ -177,6 +190,7 @@ fn a_removed_item_stays_removed_in_python_node_and_rust() {
     until(&KEYS.map(str::to_owned).into(), || conflicts(second));
     for key in KEYS {
         assert_eq!(cart(alone, key, &["add", "tea"]), "eggs tea", "{key}");
+        until(&true, || Ok(ask::<i64>(alone, &["TTL", key])? > 0));
         until(&"(removed) eggs tea".to_owned(), || stored(third, key));
     }
 }

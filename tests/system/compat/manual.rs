@@ -7,7 +7,8 @@
 //! | starts with `dynamo> ` | A page's blocks are one session of `dynamo demo`. Replies must match |
 //! | starts with `$ dynamo demo` | Run by `tests/system/demo.rs` |
 //! | `toml` | Must pass `dynamo check --config` |
-//! | `js`, `python` | Only in the recipe for queues. Run by `compat/run_recipes.py` |
+//! | `js`, `python` | In the recipe for queues. Run by `compat/run_recipes.py` |
+//! | `python`, `ts`, `go`, `rust` | In the page on siblings. Each line must come from that helper's test driver |
 //! | `console`, `ini`, `text` | Not run: these need real machines, or are not commands |
 //!
 //! In an expected reply, `<name>` matches any text, which a later command can use. `...` matches any lines.
@@ -335,6 +336,46 @@ fn configuration_files_are_valid() {
     }
 }
 
+/// Whether the tests of the sibling helpers run each line of a block, if only as part of a longer one.
+fn is_in_driver(language: &str, block: &str) -> bool {
+    let path = match language {
+        "python" => "compat/helpers/driver.py",
+        "ts" => "compat/helpers/driver.mts",
+        "go" => "compat/helpers/driver.go",
+        _ => "tests/system/compat/helpers/driver.rs",
+    };
+    let driver = fs::read_to_string(root().join(path)).unwrap();
+    let mut lines = block.lines().map(|line| line.trim_matches([' ', ';']));
+    lines.all(|line| driver.contains(line.trim_start_matches("let mut ")))
+}
+
+/// The reference once replaced the strong policy of sessions with `LWW W 1`.
+#[test]
+fn no_example_undoes_the_policy_of_a_recipe() {
+    let changes = |page: &String| -> Vec<Vec<String>> {
+        let code: String = all_blocks(page).into_iter().map(|(_, text)| text).collect();
+        let arguments = code.lines().filter_map(|line| {
+            let (_, rest) = line
+                .split_once("POLICY SET ")
+                .or_else(|| line.split_once("POLICY DEL "))?;
+            let words = rest.split_whitespace().take_while(|word| *word != "#");
+            Some(words.map(str::to_owned).collect())
+        });
+        arguments.collect()
+    };
+    let (recipes, others): (Vec<_>, Vec<_>) = pages()
+        .into_iter()
+        .partition(|page| page.starts_with("docs/recipes"));
+    let advised: Vec<_> = recipes.iter().flat_map(changes).collect();
+    assert!(advised.len() > 5, "{advised:?}");
+    for page in others {
+        for change in changes(&page) {
+            let overlaps = advised.iter().any(|it| change[0].starts_with(&it[0]));
+            assert!(!overlaps || advised.contains(&change), "{page}: {change:?}");
+        }
+    }
+}
+
 #[test]
 fn no_block_is_skipped_by_accident() {
     for page in pages() {
@@ -345,6 +386,9 @@ fn no_block_is_skipped_by_accident() {
                     ["docs/getting-started.md", "docs/sites.md"].contains(&page.as_str())
                 }
                 "" => text.starts_with("$ redis-cli\n") || text.starts_with(DEMO_PROMPT),
+                "python" | "ts" | "go" | "rust" if page == "docs/siblings.md" => {
+                    is_in_driver(&language, &text)
+                }
                 "js" | "python" => page == "docs/recipes/queue.md",
                 "console" | "ini" | "text" => page != "README.md",
                 _ => false,

@@ -4,6 +4,7 @@
 
 mod carts;
 mod console;
+mod helpers;
 mod manual;
 mod tls;
 

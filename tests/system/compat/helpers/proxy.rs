@@ -1,0 +1,87 @@
+//! A proxy that interferes with a helper's writes, so that races and lost replies need no timing.
+
+use std::collections::VecDeque;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use redis::{Client, Cmd};
+
+use crate::common::server::free_port;
+
+/// What happens to one PUTCTX or DELCTX.
+#[derive(Clone)]
+pub(super) enum Fault {
+    /// Another client runs these commands first.
+    Race(Vec<Cmd>),
+    /// The node runs the write, and the connection closes without the reply.
+    LostReply,
+    /// The node never gets the write, and the client gets this error.
+    Error(&'static str),
+}
+
+type Faults = Mutex<VecDeque<Fault>>;
+
+pub(super) struct Proxy {
+    pub(super) port: u16,
+    faults: Arc<Faults>,
+}
+
+impl Proxy {
+    pub(super) fn start(node_port: u16) -> Self {
+        let (port, faults) = (free_port(), Arc::<Faults>::default());
+        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        let shared = Arc::clone(&faults);
+        thread::spawn(move || {
+            for client in listener.incoming() {
+                let faults = Arc::clone(&shared);
+                thread::spawn(move || relay(client?, node_port, &faults));
+            }
+        });
+        Self { port, faults }
+    }
+
+    /// Gives each of the next writes one fault.
+    pub(super) fn inject(&self, faults: &[Fault]) {
+        self.faults.lock().unwrap().extend(faults.iter().cloned());
+    }
+
+    pub(super) fn has_unused_faults(&self) -> bool {
+        !self.faults.lock().unwrap().is_empty()
+    }
+}
+
+fn relay(mut client: TcpStream, node_port: u16, faults: &Faults) -> io::Result<()> {
+    let mut node = TcpStream::connect(("127.0.0.1", node_port))?;
+    let (mut from, mut to) = (node.try_clone()?, client.try_clone()?);
+    thread::spawn(move || io::copy(&mut from, &mut to));
+    // The clients send each of these short requests in one write.
+    let mut buffer = [0; 4096];
+    while let length @ 1.. = client.read(&mut buffer)? {
+        let request = &buffer[..length];
+        let text = String::from_utf8_lossy(request).to_uppercase();
+        let is_write = text.contains("\nPUTCTX\r") || text.contains("\nDELCTX\r");
+        match is_write
+            .then(|| faults.lock().unwrap().pop_front())
+            .flatten()
+        {
+            None => node.write_all(request)?,
+            Some(Fault::Race(commands)) => {
+                let mut other = Client::open(("127.0.0.1", node_port)).unwrap();
+                for command in commands {
+                    command.exec(&mut other).unwrap();
+                }
+                node.write_all(request)?;
+            }
+            Some(Fault::LostReply) => {
+                let mut other = TcpStream::connect(("127.0.0.1", node_port))?;
+                other.write_all(request)?;
+                other.read_exact(&mut [0])?;
+                client.shutdown(Shutdown::Both)?;
+            }
+            Some(Fault::Error(text)) => write!(client, "-{text}\r\n")?,
+        }
+    }
+    node.shutdown(Shutdown::Both)
+}
