@@ -49,6 +49,9 @@ CURRENT_REDIS = "redis-server=8.8.0"
 CURRENT_VALKEY = "valkey-server=9.1.0"
 DEPLOY_TOOLS = ["kubernetes-helm=4.2.0", "prometheus=2.34.0", "docker-compose=5.5.1"]
 EXPORTER_PACKAGE = "prometheus-redis-exporter"
+# HAProxy, and its shared libraries that apt itself does not need.
+HAPROXY_PACKAGES = ["haproxy", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1", "libssl3"]
+POSTGRESQL = "postgresql=17"
 SIDEKIQ_VERSION = "6.4.1"
 # Sidekiq, its gems, Ruby, and the shared libraries of Ruby that apt itself does not need.
 SIDEKIQ_PACKAGES = [
@@ -252,6 +255,17 @@ def make_sidekiq(root):
         raise Unavailable(f"expected Sidekiq {SIDEKIQ_VERSION}, got `{found}`")
 
 
+def make_haproxy(root: Path) -> None:
+    apt, into = Apt(root), root / "haproxy"
+    try:
+        apt.unpack(HAPROXY_PACKAGES, into)
+    except Unavailable:
+        apt.refresh()
+        apt.unpack(HAPROXY_PACKAGES, into)
+    wrap(root, "haproxy", into / "usr" / "sbin" / "haproxy", ":".join(library_folders(into)))
+    run([root / "bin" / "haproxy", "-v"])
+
+
 def use_installed_programs(root):
     installed = {program: shutil.which(program) for program in PROGRAMS}
     if not all(installed.values()):
@@ -336,6 +350,13 @@ def make_current_servers(root: Path) -> None:
     wrap(root, "redis-server-8", redis / "redis-server")
     wrap(root, "valkey-server", valkey / "valkey-server")
     wrap(root, "valkey-benchmark", valkey / "valkey-benchmark")
+
+
+def make_synapse(root: Path) -> None:
+    """Synapse gets a virtual environment of its own. Its workers need PostgreSQL."""
+    shutil.rmtree(root / "synapse", ignore_errors=True)
+    pip_install(root / "synapse", "synapse.txt")
+    conda_install(root, "postgresql", [POSTGRESQL])
 
 
 def make_deploy_tools(root: Path) -> None:
@@ -451,6 +472,8 @@ def parts(root):
         Part(root, "node", node, make_node),
         Part(root, "sidekiq", sidekiq, make_sidekiq, optional=not is_bookworm),
         Part(root, "dashboards", [*clients, text("python/dashboards.txt")], make_dashboards, optional=not is_bookworm),
+        Part(root, "haproxy", [str(root), *HAPROXY_PACKAGES], make_haproxy, optional=not is_bookworm),
+        Part(root, "synapse", [*python, POSTGRESQL, text("python/synapse.txt")], make_synapse, optional=True),
         Part(root, "java", sources("java"), make_java),
         Part(root, "go", sources("go"), make_go),
         Part(root, "helpers", [*node, *helpers], make_helpers),

@@ -1,10 +1,11 @@
-# Three nodes on one machine, for clients at localhost:7001 to 7003. See README.md.
+# Three nodes on one machine, behind HAProxy at localhost:7000. Ports 7001 to 7003 reach one node each.
 name: dynamo
 
 x-environment: &environment
   DYNAMO_CLIENT_PASSWORD: ${DYNAMO_CLIENT_PASSWORD:?set it to the password for clients}
   DYNAMO_PEER_SECRET: ${DYNAMO_PEER_SECRET:?set it to the output of openssl rand -hex 32}
   DYNAMO_PEER_BIND: 0.0.0.0
+  DYNAMO_CLIENT_WHEN_CUT_OFF: close
   # For `docker compose exec n1 dynamo admin status`.
   REDISCLI_AUTH: ${DYNAMO_CLIENT_PASSWORD:-}
 
@@ -45,6 +46,18 @@ services:
     environment: {<<: *environment, DYNAMO_NODE_NAME: n3, DYNAMO_PEER_ADVERTISE: n3}
     ports: ["127.0.0.1:7003:6379", "127.0.0.1:9003:8379"]
     volumes: ["n3:/data"]
+  # The address for applications: redis:6379 in the Compose network.
+  redis:
+    image: haproxy:lts
+    restart: unless-stopped
+    read_only: true
+    cap_drop: [ALL]
+    ulimits:
+      nofile: 65536
+    environment: {LISTEN: ":6379"}
+    depends_on: [n1, n2, n3]
+    ports: ["127.0.0.1:7000:6379"]
+    volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 
 volumes:
   n1:

@@ -54,6 +54,7 @@ def until_one_cluster(nodes: list[Container], admin: list[str]) -> None:
     until("a write", lambda: "OK" in nodes[0].attempt(*admin, "set", "key", "written").stdout)
     for node in nodes:
         until("a read", lambda node=node: "written" in node.attempt(*admin, "get", "key").stdout)
+    assert "close" in nodes[0].run(*admin, "config", "get", "client.when_cut_off")
     # The doctor contacts each member at the address that it advertises.
     until("the doctor", lambda: '"not_asked":[]' in nodes[1].attempt(*admin, "--json", "doctor").stdout)
     anonymous = ["env", "-u", "REDISCLI_AUTH", *admin]
@@ -69,6 +70,7 @@ def compose(directory: Path, binary: Path, tools: Path) -> list[Container]:
     assert without_secrets.returncode != 0 and "set it to" in without_secrets.stderr
     secrets = {"DYNAMO_CLIENT_PASSWORD": "only-for-this-test", "DYNAMO_PEER_SECRET": "also-only-for-this-test"}
     services = json.loads(run(*command, env=BASE_ENVIRONMENT | secrets))["services"]
+    balancer = services.pop("redis")
     nodes = {name: Container(directory, binary) for name in services}
     names = "".join(f"{node.address} {name}\n" for name, node in nodes.items())
     for name, node in nodes.items():
@@ -86,7 +88,23 @@ def compose(directory: Path, binary: Path, tools: Path) -> list[Container]:
         node.launch()
     until_one_cluster([first, *others], ["dynamo", "admin"])
     until("the health check", lambda: first.attempt(*health_check).returncode == 0)
+    check_balancer(Host(directory), balancer, tools, names, first)
     return [first, *others]
+
+
+def check_balancer(host: Host, service: dict, tools: Path, names: str, client: Container) -> None:
+    """Runs Debian's HAProxy with the file and the environment of the Compose service."""
+    (volume,), (port,) = service["volumes"], service["ports"]
+    host.write(volume["target"], Path(volume["source"]).read_text())
+    host.write("/etc/hosts", names)
+    host.write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
+    host.path(str(tools.parent)).mkdir(parents=True, exist_ok=True)
+    run("mount", "--bind", tools.parent, host.path(str(tools.parent)))
+    host.environment |= service["environment"]
+    host.start(str(tools / "haproxy"), "-f", volume["target"])
+    admin = ["dynamo", "admin", "--addr", f"{host.address}:{port['target']}"]
+    until("a read through HAProxy", lambda: "written" in client.attempt(*admin, "get", "key").stdout)
+    host.stop()
 
 
 def render(directory: Path, tools: Path, values: list[str]) -> dict[tuple[str, str], dict]:

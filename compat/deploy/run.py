@@ -20,7 +20,7 @@ DEFAULT_DIR = Path(__file__).resolve().parents[2] / "target" / "compat"
 def obstacle(tools: Path) -> str | None:
     """Why the tests cannot run here."""
     programs = ["unshare", "nsenter", "ip", "openssl", "dpkg-deb", "objdump", "strip"]
-    programs += [str(tools / name) for name in ("helm", "prometheus", "docker-compose")]
+    programs += [str(tools / name) for name in ("helm", "prometheus", "docker-compose", "haproxy")]
     if missing := [program for program in programs if shutil.which(program) is None]:
         return f"not installed: {' '.join(missing)}"
     if subprocess.run([*sandbox.UNSHARE, "true"], capture_output=True).returncode != 0:

@@ -30,6 +30,7 @@ use self::url::Url;
 use self::verbs::Verb;
 use super::client::{Client, Connector, TlsArgs};
 use super::show;
+use crate::node::clients::isolation::OPERATOR_NAME;
 use crate::resp::{ErrorCode, Value};
 use crate::tls::{Failure, PLAIN_TEXT_ERROR};
 pub(super) use archive::verify;
@@ -151,7 +152,8 @@ impl Access {
             bail!("{text}");
         }
         // RESP3 has maps. A server without it returns lists.
-        if matches!(client.call(&["HELLO", "3"])?, Value::Error(text) if text == PLAIN_TEXT_ERROR) {
+        let hello = client.call(&["HELLO", "3", "SETNAME", OPERATOR_NAME])?;
+        if matches!(hello, Value::Error(text) if text == PLAIN_TEXT_ERROR) {
             bail!(Failure::new(PLAIN_TEXT_ERROR));
         }
         client.set_timeouts(COMMAND_TIMEOUT)?;

@@ -76,7 +76,7 @@ pub enum Ended {
     Sent,
     /// The command spans several nodes, so the connection must split it. Nothing was done or written.
     Split,
-    /// CLIENT PAUSE, too much unflushed data, or a script: try again later. Nothing was done or written.
+    /// CLIENT PAUSE, too much unflushed data, a script or a cut: try again later. Nothing was done or written.
     Hold,
     /// The caller must run the command again once other nodes have replied. Nothing was done or written.
     Again,
@@ -151,9 +151,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             return Err(self.refuse(session, Some(command), &error, out));
         }
         if (session.handle.is_cluster_client || self.node.isolation.disconnects(&session.handle))
-            && let Err(moved) = cluster::redirect(self.node, session, (command, argv))
+            && let Some(diversion) = cluster::redirect(self.node, session, (command, argv))
         {
-            return Err(self.refuse(session, Some(command), &moved, out));
+            return Err(match diversion {
+                cluster::Diversion::Wait => Ended::Hold,
+                cluster::Diversion::Refuse(why) => self.refuse(session, Some(command), &why, out),
+            });
         }
         if command.is(Trait::NeedsRedis8)
             && let Err(error) = self.node.view.load().require(Capability::Redis8Commands)

@@ -49,6 +49,8 @@ pub struct ClientConfig {
     pub has_strict_pipelines: bool,
     /// A write of unknown outcome closes its connection, and gets no error.
     pub(crate) closes_on_unknown_outcome: bool,
+    /// A request that fails because the node is cut off closes its connection, and gets no error.
+    pub(crate) closes_when_cut_off: bool,
     /// The password for AUTH; empty: none is required.
     pub password: String,
     /// The file that `password` is read from; empty: none.
@@ -124,6 +126,7 @@ impl Default for ClientConfig {
             busy_reply_threshold_ms: 1_000,
             has_strict_pipelines: false,
             closes_on_unknown_outcome: false,
+            closes_when_cut_off: false,
             password: String::new(),
             password_file: String::new(),
             protected_mode: true,

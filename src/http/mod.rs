@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use rustls::ServerConfig;
@@ -18,6 +18,7 @@ use rustls::ServerConfig;
 pub(crate) use self::console::Connecting;
 use crate::env::task;
 use crate::node::Node;
+use crate::node::status::freshness;
 use crate::tls::Credentials;
 
 /// The node, once it is open.
@@ -87,14 +88,18 @@ async fn serve_on(
 /// The response while the commit log is being replayed.
 const LOADING: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "loading\n");
 
-async fn ready(State(opening): State<Opening>) -> axum::response::Response {
+async fn ready(State(opening): State<Opening>, uri: Uri) -> axum::response::Response {
     let Some(node) = opening.get() else {
         return match crate::env::service::waiting_for() {
             Some(reason) => (LOADING.0, format!("{reason}\n")).into_response(),
             None => LOADING.into_response(),
         };
     };
-    match node.readiness() {
+    let verdict = match uri.query() {
+        Some("fresh") => freshness::check(node),
+        _ => node.readiness(),
+    };
+    match verdict {
         Ok(()) => "ready\n".into_response(),
         Err(reason) => {
             let text = format!("{reason}\n");

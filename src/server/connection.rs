@@ -1,13 +1,17 @@
 //! The loop of a client connection: read what has arrived, run it, commit it, and reply with one write.
 
 mod migrate;
+mod withheld;
 
 use std::rc::Rc;
+use std::time::Duration;
 
+use self::withheld::cut_replies;
 use super::pipeline::{Pipeline, Step};
 use super::socket::Socket;
 use super::tracking::append_invalidations;
 use crate::commands::end_trials;
+use crate::env::clock::sleep;
 use crate::env::net::Stream;
 use crate::session::Session;
 use crate::worker::Worker;
@@ -64,6 +68,21 @@ impl Connection {
         super::unregister_connection(&self.worker.node, &mut self.session).await;
     }
 
+    /// Sends the replies so far, and ends the connection in place of the next one.
+    async fn close_after(&mut self, delay: Duration) -> std::io::Result<Exit> {
+        let (session, output) = (&mut self.session, &mut self.pipeline.output);
+        self.pipeline.input = Vec::new();
+        if session.is_tracking && !output.is_empty() {
+            append_invalidations(&self.worker.node, session, output).await;
+        }
+        self.socket.flush(session, output).await?;
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        self.socket.linger(session).await;
+        Ok(Exit::Closed)
+    }
+
     async fn serve(&mut self) -> std::io::Result<Exit> {
         let (worker, socket) = (&*self.worker, &mut self.socket);
         let (session, pipeline) = (&mut self.session, &mut self.pipeline);
@@ -74,7 +93,7 @@ impl Connection {
                 return Ok(Exit::Closed);
             }
             loop {
-                let mut step = migrate::run_movable(worker, session, pipeline);
+                let step = migrate::run_movable(worker, session, pipeline);
                 let waits_since = (!pipeline.pending.is_empty()).then(|| worker.node.clock.now());
                 pipeline.commit(session).await;
                 let may_fail = !pipeline.pending.is_empty();
@@ -89,8 +108,9 @@ impl Connection {
                 }
                 pipeline.end_batch(session, &step);
                 session.script_move.note_replies(&pipeline.output);
-                if may_fail && pipeline.cut_at_unknown_outcome() {
-                    step = Step::Refuse;
+                let output = &mut pipeline.output;
+                if let Some(delay) = cut_replies(&worker.node, &session.handle, output, may_fail) {
+                    return Box::pin(self.close_after(delay)).await;
                 }
                 if session.is_tracking
                     && (!pipeline.output.is_empty() || matches!(step, Step::Read))
@@ -110,10 +130,9 @@ impl Connection {
                             return Ok(Exit::MoveTo(worker));
                         }
                         pipeline.wait(session, socket, ended).await;
-                        if pipeline.cut_at_unknown_outcome() {
-                            socket.flush(session, &mut pipeline.output).await?;
-                            socket.linger(session).await;
-                            return Ok(Exit::Closed);
+                        let (client, output) = (&session.handle, &mut pipeline.output);
+                        if let Some(delay) = cut_replies(&worker.node, client, output, true) {
+                            return Box::pin(self.close_after(delay)).await;
                         }
                         if socket.is_gone {
                             return Ok(Exit::Closed);

@@ -240,6 +240,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         // a failure.
         let _ = durable.log_own(&moment);
     }
+    node.watch_isolation();
     loop {
         sleep(STEP).await;
         let looks = steps.is_multiple_of(LOOK_STEPS);

@@ -203,7 +203,7 @@ async fn admit(node: &Node, spread: &WorkerPool, stream: Stream, peer: SocketAdd
     let Ok(local) = stream.local_addr() else {
         return;
     };
-    hand_to_worker(node, spread, stream, (peer, local)).await;
+    hand_to_worker(node, spread, stream, (peer, local), "").await;
 }
 
 async fn hand_to_worker(
@@ -211,10 +211,12 @@ async fn hand_to_worker(
     spread: &WorkerPool,
     stream: Stream,
     (peer, local): (SocketAddr, SocketAddr),
+    name: &str,
 ) {
     let now = node.clock.wall().0;
     let id = node.clients.next_id();
     let mut handle = ClientHandle::new(id, peer, local, stream.descriptor(), now);
+    handle.names.get_mut().name = name.into();
     if let Stream::Unix(_) = stream {
         handle.unix_socket = Some(node.config.load().client.unix_socket.as_str().into());
     } else {

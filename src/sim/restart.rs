@@ -41,6 +41,12 @@ impl Cluster {
         node.is_some_and(|node| node.readiness().is_ok())
     }
 
+    /// Whether a node passes `/readyz?fresh`.
+    pub fn is_fresh(&self, node: Host) -> bool {
+        let node = self.at(node, |machine| machine.node()).flatten();
+        node.is_some_and(|node| crate::node::status::freshness::check(&node).is_ok())
+    }
+
     /// Whether every member runs, and considers all others up.
     pub fn is_connected(&self) -> bool {
         super::direct::formed(&self.machines)

@@ -13,6 +13,7 @@ mod activation;
 #[cfg(feature = "jemalloc")]
 mod commit_shortcuts;
 mod costs;
+mod cut_off;
 mod deadlines;
 mod deletes;
 mod disk_limit;

@@ -67,6 +67,31 @@ async fn write_and_wait(cluster: &Cluster, key: &str, arguments: &str) -> String
     replies.remove(1)
 }
 
+/// A node that had restarted alone looked as good as its neighbour, and reported live sessions as expired.
+#[test]
+fn a_balancer_can_prefer_the_node_that_has_the_writes_of_its_site() {
+    sites(4, FOUR_COPIES, async |cluster| {
+        let fresh = || [1, 3].map(|node| cluster.is_fresh(node));
+        cluster.part(&[3]);
+        cluster.wait_ms(5_000).await;
+        assert_eq!(fresh(), [true, false]);
+        cluster.kill(3);
+        cluster.part(&[1]);
+        assert_eq!(cluster.ask(1, "SET l:session v").await, "OK");
+        cluster.start(3);
+        for _ in 0..100 {
+            cluster.wait_ms(50).await;
+            assert_eq!(fresh(), [true, false]);
+        }
+        assert!(cluster.is_ready(3), "it may be the last node of its site");
+        assert_eq!(cluster.ask(3, "GET l:session").await, "(nil)");
+        cluster.heal();
+        cluster.wait_ms(8_000).await;
+        assert_eq!(fresh(), [true, true]);
+        assert_eq!(cluster.ask(3, "GET l:session").await, "v");
+    });
+}
+
 #[test]
 fn either_site_serves_alone_even_after_a_restart() {
     let in_memory: Settings = |config| config.storage.engine = Engine::Memory;

@@ -7,7 +7,7 @@ mod table;
 mod tests;
 mod topology;
 
-pub(super) use redirect::redirect;
+pub(super) use redirect::{Diversion, redirect};
 pub(super) use table::COMMANDS;
 
 use super::{CommandError, Context, Flow, Outcome};

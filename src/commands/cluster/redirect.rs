@@ -1,4 +1,4 @@
-//! Sends a client to another node: a cluster client with MOVED, and a Sentinel client by closing its connection.
+//! Sends a client to another node: a cluster client with MOVED, and any other by closing its connection.
 
 use crate::commands::{Command, CommandError, Flag, Trait, is_to_write};
 use crate::node::Node;
@@ -12,38 +12,60 @@ use crate::types::{Slot, slot_of};
 const CUT_OFF: CommandError =
     CommandError::text("CLUSTERDOWN this node is cut off from the others; nothing was written");
 
-/// Refuses a call that another node should run. On the ordinary ports, call it only while the node closes connections.
+/// Why a call does not run on this node now.
+pub(in crate::commands) enum Diversion {
+    /// The node has only just been cut off, and may reconnect.
+    Wait,
+    Refuse(CommandError),
+}
+
+/// Stops a call that another node should run. On the ordinary ports, call it only while the node closes connections.
 pub(in crate::commands) fn redirect(
     node: &Node,
     session: &mut Session,
     (command, argv): (&Command, Argv<'_>),
-) -> Result<(), CommandError> {
+) -> Option<Diversion> {
     // A part of a larger command, or a retry, has been accepted already.
     if session.is_reported || session.in_exec || command.own_copy {
-        return Ok(());
+        return None;
     }
     let view = node.view.load();
     if !is_cut_off(&view) {
-        return redirect_to_primary(node, &view, session, (command, argv));
+        let moved = redirect_to_primary(node, &view, session, (command, argv));
+        return moved.err().map(Diversion::Refuse);
     }
-    let Some(slot) = slot_without_quorum(node, &view, session, (command, argv)) else {
-        return Ok(());
-    };
+    let slot = slot_without_quorum(node, &view, session, (command, argv));
+    if node.isolation.closes_silently(&session.handle) {
+        if !node.isolation.is_lasting() {
+            return slot.map(|_| Diversion::Wait);
+        }
+        // Publishers and subscribers would miss the clients that have moved to the other nodes.
+        let is_pubsub = command.publishes || command.is(Trait::Subscribes);
+        let must_leave = slot.is_some() || is_pubsub || command.is(Trait::ChecksHealth);
+        return must_leave.then(|| disconnect(session));
+    }
+    let slot = slot?;
     if session.handle.is_cluster_client {
         // Several libraries reload their map after MOVED, but not after CLUSTERDOWN.
         let partition = slot.partition(node.keyspace.partition_count());
         let owner = SlotMap(&view).unreachable_owner(partition);
-        return Err(owner.map_or(CUT_OFF, |owner| moved(&view, slot, owner)));
+        let error = owner.map_or(CUT_OFF, |owner| moved(&view, slot, owner));
+        return Some(Diversion::Refuse(error));
     }
     // A client would lose its own quorums with the connection.
     if session.quorum.r.or(session.quorum.w).is_some()
         || session.quorum.reads.is_some()
         || session.quorum.writes.is_some()
     {
-        return Ok(());
+        return None;
     }
+    Some(disconnect(session))
+}
+
+/// With `client.when_cut_off = "close"`, the connection withholds this error.
+fn disconnect(session: &mut Session) -> Diversion {
     session.closing = true;
-    Err(CUT_OFF)
+    Diversion::Refuse(CUT_OFF)
 }
 
 /// Answers MOVED if the keys of a call are in one slot, and another node is its primary.

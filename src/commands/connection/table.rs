@@ -106,7 +106,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns PONG, or the given message.",
         args: &[Arg::string("message").maybe()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        traits: &[Trait::WhileSubscribed],
+        traits: &[Trait::WhileSubscribed, Trait::ChecksHealth],
         run: basic::ping,
         ..CommandSpec::new(Group::Connection, "1.0.0")
     },

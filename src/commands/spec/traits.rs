@@ -82,4 +82,6 @@ pub enum Trait {
     Restores,
     /// Is commonly used to take a lock or a job, although it does not block.
     Claims,
+    /// Is what load balancers and connection pools send to test a server.
+    ChecksHealth,
 }

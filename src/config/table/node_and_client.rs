@@ -284,6 +284,19 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.when_cut_off",
+        default: "\"error\"",
+        allowed: "error or close",
+        doc: "What a request gets from a node that reaches too few others to serve it. With error, it gets \
+              CLUSTERDOWN or NOQUORUM. With close, it waits briefly and its connection is closed, so that the client \
+              reconnects through its load balancer. PING then fails too.",
+        mutable: true,
+        shared: true,
+        get: |c| word_of(&c.client.closes_when_cut_off, OUTCOMES),
+        put: |c, text| word(text, OUTCOMES).map(|it| c.client.closes_when_cut_off = it),
+        ..PLAIN
+    },
+    Setting {
         name: "client.busy_reply_threshold_ms",
         aliases: &["busy-reply-threshold", "lua-time-limit"],
         default: "1000",

@@ -1,12 +1,13 @@
-//! Decides when a node is cut off, so that cluster clients and Sentinel clients should use the other nodes.
+//! Decides when a node is cut off, so that its clients should use the other nodes.
 //!
 //! A node cannot tell a network partition from the failure of all others. So it sends a client away only with a command
-//! that would fail here anyway.
+//! that would fail here anyway. By default it does so to cluster and Sentinel clients, which know other nodes. With
+//! `client.when_cut_off = "close"` it expects a load balancer, and sends away all clients but the operator's tools.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 
@@ -17,6 +18,19 @@ use crate::types::Writes;
 
 /// A node closes connections only after this long. By then the other nodes no longer refer clients to it.
 const GRACE_MS: u64 = 2_000;
+
+/// The same with `client.when_cut_off = "close"`. Requests wait meanwhile. Failure detection comes before it and a load
+/// balancer's checks come after it, and all three should fit in three seconds.
+const CLOSING_GRACE_MS: u64 = 1_000;
+
+/// A gap this long between two observations is a stall of the node. Its peers have then declared it down.
+const STALL_MS: u64 = 500;
+
+/// Requests can fail for this long after a cut, a stall or a failover. Peers probe a node that is down only every 4 s.
+const AFTERMATH_MS: u64 = 6_000;
+
+/// The client name of `dynamo admin` and of the console. Operators need the errors of a node that is cut off.
+pub(crate) const OPERATOR_NAME: &str = "dynamo-admin";
 
 /// The limit on recorded hosts of Sentinel clients. At the limit, the node assumes that every host uses Sentinel.
 const HOSTS_MAX: usize = 65_536;
@@ -63,6 +77,34 @@ pub(crate) fn is_cut_off(view: &RoutingTable) -> bool {
     down == up && down > 0 && view.routes.iter().all(lacks_quorum)
 }
 
+fn is_operator(client: &ClientHandle) -> bool {
+    client.names.lock().name == OPERATOR_NAME.as_bytes()
+}
+
+/// A present or recent fault that can explain the failure of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// This node has been cut off, or has stalled.
+    Own,
+    /// A peer has failed or returned, or seats have moved.
+    Failover,
+}
+
+/// The fault for which this client's failed requests close its connection, if there is one.
+#[inline]
+pub(crate) fn closing_fault(node: &Node, client: &ClientHandle) -> Option<Fault> {
+    if !node.isolation.closes.load(Relaxed) {
+        return None;
+    }
+    let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
+    let fault = match node.isolation.fault(rerouted_ms, node.mono_ms())? {
+        // The routing table is newer than the last observation.
+        Fault::Failover if is_cut_off(&node.view.load()) => Fault::Own,
+        fault => fault,
+    };
+    node.isolation.closes_silently(client).then_some(fault)
+}
+
 /// Closes the connections of clients that look for another node only when they reconnect.
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {
@@ -71,8 +113,15 @@ pub(crate) struct Isolation {
     /// The hosts that have queried this node since its last report to the other members.
     news: Mutex<BTreeSet<IpAddr>>,
     cut_off_since_ms: Mutex<Option<u64>>,
-    /// The node has been cut off for at least `GRACE_MS`.
+    /// The node was cut off at the last observation.
+    is_cut_off: AtomicBool,
+    /// It has been so for the whole grace period.
     is_lasting: AtomicBool,
+    /// A copy of `client.when_cut_off = "close"`, which is cheaper to read.
+    closes: AtomicBool,
+    observed_ms: AtomicU64,
+    /// When the node was last found cut off or stalled. Its start counts too.
+    own_fault_ms: AtomicU64,
 }
 
 impl Isolation {
@@ -99,21 +148,61 @@ impl Isolation {
     /// Whether a command that lacks its quorum ends this client's connection, on the ordinary ports.
     #[inline]
     pub(crate) fn disconnects(&self, client: &ClientHandle) -> bool {
-        self.is_lasting.load(Relaxed) && self.may_use_sentinel(client)
+        self.is_cut_off.load(Relaxed)
+            && (self.closes_silently(client) || self.is_lasting() && self.may_use_sentinel(client))
+    }
+
+    /// Whether `client.when_cut_off = "close"` applies to this client. A cluster client follows redirects instead.
+    #[cold]
+    pub(crate) fn closes_silently(&self, client: &ClientHandle) -> bool {
+        self.closes.load(Relaxed) && !client.is_cluster_client && !is_operator(client)
+    }
+
+    /// Whether the node has been cut off for the whole grace period.
+    pub(crate) fn is_lasting(&self) -> bool {
+        self.is_lasting.load(Relaxed)
+    }
+
+    /// Whether the node now sends the clients of a load balancer away.
+    pub(crate) fn is_closing_clients(&self) -> bool {
+        self.closes.load(Relaxed) && self.is_lasting()
+    }
+
+    /// After a stall, requests can run before the next observation does.
+    fn has_stalled(&self, now_ms: u64) -> bool {
+        now_ms >= self.observed_ms.load(Relaxed) + STALL_MS
+    }
+
+    fn fault(&self, rerouted_ms: u64, now_ms: u64) -> Option<Fault> {
+        if self.has_stalled(now_ms) || now_ms < self.own_fault_ms.load(Relaxed) + AFTERMATH_MS {
+            return Some(Fault::Own);
+        }
+        (now_ms < rerouted_ms + AFTERMATH_MS).then_some(Fault::Failover)
     }
 
     #[cold]
     fn may_use_sentinel(&self, client: &ClientHandle) -> bool {
         let hosts = self.sentinel_hosts.lock();
         client.unix_socket.is_none()
+            && !is_operator(client)
             && (hosts.len() == HOSTS_MAX || hosts.contains(&canonical(client.peer.ip())))
     }
 
     /// Returns true once for each time that the node is cut off, when the grace period ends.
     fn observe(&self, is_cut_off: bool, now_ms: u64) -> bool {
+        if is_cut_off || self.has_stalled(now_ms) {
+            self.own_fault_ms.store(now_ms, Relaxed);
+        }
+        self.observed_ms.store(now_ms, Relaxed);
+        self.is_cut_off.store(is_cut_off, Relaxed);
+        let grace_ms = if self.closes.load(Relaxed) {
+            CLOSING_GRACE_MS
+        } else {
+            GRACE_MS
+        };
         let mut since_ms = self.cut_off_since_ms.lock();
         *since_ms = is_cut_off.then_some(since_ms.unwrap_or(now_ms));
-        let is_lasting = since_ms.is_some_and(|since_ms| now_ms >= since_ms + GRACE_MS);
+        let is_lasting = since_ms.is_some_and(|since_ms| now_ms >= since_ms + grace_ms);
         !self.is_lasting.swap(is_lasting, Relaxed) && is_lasting
     }
 }
@@ -121,9 +210,14 @@ impl Isolation {
 impl Node {
     /// Runs periodically. A node that is cut off disconnects subscribers and blocked clients, which would wait forever.
     pub(crate) fn watch_isolation(&self) {
+        let closes = self.config.load().client.closes_when_cut_off;
+        self.isolation.closes.store(closes, Relaxed);
         let is_cut_off = is_cut_off(&self.view.load());
         if !self.isolation.observe(is_cut_off, self.mono_ms()) {
             return;
+        }
+        if closes {
+            tracing::warn!("cut off from the other members; closing the clients that need them");
         }
         for client in self.clients.all() {
             let can_move = client.is_cluster_client || self.isolation.disconnects(&client);

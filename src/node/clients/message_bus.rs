@@ -179,6 +179,9 @@ impl Bus<'_> {
             }
             let peers = self.peers();
             inbox.tick(&peers, now_us, to);
+            if self.0.config.load().client.closes_when_cut_off {
+                inbox.close_early(to);
+            }
             Some(
                 peers
                     .iter()

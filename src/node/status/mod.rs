@@ -8,12 +8,13 @@
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
 //! - `obstacles`: why the node refuses or stalls requests.
 //! - `hash_tags`, `policy_advice`: what the doctor learns from sampled keys.
-//! - `readiness`: `/readyz`.
+//! - `readiness`, `freshness`: `/readyz`.
 
 pub mod cluster_stats;
 pub mod doctor;
 pub(crate) mod durations;
 mod events;
+pub(crate) mod freshness;
 mod hash_tags;
 pub(crate) mod headroom;
 pub(crate) mod history;

@@ -30,6 +30,8 @@ pub struct Noticed {
     reachable: Option<bool>,
     /// The reachability that readiness uses until the last change has lasted for `STEADY_MS`.
     was_up: bool,
+    /// It had been steadily up at some time before the last change.
+    was_ever_up: bool,
     ahead_ms: VecDeque<i64>,
 }
 
@@ -38,6 +40,12 @@ impl Noticed {
     pub(super) fn is_steadily_up(&self, now: MonoMs) -> bool {
         let is_steady = now.0.saturating_sub(self.since.0) >= STEADY_MS;
         self.reachable.filter(|_| is_steady).unwrap_or(self.was_up)
+    }
+
+    /// Whether the peer has been steadily up at any time since this node started.
+    pub(super) fn has_been_up(&self, now: MonoMs) -> bool {
+        // A node that starts assumes that its peers are up, and a starved one does so for long.
+        self.was_ever_up || self.heard != MonoMs(0) && self.is_steadily_up(now)
     }
 
     /// How far its clock is ahead of ours, in milliseconds. Negative means behind. Network delay makes a clock look
@@ -69,6 +77,7 @@ impl Others {
         let mut others = self.all.lock();
         for known in view.nodes.iter().skip(1) {
             let noticed = others.entry(known.id).or_default();
+            noticed.was_ever_up = noticed.has_been_up(now);
             noticed.was_up = match noticed.reachable {
                 Some(reachable) if reachable == known.reachable => continue,
                 Some(_) => noticed.is_steadily_up(now),

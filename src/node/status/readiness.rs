@@ -85,6 +85,11 @@ impl Node {
         if view.serves_zone {
             return Ok(());
         }
+        if self.isolation.is_closing_clients() {
+            return Err(
+                "cut off: too few members are reachable, so clients are sent away".to_owned(),
+            );
+        }
         let now = MonoMs(self.mono_ms());
         let answers = |known: &NodeInfo| self.others.of(known.id).is_steadily_up(now);
         let (of, all) = (

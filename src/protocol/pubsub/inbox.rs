@@ -82,6 +82,8 @@ struct Watch {
     doubt: Doubt,
     polled_us: u64,
     goal: Option<Goal>,
+    /// The peer has been confirmed since it last stopped or caused an early close.
+    may_close_early: bool,
 }
 
 impl Watch {
@@ -238,6 +240,7 @@ impl Inbox {
             Doubt::Outage => self.running_us,
         };
         (watch.doubt, watch.goal) = (Doubt::Since(since_us), None);
+        watch.may_close_early |= !watch.has_doubted(DOUBT_USUAL_US, self.running_us);
         None
     }
 
@@ -255,6 +258,7 @@ impl Inbox {
                 it.has_ended() && [None, Some(it.of.actor), it.of.former].contains(&peer.actor)
             });
             let watch = self.watch(peer.id);
+            watch.may_close_early &= !is_stopped;
             if is_stopped || is_planted(Wrong::SilentPublisherIsTrusted) {
                 watch.doubt = Doubt::Since(running_us);
             }
@@ -270,11 +274,25 @@ impl Inbox {
         }
     }
 
+    /// Closes the subscribers once when a peer falls silent, for clusters whose publishers then move to other nodes.
+    /// Their later messages would overtake the missing ones, and a subscriber that catches up from the last message
+    /// that it has heard would skip those. The doubt continues, because the peer may still acknowledge messages.
+    pub(crate) fn close_early(&mut self, to: &mut impl Subscribers) {
+        for (peer, watch) in &mut self.watches {
+            if watch.has_doubted(DOUBT_USUAL_US, self.running_us)
+                && std::mem::take(&mut watch.may_close_early)
+            {
+                to.close(*peer, Gap::Silent);
+            }
+        }
+    }
+
     fn watch(&mut self, peer: NodeId) -> &mut Watch {
         self.watches.entry(peer).or_insert(Watch {
             doubt: Doubt::Since(self.running_us),
             polled_us: self.running_us,
             goal: None,
+            may_close_early: false,
         })
     }
 

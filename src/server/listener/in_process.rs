@@ -12,6 +12,7 @@ use tokio::net::{TcpStream, UnixStream};
 use super::{Server, hand_to_worker, refusal};
 use crate::env::net::Stream;
 use crate::node::Node;
+use crate::node::clients::isolation::OPERATOR_NAME;
 use crate::worker::pool::WorkerPool;
 
 /// Opens client connections without a port.
@@ -46,7 +47,7 @@ impl Connector {
             return Err(refusal.trim_start_matches('-').trim_end().to_owned());
         }
         let (client, served) = pair().map_err(|error| format!("TRYAGAIN {error}"))?;
-        hand_to_worker(node, &self.spread, served, (peer, local)).await;
+        hand_to_worker(node, &self.spread, served, (peer, local), OPERATOR_NAME).await;
         Ok(client)
     }
 }

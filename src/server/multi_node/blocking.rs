@@ -18,7 +18,9 @@ use super::{Subrequests, With};
 use crate::commands::blocking::Awaited;
 use crate::commands::context::Nothing;
 use crate::commands::{Command, Group, acl};
+use crate::env::net::has_ended;
 use crate::membership::Capability;
+use crate::node::clients::isolation::closing_fault;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Waiter};
 use crate::replication::rpc;
@@ -131,6 +133,11 @@ fn is_alone(sub: &Subrequests<'_>) -> bool {
 async fn attempt(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     if let Err(denied) = acl::recheck(&sub.worker.node, sub.session, argv) {
         return sub.reply(|reply| denied.write(reply));
+    }
+    // A load balancer drops the connections of a stalled node, which finds their requests when it resumes.
+    let fault = closing_fault(&sub.worker.node, &sub.session.handle);
+    if fault.is_some() && has_ended(&sub.socket.stream) {
+        return give_up(sub, &Woken::Gone);
     }
     let request = request_of(argv.iter());
     sub.with([With::NoBlock(true)]).run(request).await

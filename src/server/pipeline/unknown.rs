@@ -1,10 +1,9 @@
-//! What a client's pipeline does with writes of unknown outcome: it repeats them, or closes the connection.
+//! Decides whether a client's pipeline repeats a write of unknown outcome.
 
 use super::{Pipeline, first_request};
 use crate::commands::repeat::Repeatable;
 use crate::config::RepeatWrites;
 use crate::replication::{SavedSession, Span};
-use crate::resp::reply_length;
 
 impl Pipeline {
     /// Whether `cluster.repeat_writes` lets this request run again, if no owner has a trace of it.
@@ -29,31 +28,5 @@ impl Pipeline {
                 RepeatWrites::All => true,
             },
         )
-    }
-
-    /// With `client.unknown_outcome = "close"`, drops the first reply that reports an unknown outcome, and all later
-    /// ones. Returns whether the connection must close.
-    #[inline]
-    pub(crate) fn cut_at_unknown_outcome(&mut self) -> bool {
-        if !self
-            .worker
-            .node
-            .config
-            .load()
-            .client
-            .closes_on_unknown_outcome
-        {
-            return false;
-        }
-        let mut left = self.output.as_slice();
-        while !left.starts_with(b"-NOQUORUM W=") && !left.starts_with(b"-NOQUORUM DW=") {
-            match reply_length(left).and_then(|length| left.get(length..)) {
-                Some(rest) if !rest.is_empty() => left = rest,
-                _ => return false,
-            }
-        }
-        let kept = self.output.len() - left.len();
-        self.output.truncate(kept);
-        true
     }
 }

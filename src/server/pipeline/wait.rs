@@ -72,13 +72,15 @@ impl Pipeline {
     }
 
     /// Pauses a held command. A client that has left meanwhile may have written on a new connection. So CLIENT PAUSE
-    /// drops its old write, as in Redis. After a disk stall, that write runs first.
+    /// drops its old write, as in Redis, and so does a node that is cut off. After a disk stall, that write runs first.
     async fn hold(&mut self, session: &mut Session, socket: &mut Socket) {
         let were_writes_held = self.worker.node.holds(true, false);
+        let was_cut_off = self.worker.node.isolation.disconnects(&session.handle);
         self.pause(session).await;
         let (node, handle) = (&self.worker.node, &session.handle);
         let has_left = has_ended(&socket.stream);
-        socket.is_gone |= handle.killed.load(Ordering::Acquire) || has_left && node.is_paused();
+        socket.is_gone |=
+            handle.killed.load(Ordering::Acquire) || has_left && (node.is_paused() || was_cut_off);
         if were_writes_held && !socket.is_gone {
             if has_left && socket.departure.is_none() {
                 socket.departure = Some(node.departures.add(handle.id));

@@ -138,6 +138,19 @@ fn applications_that_follow_the_recipes_survive_a_kill_and_a_split() {
     run_suites("run_recipes.py", "");
 }
 
+/// Synapse and Celery behind `deploy/haproxy.cfg`, through a kill, a stall, a cut and a restart of each node.
+#[test]
+#[ignore = "second tier: outside programs"]
+fn applications_behind_one_address_survive_the_failure_of_any_node() {
+    require!(
+        Part("debian"),
+        Part("python"),
+        Part("haproxy"),
+        Part("synapse")
+    );
+    run_suites("run_one_address.py", "");
+}
+
 /// The programs of `examples/` print what their page says.
 #[test]
 #[ignore = "second tier: outside programs"]
@@ -280,7 +293,7 @@ fn keys_move_between_servers_and_databases_as_in_redis() {
 #[test]
 #[ignore = "second tier: outside programs"]
 fn deployment_files_work() {
-    require!(Part("deploy"));
+    require!(Part("deploy"), Part("haproxy"));
     run_suites("deploy/run.py", "");
 }
 

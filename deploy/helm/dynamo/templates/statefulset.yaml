@@ -72,6 +72,8 @@ spec:
             {{- end }}
             - {name: DYNAMO_PEER_ADVERTISE, value: "$(DYNAMO_NODE_NAME).{{ include "dynamo.nodes" . }}"}
             - {name: DYNAMO_PEER_BIND, value: 0.0.0.0}
+            # A Service keeps the open connections of a pod that is not ready, so the node must close them.
+            - {name: DYNAMO_CLIENT_WHEN_CUT_OFF, value: close}
             - {name: DYNAMO_PEER_SECRET_FILE, value: /etc/dynamo/auth/peer-secret}
             - {name: DYNAMO_CLIENT_PASSWORD_FILE, value: /etc/dynamo/auth/password}
             # For `kubectl exec POD -- dynamo admin status`.
@@ -98,7 +100,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: http}
-            periodSeconds: 2
+            periodSeconds: 1
+            failureThreshold: 2
             timeoutSeconds: 2
           lifecycle:
             preStop:

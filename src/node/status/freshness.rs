@@ -1,0 +1,37 @@
+//! Decides whether a load balancer should prefer the other nodes of a site, for `/readyz?fresh`.
+//!
+//! A node that reaches no other node of its site serves local keys from its own copy. It stays ready, because it may be
+//! the site's last node. Only the load balancer can see whether it is.
+
+use crate::node::Node;
+use crate::node::replication::routing_table::NodeInfo;
+use crate::types::MonoMs;
+
+/// Peers that became unreachable within this time were lost to one fault. Idle peers are probed every second.
+const ONE_FAULT_MS: u64 = 2_000;
+
+/// Checks that the node is ready, and has no reason to think that its site has written without it.
+pub(crate) fn check(node: &Node) -> Result<(), String> {
+    node.readiness()?;
+    let (view, now) = (node.view.load(), MonoMs(node.mono_ms()));
+    let noticed = |known: &NodeInfo| node.others.of(known.id);
+    let peers = || view.nodes.iter().skip(1).filter(|it| it.member && !it.gone);
+    let site = || peers().filter(|it| !it.condition.is_in_other_zone);
+    if !view.serves_zone || site().next().is_none() {
+        return Ok(());
+    }
+    if !site().any(|it| noticed(it).has_been_up(now)) {
+        return Err(
+            "may be stale: no other node of this site has answered since the start".to_owned(),
+        );
+    }
+    // A node that has lost its peers one after another is more likely the survivor.
+    let lost_ms = || peers().map(|it| noticed(it).since.0);
+    let span = lost_ms().min().zip(lost_ms().max());
+    if span.is_some_and(|(first, last)| last - first < ONE_FAULT_MS)
+        && peers().all(|it| !it.reachable && !noticed(it).is_steadily_up(now))
+    {
+        return Err("may be stale: all other members became unreachable at once".to_owned());
+    }
+    Ok(())
+}
