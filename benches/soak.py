@@ -1,20 +1,22 @@
 #!/usr/bin/env python3
-"""Runs sessions, a queue, counters and strong locks on three nodes, and restarts one node in each period.
+"""Runs sessions, queues, locks, counters, a cache and subscribers on three nodes, and restarts one in each period.
 
     benches/soak.py --binary target/release/dynamo
-    benches/soak.py --binary target/release/dynamo --minutes 1 --period 10 --rate 5    # only tries the script
+    benches/soak.py --binary target/release/dynamo --minutes 1 --period 10 --rate 5 --max-disk-mb 4  # tries the script
 
 Restarts alternate between kill -9 and a graceful stop. Each period prints a row. Its sizes are the peaks of the sums
-over all nodes. A step has one to three requests, and is timed from when it was due.
+over all nodes. A step has one to three requests, and is timed from when it was due. In each period, the cache
+writes as much as `storage.max_disk`.
 
-The exit code is 1 if an acknowledged write is lost, a lock has two holders, over 1 % of the steps fail, or a figure
-grows: its median in the last third of the run is over 1.25 times that in the middle third, or twice for a latency.
+The exit code is 1 if an acknowledged write is lost, a lock has two holders, a subscriber misses a message and stays
+connected, nothing is evicted, over 1 % of the steps fail, or a figure grows: its median in the last third of the run is
+over 1.25 times that in the middle third, or twice for a latency.
 """
 
 import argparse
 import collections
 import contextlib
-import itertools
+import functools
 import statistics
 import sys
 import threading
@@ -25,7 +27,7 @@ from concurrent.futures import ThreadPoolExecutor
 from load import percentile
 from peers import DEFAULT_ENGINE, Lab, System, wait_until_complete
 from servers import Client, Server, field
-from soak_work import STRONG_PREFIX, Counters, Locks, Queue, Sessions, Work
+from soak_work import CACHE_PREFIX, STRONG_PREFIX, Cache, Counters, Locks, Messages, Queue, Sessions, Work
 
 NODES = 3
 SIZES = ["Memory, MB", "Disk, MB", "Tombstones"]
@@ -70,7 +72,7 @@ class Soak:
         return [
             sum(node.rss_bytes() for node in self.nodes) / 1e6,
             sum(node.disk_bytes() for node in self.nodes) / 1e6,
-            sum(int(field(System([node]).call("INFO", "dynamo"), "tombstones")) for node in self.nodes),
+            self.total("tombstones"),
         ]
 
     def period(self, number: int) -> list[float]:
@@ -90,13 +92,25 @@ class Soak:
         print_row(number + 1, len(latencies_ms), len(self.errors) - errors_before, *(f"{one:,.1f}" for one in figures))
         return figures
 
+    def works_at(self, home: int) -> list[Work]:
+        period_s, limit_bytes = self.options.period, self.options.max_disk_mb << 20
+        return [
+            Sessions(home, ttl_s=period_s),
+            Counters(home),
+            Queue(home),
+            Locks(home),
+            Cache(home, entry_bytes=1 + int(limit_bytes / (NODES * self.options.rate * period_s))),
+            Messages(home, connect=functools.partial(self.connect, (home + 1) % NODES)),
+        ]
+
+    def total(self, name: str) -> int:
+        return sum(int(field(System([node]).call("INFO", "stats", "dynamo"), name)) for node in self.nodes)
+
     def run(self, periods: int) -> list[str]:
         """Returns what went wrong."""
-        works: list[Work] = []
-        for client in range(NODES):
-            works += [Sessions(client, ttl_s=self.options.period), Counters(client), Queue(client), Locks(client)]
+        works = {work: home for home in range(NODES) for work in self.works_at(home)}
         with ThreadPoolExecutor(len(works)) as pool:
-            clients = pool.map(self.drive, works, itertools.cycle(range(NODES)))
+            clients = pool.map(self.drive, works, works.values())
             try:
                 rows = [self.period(number) for number in range(periods)]
             finally:
@@ -106,6 +120,8 @@ class Soak:
             for work in works:
                 work.finish(connection.call)
         violations = [violation for work in works for violation in work.violations]
+        if not self.total("evicted_keys"):
+            violations.append("the cache has evicted nothing")
         print(f"\n{self.steps:,} steps, {len(violations)} violations, errors: {dict(collections.Counter(self.errors))}")
         is_available = len(self.errors) <= FAILED_SHARE_LIMIT * self.steps
         return violations[:20] + growing(rows) + ([] if is_available else ["too many steps have failed"])
@@ -131,14 +147,17 @@ def main() -> int:
     parser.add_argument("--binary", default="target/release/dynamo")
     parser.add_argument("--minutes", type=float, default=90)
     parser.add_argument("--period", type=float, default=150, help="seconds between restarts, and the TTL of a session")
-    parser.add_argument("--rate", type=int, default=25, help="steps per second of each of the 12 clients")
+    parser.add_argument("--rate", type=int, default=25, help="steps per second of each of the 18 clients")
+    parser.add_argument("--max-disk-mb", type=int, default=64, help="the disk limit of each node")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of all nodes")
     parser.add_argument("--directory", help="where the servers keep their data")
     options = parser.parse_args()
     if options.rate < 1 or not 0 < 3 * options.period <= 60 * options.minutes:
         parser.error("the run needs a positive rate, and at least three periods")
     with Lab(options) as lab:
-        nodes = lab.form(DEFAULT_ENGINE, NODES, *options.set).nodes
+        cache = "storage.eviction=volatile-lru", f"storage.max_disk={options.max_disk_mb}mb"
+        nodes = lab.form(DEFAULT_ENGINE, NODES, *cache, *options.set).nodes
+        System(nodes).call("POLICY", "SET", CACHE_PREFIX, "LWW", "TTL", 86_400)
         System(nodes).call("POLICY", "SET", STRONG_PREFIX, "STRONG")
         columns = ["Period", "Steps", "Errors", *GROWTH_LIMITS]
         print_row(*columns)

@@ -5,15 +5,20 @@ An error ends a step, and leaves the outcome of its request unknown.
 
 import abc
 import collections
+import contextlib
 import itertools
 import os
+import threading
 import time
 from collections.abc import Callable
 from typing import ClassVar, NamedTuple
 
+from servers import Client
+
 Call = Callable[..., object]
 
 STRONG_PREFIX = "strong:"
+CACHE_PREFIX = "cache:"
 SESSION_BYTES = 400
 LEASE_S = 2
 RELEASE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
@@ -46,7 +51,7 @@ class Sessions(Work):
         self.ttl_s, self.unread = ttl_s, collections.deque[Session]()
 
     def step(self, call: Call) -> None:
-        key, value, now = f"session:{next(self.ids)}", os.urandom(SESSION_BYTES), time.monotonic()
+        key, value, now = f"{STRONG_PREFIX}session:{next(self.ids)}", os.urandom(SESSION_BYTES), time.monotonic()
         call("SET", key, value, "PX", int(self.ttl_s * 1000))
         if logs_out := value[0] % 4 == 0:
             call("DEL", key)
@@ -64,6 +69,95 @@ class Sessions(Work):
             has_expired = found is None and time.monotonic() > session.created + 0.99 * self.ttl_s
             if found != session.value and not has_expired:
                 self.violations.append(f"{session.key} is {'lost' if session.value else 'back after its logout'}")
+
+
+class Cache(Work):
+    """An entry may be evicted at any time. It must never be wrong, or return after it was invalidated."""
+
+    # An entry is read after this many later ones, so that a restart can come in between.
+    UNREAD = 500
+
+    def __init__(self, client: int, entry_bytes: int) -> None:
+        super().__init__(client)
+        self.entry_bytes, self.unread = entry_bytes, collections.deque[tuple[str, int | None]]()
+
+    def step(self, call: Call) -> None:
+        key, value = f"{CACHE_PREFIX}{next(self.ids)}", os.urandom(self.entry_bytes)
+        call("SET", key, value)
+        if invalidates := value[0] % 8 == 0:
+            call("DEL", key)
+        self.unread.append((key, None if invalidates else hash(value)))
+        self.read_all_but(call, self.UNREAD)
+
+    def finish(self, call: Call) -> None:
+        self.read_all_but(call, 0)
+
+    def read_all_but(self, call: Call, count: int) -> None:
+        while len(self.unread) > count:
+            found = call("GET", self.unread[0][0])
+            key, digest = self.unread.popleft()
+            if found is not None and hash(found) != digest:
+                self.violations.append(f"{key} is {'back after its DEL' if digest is None else 'wrong'}")
+
+
+class Subscription(threading.Thread):
+    """Collects the messages of one connection, and ends when that closes."""
+
+    def __init__(self, connection: Client, channel: str) -> None:
+        super().__init__(daemon=True)
+        self.connection, self.heard = connection, set[bytes]()
+        connection.call("SUBSCRIBE", channel)
+        # A timeout would look like a disconnect, and excuse the silence.
+        connection.socket.settimeout(None)
+        self.start()
+
+    def run(self) -> None:
+        with contextlib.closing(self.connection), contextlib.suppress(OSError):
+            while True:
+                self.heard.add(self.connection.read()[-1])
+
+
+class Messages(Work):
+    """A subscriber hears every acknowledged message, or is disconnected."""
+
+    DELAY_MAX_S = 15
+
+    def __init__(self, client: int, connect: Callable[[], Client]) -> None:
+        super().__init__(client)
+        self.channel, self.connect = f"channel:{client}", connect
+        self.subscription = Subscription(connect(), self.channel)
+        self.unheard = collections.deque[tuple[bytes, float]]()
+        self.heard = self.disconnects = 0
+
+    def step(self, call: Call) -> None:
+        self.check()
+        message = next(self.ids).encode()
+        call("PUBLISH", self.channel, message)
+        self.unheard.append((message, time.monotonic()))
+
+    def finish(self, call: Call) -> None:
+        self.step(call)
+        while self.unheard:
+            time.sleep(0.1)
+            self.check()
+        print(f"{self.channel}: {self.heard:,} messages heard, {self.disconnects} disconnects")
+        if not self.heard:
+            self.violations.append(f"{self.channel} has delivered nothing")
+
+    def check(self) -> None:
+        if not self.subscription.is_alive():
+            self.subscription = Subscription(self.connect(), self.channel)
+            self.unheard.clear()
+            self.disconnects += 1
+        while self.unheard:
+            message, acknowledged = self.unheard[0]
+            if message in self.subscription.heard:
+                self.heard += 1
+            elif time.monotonic() > acknowledged + self.DELAY_MAX_S:
+                self.violations.append(f"message {message!r} is lost on an open connection")
+            else:
+                return
+            self.unheard.popleft()
 
 
 class Counters(Work):

@@ -11,6 +11,7 @@ from sandbox import BASE_ENVIRONMENT, Host, run, until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 CHART = DEPLOY / "helm" / "dynamo"
+POLICIES = {"": "STRONG", "ann's $cache:": "LWW TTL 86400"}
 
 
 class Container(Host):
@@ -163,13 +164,13 @@ def make_pod(node: Container, name: str, zone: str, objects: dict, pod: dict) ->
         variables[variable["name"]] = value
     node.environment |= variables
     node.arguments = [expand(argument) for argument in container["args"]]
-    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    for volume in pod["volumes"]:
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"] or []}
+    for volume in pod["volumes"] or []:
         for key, content in objects["Secret", volume["secret"]["secretName"]]["data"].items():
             file = node.write(f"{mounts[volume['name']]}/{key}", base64.b64decode(content))
             file.chmod(volume["secret"]["defaultMode"])
             shutil.chown(file, 0, security["fsGroup"])
-    node.volume = mounts["data"]
+    node.volume = mounts.get("data")
 
 
 def check_cron_job(job: Container, objects: dict, names: str) -> None:
@@ -190,6 +191,16 @@ def check_cron_job(job: Container, objects: dict, names: str) -> None:
     (binder,) = (it["spec"]["template"]["spec"] for (kind, _), it in objects.items() if kind == "Job")
     assert claim in binder["volumes"]
     job.run(*binder["containers"][0]["command"], *binder["containers"][0]["args"])
+
+
+def check_policy_job(job: Container, objects: dict, names: str) -> None:
+    pod = objects["Job", "shop-dynamo-policies"]["spec"]["template"]["spec"]
+    make_pod(job, "policies", "", objects, pod)
+    job.seal("/data", names)
+    for _ in "install", "upgrade":
+        until("the policies", lambda: job.attempt(*pod["containers"][0]["command"], *job.arguments).returncode == 0)
+    for prefix, policy in POLICIES.items():
+        assert policy.split()[-1].lower() in job.run("dynamo", "admin", *job.arguments, "POLICY", "GET", prefix)
 
 
 def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
@@ -240,6 +251,9 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
         backup += ",backup.user=operator,backup.passwordSecret=operator,backup.certificateSecret=certificate"
     objects = render(directory, tools, ["--set", backup, *tls]) | objects
     check_cron_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
+    policies = f"policies={json.dumps(POLICIES)}"
+    objects = render(directory, tools, ["--set", backup, "--set-json", policies, *tls]) | objects
+    check_policy_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
     status = json.loads(nodes[0].attempt(*admin, "--json", "status").stdout)
     assert sorted(node["zone"] for node in status["nodes"]) == ["default", "east", "west"], status
     pre_stop = tuple(container["lifecycle"]["preStop"]["exec"]["command"])

@@ -329,10 +329,18 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             self.node.holds(command.write, command.tells)
                 && !scripting::is_declared_read_only(self.node, command, argv)
         };
+        let names_strong = |(command, argv): (&Command, Argv<'_>)| {
+            let policies = self.node.keyspace.policies.load();
+            policies.has_strong() && command.keys(argv).any(|key| policies.is_strong(key))
+        };
+        let any = |test: &dyn Fn((&Command, Argv<'_>)) -> bool| {
+            test((command, argv))
+                || transaction::is_exec(command) && transaction::queued(session).any(test)
+        };
         self.node.holds(true, true)
             && !command.no_auth
-            && (held((command, argv))
-                || transaction::is_exec(command) && transaction::queued(session).any(held))
+            && any(&held)
+            && (self.node.holds_strong_writes() || !any(&names_strong))
     }
 
     /// Checks that memory, disk and the commit log can accept a write of this length.

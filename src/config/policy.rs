@@ -56,14 +56,11 @@ impl PolicyConfig {
                 ));
             }
         }
-        let eviction = &config.storage.eviction;
-        if eviction != "noeviction" {
-            return Some(format!(
-                "STRONG needs storage.eviction = noeviction, because {eviction} could delete a lock or a balance"
-            ));
-        }
-        (config.storage.engine == Engine::Memory)
-            .then(|| "STRONG needs the disk engine, because the memory engine loses its keys in a restart".to_owned())
+        (config.storage.engine == Engine::Memory).then(|| {
+            "STRONG needs the disk engine, because the memory engine loses its keys in a restart: set \
+             storage.engine = fjall"
+                .to_owned()
+        })
     }
 }
 

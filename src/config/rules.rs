@@ -170,7 +170,14 @@ pub fn warnings(config: &Config) -> Vec<String> {
     };
     if storage.eviction != "noeviction" && bytes == 0 {
         let policy = &storage.eviction;
-        found.push(format!("storage.eviction (maxmemory-policy) is {policy}, but no key is evicted until {limit} is set"));
+        // Only the disk engine gets here with a memory limit. Its keys take 40 % of `storage.max_disk`.
+        let advice = match storage.max_memory.div_ceil(1 << 20) * 5 / 2 {
+            0 => String::new(),
+            megabytes => format!("; {megabytes}mb would hold as much as maxmemory"),
+        };
+        found.push(format!(
+            "storage.eviction (maxmemory-policy) is {policy}, but no key is evicted until {limit} is set{advice}"
+        ));
     }
     if config.http.enabled && !is_loopback(&config.http.bind) {
         found.push(

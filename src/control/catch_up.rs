@@ -1,6 +1,8 @@
-//! Fetches the policies and ACL users from the peers at startup, before the node accepts clients. The node's saved
-//! state may include a user that was deleted while it was down, and an old disk may lack a strong policy.
+//! Fetches the policies and ACL users from the peers at startup, before the node accepts clients or evicts keys. Its
+//! saved state may include a user that was deleted while it was down, and an old disk may lack a strong policy.
 //! `membership/catch_up.rs` decides the steps.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::oneshot;
 
@@ -20,8 +22,18 @@ impl Control {
             CatchUp::new(self.now(), users::PREFIX, peers).starting_at(POLICY),
             sender,
         ));
+        self.suspend_eviction(true);
         self.poll_catch_up();
         receiver
+    }
+
+    fn suspend_eviction(&self, is_suspended: bool) {
+        if let Some(durable) = &self.node.durable {
+            durable
+                .disk_limit
+                .awaits_policies
+                .store(is_suspended, Relaxed);
+        }
     }
 
     pub(super) fn poll_catch_up(&mut self) {
@@ -45,6 +57,7 @@ impl Control {
             ),
             Step::GaveUp | Step::Done => {}
         }
+        self.suspend_eviction(false);
         // The start may have failed meanwhile.
         let _ = done.send(());
     }

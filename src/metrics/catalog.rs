@@ -25,7 +25,7 @@ catalog! {
     CPU: Counter "cpu_seconds_total" ["mode"], "seconds", "CPU time of the process.";
     READY: Gauge "ready" [], "0 or 1", "1 when /readyz returns 200.";
     BLOCKED: Gauge "requests_blocked" ["reason"], "0 or 1", "1 while the node refuses writes or connections for this reason, or has stalled writes for 5 s.";
-    STORAGE_USED: Gauge "storage_limit_used_ratio" [], "ratio", "Share in use of `storage.max_disk`, or of the memory engine's `storage.max_memory`. Under a `volatile-*` policy, the keys without a TTL as a share of the size at which writes are refused. 0 without a limit, or with an `allkeys-*` policy.";
+    STORAGE_USED: Gauge "storage_limit_used_ratio" [], "ratio", "Share in use of `storage.max_disk`, or of the memory engine's `storage.max_memory`. With eviction, the keys that it spares as a share of the size at which writes are refused. 0 without a limit, or if every key can be evicted.";
     SERVER_LOG_DROPPED: Counter "server_log_dropped_lines_total" [], "lines", "Log lines lost because standard error was full or closed.";
 
     CONNECTED_CLIENTS: Gauge "connected_clients" [], "connections", "Open client connections.";

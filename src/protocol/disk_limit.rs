@@ -3,8 +3,13 @@
 //!
 //! Only a compaction frees space, and it writes the new files before it deletes the old ones. So a node that evicts
 //! keeps its data well below the limit. The *size* here is that of the commit log and the current files of the LSM tree.
+//!
+//! Freeing space never waits for space or for an absent node. So a node whose seats fail it evicts by itself
+//! ([`Shortfalls`]), and the tombstones of a cache have a budget ([`Plan`]).
 
 use std::collections::BTreeMap;
+
+use crate::types::PartitionId;
 
 /// Eviction reduces the size to this percentage of the limit.
 const TARGET_PERCENT: u64 = 40;
@@ -12,22 +17,31 @@ const TARGET_PERCENT: u64 = 40;
 /// Eviction begins at this percentage, early enough that writes can continue while it runs.
 const EVICT_PERCENT: u64 = 50;
 
-/// Client writes wait from this percentage on. A full compaction then temporarily takes 116 % of the limit, and a flush
-/// adds about 6 %.
+/// Client writes wait from this percentage on, except strong ones. A full compaction then temporarily takes 116 % of
+/// the limit, and a flush adds about 6 %.
 const HOLD_PERCENT: u64 = 58;
 
-/// Replica writes from other nodes cannot wait, so the node refuses them from this percentage on.
+/// Replica writes cannot wait, so the node refuses them from this percentage on, except strong ones.
 const SHED_PERCENT: u64 = 80;
+
+/// Strong writes wait from this percentage on. Neither clients nor repairs can bring a cache this far.
+const HOLD_STRONG_PERCENT: u64 = 90;
+
+/// Tombstones that the node may drop keep this share of the cache's space.
+const TOMBSTONE_SHARE: f64 = 0.25;
+
+/// A node evicts by itself after this many cycles in a row with a shortfall. A seat that moves can cause one.
+const SHORTFALLS_MAX: u32 = 2;
 
 /// A node that does not evict starts to reclaim garbage at this percentage.
 const COMPACT_PERCENT: u64 = 90;
 
-/// With the old files that backups keep open, a node that evicts may take this percentage. It is below the peak of a
+/// With the old files that backups keep open, a pure cache may take this percentage. It is below the peak of a
 /// compaction, because deleting the files takes a moment.
 const BACKUP_PERCENT: u64 = 105;
 
-/// The same for a node that does not evict. It leaves room for one compaction of a full node.
-const BACKUP_NO_EVICTION_PERCENT: u64 = 210;
+/// The same for a node that does not evict, or has strong keys. It leaves room for one compaction of a full node.
+const BACKUP_DURABLE_PERCENT: u64 = 210;
 
 /// The most buckets in the histogram of eviction ranks. Keys in one bucket count as equally ranked.
 const BUCKETS_MAX: usize = 4_096;
@@ -36,10 +50,12 @@ const BUCKETS_MAX: usize = 4_096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     All,
-    /// Clients' writes wait for eviction.
+    /// Clients' writes wait for eviction, except strong ones.
     Hold,
-    /// Clients' writes wait, and replica writes that add data are refused.
+    /// Also, replica writes that add data are refused, except strong ones.
     Shed,
+    /// Also, clients' strong writes wait.
+    HoldStrong,
     /// Clients' writes that add data are refused.
     Refuse,
 }
@@ -48,6 +64,7 @@ pub(crate) enum Admission {
 pub(crate) struct Limit {
     pub(crate) bytes: u64,
     pub(crate) evicts: bool,
+    pub(crate) has_strong: bool,
 }
 
 impl Limit {
@@ -68,19 +85,21 @@ impl Limit {
             Admission::Refuse
         } else if size < self.percent(SHED_PERCENT) {
             Admission::Hold
-        } else {
+        } else if size < self.percent(HOLD_STRONG_PERCENT) {
             Admission::Shed
+        } else {
+            Admission::HoldStrong
         }
     }
 
     /// Whether backups may keep `old` bytes of replaced files beside data of this size.
     pub(crate) fn can_keep(self, old: u64, size: u64) -> bool {
-        let most = if self.evicts {
+        let most = if self.evicts && !self.has_strong {
             BACKUP_PERCENT
         } else {
-            BACKUP_NO_EVICTION_PERCENT
+            BACKUP_DURABLE_PERCENT
         };
-        // Indexes and filters count as old bytes, and cancelling a backup would not free them.
+        // The unfinished files of a flush count as old bytes, and cancelling a backup would not free them.
         old <= size / 8 || old + size <= self.percent(most)
     }
 
@@ -92,34 +111,96 @@ impl Limit {
         })
     }
 
-    /// The share of the live bytes that may stay, if a logical byte takes `ratio` bytes on disk. Tombstones displace at
-    /// most half of the keys, because each eviction adds one.
-    pub(crate) fn kept_share(self, usage: &Usage, ratio: f64) -> f64 {
+    /// Divides the target size, if a logical byte takes `ratio` bytes on disk. Protected keys come first. Tombstones
+    /// displace at most half of the other keys, because each eviction adds one.
+    pub(crate) fn plan(self, usage: &Usage, ratio: f64) -> Plan {
         let target = self.percent(TARGET_PERCENT) as f64 / ratio;
-        (target - usage.dead as f64).max(target / 2.0) / usage.live.max(1) as f64
+        let room = (target - usage.protected as f64).max(0.0);
+        let tombstones = (room * TOMBSTONE_SHARE) as u64;
+        let dead = usage.dead - usage.tombstones.bytes().saturating_sub(tombstones);
+        Plan {
+            evictable: (room - dead as f64).max(room / 2.0) as u64,
+            tombstones,
+        }
+    }
+}
+
+/// The logical bytes that may stay on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    pub(crate) evictable: u64,
+    pub(crate) tombstones: u64,
+}
+
+/// Counts the cycles in a row in which the seats have freed less than half of a node's excess. They may lack its keys,
+/// be out of its reach, or run a release that does not evict beside strong keys.
+#[derive(Debug, Default)]
+pub(crate) struct Shortfalls(u32);
+
+impl Shortfalls {
+    /// Records that `left` bytes of an `excess` remain. Returns whether the node must evict by itself. It does so only
+    /// while writes wait, because only a seat knows all reads of a key.
+    pub(crate) fn note(&mut self, excess: u64, left: u64, do_writes_wait: bool) -> bool {
+        self.0 = if left > excess / 2 {
+            self.0.saturating_add(1)
+        } else {
+            0
+        };
+        do_writes_wait && self.0 >= SHORTFALLS_MAX
     }
 }
 
 /// The result of scanning some partitions, in logical bytes (as opposed to the size of the files).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Usage {
-    pub(crate) live: u64,
+    /// The live keys that are never evicted: strong ones, and those that the eviction policy spares.
+    pub(crate) protected: u64,
+    pub(crate) evictable: Histogram,
+    /// The part of `evictable` that was written before the cycle began.
+    pub(crate) earlier: u64,
     /// Tombstones, and elements of deleted collections.
     pub(crate) dead: u64,
+    /// The part of `dead` that the node may drop.
+    pub(crate) tombstones: Histogram,
     /// Everything read from the LSM tree, including keys whose deletes are not flushed yet.
     pub(crate) scanned: u64,
-    /// The evictable bytes by rank, without the lowest `shift` bits of the rank.
-    buckets: BTreeMap<u64, u64>,
-    shift: u32,
+    pub(crate) partitions: Vec<PartitionUsage>,
 }
 
 impl Usage {
-    /// Counts a live key. Higher ranks are evicted first, and a key without a rank is never evicted.
-    pub(crate) fn add(&mut self, rank: Option<u64>, bytes: u64) {
-        self.live += bytes;
-        if let Some(rank) = rank {
-            *self.buckets.entry(rank >> self.shift).or_default() += bytes;
-        }
+    pub(crate) fn total(&self) -> u64 {
+        self.protected + self.evictable.bytes() + self.dead
+    }
+
+    /// The live bytes that each partition may keep: its protected keys, and a common fraction of the others.
+    pub(crate) fn allowances(&self, plan: Plan) -> impl Iterator<Item = (PartitionId, u64)> {
+        let kept = plan.evictable as f64 / self.evictable.bytes().max(1) as f64;
+        let all = self.partitions.iter();
+        all.map(move |it| (it.id, it.protected + (it.evictable as f64 * kept) as u64))
+    }
+}
+
+/// The live bytes of one partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartitionUsage {
+    pub(crate) id: PartitionId,
+    pub(crate) protected: u64,
+    pub(crate) evictable: u64,
+}
+
+/// The bytes of records by rank. Higher ranks go first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Histogram {
+    /// By rank, without its lowest `shift` bits.
+    buckets: BTreeMap<u64, u64>,
+    shift: u32,
+    bytes: u64,
+}
+
+impl Histogram {
+    pub(crate) fn add(&mut self, rank: u64, bytes: u64) {
+        self.bytes += bytes;
+        *self.buckets.entry(rank >> self.shift).or_default() += bytes;
         while self.buckets.len() > BUCKETS_MAX {
             self.shift += 1;
             for (bucket, bytes) in std::mem::take(&mut self.buckets) {
@@ -128,22 +209,13 @@ impl Usage {
         }
     }
 
-    /// The live bytes that the policy never evicts.
-    pub(crate) fn unevictable(&self) -> u64 {
-        self.live - self.buckets.values().sum::<u64>()
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
-    pub(crate) fn has_victims(&self) -> bool {
-        !self.buckets.is_empty()
-    }
-
-    /// Selects the keys to evict so that `kept` bytes stay. Returns `None` if no key needs to or can be evicted.
+    /// Selects the records to remove so that `kept` bytes stay. `None`: there is no excess.
     pub(crate) fn cutoff(&self, kept: u64) -> Option<Cutoff> {
-        debug_assert!(
-            self.buckets.values().sum::<u64>() <= self.live,
-            "only live keys can be evicted"
-        );
-        let (mut left, mut cutoff) = (self.live.saturating_sub(kept), None);
+        let (mut left, mut cutoff) = (self.bytes.saturating_sub(kept), None);
         for (bucket, bytes) in self.buckets.iter().rev() {
             if left == 0 {
                 break;
@@ -186,15 +258,64 @@ mod tests {
     #[test]
     fn a_cutoff_takes_the_excess_from_the_highest_ranks() {
         let ranks = || (0..50_000_u64).map(|n| n * 7_919 % 50_000);
-        let mut usage = Usage::default();
-        ranks().for_each(|rank| usage.add(Some(rank), 10));
-        usage.add(None, 100_000);
-        assert!(usage.cutoff(600_000).is_none());
-        for (kept, count, lowest) in [(499_950, 10_005, 39_980), (0, 50_000, 0)] {
-            let mut cutoff = usage.cutoff(kept).expect("an excess");
+        let mut keys = Histogram::default();
+        ranks().for_each(|rank| keys.add(rank, 10));
+        assert!(keys.cutoff(500_000).is_none());
+        for (kept, count, lowest) in [(399_950, 10_005, 39_980), (0, 50_000, 0)] {
+            let mut cutoff = keys.cutoff(kept).expect("an excess");
             let taken: Vec<u64> = ranks().filter(|rank| cutoff.takes(*rank, 10)).collect();
             assert_eq!(taken.len(), count);
             assert!(taken.iter().all(|rank| *rank >= lowest));
         }
+    }
+
+    const LIMIT: Limit = Limit {
+        bytes: 1_000,
+        evicts: true,
+        has_strong: true,
+    };
+
+    /// Regression: a seat with many protected bytes lost its whole cache, and the others nothing.
+    #[test]
+    fn partitions_keep_their_protected_bytes_and_equal_shares_of_the_rest() {
+        let partition = |id, protected| PartitionUsage {
+            id: PartitionId(id),
+            protected,
+            evictable: 200,
+        };
+        let mut usage = Usage {
+            protected: 200,
+            partitions: vec![partition(0, 200), partition(1, 0)],
+            ..Usage::default()
+        };
+        usage.evictable.add(0, 400);
+        let allowances = usage.allowances(LIMIT.plan(&usage, 1.0));
+        assert_eq!(allowances.map(|it| it.1).collect::<Vec<_>>(), [300, 100]);
+    }
+
+    #[test]
+    fn only_the_tombstones_that_stay_displace_keys() {
+        for (dead, droppable, evictable) in [(40, 40, 360), (500, 500, 300), (500, 0, 200)] {
+            let mut usage = Usage {
+                dead,
+                ..Usage::default()
+            };
+            usage.tombstones.add(0, droppable);
+            assert_eq!(
+                LIMIT.plan(&usage, 1.0),
+                Plan {
+                    evictable,
+                    tombstones: 100
+                }
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_evicts_by_itself_after_repeated_shortfalls_while_writes_wait() {
+        let mut shortfalls = Shortfalls::default();
+        let cycles = [(90, true), (10, true), (90, true), (90, false), (90, true)];
+        let decisions = cycles.map(|(left, waits)| shortfalls.note(100, left, waits));
+        assert_eq!(decisions, [false, false, false, false, true]);
     }
 }

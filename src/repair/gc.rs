@@ -28,6 +28,9 @@ pub(crate) const PERIODS: u64 = 6;
 /// The periods skipped between updates while there are no tombstones. They last a few minutes.
 const IDLE_PERIODS: u32 = 30;
 
+/// The longest period while tombstones crowd the disk. Safety does not depend on a period's length.
+const HURRIED_PERIOD_MS: u64 = 1_000;
+
 /// The length of a GC period.
 pub(crate) fn period_ms(config: &Config) -> u64 {
     config.repair.forget_after_ms / PERIODS
@@ -87,8 +90,11 @@ impl RepairDriver {
         if view.alone || now < gc.due_ms.get() || !gc.is_settled(node) || keyspace.is_any_stuck() {
             return;
         }
-        gc.due_ms.set(now + period_ms(&node.config.load()));
-        if keyspace.sums.dead.load(Relaxed) == 0 && gc.skipped_periods.get() < IDLE_PERIODS {
+        let period = period_ms(&node.config.load());
+        gc.due_ms.set(now + period);
+        if keyspace.floors.is_hurried(now) {
+            gc.due_ms.set(now + period.min(HURRIED_PERIOD_MS));
+        } else if keyspace.sums.dead.load(Relaxed) == 0 && gc.skipped_periods.get() < IDLE_PERIODS {
             return gc.skipped_periods.set(gc.skipped_periods.get() + 1);
         }
         gc.skipped_periods.set(0);

@@ -295,7 +295,7 @@ impl Participant {
             | Step::Prepare { .. }
             | Step::LockAndPrepare { .. }
             | Step::Record { .. }
-                if node.holds(true, false) =>
+                if node.holds(true, false) && (!terms.is_strong || node.holds_strong_writes()) =>
             {
                 return Some(Err(Wait::Hold));
             }

@@ -3,23 +3,25 @@
 //! A node asks each seat to shrink its partitions to a size, and not by an amount. So owners that fill up together do
 //! not evict the same excess several times.
 
+mod remover;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use self::remover::Remover;
 use crate::env::clock::sleep;
-use crate::node::keyspace::eviction::replicated::{evict_stored, is_seat};
+use crate::node::keyspace::eviction::replicated::Role;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::status::jobs::Job;
 use crate::node::storage::DiskEngine;
-use crate::node::storage::disk_limit::ranking::{Page, Ranking};
-use crate::protocol::disk_limit::{Admission, Limit, Usage};
-use crate::protocol::transaction::Key;
+use crate::protocol::disk_limit::{Admission, Limit, Plan, Shortfalls, Usage};
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::rpc;
 use crate::types::PartitionId;
+use crate::types::planted::{Wrong, is_planted};
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
 
@@ -37,12 +39,6 @@ const SHRINK_TIMEOUT: Duration = Duration::from_mins(10);
 /// in half of this time.
 const HOLD_MAX_MS: u64 = 180_000;
 
-/// After this many removals a seat waits for the replicas, because clients' writes share the links.
-const WINDOW_KEYS: usize = 4_096;
-
-/// How often a seat loads a key in order to evict it. The key can leave the cache again in between.
-const LOAD_ATTEMPTS: usize = 3;
-
 /// The cap on disk bytes per logical byte. The LSM tree's overhead is below this, so a higher measurement comes from
 /// deletes that were flushed during it.
 const RATIO_MAX: f64 = 1.25;
@@ -56,15 +52,15 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
     let Some(durable) = &node.durable else {
         return;
     };
-    let (reclaimer, state) = (
-        Reclaimer {
-            worker: &worker,
-            durable,
-        },
-        &durable.disk_limit,
-    );
+    let state = &durable.disk_limit;
+    let mut reclaimer = Reclaimer {
+        worker: &worker,
+        durable,
+        ratio: None,
+        shortfalls: Shortfalls::default(),
+    };
     // `admitted_ms` is when all writes were last admitted. `settled` has the inputs of a cycle that could free nothing.
-    let (mut ratio, mut admitted_ms, mut settled) = (None, 0, None);
+    let (mut admitted_ms, mut settled) = (0, None);
     loop {
         durable.check_limit();
         let Some(limit) = durable.max_disk() else {
@@ -83,20 +79,29 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
         let inputs = (
             limit,
             node.keyspace.eviction.policy(),
+            node.keyspace.policies.load_full(),
             durable.tree_data_bytes(),
             state.is_stuck.load(Relaxed),
         );
         let is_settled =
-            settled == Some(inputs) && node.keyspace.sums.dirty_bytes.load(Relaxed) <= 0;
-        if is_settled || !limit.must_reclaim(durable.stored_bytes()) {
+            settled.as_ref() == Some(&inputs) && node.keyspace.sums.dirty_bytes.load(Relaxed) <= 0;
+        if is_settled
+            || state.awaits_policies.load(Relaxed)
+            || !limit.must_reclaim(durable.stored_bytes())
+        {
             sleep(STEP).await;
             continue;
         }
-        let (usage, has_progressed) = reclaimer.cycle(limit, &mut ratio).await;
-        let unevictable = (usage.unevictable() as f64 * ratio.unwrap_or(1.0)) as u64;
+        let Cycle {
+            usage,
+            has_removed,
+            has_progressed,
+        } = reclaimer.cycle(limit).await;
+        let protected = (usage.protected as f64 * reclaimer.ratio.unwrap_or(1.0)) as u64;
         let obstacles = &node.stats.obstacles;
-        obstacles.unevictable_bytes.store(unevictable, Relaxed);
-        let can_free = limit.evicts && (usage.has_victims() || usage.dead > limit.percent(5));
+        obstacles.unevictable_bytes.store(protected, Relaxed);
+        let can_free = limit.evicts
+            && (has_removed || usage.evictable.bytes() > 0 || usage.dead > limit.percent(5));
         state
             .is_stuck
             .store(!can_free || began_ms - admitted_ms > HOLD_MAX_MS, Relaxed);
@@ -109,86 +114,166 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
     }
 }
 
-/// Serves [`rpc::Shrink`].
-pub(super) async fn serve(worker: &Worker, share: Share) {
-    if let Some(durable) = &worker.node.durable {
-        Reclaimer { worker, durable }.shrink(share).await;
+/// Serves [`rpc::Shrink`]: evicts from the partitions that this node coordinates, until at most `kept` bytes are live
+/// in them.
+pub(super) async fn serve(worker: &Worker, (mut ids, kept): Share) {
+    let node = &worker.node;
+    let Some(durable) = &node.durable else {
+        return;
+    };
+    let _turn = durable.disk_limit.turn.lock().await;
+    if durable.disk_limit.awaits_policies.load(Relaxed) {
+        return;
+    }
+    let (view, remover) = (node.view.load_full(), Remover::new(worker, durable));
+    ids.retain(|id| {
+        id.0 < node.keyspace.partition_count() && Role::Coordinator.may_evict(&view, *id)
+    });
+    let usage = remover.measure(&ids).await;
+    if let Some(cutoff) = usage.evictable.cutoff(kept.saturating_sub(usage.protected)) {
+        remover.evict(&ids, cutoff, Role::Coordinator).await;
     }
 }
 
+/// Runs the cycles of one node.
 struct Reclaimer<'a> {
     worker: &'a Worker,
     durable: &'a Arc<DiskEngine>,
+    /// The disk space of a logical byte, which depends on compression. Only a compaction can measure it, so the first
+    /// cycle evicts nothing.
+    ratio: Option<f64>,
+    shortfalls: Shortfalls,
+}
+
+/// The result of a cycle.
+struct Cycle {
+    /// What is left.
+    usage: Usage,
+    /// It found an excess of keys or tombstones, and began to remove it.
+    has_removed: bool,
+    has_progressed: bool,
 }
 
 impl Reclaimer<'_> {
-    /// Evicts the excess, and compacts if that frees space. Returns what is left, and whether it made progress.
-    ///
-    /// `ratio` is the disk space of a logical byte, which depends on compression. Only a compaction can measure it, so
-    /// the first cycle evicts nothing.
-    async fn cycle(&self, limit: Limit, ratio: &mut Option<f64>) -> (Usage, bool) {
-        let (node, durable) = (&self.worker.node, self.durable);
-        let (all, ranking): (Vec<PartitionId>, _) =
-            (node.keyspace.partition_ids().collect(), Ranking::new(node));
+    /// Removes the excess, and compacts if that frees space.
+    async fn cycle(&mut self, limit: Limit) -> Cycle {
+        let (worker, durable) = (self.worker, self.durable);
+        let all: Vec<PartitionId> = worker.node.keyspace.partition_ids().collect();
+        let remover = Remover::new(worker, durable);
         durable.flush_for_limit().await;
-        let (mut usage, sizes) = self.measure(&all, ranking).await;
+        let mut usage = remover.measure(&all).await;
         let before = durable.tree_data_bytes();
-        let kept = ratio.map_or(1.0, |ratio| limit.kept_share(&usage, ratio));
-        let has_evicted = kept < 1.0 && usage.has_victims();
-        if has_evicted {
-            self.ask_seats(&sizes, kept).await;
-            durable.flush_for_limit().await;
-            usage = self.measure(&all, ranking).await.0;
-        }
-        let left = ((usage.live + usage.dead) as f64 * ratio.unwrap_or(1.0).min(1.0)) as u64;
-        // A ratio that is too low hides an excess, but it also makes the tree seem to hold garbage.
-        let has_garbage = left + limit.percent(1) < before.max(durable.tree_data_bytes());
-        if ratio.is_some() && !has_garbage
-            || !durable
-                .rewrite_for_limit(limit, left.min(before), |needed| {
-                    node.fit_snapshots_to_disk(needed)
-                })
+        let mut has_removed = false;
+        if let Some(ratio) = self.ratio.filter(|_| limit.evicts)
+            && let Some(left) = self
+                .remove_excess(&remover, &all, &usage, limit.plan(&usage, ratio))
                 .await
         {
-            return (usage, false);
+            (usage, has_removed) = (left, true);
+        }
+        let left = (usage.total() as f64 * self.ratio.unwrap_or(1.0).min(1.0)) as u64;
+        // A ratio that is too low hides an excess, but it also makes the tree seem to hold garbage.
+        let least = limit.percent(1);
+        let has_garbage = left + least < before.max(durable.tree_data_bytes());
+        let fit_snapshots = |needed| worker.node.fit_snapshots_to_disk(needed);
+        if self.ratio.is_some() && !has_garbage
+            || !durable
+                .rewrite_for_limit(limit, left.min(before), fit_snapshots)
+                .await
+        {
+            return Cycle {
+                usage,
+                has_removed,
+                has_progressed: false,
+            };
         }
         let bytes = durable.tree_data_bytes();
-        let (usage, _) = self.measure(&all, ranking).await;
+        let usage = remover.measure(&all).await;
         // Flushes continue during the scan, which sees about half of what they add.
         let bytes = bytes.midpoint(durable.tree_data_bytes());
-        let least = limit.percent(1);
         let measured = (bytes + least) as f64 / (usage.scanned + least) as f64;
-        let is_first = ratio.replace(measured.min(RATIO_MAX)).is_none();
+        let is_first = self.ratio.replace(measured.min(RATIO_MAX)).is_none();
+        let evictable = usage.evictable.bytes();
         tracing::debug!(
             before,
             bytes,
-            usage.live,
+            usage.protected,
+            evictable,
             usage.dead,
-            kept,
             "reclaimed disk space"
         );
-        (usage, is_first || has_evicted || bytes + least < before)
+        Cycle {
+            usage,
+            has_removed,
+            has_progressed: is_first || has_removed || bytes + least < before,
+        }
     }
 
-    /// Asks each seat to shrink its partitions to the fraction `kept` of their sizes on this node.
-    async fn ask_seats(&self, sizes: &[(PartitionId, u64)], kept: f64) {
+    /// Removes the keys and tombstones beyond the plan, and returns what is left. `None`: it had nothing to do.
+    async fn remove_excess(
+        &mut self,
+        remover: &Remover<'_>,
+        all: &[PartitionId],
+        usage: &Usage,
+        plan: Plan,
+    ) -> Option<Usage> {
+        let (node, durable) = (&self.worker.node, self.durable);
+        if usage.dead > plan.tombstones {
+            node.keyspace.floors.hurry(node.mono_ms());
+        }
+        let excess = usage.evictable.bytes().saturating_sub(plan.evictable);
+        if excess > 0 {
+            self.ask_seats(usage.allowances(plan)).await;
+        }
+        if let Some(cutoff) = usage.tombstones.cutoff(plan.tombstones)
+            && self.may_drop_tombstones().await
+        {
+            remover.drop_tombstones(all, cutoff).await;
+        } else if excess == 0 {
+            return None;
+        }
+        durable.flush_for_limit().await;
+        let usage = remover.measure(all).await;
+        let left = usage.earlier.saturating_sub(plan.evictable);
+        let do_writes_wait = !durable.disk_limit.is(Admission::All);
+        if !self.shortfalls.note(excess, left, do_writes_wait) || is_planted(Wrong::OnlySeatsEvict)
+        {
+            return Some(usage);
+        }
+        tracing::info!(
+            bytes = left,
+            "the seats have not made room; this node evicts by itself"
+        );
+        if let Some(cutoff) = usage.evictable.cutoff(plan.evictable) {
+            let _turn = durable.disk_limit.turn.lock().await;
+            remover.evict(all, cutoff, Role::Holder).await;
+        }
+        durable.flush_for_limit().await;
+        Some(remover.measure(all).await)
+    }
+
+    /// Whether all reachable owners have the earlier deletes. Once writes wait, the node does without that.
+    async fn may_drop_tombstones(&self) -> bool {
+        let within = Duration::from_millis(self.worker.node.view.load().request_timeout_ms);
+        Barrier(self.worker).is_on_reachable_owners(within).await
+            || !self.durable.disk_limit.is(Admission::All)
+    }
+
+    /// Asks each seat to shrink its partitions to the sum of their allowances.
+    async fn ask_seats(&self, allowances: impl Iterator<Item = (PartitionId, u64)>) {
         let (worker, node) = (self.worker, &self.worker.node);
         let view = Arc::clone(&worker.refreshed().view);
         let mut shares: BTreeMap<NodeIndex, Share> = BTreeMap::new();
-        for (id, bytes) in sizes {
+        for (id, bytes) in allowances {
             // An incomplete copy does not show how large a partition is.
-            let route = view.route(*id);
+            let route = view.route(id);
             let seat = route
                 .seat
-                .filter(|_| route.mine && !node.wholeness.lacks(*id));
-            if let Some(seat) = if view.alone {
-                Some(NodeIndex::ME)
-            } else {
-                seat
-            } {
+                .filter(|_| route.mine && !node.wholeness.lacks(id));
+            if let Some(seat) = view.alone.then_some(NodeIndex::ME).or(seat) {
                 let share = shares.entry(seat).or_default();
-                share.0.push(*id);
-                share.1 += (*bytes as f64 * kept) as u64;
+                share.0.push(id);
+                share.1 += bytes;
             }
         }
         let (own, mut calls) = (shares.remove(&NodeIndex::ME), Calls::new());
@@ -197,7 +282,7 @@ impl Reclaimer<'_> {
         }
         worker.want_fan_out();
         if let Some(own) = own {
-            self.shrink(own).await;
+            serve(worker, own).await;
         }
         let replies = calls.replies(worker, node.clock.now() + SHRINK_TIMEOUT);
         for (seat, reply) in shares.keys().zip(replies.await) {
@@ -205,98 +290,5 @@ impl Reclaimer<'_> {
                 node.record_job(Job::DiskEviction.with(seat.id), &reply);
             }
         }
-    }
-
-    /// Evicts from partitions whose seat this node holds, until at most `kept` bytes are live in them.
-    async fn shrink(&self, (mut ids, kept): Share) {
-        let _turn = self.durable.disk_limit.turn.lock().await;
-        let node = &self.worker.node;
-        let (view, ranking) = (node.view.load_full(), Ranking::new(node));
-        ids.retain(|id| {
-            id.0 < node.keyspace.partition_count() && (view.alone || is_seat(&view, *id))
-        });
-        let Some(mut cutoff) = self.measure(&ids, ranking).await.0.cutoff(kept) else {
-            return;
-        };
-        let mut in_flight = 0;
-        for id in ids {
-            let mut from = Some(Vec::new());
-            while let Some(mut page) = self.page(id, &mut from, ranking).await {
-                page.keys
-                    .retain(|it| it.rank.is_some_and(|rank| cutoff.takes(rank, it.bytes)));
-                in_flight += page.keys.len();
-                self.evict(page.keys.into_iter().map(|it| it.key).collect())
-                    .await;
-                if in_flight >= WINDOW_KEYS {
-                    in_flight = 0;
-                    self.await_replicas().await;
-                }
-            }
-        }
-        self.await_replicas().await;
-    }
-
-    async fn await_replicas(&self) {
-        let within = Duration::from_millis(self.worker.node.view.load().request_timeout_ms);
-        Barrier(self.worker)
-            .has_reached(rpc::Level::Peers, within)
-            .await;
-    }
-
-    async fn evict(&self, mut keys: Vec<Key>) {
-        let (worker, node) = (self.worker, &self.worker.node);
-        for _ in 0..LOAD_ATTEMPTS {
-            while node.is_paused() || node.is_flush_behind() {
-                node.hold().await;
-            }
-            if keys.is_empty() || self.durable.may_remove().is_err() {
-                return;
-            }
-            node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
-                .await;
-            {
-                let view = Arc::clone(&worker.refreshed().view);
-                let stage = &mut *worker.stage.borrow_mut();
-                keys.retain(|key| !evict_stored(node, stage, &view, key));
-                worker.add_sums(stage);
-            }
-            worker.want_fan_out();
-            worker.commit(worker.group()).await;
-        }
-    }
-
-    /// Scans partitions. Also returns the live bytes of each.
-    async fn measure(
-        &self,
-        ids: &[PartitionId],
-        ranking: Ranking,
-    ) -> (Usage, Vec<(PartitionId, u64)>) {
-        let (mut usage, mut sizes) = (Usage::default(), Vec::new());
-        for id in ids {
-            let (before, mut from) = (usage.live, Some(Vec::new()));
-            while let Some(page) = self.page(*id, &mut from, ranking).await {
-                usage.dead += page.dead;
-                usage.scanned += page.scanned;
-                page.keys.iter().for_each(|it| usage.add(it.rank, it.bytes));
-            }
-            sizes.push((*id, usage.live - before));
-        }
-        (usage, sizes)
-    }
-
-    /// Reads the page at the cursor on a reader thread, and advances the cursor.
-    async fn page(
-        &self,
-        id: PartitionId,
-        cursor: &mut Option<Vec<u8>>,
-        ranking: Ranking,
-    ) -> Option<Page> {
-        let (durable, from) = (Arc::clone(self.durable), cursor.take()?);
-        let mut page = self
-            .durable
-            .run_blocking(move || durable.ranked_page(id, from, ranking))
-            .await?;
-        *cursor = page.next.take();
-        Some(page)
     }
 }

@@ -41,8 +41,8 @@ mod world;
 
 pub use crate::types::planted::Wrong;
 pub use application::{
-    Incident, Variant, Workload, play_pubsub, simulate_application, simulate_long_outage,
-    simulate_pubsub, simulate_sites, simulate_strong,
+    Incident, Variant, Workload, play_pubsub, simulate_application, simulate_disk_limit,
+    simulate_long_outage, simulate_pubsub, simulate_sites, simulate_strong,
 };
 pub use cache::{Cache, Subscription};
 pub use conditions::{deployment, override_settings, script_in_memory};

@@ -152,6 +152,11 @@ wrong! {
     MessagesOvertake "a node delivers a message before an earlier one of another node"
     SilentPublisherIsTrusted "subscribers stay connected while a peer does not confirm its messages"
     PublisherRestartIsIgnored "subscribers stay connected when a peer returns from a crash"
+    EvictsStrongKeys "eviction treats a strong key like any other"
+    OnlySeatsEvict "only a seated node evicts at the disk limit"
+    CacheKeepsTombstones "the tombstones of a full cache wait for the floor and the horizon"
+    EvictsStaleCopy "an unseated node evicts a key without reading the other owners"
+    StrongWaitsForEviction "a strong write waits for eviction like any other"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -345,12 +345,6 @@ fn contradictions_are_refused_in_both_orders() {
             let queued = cluster.ask_all(0, &["MULTI", SET, "EXEC"]).await.concat();
             assert!(queued.contains("inside MULTI"), "{queued}");
             for (name, bad, good, reason) in [
-                (
-                    "maxmemory-policy",
-                    "allkeys-lru",
-                    "noeviction",
-                    "could delete a lock",
-                ),
                 ("cluster.w", "1", "2", "but cluster.w is 1"),
                 ("cluster.n", "5", "3", "(3 of 5 owners)"),
             ] {

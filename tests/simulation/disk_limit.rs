@@ -1,6 +1,7 @@
 //! `storage.max_disk` and full disks on a cluster.
 
-use dynamo::sim::{Cluster, deployment, script};
+use dynamo::sim::{Cluster, Variant, Wrong, deployment, script, simulate_disk_limit};
+use dynamo::types::planted::plant;
 
 use super::eviction::{each, existing, fill};
 use super::scenarios::NOTICED_MS;
@@ -111,6 +112,111 @@ fn with_nothing_to_evict_writes_are_refused_until_keys_are_deleted() {
             fill(&cluster, 0, "later", 20).await;
         });
     }
+}
+
+/// Each seed selects an outage that exposes its bug under any schedule.
+#[test]
+#[ignore = "second tier: four floods"]
+fn a_flooded_cache_catches_injected_bugs() {
+    for (bug, seed, invariant) in [
+        (Wrong::EvictsStrongKeys, 28, "no protected key is evicted"),
+        (
+            Wrong::StrongWaitsForEviction,
+            0,
+            "a full cache holds no strong write",
+        ),
+        (Wrong::CacheKeepsTombstones, 1, "a cache takes writes"),
+        (Wrong::OnlySeatsEvict, 6, "a cache takes writes"),
+    ] {
+        let found = simulate_disk_limit(seed, Variant::With(bug)).violations;
+        assert!(
+            found.iter().any(|it| it.invariant == invariant),
+            "{bug:?}: {found:?}"
+        );
+    }
+}
+
+/// CLIENT PAUSE stops the cycle after it has chosen its victims.
+#[test]
+fn a_victim_that_has_become_strong_is_spared() {
+    script(1, |cluster| async move {
+        each(&cluster, 0, 2, "SET old# v").await;
+        each(
+            &cluster,
+            0,
+            56,
+            &format!("SET fill# {}", "x".repeat(20_000)),
+        )
+        .await;
+        assert_eq!(cluster.ask(0, "CLIENT PAUSE 60000 WRITE").await, "OK");
+        configure(&cluster, "allkeys-lru", &[LIMIT]).await;
+        cluster.wait_ms(8_000).await;
+        let commands = [
+            "EXISTS old0 old1",
+            "CLIENT UNPAUSE",
+            "POLICY SET old0 STRONG",
+        ];
+        assert_eq!(cluster.ask_all(0, &commands).await, ["2", "OK", "OK"]);
+        cluster.wait_ms(100).await;
+        assert_eq!(each(&cluster, 0, 2, "GET old#").await, ["v", "(nil)"]);
+    });
+}
+
+/// An owner is full of keys whose deletes are hints on a dead node, so their seat has nothing to evict. It has also
+/// missed a PERSIST. Returns whether it makes room, and whether that key survives.
+fn stale_owner(bug: Option<Wrong>) -> (bool, bool) {
+    plant(bug);
+    let outcome = script(4, |cluster| async move {
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        let owners = cluster.owners("t");
+        let (seat, stale) = (owners[0], owners[2]);
+        for node in 0..4 {
+            let settings = "CONFIG SET repair.enabled no maxmemory-policy volatile-lru";
+            assert_eq!(cluster.ask(node, settings).await, "OK");
+        }
+        cluster
+            .ask_all(seat, &["HSET t f v", "EXPIRE t 9000"])
+            .await;
+        each(
+            &cluster,
+            seat,
+            70,
+            &format!("SET {{t}}# {} EX 9000", "x".repeat(20_000)),
+        )
+        .await;
+        cluster.wait_ms(100).await;
+        cluster.part(&[stale]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(cluster.ask(seat, "PERSIST t").await, "1");
+        each(&cluster, seat, 70, "DEL {t}#").await;
+        cluster.wait_ms(100).await;
+        cluster.kill((0..4).find(|it| !owners.contains(it)).unwrap());
+        cluster.heal();
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster
+            .ask(stale, &format!("CONFIG SET storage.max_disk {LIMIT}"))
+            .await;
+        cluster.wait_ms(20_000).await;
+        (
+            stored(&cluster, stale).await < LIMIT / 2,
+            cluster.ask(seat, "HGET t f").await == "v",
+        )
+    });
+    plant(None);
+    outcome
+}
+
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn a_full_node_evicts_by_itself_what_the_seat_lacks() {
+    assert_eq!(stale_owner(None), (true, true));
+}
+
+#[test]
+#[ignore = "second tier: two more runs of a scenario"]
+fn a_stale_owner_catches_injected_bugs() {
+    assert_eq!(stale_owner(Some(Wrong::OnlySeatsEvict)), (false, true));
+    assert_eq!(stale_owner(Some(Wrong::EvictsStaleCopy)), (true, false));
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use dynamo::sim::{
-    Outcome, Variant, Workload, simulate, simulate_application, simulate_long_outage,
-    simulate_pubsub, simulate_sites, simulate_strong,
+    Outcome, Variant, Workload, simulate, simulate_application, simulate_disk_limit,
+    simulate_long_outage, simulate_pubsub, simulate_sites, simulate_strong,
 };
 use parking_lot::Mutex;
 
@@ -23,6 +23,7 @@ pub(crate) enum Kind {
     Strong,
     Local,
     LongOutage,
+    DiskLimit,
     RollingRestart,
     SafeWrites,
     PubSub,
@@ -34,6 +35,7 @@ impl Kind {
             Self::Mixed => simulate(seed, variant.bug()),
             Self::Application => simulate_application(seed, variant.bug()),
             Self::Strong => simulate_strong(seed, variant),
+            Self::DiskLimit => simulate_disk_limit(seed, variant),
             Self::Local => simulate_sites(seed, variant),
             Self::LongOutage => {
                 let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("long_outages.txt");
@@ -51,6 +53,7 @@ impl Kind {
             Self::Mixed => "promises_hold_on_fresh_seeds",
             Self::Application => "invariants_hold_on_fresh_seeds",
             Self::Strong => "strong_keys_on_fresh_seeds",
+            Self::DiskLimit => "full_caches_on_fresh_seeds",
             Self::Local => "local_keys_on_fresh_seeds",
             Self::LongOutage => "long_outages_on_fresh_seeds",
             Self::PubSub => "pubsub_on_fresh_seeds",
@@ -68,7 +71,7 @@ impl Kind {
                     && it.faults.values().sum::<u64>() >= 10
                     && it.simulated_ms >= 100_000
             }),
-            Self::Application => all.all(|it| it.acknowledged >= 30),
+            Self::Application | Self::DiskLimit => all.all(|it| it.acknowledged >= 30),
             Self::Strong | Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
             }
@@ -186,6 +189,12 @@ fn strong_keys_on_fresh_seeds() {
 #[ignore = "second tier: fresh seeds"]
 fn local_keys_on_fresh_seeds() {
     Kind::Local.search(12);
+}
+
+#[test]
+#[ignore = "second tier: fresh seeds"]
+fn full_caches_on_fresh_seeds() {
+    Kind::DiskLimit.search(4);
 }
 
 #[test]

@@ -25,6 +25,10 @@ tls:
 settings:
   log.format: json
 
+# The policy of each key prefix, as for POLICY SET: `{"session:": STRONG, "cache:": LWW TTL 86400}`. A job sets them
+# after each install and upgrade, with the credentials under `backup`. It deletes none: use POLICY DEL for that.
+policies: {}
+
 persistence:
   size: 10Gi
   storageClass: ""

@@ -112,12 +112,16 @@ pub(super) fn restore(
             policy(client, &words)?;
         }
     }
+    let activate = |client: &mut Client| strong.iter().try_for_each(|words| policy(client, words));
+    // A cluster that evicts needs these policies before their keys, or it could evict them.
+    let is_urgent = !strong.is_empty() && space::may_evict(client)?;
+    let activated = is_urgent.then(|| activate(client));
     let mut sender = Sender::new(client, args, bulk_bytes, chain.period())?;
     send_keys(&chain, args, &mut sender, &mut progress)?;
     let mut outcome = sender.finish()?;
     outcome.incomplete = (found.incomplete.len() + found.unread_hints.len()) as u64;
-    // After the keys, so that the activation brings them to all owners.
-    let activated = strong.iter().try_for_each(|words| policy(client, words));
+    // Otherwise after the keys, so that the activation brings them to all owners.
+    let activated = activated.unwrap_or_else(|| activate(client));
     // Last, because a user's rules may end this connection's own permissions.
     outcome.users = users::restore(client, found.of.first(), &saved_users)?;
     if let Err(error) = activated {

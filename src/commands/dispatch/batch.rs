@@ -21,12 +21,13 @@ pub(crate) fn may_batch(node: &Node, session: &Session, argv: Argv<'_>) -> bool 
         && !session.handle.is_cluster_client;
     is_plain
         && resolve(argv).is_some_and(|command| {
-            is_script(command)
-                || is_strong(node, command, argv)
-                || is_safe_write(node, session, command, argv)
+            if is_strong(node, command, argv) {
+                return !node.holds_strong_writes();
+            }
+            (is_script(command) || is_safe_write(node, session, command, argv))
+                && !node.holds(true, true)
         })
         && node.view.load().has_transactions()
-        && !node.holds(true, true)
 }
 
 /// Whether a request joins the batch that `first` began. If so, it counts against its user's rate.

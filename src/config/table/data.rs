@@ -262,7 +262,8 @@ pub(super) const ROWS: &[Setting] = &[
         default: "\"noeviction\"",
         allowed: "one of volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, \
               allkeys-lfu, allkeys-random, noeviction",
-        doc: "What the memory engine evicts at `storage.max_memory`, and the disk engine at `storage.max_disk`.",
+        doc: "What the memory engine evicts at `storage.max_memory`, and the disk engine at `storage.max_disk`. \
+              Strong keys are never evicted.",
         mutable: true,
         shared: true,
         get: |c| c.storage.eviction.clone(),

@@ -276,8 +276,6 @@ impl Node {
                 );
             }
         }
-        // Eviction is off while a strong policy exists.
-        let concerns_strong = policies.has_strong() || !self.facts.activation.versions().is_empty();
         if policies != *kept {
             self.keyspace.policies.store(Arc::new(policies));
             if let Err(error) = self.keep_policies() {
@@ -287,7 +285,7 @@ impl Node {
                 );
             }
         }
-        if config != *before || concerns_strong {
+        if config != *before {
             self.apply(config);
         }
         self.facts.activation.learn(facts);

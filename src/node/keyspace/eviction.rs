@@ -6,6 +6,7 @@
 
 pub(super) mod pins;
 pub(crate) mod replicated;
+pub(crate) mod tombstones;
 pub(crate) mod unevictable;
 pub mod victims;
 
@@ -24,6 +25,7 @@ use crate::protocol::transaction::LockId;
 use crate::record::collection::{packed_deadline, packed_has_leftover};
 use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Slot, entry};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
 use victims::{EvictionPolicy, idleness};
 
@@ -73,6 +75,16 @@ impl Candidate {
 #[inline]
 pub(in crate::node) fn used_bytes(keyspace: &Keyspace, stage: &WriteBatch) -> u64 {
     (keyspace.sums.table_bytes.load(Ordering::Relaxed) + stage.table_bytes as i64).max(0) as u64
+}
+
+impl Keyspace {
+    /// Whether every eviction policy spares this key.
+    pub(in crate::node) fn is_spared(&self, key: &[u8]) -> bool {
+        if is_planted(Wrong::EvictsStrongKeys) {
+            return false;
+        }
+        self.policies.load().is_strong(key)
+    }
 }
 
 /// The outcome of eviction.

@@ -369,7 +369,7 @@ pub(super) fn forget_first(
     forgotten > 0
 }
 
-enum Fate {
+pub(super) enum Fate {
     Forgotten,
     /// Written again since, or gone already.
     Alive,
@@ -378,7 +378,7 @@ enum Fate {
 }
 
 /// Drops the key's record if it is a tombstone and `goes` accepts it.
-fn forget_one(
+pub(super) fn forget_one(
     space: &mut Space,
     stage: &mut WriteBatch,
     token: Token,

@@ -285,6 +285,7 @@ impl Locked<'_> {
         let is_expected = is_planted(Wrong::ActorIsReused)
             || self.keyspace.floors.may_have_reported(theirs)
             || self.partition(place.partition).last_dropped.is_some()
+            || theirs <= self.partition(place.partition).tombstones_dropped_until
             || self.floor_covers(place, dot)
             || self.is_flushed_dot(dot)
             || self

@@ -137,6 +137,8 @@ pub struct Partition {
     /// Incremented when records leave the memtable or the tree. A reader of the tree compares it before and after, to
     /// detect stale data.
     pub evictions: u64,
+    /// The disk limit may have dropped tombstones up to this time, although the floor did not cover them.
+    pub(in crate::node) tombstones_dropped_until: Hlc,
 }
 
 impl Partition {
@@ -147,6 +149,7 @@ impl Partition {
             used_spaces: 0,
             floor,
             last_dropped: None,
+            tombstones_dropped_until: Hlc(0),
             reservations: Reservations::default(),
             term: TermState::default(),
             complete,

@@ -33,6 +33,7 @@ impl Locked<'_> {
         keyspace.policies.load().of(key).conflict == Conflict::Lww
             && !node.wholeness.lacks(place.partition)
             && dropped.is_none_or(|at| at <= repeat.sent)
+            && self.partition(place.partition).tombstones_dropped_until <= repeat.sent
             && !seen.any(|(actor, interval)| interval.to > repeat.sent && may_have_run(actor))
             && !floor
                 .iter()

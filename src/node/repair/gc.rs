@@ -61,6 +61,8 @@ pub struct Floors {
     split_at: AtomicU64,
     /// A dead record has been kept for the horizon since the last barrier.
     pub(crate) awaits_horizon: AtomicBool,
+    /// The monotonic time until which the floors rise quickly, because tombstones crowd the disk.
+    hurries_until_ms: AtomicU64,
     /// The least W that a client of this node has chosen. Clients of an unreachable node may do the same.
     least_chosen_w: AtomicU8,
     /// The same for each member, as far as gossip has brought it.
@@ -76,6 +78,16 @@ impl Floors {
             least_chosen_w: AtomicU8::new(u8::MAX),
             ..Self::default()
         }
+    }
+
+    /// Shortens the GC periods for the next minute.
+    pub(crate) fn hurry(&self, now_ms: u64) {
+        self.hurries_until_ms
+            .store(now_ms + 60_000, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_hurried(&self, now_ms: u64) -> bool {
+        now_ms < self.hurries_until_ms.load(Ordering::Relaxed)
     }
 
     /// Records a W that a client has chosen with QUORUM.

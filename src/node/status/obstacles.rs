@@ -81,7 +81,11 @@ pub(crate) const OBSTACLES: &[Obstacle] = &[
         effect: Effect::StallsWrites,
         cause: "eviction has not made room below storage.max_disk",
         after_ms: STALL_MS,
-        holds: |node| admits(node, Admission::Hold) || admits(node, Admission::Shed),
+        holds: |node| {
+            node.durable
+                .as_ref()
+                .is_some_and(|it| it.disk_limit.holds_writes())
+        },
     },
     Obstacle {
         name: "flush_behind",
@@ -120,7 +124,7 @@ fn admits(node: &Node, admission: Admission) -> bool {
 pub(crate) struct Obstacles {
     /// The memory engine's last periodic eviction could not make room.
     pub(crate) is_memory_full: AtomicBool,
-    /// The bytes that a `volatile-*` policy could not evict, when they were last measured.
+    /// The bytes that the node could not evict, when they were last measured.
     pub(crate) unevictable_bytes: AtomicU64,
     /// When each obstacle that holds began.
     since_ms: Mutex<BTreeMap<&'static str, u64>>,
@@ -134,8 +138,8 @@ pub(crate) struct StorageUse {
     pub(crate) used: u64,
     /// The node refuses writes when `used` reaches this.
     pub(crate) limit: u64,
-    /// The node evicts keys with a TTL, so `used` counts only the others.
-    pub(crate) is_volatile: bool,
+    /// If the node evicts, which keys it spares. `used` then counts only those.
+    pub(crate) spared: Option<&'static str>,
 }
 
 impl Obstacle {
@@ -180,7 +184,7 @@ impl Node {
         }
     }
 
-    /// `None` without a limit, or with a policy that can evict every key.
+    /// `None` without a limit, or if the node can evict every key.
     pub(crate) fn storage_use(&self) -> Option<StorageUse> {
         let (mut used, limit) = if let Some(engine) = &self.durable {
             (engine.stored_bytes(), engine.max_disk()?.admitted_bytes())
@@ -189,14 +193,21 @@ impl Node {
             (used, self.config.load().storage.max_memory)
         };
         let eviction = &self.keyspace.eviction;
-        let is_volatile = eviction.policy().only_volatile();
-        if is_volatile {
+        let has_strong = self.keyspace.policies.load().has_strong();
+        let spared = match (eviction.policy().only_volatile(), has_strong) {
+            _ if !eviction.has_policy() => None,
+            (true, true) => Some("Strong keys and keys without a TTL"),
+            (true, false) => Some("Keys without a TTL"),
+            (false, true) => Some("Strong keys"),
+            (false, false) => return None,
+        };
+        if spared.is_some() {
             used = used.min(self.stats.obstacles.unevictable_bytes.load(Relaxed));
         }
-        (limit > 0 && (is_volatile || !eviction.has_policy())).then_some(StorageUse {
+        (limit > 0).then_some(StorageUse {
             used,
             limit,
-            is_volatile,
+            spared,
         })
     }
 

@@ -60,9 +60,9 @@ impl Node {
         }
     }
 
-    /// Whether both sides of a network partition can have a write quorum. False for a cache, which has no strong keys.
+    /// Whether both sides of a network partition can have a write quorum, and the engine allows strong keys.
     fn needs_strong(&self) -> bool {
-        if !self.is_logged() || self.keyspace.eviction.has_policy() {
+        if !self.is_logged() {
             return false;
         }
         let view = self.view.load();

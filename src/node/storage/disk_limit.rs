@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use super::DiskEngine;
 use crate::env::clock::sleep;
 use crate::protocol::disk_limit::{Admission, Limit};
+use crate::types::Database;
 
 pub(super) const OVER_LIMIT: &str =
     "OOM command not allowed when used disk space > 'storage.max_disk'.";
@@ -36,6 +37,9 @@ pub(crate) struct DiskLimit {
     admission: AtomicU8,
     /// Eviction cannot make room.
     pub(crate) is_stuck: AtomicBool,
+    /// The starting node is fetching the cluster's policies. Its disk may be older than a strong one, so it evicts
+    /// nothing yet.
+    pub(crate) awaits_policies: AtomicBool,
     /// Notified when a limit is set.
     pub(crate) is_set: Notify,
     /// Serializes eviction requests, so that each sees the result of the previous one.
@@ -50,6 +54,17 @@ impl DiskLimit {
     #[inline]
     pub(crate) fn is(&self, admission: Admission) -> bool {
         self.admission.load(Relaxed) == admission as u8
+    }
+
+    /// Whether clients' writes wait for eviction, at least those that are not strong.
+    #[inline]
+    pub(in crate::node) fn holds_writes(&self) -> bool {
+        self.is(Admission::Hold) || self.sheds_copies()
+    }
+
+    #[inline]
+    pub(super) fn sheds_copies(&self) -> bool {
+        self.is(Admission::Shed) || self.is(Admission::HoldStrong)
     }
 
     /// Whether other compactions must wait, because a third copy of the tree would exceed the limit.
@@ -87,7 +102,22 @@ impl DiskEngine {
         (bytes > 0).then(|| Limit {
             bytes,
             evicts: self.keyspace.eviction.has_policy(),
+            has_strong: self.keyspace.policies.load().has_strong(),
         })
+    }
+
+    /// Whether this is a copy of a strong key or a ledger, which only the limit would refuse. The node accepts those,
+    /// so that a full cache does not cost them their majority.
+    #[cold]
+    pub(crate) fn may_merge_protected(
+        &self,
+        database: Database,
+        key: &[u8],
+        length: usize,
+    ) -> bool {
+        (database == Database::INTERNAL || self.keyspace.is_spared(key))
+            && self.may_take(length).is_ok()
+            && self.keeps_up().is_ok()
     }
 
     /// The size of the LSM tree's current files.
@@ -124,15 +154,17 @@ impl DiskEngine {
             || self.applier.drains() < self.disk_limit.wanted_flushes.load(Relaxed)
     }
 
-    /// Flushes the dirty records. Unlike [`Self::drain`], it starts no compaction.
+    /// Flushes the dirty records and the logged floors. Unlike [`Self::drain`], it starts no compaction.
     pub(crate) async fn flush_for_limit(&self) {
-        if self.dirty_bytes() == 0 {
+        let is_clean = || self.dirty_bytes() == 0 && self.applier.undrained() == 0;
+        if is_clean() {
             return;
         }
         let is_flushing = self.applier.epoch.load(Relaxed) != 0;
         let wanted = self.applier.drains() + 1 + u64::from(is_flushing);
         self.disk_limit.wanted_flushes.store(wanted, Relaxed);
-        self.poll_until(|| self.applier.drains() >= wanted).await;
+        self.poll_until(|| self.applier.drains() >= wanted || is_clean())
+            .await;
     }
 
     /// Compacts the whole LSM tree, and waits until the old files are deleted. `left` is the expected size of the

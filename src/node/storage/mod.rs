@@ -286,7 +286,7 @@ impl DiskEngine {
     /// other requests too. So it is refused if the flusher is far behind, and the peer delivers it later.
     pub fn may_merge(&self, length: usize) -> Result<(), &'static str> {
         self.may_take(length)?;
-        if self.disk_limit.is(Admission::Shed) {
+        if self.disk_limit.sheds_copies() {
             return Err(disk_limit::OVER_LIMIT);
         }
         self.keeps_up()
@@ -306,9 +306,12 @@ impl DiskEngine {
     /// catches up, and the client must get the error.
     #[inline]
     pub fn holds_writes(&self) -> bool {
-        let is_evicting =
-            self.disk_limit.is(Admission::Hold) || self.disk_limit.is(Admission::Shed);
-        (self.is_behind() || is_evicting) && self.may_write().is_ok()
+        (self.is_behind() || self.disk_limit.holds_writes()) && self.may_write().is_ok()
+    }
+
+    /// Like [`Self::holds_writes`], for strong writes.
+    fn holds_strong_writes(&self) -> bool {
+        self.holds_writes() && (self.is_behind() || self.disk_limit.is(Admission::HoldStrong))
     }
 
     /// Whether the unflushed data exceeds `storage.dirty_bytes`.

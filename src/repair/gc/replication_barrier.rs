@@ -89,7 +89,7 @@ impl Barrier<'_> {
     }
 
     /// Like [`Self::is_everywhere`], among the members that the failure detector considers up.
-    pub(super) async fn is_on_reachable_owners(&self, within: Duration) -> bool {
+    pub(crate) async fn is_on_reachable_owners(&self, within: Duration) -> bool {
         let view = self.0.node.view.load_full();
         let is_excused = |member| !view.is_reachable(member);
         let reached = |level| self.reached_except(is_excused, level, within);

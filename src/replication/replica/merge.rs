@@ -158,7 +158,8 @@ impl Served {
     }
 
     /// Whether this node accepts an operation although it is short of disk space. It accepts deletes. It also accepts
-    /// new writes from a sender that is full too, because such a sender admits only commands that add no data.
+    /// new writes from a sender that is full too, because such a sender admits only commands that add no data. At
+    /// `storage.max_disk`, it accepts strong keys.
     #[cold]
     pub(super) fn may_use_reserve(&self, node: &Node, one: &Operation<'_>) -> bool {
         let view = node.view.load();
@@ -172,7 +173,10 @@ impl Served {
             }
             Payload::Patch(_) => false,
         };
-        (is_admitted || is_removal()) && node.may_merge_removal()
+        let (named, durable) = (one.named, node.durable.as_ref());
+        durable
+            .is_some_and(|it| it.may_merge_protected(named.database, named.key, one.bytes().len()))
+            || (is_admitted || is_removal()) && node.may_merge_removal()
     }
 
     /// Merges or refuses one operation. Returns false if the key must be loaded first.

@@ -140,5 +140,5 @@ rpcs! {
     /// Evicts keys for a full node. The reply has one byte for each verdict.
     Evict "evict": Vec<Key> => Raw, Task, SeatEviction;
     /// Evicts from the disk engine until these partitions have that size.
-    Shrink "shrink": (Vec<PartitionId>, u64) => (), Task, DiskEviction;
+    Shrink "shrink": (Vec<PartitionId>, u64) => (), Urgent, DiskEviction;
 }

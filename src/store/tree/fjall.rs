@@ -350,10 +350,11 @@ impl Tree for FjallTree {
 
     fn sizes(&self) -> Result<TreeSizes, TreeError> {
         let open = self.readable()?;
-        let (data_bytes, unmerged) = (open.data.disk_space(), open.data.l0_table_count() as u64);
+        let (data_bytes, unmerged) = (open.table_bytes(), open.data.l0_table_count() as u64);
+        let all_keyspaces = open.database.disk_space().map_err(unreadable)?;
         Ok(TreeSizes {
             data_bytes,
-            disk_bytes: open.database.disk_space().map_err(unreadable)?,
+            disk_bytes: all_keyspaces.saturating_sub(open.data.disk_space()) + data_bytes,
             entries: open.data.approximate_len() as u64,
             unmerged_tables: unmerged,
             merge_bytes: merge_bytes(data_bytes, unmerged, self.config.unmerged_threshold.into()),
@@ -389,8 +390,8 @@ impl Tree for FjallTree {
         let Ok(open) = self.writable() else {
             return true;
         };
-        // A table's size leaves out its index and filter.
-        let current = open.data.disk_space();
+        // Allow for the unfinished files of a flush.
+        let current = open.table_bytes();
         open.database.active_compactions() == 0
             && open.data.l0_table_count() < usize::from(self.config.unmerged_threshold)
             && open.old_file_bytes() <= bytes.saturating_add(current / 8)

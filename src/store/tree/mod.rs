@@ -96,7 +96,7 @@ pub trait Tree: Send + Sync + 'static {
         true
     }
 
-    /// The bytes on disk beyond [`TreeSizes::data_bytes`]. Most are in replaced or unfinished files.
+    /// The bytes on disk beyond [`TreeSizes::data_bytes`], which are in replaced or unfinished files.
     fn old_file_bytes(&self) -> u64 {
         0
     }
@@ -134,7 +134,7 @@ pub trait Tree: Send + Sync + 'static {
 /// Approximate sizes, for metrics and pacing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TreeSizes {
-    /// The size of the entries on disk.
+    /// The size of the entries on disk, with their indexes and filters.
     pub data_bytes: u64,
     /// Bytes on disk, journals included.
     pub disk_bytes: u64,

@@ -17,6 +17,7 @@ mod console;
 mod copies;
 mod faults;
 mod forgetting;
+mod full_cache;
 mod full_disk;
 mod growth;
 mod history;

@@ -19,7 +19,7 @@ use crate::common::needs::require;
 use crate::common::server::{Launch, Server};
 use crate::common::wire::Wire;
 
-/// Prefixes and their policies. Only the disk engine without eviction allows the last one.
+/// Prefixes and their policies. Only the disk engine allows the last one.
 const POLICIES: &[(&str, &str)] = &[
     ("lww:", "LWW"),
     ("siblings:", "SIBLINGS"),
@@ -95,7 +95,7 @@ impl Subject {
         for setting in &settings {
             cluster.set(setting);
         }
-        let lacks_strong = engine == Engine::Memory || settings.contains(&EVICTS);
+        let lacks_strong = engine == Engine::Memory;
         let policies = &POLICIES[..POLICIES.len() - usize::from(lacks_strong)];
         let data = Data::new(policies.iter().map(|it| it.0));
         let model = Launch::memory(&directory.path().join("model")).start();

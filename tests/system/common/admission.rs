@@ -34,6 +34,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::cold::", BUSY),
     ("cluster::commands::", BUSY),
     ("cluster::forgetting::", BUSY),
+    ("cluster::full_cache::", BUSY),
     ("cluster::full_disk::", BUSY),
     ("cluster::large_values::", BUSY),
     ("cluster::long_scripts::", BUSY),

@@ -3,10 +3,11 @@
 {{- end }}
 
 {{/*
-A pod with the backups' volume. It runs `script` with `args`, followed by the options that connect to the cluster.
-It lacks the nodes' labels, so that no Service selects it.
+The pod of a job. It runs `script` with `args`, followed by the options that connect to the cluster.
+It has the backups' volume, unless `withoutVolume` is set. It lacks the nodes' labels, so that no Service
+selects it.
 */}}
-{{- define "dynamo.backupPod" -}}
+{{- define "dynamo.jobPod" -}}
 {{- with .chart -}}
 restartPolicy: Never
 automountServiceAccountToken: false
@@ -22,7 +23,7 @@ securityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 containers:
-  - name: backup
+  - name: {{ $.name | default "backup" }}
     image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
     imagePullPolicy: {{ .Values.image.pullPolicy }}
     command: [sh, -c, {{ $.script | quote }}, dynamo-backup]
@@ -52,7 +53,9 @@ containers:
       readOnlyRootFilesystem: true
       capabilities: {drop: [ALL]}
     volumeMounts:
+      {{- if not $.withoutVolume }}
       - {name: data, mountPath: /data}
+      {{- end }}
       {{- if .Values.tls.enabled }}
       - {name: tls, mountPath: /etc/dynamo/tls, readOnly: true}
       {{- end }}
@@ -60,8 +63,10 @@ containers:
       - {name: client, mountPath: /etc/dynamo/client, readOnly: true}
       {{- end }}
 volumes:
+  {{- if not $.withoutVolume }}
   - name: data
     persistentVolumeClaim: {claimName: {{ include "dynamo.backup" . }}}
+  {{- end }}
   {{- if .Values.tls.enabled }}
   - name: tls
     secret:

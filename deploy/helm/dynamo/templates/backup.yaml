@@ -39,7 +39,7 @@ spec:
       template:
         {{- $script := .Files.Get "files/dynamo-backup" }}
         {{- $args := list "/data" .Values.backup.keep }}
-        spec: {{- include "dynamo.backupPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
+        spec: {{- include "dynamo.jobPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
 ---
 # This never runs by itself. It is the template for `kubectl create job --from`.
 apiVersion: batch/v1
@@ -57,10 +57,10 @@ spec:
       template:
         {{- $script = .Files.Get "files/dynamo-restore" }}
         {{- $args = concat (list "/data" (.Values.backup.restoreFrom | default "newest")) (.Values.backup.restoreOptions | default list) }}
-        spec: {{- include "dynamo.backupPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
+        spec: {{- include "dynamo.jobPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
 ---
 # Some storage binds a claim only when a pod uses it, and `helm --wait` waits for that.
-{{- $pod := include "dynamo.backupPod" (dict "chart" . "script" "true" "args" list) }}
+{{- $pod := include "dynamo.jobPod" (dict "chart" . "script" "true" "args" list) }}
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -134,6 +134,13 @@ impl Limit {
     }
 }
 
+/// Whether the cluster has an eviction policy. Also true if the user may not read INFO.
+pub(super) fn may_evict(client: &mut Client) -> anyhow::Result<bool> {
+    let info = client.call(&["INFO", "memory"])?;
+    let info = info.as_bulk().map(String::from_utf8_lossy);
+    Ok(info.is_none_or(|it| info_field(&it, "maxmemory_policy") != "noeviction"))
+}
+
 /// Checks the nodes that report a limit. A user who may not read the reports relies on the nodes' own refusals.
 pub(super) fn check(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> anyhow::Result<()> {
     let Some(status) = Status::read(&client.call(&["RING", "STATUS"])?) else {

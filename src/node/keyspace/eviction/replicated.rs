@@ -303,7 +303,7 @@ impl<'a> Evictor<'a> {
 
     /// Removes a key of a partition whose seat this node holds, on all owners.
     fn evict(&mut self, victim: &Candidate) -> bool {
-        evict_at_seat(
+        evict_everywhere(
             self.node,
             self.stage,
             &self.view,
@@ -383,21 +383,49 @@ impl<'a> Evictor<'a> {
     }
 }
 
-/// Evicts a key from the disk engine if this node coordinates it. Returns false if the key stays, for example because
-/// it is not loaded.
+/// In which role a node evicts from its disk engine. An eviction removes only the versions that the node has seen, so
+/// it needs no seat.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Role {
+    /// It coordinates the key's writes, seated or not.
+    Coordinator,
+    /// It merely stores the key.
+    Holder,
+}
+
+impl Role {
+    pub(crate) fn may_evict(self, view: &RoutingTable, id: PartitionId) -> bool {
+        if is_planted(Wrong::OnlySeatsEvict) {
+            return is_seat(view, id);
+        }
+        // Routing table 0 describes a single node even if the node belongs to a cluster.
+        view.number > 0
+            && match self {
+                Self::Coordinator => view.alone || view.route(id).seat == Some(NodeIndex::ME),
+                Self::Holder => true,
+            }
+    }
+}
+
+/// Evicts a key from the disk engines of all owners. Returns false if the key stays, for example because it is not
+/// loaded.
 pub(crate) fn evict_stored(
     node: &Node,
     stage: &mut WriteBatch,
     view: &Arc<RoutingTable>,
     key: &Key,
+    role: Role,
 ) -> bool {
-    // Routing table 0 describes a single node even if the node belongs to a cluster.
-    let coordinates =
-        view.number > 0 && (view.alone || is_seat(view, node.keyspace.partition_of(&key.name)));
-    coordinates && evict_at_seat(node, stage, view, (key.database, &*key.name))
+    let id = node.keyspace.partition_of(&key.name);
+    // A write from any other node would dispute the seat. The missed lists deliver it as a repair.
+    let was_deferring = stage.defer(!Role::Coordinator.may_evict(view, id));
+    let is_evicted =
+        role.may_evict(view, id) && evict_everywhere(node, stage, view, (key.database, &*key.name));
+    stage.defer(was_deferring);
+    is_evicted
 }
 
-fn evict_at_seat(
+fn evict_everywhere(
     node: &Node,
     stage: &mut WriteBatch,
     view: &Arc<RoutingTable>,
@@ -434,7 +462,7 @@ fn evict_at_seat(
     is_evicted
 }
 
-pub(crate) fn is_seat(view: &RoutingTable, id: PartitionId) -> bool {
+fn is_seat(view: &RoutingTable, id: PartitionId) -> bool {
     view.route(id).seat == Some(NodeIndex::ME)
         && matches!(view.seats.standing(id), Standing::Seated { .. })
 }
@@ -470,10 +498,14 @@ impl Search<'_> {
 }
 
 impl Locked<'_> {
-    /// Whether a key is loaded, and the policy allows evicting it. It may have lost its TTL since it was chosen.
+    /// Whether a key is loaded, and may be evicted. It may have lost its TTL or become strong since it was chosen.
     fn is_evictable(&mut self, key: &[u8]) -> bool {
         let (place, eviction) = (self.place(key), &self.keyspace.eviction);
-        if !eviction.has_policy() || self.lacks_cells_at((place, key), std::iter::empty()) {
+        let is_strong = self.keyspace.is_spared(key);
+        if is_strong
+            || !eviction.has_policy()
+            || self.lacks_cells_at((place, key), std::iter::empty())
+        {
             return false;
         }
         !eviction.policy().only_volatile()

@@ -286,3 +286,45 @@ fn unevictable_bytes_are_those_of_the_keys_without_a_ttl() {
         );
     }
 }
+
+/// No floor covers these tombstones, so only those of a cache may go.
+#[test]
+fn the_disk_limit_drops_only_the_tombstones_of_evictable_keys() {
+    use crate::node::keyspace::policy::{Conflict, Policies};
+    use crate::node::transaction::Key;
+    for (eviction, expected) in [
+        (Policy::NoEviction, &[][..]),
+        (Policy::VolatileLru, &["cache", "expired"]),
+        (Policy::AllKeysLru, &["plain", "cache", "expired"]),
+    ] {
+        let mut fixture = Fixture::with_policy(1, eviction);
+        let (keyspace, mut policies) = (
+            std::sync::Arc::clone(&fixture.keyspace),
+            Policies::default(),
+        );
+        policies.set_text(b"strong", "strong ttl=60", Conflict::Lww);
+        policies.set_text(b"cache", "lww ttl=60", Conflict::Lww);
+        keyspace.policies.store(policies.into());
+        let mut keys = vec![
+            "strong",
+            "plain",
+            "cache",
+            "cache:late",
+            "cache:live",
+            "expired",
+        ];
+        for key in &keys {
+            fixture.set(key, "v", (*key == "expired").then_some(1));
+        }
+        assert!(keys.iter().take(3).all(|key| fixture.delete(key)));
+        let (until, now) = (keyspace.clock.last(), WallMs(fixture.now.0 + 10));
+        fixture.delete("cache:late");
+        let stage = &mut fixture.stage;
+        crate::node::keyspace::expiry::reap_due(&keyspace, stage, now, 10, &mut Vec::new());
+        keys.retain(|key| {
+            let key = Key::new(Database(0), key.as_bytes());
+            tombstones::drop_tombstone(&keyspace, stage, &key, until, now)
+        });
+        assert_eq!(keys, expected, "{eviction:?}");
+    }
+}

@@ -91,11 +91,12 @@ pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
         return;
     };
     let (used, limit, is_on_disk) = (storage.used, storage.limit, facts.storage.is_some());
-    if storage.is_volatile && is_near(used, limit) {
+    if let Some(spared) = storage.spared
+        && is_near(used, limit)
+    {
         let (used, limit) = (size(used), size(limit));
-        let what = format!(
-            "Keys without a TTL take {used}, and cannot be evicted. Writes are refused at {limit}."
-        );
+        let what =
+            format!("{spared} take {used}, and cannot be evicted. Writes are refused at {limit}.");
         let ailment = if is_on_disk {
             catalog::NEAR_MAX_DISK
         } else {

@@ -1,27 +1,29 @@
-//! Scans the LSM tree for the size of each key and its rank under the eviction policy.
+//! Scans the LSM tree for the size and the eviction rank of each key and tombstone.
 //!
 //! The tree stores no access times. A key's last use comes from the memtable, or from a bounded table of keys that were
 //! read before they left it, or else it is the key's last write.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use crate::env::rng;
 use crate::node::Node;
+use crate::node::keyspace::eviction::tombstones::{Risk, TombstoneRules};
 use crate::node::keyspace::eviction::victims::{EvictionPolicy, LFU_START, decayed};
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::surviving_flushdb;
 use crate::protocol::transaction::Key;
 use crate::record::collection::stored::Head;
-use crate::record::{self, Peek};
+use crate::record::{self, Peek, Record};
 use crate::store::key::{generation_of, parse_record_key, parse_record_value, partition_range};
 use crate::store::table::{Entry, entry};
-use crate::types::{Database, PartitionId, Token, WallMs};
+use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
 use crate::version::LEASE_MS;
 
-/// A page ends with the key at which it reaches either size. Its victims are loaded as one batch.
-const PAGE_KEYS: usize = 256;
-const PAGE_BYTES: u64 = 2 << 20;
+/// A page ends with the key at which it reaches either size. Victims are loaded in batches of about that size.
+pub(crate) const PAGE_KEYS: usize = 256;
+pub(crate) const PAGE_BYTES: u64 = 2 << 20;
 
 /// Access times are whole seconds and lag a little. An access within this time of a write counts as that write. Later
 /// accesses are moved forward by this much, so that the lag never ranks a read as older than an earlier write.
@@ -50,6 +52,8 @@ pub(crate) struct Ranking {
     start_ms: u64,
     now_s: u32,
     salt: u64,
+    /// The hybrid time at which the ranking was made.
+    pub(crate) began: Hlc,
 }
 
 impl Ranking {
@@ -68,6 +72,7 @@ impl Ranking {
             start_ms: (now + shift_ms).saturating_sub(node.mono_ms()),
             now_s: node.keyspace.use_now().now,
             salt: rng::random_u64() | 1,
+            began: node.keyspace.clock.last(),
         }
     }
 
@@ -77,6 +82,7 @@ impl Ranking {
         {
             return None;
         }
+        let written_ms = key.written.wall().0;
         let (frequency, time) = match self.policy {
             EvictionPolicy::NoEviction => return None,
             EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => {
@@ -86,14 +92,14 @@ impl Ranking {
             EvictionPolicy::AllKeysLfu | EvictionPolicy::VolatileLfu => {
                 // The key may have been used in a minute that began after this ranking.
                 let count = used.map_or(0, |it| decayed(it, self.now_s.max((it >> 8) * 60)));
-                (count.max(LFU_START), key.written.0)
+                (count.max(LFU_START), written_ms)
             }
             EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru => {
                 let read = used.map(|second| self.start_ms + (u64::from(second) + 1) * 1_000);
                 (
                     0,
-                    read.filter(|at| *at > key.written.0 + SAME_USE_MS)
-                        .map_or(key.written.0, |at| at + SAME_USE_MS),
+                    read.filter(|at| *at > written_ms + SAME_USE_MS)
+                        .map_or(written_ms, |at| at + SAME_USE_MS),
                 )
             }
         };
@@ -107,17 +113,33 @@ pub(crate) struct StoredKey {
     pub(crate) bytes: u64,
     /// Higher ranks are evicted first. `None`: the policy does not evict it.
     pub(crate) rank: Option<u64>,
+    /// It is a string of one version and no counter, so any later write replaces it entirely.
+    pub(crate) is_plain: bool,
+    pub(crate) written: Hlc,
     token: Token,
-    written: WallMs,
     expiry: Option<WallMs>,
     /// The generation under which a collection's elements are stored.
     generation: Option<u64>,
 }
 
-/// The live keys in one range of a partition.
+/// A tombstone in the tree that the node may drop.
+pub(crate) struct StoredTombstone {
+    pub(crate) key: Key,
+    pub(crate) bytes: u64,
+    /// Higher ranks are dropped first.
+    pub(crate) rank: u64,
+}
+
+enum Stored {
+    Live(StoredKey),
+    Dead(Key, Record),
+}
+
+/// The records in one range of a partition.
 #[derive(Default)]
 pub(crate) struct Page {
     pub(crate) keys: Vec<StoredKey>,
+    pub(crate) tombstones: Vec<StoredTombstone>,
     /// The bytes that belong to no live key, such as tombstones and elements of deleted collections.
     pub(crate) dead: u64,
     /// All bytes read, including those of keys whose delete is not flushed yet.
@@ -158,23 +180,42 @@ impl DiskEngine {
     pub(crate) fn ranked_page(&self, id: PartitionId, from: Vec<u8>, ranking: Ranking) -> Page {
         let (start, end) = partition_range(id);
         let mut page = Page::default();
+        let floor = Arc::clone(&self.keyspace.lock(id).floor);
+        let rules = TombstoneRules {
+            keyspace: &self.keyspace,
+            id,
+            floor: &floor,
+            until: ranking.began,
+            now: self.now(),
+        };
         let visited = self
             .tree
             .visit(&from.max(start), Some(&end), &mut |name, value| {
                 let Some(place) = parse_record_key(name) else {
                     return ControlFlow::Continue(());
                 };
+                let bytes = (name.len() + value.len()) as u64;
                 if place.rest.is_empty() {
-                    if page.keys.len() >= PAGE_KEYS || page.scanned >= PAGE_BYTES {
+                    if page.keys.len() + page.tombstones.len() >= PAGE_KEYS
+                        || page.scanned >= PAGE_BYTES
+                    {
                         page.next = Some(name.to_vec());
                         return ControlFlow::Break(());
                     }
                     let stored = parse_record_value(place.name, value);
-                    page.keys.extend(
-                        stored.and_then(|it| self.live_key(place.database, place.token, it)),
-                    );
+                    match stored.and_then(|it| self.classify(place.database, place.token, it)) {
+                        Some(Stored::Live(key)) => page.keys.push(key),
+                        Some(Stored::Dead(key, dead)) => {
+                            let rank = rules.risk(&key, &dead).map(Risk::rank);
+                            page.tombstones.extend(rank.map(|rank| StoredTombstone {
+                                key,
+                                bytes,
+                                rank,
+                            }));
+                        }
+                        None => {}
+                    }
                 }
-                let bytes = (name.len() + value.len()) as u64;
                 page.scanned += bytes;
                 let owner = page.keys.last_mut().filter(|it| {
                     (it.key.database, it.token) == (place.database, place.token)
@@ -189,9 +230,15 @@ impl DiskEngine {
         if let Err(error) = visited {
             tracing::debug!(%error, partition = id.0, "eviction skips an unreadable part of the LSM tree");
         }
+        self.rank_keys(id, &mut page.keys, ranking);
+        page
+    }
+
+    /// Ranks the keys, and leaves out those that have been deleted since their flush.
+    fn rank_keys(&self, id: PartitionId, keys: &mut Vec<StoredKey>, ranking: Ranking) {
         let partition = self.keyspace.lock(id);
         let uses = self.disk_limit.uses.lock();
-        page.keys.retain_mut(|it| {
+        keys.retain_mut(|it| {
             let found = partition
                 .space(it.key.database)
                 .and_then(|space| space.table.get(it.token, &it.key.name));
@@ -208,43 +255,48 @@ impl DiskEngine {
                 Some(_) if !now.frequency => Some(now.now),
                 _ => cold(),
             };
-            it.rank = ranking.rank(it, used);
-            // The memtable may have a delete that is not flushed yet.
+            it.rank = ranking
+                .rank(it, used)
+                .filter(|_| !self.keyspace.is_spared(&it.key.name));
             found.is_none_or(|found| found.is(entry::COUNTED | entry::LOADING))
         });
-        page
     }
 
-    fn live_key(
+    /// `None`: a FLUSHDB covers the record, or it is unreadable.
+    fn classify(
         &self,
         database: Database,
         token: Token,
         (key, bytes): (&[u8], &[u8]),
-    ) -> Option<StoredKey> {
+    ) -> Option<Stored> {
         let left = surviving_flushdb(&self.keyspace, database, bytes)?;
+        let (key, mut is_plain) = (Key::new(database, key), false);
         let (written, expiry, generation) = if Head::is(bytes) {
             let head = Head::decode(bytes).ok()?;
             let expiry = head.deadline(|| self.keyspace.actors.lock().clone());
             let expiry = expiry.filter(|_| !head.may_have_leftover_deadline());
             (head.clock.last(), expiry, Some(head.generation))
-        } else if let Peek::Simple(simple) = record::peek(&left).ok()? {
-            simple
-                .value
-                .map(|_| (simple.dot.hlc, simple.expiry, None))?
+        } else if let Peek::Simple(simple) = record::peek(&left).ok()?
+            && simple.value.is_some()
+        {
+            is_plain = simple.counted.is_none();
+            (simple.dot.hlc, simple.expiry, None)
         } else {
-            let record = record::decode(&left)
-                .ok()
-                .filter(record::Record::has_value)?;
+            let record = record::decode(&left).ok()?;
+            if !record.has_value() {
+                return Some(Stored::Dead(key, record));
+            }
             (record.last(), record.last_expiry(), None)
         };
-        Some(StoredKey {
-            key: Key::new(database, key),
+        Some(Stored::Live(StoredKey {
+            key,
             bytes: 0,
             rank: None,
+            is_plain,
+            written,
             token,
-            written: written.wall(),
             expiry,
             generation,
-        })
+        }))
     }
 }

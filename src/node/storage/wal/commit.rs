@@ -15,6 +15,7 @@ use crate::node::keyspace::eviction::{Room, evict_until, used_bytes};
 use crate::node::storage::{CacheHold, DiskEngine, LoadBatch};
 use crate::node::{HeldPage, Locked, Node, Wanted, WriteBatch};
 use crate::protocol::anti_entropy::Row;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, Hlc};
 
 /// The outcome of a group commit.
@@ -43,10 +44,7 @@ impl Node {
                 .bound
                 .store(config.storage.max_memory, Ordering::Relaxed),
         }
-        if self.keyspace.policies.load().has_strong() {
-            // Each of the two refuses the other, but they can be set on two nodes at once.
-            eviction.set_policy(EvictionPolicy::NoEviction);
-        } else if let Some(policy) = EvictionPolicy::parse(&config.storage.eviction) {
+        if let Some(policy) = EvictionPolicy::parse(&config.storage.eviction) {
             eviction.set_policy(policy);
         }
         if let Some(durable) = &self.durable {
@@ -205,6 +203,17 @@ impl Node {
                     .durable
                     .as_ref()
                     .is_some_and(|durable| durable.holds_writes()))
+    }
+
+    /// Whether a strong write must wait too. A full cache does not hold it, or locks would expire unrenewed.
+    pub(crate) fn holds_strong_writes(&self) -> bool {
+        if is_planted(Wrong::StrongWaitsForEviction) {
+            return self.holds(true, false);
+        }
+        let durable = self.durable.as_deref();
+        self.is_paused()
+            || self.is_paused_for_snapshot()
+            || durable.is_some_and(DiskEngine::holds_strong_writes)
     }
 
     /// Whether CLIENT PAUSE is in effect. Reads the clock only if a pause is set.

@@ -1,6 +1,7 @@
 //! One open fjall database, with its three keyspaces and their periodic housekeeping (`tick`). A full disk poisons the
 //! database permanently, so `FjallTree` then opens a new one.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -40,6 +41,14 @@ pub(super) struct Keyspaces {
     pub(super) pace: Mutex<Pace>,
     /// A [`Reader`] that kept replaced files has ended since the last tick.
     has_released_files: AtomicBool,
+    file_sizes: Mutex<FileSizes>,
+}
+
+/// The sizes of the table files in one version of `data`. A table never changes, so each is measured once.
+#[derive(Default)]
+struct FileSizes {
+    version: Option<u64>,
+    by_table: BTreeMap<u64, u64>,
 }
 
 /// Accompanies a long-lived iterator. It keeps the database from being reopened. When it ends, the next ticks delete the
@@ -117,6 +126,7 @@ impl Keyspaces {
             full: OnceLock::new(),
             pace: Mutex::new(pace),
             has_released_files: AtomicBool::new(false),
+            file_sizes: Mutex::default(),
         })
     }
 
@@ -139,13 +149,32 @@ impl Keyspaces {
         )
     }
 
-    /// The size of all table files, less the data of the current ones.
+    /// The size of the current table files. fjall's `disk_space` omits their indexes and filters, which long keys make
+    /// larger than the data.
+    pub(super) fn table_bytes(&self) -> u64 {
+        let version = self.data.tree.current_version();
+        let mut sizes = self.file_sizes.lock();
+        if sizes.version.replace(version.id()) != Some(version.id()) {
+            let known = std::mem::take(&mut sizes.by_table);
+            for table in version.iter_tables() {
+                let bytes = known.get(&table.id()).copied().unwrap_or_else(|| {
+                    // The reads of a lost file report it. Its recorded size is the best estimate.
+                    let file = std::fs::metadata(&*table.path);
+                    file.map_or(table.metadata.file_size, |it| it.len())
+                });
+                sizes.by_table.insert(table.id(), bytes);
+            }
+        }
+        sizes.by_table.values().sum()
+    }
+
+    /// The size of the replaced and unfinished table files.
     pub(super) fn old_file_bytes(&self) -> u64 {
         let files = std::fs::read_dir(self.data.path().join("tables"))
             .into_iter()
             .flatten();
         let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
-        sizes.sum::<u64>().saturating_sub(self.data.disk_space())
+        sizes.sum::<u64>().saturating_sub(self.table_bytes())
     }
 
     /// Merges all tables into one run.

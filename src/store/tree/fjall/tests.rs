@@ -55,6 +55,24 @@ fn a_worker_that_died_of_a_full_disk_is_replaced_although_there_is_room_again() 
     assert!(matches!(die(), Err(TreeError::Failed(_))));
 }
 
+/// Regression: indexes counted as replaced files, and the disk limit waited a minute for their deletion.
+#[test]
+fn the_indexes_of_long_keys_count_as_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = open(directory.path());
+    let mut random = crate::env::rng::Sampler::seeded(1);
+    let mut key = || (0..64).flat_map(|_| random.bits().to_le_bytes()).collect();
+    let mut changes: Vec<Change> = (0..100).map(|_| (key(), Some(vec![0; 4_000]))).collect();
+    changes.sort();
+    ingest(&tree, &changes).unwrap();
+    let files = contents(&tree.readable().unwrap().data.path().join("tables")).unwrap();
+    let bytes: u64 = files.iter().map(|it| it.1).sum();
+    assert_eq!(
+        (tree.sizes().unwrap().data_bytes, tree.old_file_bytes()),
+        (bytes, 0)
+    );
+}
+
 /// The path and length of each file, relative to `directory`.
 fn contents(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     let mut files = Vec::new();

@@ -1,0 +1,130 @@
+//! Drops tombstones at `storage.max_disk`. Those of a cache need not wait for the GC horizon or the floor, since both
+//! can wait for an absent node.
+//!
+//! The floor stays valid, because the node drops no live version. It only considers fewer writes dead, so it may accept
+//! an old value again (`docs/internals/tombstone-gc.md`).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::node::WriteBatch;
+use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::expiry::{Fate, forget_one};
+use crate::node::transaction::{Key, LedgerView};
+use crate::protocol::transaction::LockId;
+use crate::record::Record;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Database, Hlc, PartitionId, WallMs};
+use crate::version::Floor;
+
+/// What a node risks by dropping a tombstone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::node) enum Risk {
+    /// Tombstone GC would collect it.
+    Nothing,
+    /// The floor covers it, but it can no longer win against a concurrent write.
+    ConcurrentWrite { deleted: Hlc },
+    /// A value that it superseded can return, until the floor rises. `floor` is its oldest entry that is too low.
+    OldValue { floor: Hlc },
+}
+
+impl Risk {
+    /// Higher ranks go first. The floor of an absent writer falls behind, so the tombstones that it needs go last.
+    pub(in crate::node) fn rank(self) -> u64 {
+        match self {
+            Self::Nothing => u64::MAX,
+            Self::ConcurrentWrite { deleted } => u64::MAX / 2 - deleted.wall().0,
+            Self::OldValue { floor } => floor.wall().0,
+        }
+    }
+}
+
+/// Judges the tombstones of one partition.
+pub(in crate::node) struct TombstoneRules<'a> {
+    pub(in crate::node) keyspace: &'a Keyspace,
+    pub(in crate::node) id: PartitionId,
+    pub(in crate::node) floor: &'a Floor,
+    /// Later deletes may not have reached the other owners.
+    pub(in crate::node) until: Hlc,
+    pub(in crate::node) now: WallMs,
+}
+
+impl TombstoneRules<'_> {
+    /// `None`: the tombstone must stay.
+    pub(in crate::node) fn risk(&self, key: &Key, dead: &Record) -> Option<Risk> {
+        let deleted = dead.history().last();
+        if deleted > self.until || key.database == Database::INTERNAL {
+            return None;
+        }
+        if self.is_collectable(dead) {
+            return Some(Risk::Nothing);
+        }
+        if !self.was_evictable(&key.name, dead) || is_planted(Wrong::CacheKeepsTombstones) {
+            return None;
+        }
+        let too_low = dead.history().iter().filter_map(|(actor, interval)| {
+            Some(self.floor.get(actor).unwrap_or_default()).filter(|floor| *floor < interval.to)
+        });
+        Some(
+            too_low
+                .min()
+                .map_or(Risk::ConcurrentWrite { deleted }, |floor| Risk::OldValue {
+                    floor,
+                }),
+        )
+    }
+
+    fn is_collectable(&self, dead: &Record) -> bool {
+        let floors = &self.keyspace.floors;
+        let covers = |floor: &Floor| dead.is_forgettable(floor, floors.have_all_heard(), self.now);
+        covers(self.floor)
+            && floors
+                .replay_bound()
+                .is_none_or(|bound| bound.get(&self.id).is_some_and(covers))
+            && floors.has_ended_everywhere(dead, self.now)
+    }
+
+    /// A removal does not show whether its key had a TTL. Under `volatile-*`, only an expiry or the key's policy does.
+    fn was_evictable(&self, key: &[u8], dead: &Record) -> bool {
+        let (eviction, policy) = (
+            &self.keyspace.eviction,
+            self.keyspace.policies.load().of(key),
+        );
+        let had_ttl = policy.ttl_seconds.is_some() || dead.last_deadline().is_some();
+        eviction.has_policy() && !policy.strong && (had_ttl || !eviction.policy().only_volatile())
+    }
+}
+
+/// Drops this node's copy of a tombstone that is no later than `until`. Returns false if it stays or is not loaded.
+pub(crate) fn drop_tombstone(
+    keyspace: &Keyspace,
+    stage: &mut WriteBatch,
+    key: &Key,
+    until: Hlc,
+    now: WallMs,
+) -> bool {
+    let place = keyspace.place(&key.name);
+    let (id, database, token) = (place.partition, key.database, place.token);
+    let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
+        return false;
+    };
+    let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
+    if prepared.contains(&LockId { database, token }) {
+        return false;
+    }
+    let floor = std::sync::Arc::clone(&partition.floor);
+    let rules = TombstoneRules {
+        keyspace,
+        id,
+        floor: &floor,
+        until,
+        now,
+    };
+    let goes = |dead: &Record| rules.risk(key, dead).is_some();
+    let fate = forget_one(partition.space_mut(database), stage, token, &key.name, goes);
+    let is_dropped = matches!(fate, Fate::Forgotten);
+    if is_dropped {
+        partition.tombstones_dropped_until = partition.tombstones_dropped_until.max(until);
+        keyspace.sums.forgotten.fetch_add(1, Relaxed);
+    }
+    is_dropped
+}

@@ -1,0 +1,210 @@
+//! Scans the LSM tree under one ranking, and removes the keys or tombstones above a cutoff.
+//!
+//! A scan only proposes victims. Each is checked again under its partition's lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::node::keyspace::eviction::replicated::{Role, evict_stored};
+use crate::node::keyspace::eviction::tombstones::drop_tombstone;
+use crate::node::replication::routing_table::RoutingTable;
+use crate::node::storage::DiskEngine;
+use crate::node::storage::disk_limit::ranking::{PAGE_BYTES, PAGE_KEYS, Page, Ranking, StoredKey};
+use crate::node::{Locked, WriteBatch};
+use crate::protocol::disk_limit::{Cutoff, PartitionUsage, Usage};
+use crate::protocol::transaction::Key;
+use crate::repair::gc::replication_barrier::Barrier;
+use crate::replication::{PendingReplies, Router, rpc};
+use crate::server::watch::may_be_stale;
+use crate::types::PartitionId;
+use crate::types::planted::{Wrong, is_planted};
+use crate::worker::Worker;
+
+/// After this many removals a seat waits for the replicas, because clients' writes share the links.
+const WINDOW_KEYS: usize = 4_096;
+
+/// How often a record is loaded in order to remove it. It can leave the cache again in between.
+const LOAD_ATTEMPTS: usize = 3;
+
+pub(super) struct Remover<'a> {
+    worker: &'a Worker,
+    durable: &'a Arc<DiskEngine>,
+    ranking: Ranking,
+}
+
+impl<'a> Remover<'a> {
+    pub(super) fn new(worker: &'a Worker, durable: &'a Arc<DiskEngine>) -> Self {
+        Self {
+            worker,
+            durable,
+            ranking: Ranking::new(&worker.node),
+        }
+    }
+
+    pub(super) async fn measure(&self, ids: &[PartitionId]) -> Usage {
+        let mut usage = Usage::default();
+        for &id in ids {
+            let mut partition = PartitionUsage {
+                id,
+                protected: 0,
+                evictable: 0,
+            };
+            let mut from = Some(Vec::new());
+            while let Some(page) = self.page(id, &mut from).await {
+                usage.dead += page.dead;
+                usage.scanned += page.scanned;
+                for tombstone in &page.tombstones {
+                    usage.tombstones.add(tombstone.rank, tombstone.bytes);
+                }
+                for key in &page.keys {
+                    let Some(rank) = key.rank else {
+                        partition.protected += key.bytes;
+                        continue;
+                    };
+                    partition.evictable += key.bytes;
+                    usage.evictable.add(rank, key.bytes);
+                    if key.written <= self.ranking.began {
+                        usage.earlier += key.bytes;
+                    }
+                }
+            }
+            usage.protected += partition.protected;
+            usage.partitions.push(partition);
+        }
+        usage
+    }
+
+    pub(super) async fn evict(&self, ids: &[PartitionId], mut cutoff: Cutoff, role: Role) {
+        let (mut batch, mut bytes, mut in_flight) = (Vec::new(), 0, 0);
+        for &id in ids {
+            let mut from = Some(Vec::new());
+            while let Some(mut page) = self.page(id, &mut from).await {
+                page.keys
+                    .retain(|it| it.rank.is_some_and(|rank| cutoff.takes(rank, it.bytes)));
+                for victim in page.keys {
+                    bytes += victim.bytes;
+                    batch.push(victim);
+                    if batch.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
+                        (bytes, in_flight) = (0, in_flight + batch.len());
+                        self.evict_batch(std::mem::take(&mut batch), role).await;
+                    }
+                }
+                if in_flight >= WINDOW_KEYS {
+                    in_flight = 0;
+                    self.await_replicas().await;
+                }
+            }
+        }
+        self.evict_batch(batch, role).await;
+        self.await_replicas().await;
+    }
+
+    pub(super) async fn drop_tombstones(&self, ids: &[PartitionId], mut cutoff: Cutoff) {
+        let (node, until) = (&self.worker.node, self.ranking.began);
+        for &id in ids {
+            let mut from = Some(Vec::new());
+            while let Some(mut page) = self.page(id, &mut from).await {
+                page.tombstones.retain(|it| cutoff.takes(it.rank, it.bytes));
+                let keys = page.tombstones.into_iter().map(|it| it.key).collect();
+                self.remove(keys, |stage, _, key| {
+                    drop_tombstone(&node.keyspace, stage, key, until, node.clock.wall())
+                })
+                .await;
+            }
+        }
+    }
+
+    async fn evict_batch(&self, victims: Vec<StoredKey>, role: Role) {
+        let node = &self.worker.node;
+        let stale = victims
+            .iter()
+            .filter(|it| !it.is_plain && may_be_stale(node, &it.key.name));
+        self.read_from_owners(&stale.map(|it| &it.key).collect::<Vec<_>>())
+            .await;
+        let keys = victims.into_iter().map(|it| it.key).collect();
+        self.remove(keys, |stage, view, key| {
+            evict_stored(node, stage, view, key, role)
+        })
+        .await;
+    }
+
+    /// Reads keys from the reachable owners, as an unseated node does before any write. The eviction of a stale copy
+    /// would leave the newer elements behind, or miss a PERSIST.
+    async fn read_from_owners(&self, keys: &[&Key]) {
+        let (worker, node) = (self.worker, &self.worker.node);
+        if keys.is_empty() || is_planted(Wrong::EvictsStaleCopy) {
+            return;
+        }
+        node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
+            .await;
+        let mut pending = PendingReplies::default();
+        {
+            let stage = &mut *worker.stage.borrow_mut();
+            let plane = &mut *worker.plane.borrow_mut();
+            plane.refresh(stage);
+            let mut router = Router::new(plane, &mut pending);
+            for key in keys {
+                let mut locked =
+                    Locked::new(&node.keyspace, key.database, node.clock.wall(), stage);
+                if locked.try_lock_one(&key.name, None).is_ok() {
+                    router.read_for_watch(&mut locked, &key.name);
+                }
+            }
+        }
+        if !pending.is_empty() {
+            worker.want_fan_out();
+            worker
+                .settle(&mut pending, node.clock.now() + self.timeout())
+                .await;
+        }
+    }
+
+    /// Loads the keys, and calls `remove` on each until it returns true.
+    async fn remove(
+        &self,
+        mut keys: Vec<Key>,
+        remove: impl Fn(&mut WriteBatch, &Arc<RoutingTable>, &Key) -> bool,
+    ) {
+        let (worker, node) = (self.worker, &self.worker.node);
+        for _ in 0..LOAD_ATTEMPTS {
+            while node.is_paused() || node.is_flush_behind() {
+                node.hold().await;
+            }
+            if keys.is_empty() || self.durable.may_remove().is_err() {
+                return;
+            }
+            node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
+                .await;
+            {
+                let view = Arc::clone(&worker.refreshed().view);
+                let stage = &mut *worker.stage.borrow_mut();
+                keys.retain(|key| !remove(stage, &view, key));
+                worker.add_sums(stage);
+                if stage.is_empty() {
+                    continue;
+                }
+            }
+            worker.want_fan_out();
+            worker.commit(worker.group()).await;
+        }
+    }
+
+    async fn await_replicas(&self) {
+        Barrier(self.worker)
+            .has_reached(rpc::Level::Peers, self.timeout())
+            .await;
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.worker.node.view.load().request_timeout_ms)
+    }
+
+    /// Reads the page at the cursor on a reader thread, and advances the cursor.
+    async fn page(&self, id: PartitionId, cursor: &mut Option<Vec<u8>>) -> Option<Page> {
+        let (durable, from, ranking) = (Arc::clone(self.durable), cursor.take()?, self.ranking);
+        let read = move || durable.ranked_page(id, from, ranking);
+        let mut page = self.durable.run_blocking(read).await?;
+        *cursor = page.next.take();
+        Some(page)
+    }
+}
