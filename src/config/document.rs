@@ -65,7 +65,7 @@ converts it. The output includes the password and any flags, but not the environ
 redis.conf. A file is read as TOML if it is named `*.toml` or starts with `[section]` or `key =`.
 
 Quoting, `include` and paths relative to `dir` work as in Redis. A directive in a Redis name column above sets that
-setting, and so does a setting's own name, as in `peer.seeds n1 n2`. A limit above dynamo's, such as `databases 32`, is
+setting, and so does a setting's own name, as in `peer.seeds n1 n2`. A limit above dynamo's, such as `databases 999`, is
 lowered with a warning.
 
 Each directive is also a flag: `dynamo --appendonly yes --save 60 1`. A path in a flag is relative to the working

@@ -9,16 +9,16 @@ use tokio::sync::mpsc;
 
 use super::{Control, gossip_bytes, links, state_file};
 use crate::membership::{
-    Change, DRAINED_PREFIX, DetectorEffect, DetectorInput, Effect as GossipEffect,
-    Input as GossipInput, JoinAnswer, LifecycleEffect, LifecycleInput, Message, Namespace,
-    REFUSES_PREFIX, Status, View as LifecycleView, drained, held_up,
+    Capabilities, Capability, Change, DRAINED_PREFIX, DetectorEffect, DetectorInput,
+    Effect as GossipEffect, Input as GossipInput, JoinAnswer, LifecycleEffect, LifecycleInput,
+    Message, Namespace, REFUSES_PREFIX, Status, View as LifecycleView, drained, held_up,
 };
 use crate::node::control::rebalance::Held;
 use crate::node::status::jobs::Job;
 use crate::peer::FrameKind;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::protocol::seat::Input as SeatInput;
-use crate::types::{Hlc, MonoMs, NodeId, hex};
+use crate::types::{Database, Hlc, MonoMs, NodeId, hex};
 
 /// The interval between attempts to save the state after a failure.
 const SAVE_RETRY_MS: u64 = 1_000;
@@ -223,6 +223,15 @@ impl Control {
             tracing::warn!("malformed join request");
             return;
         };
+        if self.node.config.load().client.databases > Database::CLASSIC_COUNT
+            && !Capabilities::of(&entry).contains(Capability::Databases)
+        {
+            tracing::warn!(
+                name = entry.name,
+                "not admitting a node whose release supports only 16 databases; upgrade it"
+            );
+            return;
+        }
         let asking = entry.id;
         let input = LifecycleInput::JoinAsked {
             entry: Box::new(entry),

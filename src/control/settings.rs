@@ -10,9 +10,9 @@ use crate::membership::staged::least_w_fact;
 use crate::membership::{Change, Input, Key, LifecycleInput, Namespace};
 use crate::node::clients::functions::PART_PREFIX;
 use crate::node::control::activation::active_fact;
-use crate::node::control::settings::Said;
+use crate::node::control::settings::{DATABASES, Said, database_count};
 use crate::protocol::rebalance::PROGRESS_PREFIX;
-use crate::types::Hlc;
+use crate::types::{Database, Hlc};
 
 impl Control {
     /// At startup, applies the saved facts. If there are none and this node has just created the cluster (`begins`),
@@ -26,10 +26,27 @@ impl Control {
             .iter()
             .any(|(name, _)| is_shared(name))
         {
+            self.add_databases();
             self.learn(Namespace::ALL);
         } else if begins {
             self.publish_facts(self.node.first_facts());
             self.activate_at_once();
+        }
+    }
+
+    /// Adopts a higher number of databases from the configuration of a single node. With peers that would be unsafe:
+    /// one that has not heard of it would report the keys of the new databases as absent.
+    fn add_databases(&mut self) {
+        let (state, wanted) = (
+            self.gossip.state(),
+            self.node.config.load().client.databases,
+        );
+        // The default may only mean that the setting was left out.
+        if wanted != Database::CLASSIC_COUNT
+            && state.members().present().count() == 1
+            && database_count(state.facts()).is_some_and(|it| it < wanted)
+        {
+            self.publish_facts(vec![(DATABASES.into(), wanted.to_string().into())]);
         }
     }
 

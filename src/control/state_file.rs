@@ -12,7 +12,7 @@ use crate::env::files;
 use crate::membership::{
     Item, JoinAnswer, MAX_MESSAGE_BYTES, MemberEntry, Message, Persisted, State, Status,
 };
-use crate::node::control::activation::strong_facts;
+use crate::node::control::settings::joining_facts;
 use crate::node::{Founded, Node};
 use crate::protocol::rebalance::{Progress, fact_name};
 use crate::ring::{self, Layout};
@@ -197,7 +197,7 @@ impl Memory {
 /// Encodes the answer to a join request, with the cluster's partition count and keys.
 ///
 /// A node that is a member before its first start also gets the cluster state. So the cluster survives if the node that
-/// answers loses its disk before they have gossiped. Any other node gets the strong policies, because gossip could
+/// answers loses its disk before they have gossiped. Any other node gets the [`joining_facts`], because gossip could
 /// bring it a layout first.
 pub(super) fn join_answer(node: &Node, answer: JoinAnswer, state: &State) -> Vec<u8> {
     let is_placed = matches!(&answer, JoinAnswer::Admitted { entry, .. }
@@ -211,18 +211,18 @@ pub(super) fn join_answer(node: &Node, answer: JoinAnswer, state: &State) -> Vec
     for key in [founded.token_key, founded.context_key, founded.name_key] {
         out.extend_from_slice(&key);
     }
-    let strong =
-        strong_facts(state.facts()).map(|(name, fact)| Item::Fact(name.clone(), fact.clone()));
-    let strong: Vec<Item> = strong.collect();
+    let first =
+        joining_facts(state.facts()).map(|(name, fact)| Item::Fact(name.clone(), fact.clone()));
+    let first: Vec<Item> = first.collect();
     if is_placed {
         let mut items = Message::Items(state.items().collect()).encode();
         if items.len() > MAX_MESSAGE_BYTES {
             let essential = state.items().filter(|item| !matches!(item, Item::Fact(..)));
-            items = Message::Items(essential.chain(strong).collect()).encode();
+            items = Message::Items(essential.chain(first).collect()).encode();
         }
         out.extend_from_slice(&items);
-    } else if !strong.is_empty() {
-        out.extend_from_slice(&Message::Items(strong).encode());
+    } else if !first.is_empty() {
+        out.extend_from_slice(&Message::Items(first).encode());
     }
     out
 }

@@ -68,6 +68,8 @@ pub(crate) enum Capability {
     Strong = 32,
     /// `WRITES LOCAL` in policies and forwarded commands.
     LocalWrites = 33,
+    /// More than 16 databases.
+    Databases = 51,
     /// Transactions that copy parts of long strings and of pending lists, and write patches.
     PartialCopies = 47,
     /// The commit in one round: its steps, and terms and commit records in ledgers.
@@ -109,6 +111,7 @@ impl Capability {
         Self::Horizon,
         Self::Strong,
         Self::LocalWrites,
+        Self::Databases,
         Self::PartialCopies,
         Self::OneRound,
         Self::Witnesses,
@@ -144,6 +147,7 @@ impl Capability {
             Self::Horizon => "horizon",
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",
+            Self::Databases => "databases",
             Self::PartialCopies => "partial-copies",
             Self::OneRound => "one-round",
             Self::Witnesses => "witnesses",

@@ -67,7 +67,7 @@ impl RepairDriver {
         };
         let mut effects = Vec::new();
         let machine = &self.anti_entropy.machine;
-        machine.borrow_mut().includes_internal = node.view.load().has_transactions();
+        machine.borrow_mut().last_database = last_compared(node);
         machine.borrow_mut().step(at, input, &mut effects);
         for effect in effects {
             match effect {
@@ -174,6 +174,12 @@ pub(super) fn may_compare(node: &Node) -> bool {
     config.repair.enabled
         && config.repair.window.has(node.clock.wall())
         && !node.keyspace.eviction.is_on()
+}
+
+/// The last database to compare, or `None` while a member knows only the first 16.
+pub(super) fn last_compared(node: &Node) -> Option<Database> {
+    let last = Database::last(node.config.load().client.databases);
+    (last > Database::INTERNAL || node.view.load().has_transactions()).then_some(last)
 }
 
 /// The other owners of a partition that can be reached.

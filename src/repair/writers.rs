@@ -77,7 +77,8 @@ impl Writers {
 /// Answers [`rpc::Writers`].
 pub(crate) async fn serve(worker: &Worker, keys: &[Key]) -> Result<Answer, RpcError> {
     let node = &worker.node;
-    if keys.iter().any(|key| key.database > Database::INTERNAL) {
+    let last = Database::last(node.config.load().client.databases);
+    if keys.iter().any(|key| key.database > last) {
         return Err(RpcError::Malformed);
     }
     node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))

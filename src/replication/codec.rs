@@ -21,9 +21,11 @@ pub(crate) mod forwarded;
 pub(crate) mod framing;
 pub(crate) mod leaves;
 pub(crate) mod operations;
+mod purpose;
 pub(crate) mod transaction;
 pub(crate) mod watermarks;
 
+pub(crate) use self::purpose::Purpose;
 use crate::node::Place;
 use crate::peer::{CHUNK_BYTES, FRAME_BYTES_MAX};
 use crate::protocol::receipts::{Repeat, RequestId};
@@ -204,6 +206,7 @@ pub(crate) enum DigestReply {
 /// A digest to compare.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadItem<'a> {
+    pub(super) purpose: Purpose,
     pub(super) place: Place,
     pub(super) database: Database,
     pub(super) key: &'a [u8],
@@ -249,7 +252,7 @@ pub(super) fn take_actors(body: &[u8]) -> Result<(usize, Vec<Actor>), Malformed>
 #[inline]
 pub(super) fn put_read(out: &mut Vec<u8>, item: &ReadItem<'_>) {
     put_varint(out, u64::from(item.place.partition.0));
-    out.push(item.database.0);
+    item.purpose.encode(item.database, out);
     out.extend_from_slice(&item.place.token.0.to_le_bytes());
     put_bytes(out, item.key);
     out.extend_from_slice(&item.digest.to_le_bytes());
@@ -264,7 +267,7 @@ pub(super) fn take_read<'a>(
     if partition >= partitions {
         return Err(Malformed);
     }
-    let database = Database(reader.byte()?);
+    let (purpose, database) = Purpose::decode(reader)?;
     let token = Token(reader.fixed_u64()?);
     let key = take_bytes(reader)?;
     let digest = reader.fixed_u64()?;
@@ -273,6 +276,7 @@ pub(super) fn take_read<'a>(
         token,
     };
     Ok(ReadItem {
+        purpose,
         place,
         database,
         key,

@@ -76,7 +76,7 @@ async fn round(worker: &Worker) -> Option<bool> {
 
 /// Answers [`rpc::Evict`] with one byte for each nominee. An empty answer declines all.
 pub(super) async fn serve(worker: &Worker, from: NodeId, keys: &[Key]) -> Result<Raw, RpcError> {
-    if keys.iter().any(|key| key.database >= Database::INTERNAL) {
+    if keys.iter().any(|key| key.database == Database::INTERNAL) {
         return Err(RpcError::Malformed);
     }
     let verdicts = with_evictor(worker, |mut it| it.serve(from, keys));

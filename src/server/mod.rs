@@ -96,7 +96,9 @@ fn unsubscribe_some(node: &Node, session: &mut Session) -> bool {
 fn publish_state(session: &Session, query_bytes: usize, now: WallMs) {
     let handle = &session.handle;
     handle.active_ms.store(now.0, Ordering::Relaxed);
-    handle.database.store(session.database.0, Ordering::Relaxed);
+    handle
+        .database
+        .store(session.database.index(), Ordering::Relaxed);
     if session.authenticated {
         handle.stranger_ms.store(0, Ordering::Relaxed);
     } else if handle.stranger_ms.load(Ordering::Relaxed) == 0 {

@@ -32,16 +32,46 @@ pub struct PartitionId(pub u16);
 pub struct Token(pub u64);
 
 /// The database that SELECT chose: part of a key's identity, not of its slot.
+///
+/// The field is the stored number. From 16 on, it is one more than the index that clients see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Database(pub u8);
 
 impl Database {
-    /// Holds the ledgers of transactions. It is replicated like the others, but SELECT stops at 15.
+    /// Holds the ledgers of transactions. It is replicated like the others, but has no index.
     pub(crate) const INTERNAL: Self = Self(16);
 
-    /// The first `count` databases, and the internal one.
+    /// The most databases that release 0.4.0 and earlier support.
+    pub(crate) const CLASSIC_COUNT: u8 = Self::INTERNAL.0;
+
+    /// The database that a client names, if it is among the first `count`.
+    pub(crate) fn of_index(index: impl TryInto<u8>, count: u8) -> Option<Self> {
+        let index = index.try_into().ok().filter(|it| *it < count)?;
+        Some(Self(index + u8::from(index >= Self::INTERNAL.0)))
+    }
+
+    /// The number that clients see.
+    #[inline]
+    pub(crate) fn index(self) -> u8 {
+        self.0 - u8::from(self > Self::INTERNAL)
+    }
+
+    /// The first `count` databases of clients.
+    pub(crate) fn selectable(count: u8) -> impl Iterator<Item = Self> {
+        Self::replicated(count).filter(|it| *it != Self::INTERNAL)
+    }
+
+    /// The first `count` databases and the internal one, in stored order.
     pub(crate) fn replicated(count: u8) -> impl Iterator<Item = Self> {
-        (0..count).map(Self).chain([Self::INTERNAL])
+        let classic = 0..count.min(Self::CLASSIC_COUNT);
+        classic
+            .chain(Self::INTERNAL.0..=Self::last(count).0)
+            .map(Self)
+    }
+
+    /// The last of [`Self::replicated`].
+    pub(crate) fn last(count: u8) -> Self {
+        Self(count).max(Self::INTERNAL)
     }
 }
 

@@ -80,7 +80,7 @@ impl Copies {
         }
         let mut together = self.waiting.remove(&hash).unwrap_or_default();
         self.bytes -= size(&together);
-        let (database, key, record) = (saved.database.0, saved.key, saved.record.to_vec());
+        let (database, key, record) = (saved.database.index(), saved.key, saved.record.to_vec());
         // Hashes can collide.
         let same = |one: &&mut Gathered| one.database == database && one.key == key;
         match together.iter_mut().find(same) {

@@ -175,7 +175,7 @@ fn send_keys(
             }
             let (record, at) = (key.take_record()?, &key.position);
             let Some(copies) = &mut copies else {
-                return sender.put(at.database.0, &at.key, vec![record], key.is_changed);
+                return sender.put(at.database.index(), &at.key, vec![record], key.is_changed);
             };
             let mut complete = copies.take(&saved(at, &record)).into_iter();
             complete.try_for_each(|it| sender.put(it.database, &it.key, it.records, false))

@@ -37,11 +37,11 @@ pub(super) fn select(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Err(CommandError::OUT_OF_INT);
     }
     let databases = context.node.config.load().client.databases;
-    let Some(database) = u8::try_from(index).ok().filter(|index| *index < databases) else {
+    let Some(database) = Database::of_index(index, databases) else {
         return Err(CommandError::text("ERR DB index is out of range"));
     };
-    context.session.database = Database(database);
-    context.keys.database = Database(database);
+    context.session.database = database;
+    context.keys.database = database;
     context.reply.ok();
     Ok(Flow::Done)
 }
@@ -95,8 +95,5 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 
 /// The database that a queued SELECT will choose, if it is a number at all.
 pub(crate) fn database_of(argv: Argv<'_>) -> Option<Database> {
-    integer(argv.get(1)?)
-        .ok()
-        .and_then(|index| u8::try_from(index).ok())
-        .map(Database)
+    Database::of_index(integer(argv.get(1)?).ok()?, u8::MAX)
 }

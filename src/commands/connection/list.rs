@@ -80,7 +80,9 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
 
 pub(super) fn client_info(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let handle = &context.session.handle;
-    handle.database.store(context.session.database.0, Relaxed);
+    handle
+        .database
+        .store(context.session.database.index(), Relaxed);
     let line = line(handle, context.keys.now) + "\n";
     context.reply.verbatim("txt", line.as_bytes());
     Ok(Flow::Done)

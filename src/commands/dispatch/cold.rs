@@ -208,7 +208,7 @@ fn cross_database_key<'a>(
         return None;
     }
     let databases = node.config.load().client.databases;
-    generic::destination(command, argv).filter(|(database, _)| database.0 < databases)
+    generic::destination(command, argv).filter(|(database, _)| database.index() < databases)
 }
 
 /// The command's keys with their databases, if it runs in `database`.

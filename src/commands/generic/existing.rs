@@ -137,7 +137,7 @@ pub(in crate::commands) fn destination<'a>(
     command: &Command,
     argv: Argv<'a>,
 ) -> Option<(Database, &'a [u8])> {
-    let database = |text| u8::try_from(integer(text).ok()?).ok().map(Database);
+    let database = |text| Database::of_index(integer(text).ok()?, u8::MAX);
     // MOVE has no second key.
     if !command.is(Trait::StoresLast) {
         return Some((database(argv.get(2)?)?, argv.get(1)?));
@@ -160,11 +160,7 @@ fn database_in(context: &Context<'_>, text: &[u8]) -> Result<Database, CommandEr
         return Err(CommandError::OUT_OF_INT);
     }
     let databases = context.node.config.load().client.databases;
-    u8::try_from(index)
-        .ok()
-        .filter(|index| *index < databases)
-        .map(Database)
-        .ok_or(CommandError::text("ERR DB index is out of range"))
+    Database::of_index(index, databases).ok_or(CommandError::text("ERR DB index is out of range"))
 }
 
 /// Copies a value and its expiry time, possibly to another database. A partition's lock covers all databases.

@@ -335,7 +335,10 @@ fn keyspace(context: &mut Context<'_>, out: &mut String) {
         let _ = write!(
             out,
             "db{}:keys={},expires={},avg_ttl={}\r\n",
-            database.0, summary.keys, summary.expires, summary.average_ttl_ms
+            database.index(),
+            summary.keys,
+            summary.expires,
+            summary.average_ttl_ms
         );
     }
 }

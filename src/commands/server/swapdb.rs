@@ -72,12 +72,7 @@ fn swapdb(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         index(2, "ERR invalid second DB index")?,
     ];
     let count = node.config.load().client.databases;
-    let database = |index| {
-        u8::try_from(index)
-            .ok()
-            .filter(|index| *index < count)
-            .map(Database)
-    };
+    let database = |index| Database::of_index(index, count);
     let [Some(first), Some(second)] = indexes.map(database) else {
         return Err(CommandError::text("ERR DB index is out of range"));
     };

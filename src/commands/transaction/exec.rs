@@ -254,7 +254,7 @@ pub(in crate::commands) fn in_databases<'q>(
         .iter()
         .scan(first, move |database, (command, argv)| {
             if command.is(Trait::SelectsDatabase) {
-                let chosen = database_of(*argv).filter(|chosen| chosen.0 < databases);
+                let chosen = database_of(*argv).filter(|chosen| chosen.index() < databases);
                 *database = chosen.unwrap_or(*database);
             }
             Some((*database, *command, *argv))

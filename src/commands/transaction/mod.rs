@@ -100,7 +100,7 @@ pub(super) fn database_after(queue: &Queue, databases: u8) -> Option<Database> {
         let is_select = resolve(words.argv())?.is(Trait::SelectsDatabase);
         super::connection::database_of(words.argv()).filter(|_| is_select)
     });
-    chosen.rfind(|database| database.0 < databases)
+    chosen.rfind(|database| database.index() < databases)
 }
 
 /// Discards the queued commands and the watched keys.

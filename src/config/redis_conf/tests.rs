@@ -161,7 +161,7 @@ fn an_unsafe_or_malformed_line_is_an_error_without_its_values() {
             "user app on '~a hunter2'",
             "cannot be empty or contain spaces",
         ),
-        ("databases 0", "from 1 to 16"),
+        ("databases 0", "from 1 to 255"),
         ("port 70000", "must be a port"),
         ("requirepas hunter2", "did you mean requirepass?"),
         ("rename_command CONFIG hunter2", "mean rename-command?"),
@@ -198,14 +198,15 @@ fn the_user_line_of_config_rewrite_is_accepted() {
 #[test]
 fn a_limit_above_ours_is_capped_with_a_warning() {
     let (config, warnings) =
-        translate("databases 4\ndatabases 32\nproto-max-bulk-len 1gb\nmaxclients 4000000").unwrap();
+        translate("databases 4\ndatabases 256\nproto-max-bulk-len 1gb\nmaxclients 4000000")
+            .unwrap();
     let client = config.client;
     assert_eq!(
         (client.databases, client.max_bulk_bytes, client.max_clients),
-        (16, 512 << 20, 1_000_000)
+        (255, 512 << 20, 1_000_000)
     );
     assert!(
-        warnings.starts_with("r.conf: databases 32 is above dynamo's limit, so 16 applies"),
+        warnings.starts_with("r.conf: databases 256 is above dynamo's limit, so 255 applies"),
         "{warnings}"
     );
     assert_eq!(warnings.lines().count(), 3);

@@ -227,12 +227,13 @@ pub(super) const ROWS: &[Setting] = &[
         name: "client.databases",
         aliases: &["databases"],
         default: "16",
-        allowed: "a whole number from 1 to 16",
+        allowed: "a whole number from 1 to 255",
         unit: "databases",
-        doc: "Number of databases for SELECT.",
+        doc: "Number of databases for SELECT. It is fixed when the cluster is created, but a single node can \
+              restart with a higher number.",
         shared: true,
         get: |c| c.client.databases.to_string(),
-        put: |c, text| number(text, 1..=16).map(|n| c.client.databases = n),
+        put: |c, text| number(text, 1..=255).map(|n| c.client.databases = n),
         ..PLAIN
     },
     Setting {

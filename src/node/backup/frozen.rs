@@ -105,7 +105,8 @@ impl Frozen {
         // The tree's records of a released partition are stale.
         let is_stale = partition.given_up.is_some();
         let mut spaces = VecDeque::new();
-        for database in (0..Database::INTERNAL.0).map(Database) {
+        let count = node.config.load().client.databases;
+        for database in Database::selectable(count.max(Database::CLASSIC_COUNT)) {
             if partition.complete
                 && partition
                     .space(database)

@@ -96,7 +96,7 @@ impl Node {
             "+{}.{:06} [{} {who}]",
             micros / 1_000_000,
             micros % 1_000_000,
-            session.database.0,
+            session.database.index(),
         );
         for argument in argv.iter() {
             line.push_str(" \"");

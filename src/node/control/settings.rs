@@ -20,13 +20,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::activation::Activation;
+use super::activation::{Activation, strong_facts};
 use crate::config::Config;
 use crate::config::settings::{SETTINGS, Setting};
 use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
 use crate::node::keyspace::policy::{Policies, Policy};
+use crate::types::Database;
 
 pub(crate) const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
@@ -154,9 +155,31 @@ fn shared() -> impl Iterator<Item = &'static Setting> {
     SETTINGS.iter().filter(|setting| setting.shared)
 }
 
-/// Whether the cluster's settings have arrived. A new member begins with only the strong policies.
+/// The setting that a new member needs before it receives a partition.
+pub(crate) const DATABASES: &str = "client.databases";
+
+/// The cluster's number of databases, once this node has heard it.
+pub(crate) fn database_count(facts: &membership::Facts) -> Option<u8> {
+    from_utf8(facts.get(DATABASES.as_bytes())?)
+        .ok()?
+        .parse()
+        .ok()
+}
+
+/// The facts that a new member begins with: the strong policies, and a number of databases above the default.
+pub(crate) fn joining_facts(
+    facts: &membership::Facts,
+) -> impl Iterator<Item = (&Bytes, &membership::Fact)> {
+    let has_many = database_count(facts) > Some(Database::CLASSIC_COUNT);
+    let count = facts
+        .iter()
+        .filter(move |(name, _)| has_many && **name == DATABASES);
+    count.chain(strong_facts(facts))
+}
+
+/// Whether the cluster's settings have arrived, beyond the [`joining_facts`].
 pub(crate) fn has_settings(facts: &membership::Facts) -> bool {
-    shared().any(|setting| facts.register(setting.name.as_bytes()).is_some())
+    shared().any(|it| it.name != DATABASES && facts.register(it.name.as_bytes()).is_some())
 }
 
 fn fact_of(setting: &Setting, config: &Config) -> Said {
@@ -316,9 +339,13 @@ fn warn_of_differences(file: &Config, cluster: &Config, policies: &Policies) {
     for setting in shared() {
         let (asked, held) = (setting.get(file), setting.get(cluster));
         if asked != held && asked != setting.get(&shipped) {
+            let remedy = if setting.mutable {
+                "use CONFIG SET to change it on all nodes"
+            } else {
+                "to change it, restore a backup into a new cluster"
+            };
             tracing::warn!(
-                "{} = {asked} is configured here, but the cluster's value {held} applies; use CONFIG SET to \
-                 change it on all nodes",
+                "{} = {asked} is configured here, but the cluster's value {held} applies; {remedy}",
                 setting.name
             );
         }

@@ -97,7 +97,11 @@ impl Events {
             .into_iter()
             .filter(|(letter, ..)| self.wants(class) && self.wants(*letter));
         let messages = wanted.map(|(_, form, subject, message)| {
-            let channel = [format!("__{form}@{}__:", database.0).as_bytes(), subject].concat();
+            let channel = [
+                format!("__{form}@{}__:", database.index()).as_bytes(),
+                subject,
+            ]
+            .concat();
             OwnedArgv::from_words([b"PUBLISH", channel.as_slice(), message])
         });
         messages.collect()

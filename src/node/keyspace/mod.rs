@@ -348,7 +348,7 @@ impl Keyspace {
             let partition = self.lock_unless_busy(id).ok()?;
             for (database, space) in partition.spaces() {
                 if space.keys > 0 && database != Database::INTERNAL {
-                    *counts.entry(database.0).or_default() += space.keys;
+                    *counts.entry(database.index()).or_default() += space.keys;
                 }
             }
         }

@@ -37,7 +37,7 @@ struct Shard {
 impl Shard {
     fn add(&mut self, database: Database, key: &[u8]) {
         self.name.clear();
-        self.name.push(database.0);
+        self.name.push(database.index());
         self.name.extend_from_slice(key);
         if let Some(count) = self.counts.get_mut(&self.name) {
             *count += 1;

@@ -11,7 +11,7 @@
 
 use thiserror::Error;
 
-use super::row::{DATABASES, HASHES_MAX, Row};
+use super::row::{HASHES_MAX, Row};
 use super::tree::FAN;
 use crate::types::{Database, PartitionId};
 use crate::version::wire::{Reader, WireError, put_varint};
@@ -84,9 +84,9 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Row>, BadHashes> {
         let row = match level {
             0 => Row::Partitions(partition, short(reader.varint()?)?),
             1 => Row::Databases(partition),
-            2 => Row::Groups(partition, database(&mut reader)?),
+            2 => Row::Groups(partition, Database(reader.byte()?)),
             3 => {
-                let (database, group) = (database(&mut reader)?, reader.byte()?);
+                let (database, group) = (Database(reader.byte()?), reader.byte()?);
                 if usize::from(group) >= FAN {
                     return Err(BadHashes::Malformed);
                 }
@@ -101,15 +101,6 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Row>, BadHashes> {
         rows.push(row);
     }
     expect_end(&reader, rows)
-}
-
-fn database(reader: &mut Reader<'_>) -> Result<Database, BadHashes> {
-    let database = reader.byte()?;
-    if usize::from(database) < DATABASES || database == Database::INTERNAL.0 {
-        Ok(Database(database))
-    } else {
-        Err(BadHashes::Malformed)
-    }
 }
 
 /// Appends hashes.

@@ -24,9 +24,9 @@ impl Descent {
         }
     }
 
-    /// Compares the internal database too. Releases without transactions refuse to be asked about it.
-    pub(crate) fn include_internal(&mut self, partition: PartitionId) {
-        self.todo.push(Row::Groups(partition, Database::INTERNAL));
+    /// Also compares the databases from the internal one to `last`. Releases without transactions refuse that.
+    pub(crate) fn include_up_to(&mut self, partition: PartitionId, last: Database) {
+        self.todo.extend(Row::further_databases(partition, last));
     }
 
     /// The next rows to compare. Empty when the comparison is complete.

@@ -135,8 +135,8 @@ pub struct Comparer {
     round: Option<Round>,
     /// The ID of the latest request for hashes. Replies to earlier requests are ignored.
     look: u64,
-    /// Also compare the internal database. Releases without transactions refuse to be asked about it.
-    pub(crate) includes_internal: bool,
+    /// Also compare the databases from the internal one to this. Releases without transactions refuse that.
+    pub(crate) last_database: Option<Database>,
 }
 
 impl Comparer {
@@ -276,7 +276,7 @@ impl Comparer {
             .flat_map(|row| (0..row.width()).map(|place| row.below(place)));
         for (below, (ours, theirs)) in below.zip(ours.iter().zip(theirs)) {
             let ready = *ours != UNREADY && *theirs != UNREADY;
-            round.take(below, (ours ^ theirs, ready), self.includes_internal);
+            round.take(below, (ours ^ theirs, ready), self.last_database);
         }
         self.advance(at, effects);
     }
@@ -295,7 +295,7 @@ impl Comparer {
 
 impl Round {
     /// Handles one pair of hashes, given their XOR and whether both are ready.
-    fn take(&mut self, below: Below, (difference, ready): (u64, bool), includes_internal: bool) {
+    fn take(&mut self, below: Below, (difference, ready): (u64, bool), last: Option<Database>) {
         let differs = ready && difference != 0;
         let is_full = self.suspects.len() >= SUSPECTS_MAX;
         if !ready || differs && is_full && matches!(below, Below::Row(_)) {
@@ -306,9 +306,9 @@ impl Round {
             Below::Row(row) if differs && !is_full => {
                 self.todo.push(row);
                 if let Row::Databases(partition) = row
-                    && includes_internal
+                    && let Some(last) = last
                 {
-                    self.todo.push(Row::Groups(partition, Database::INTERNAL));
+                    self.todo.extend(Row::further_databases(partition, last));
                 }
             }
             Below::Row(_) => {}

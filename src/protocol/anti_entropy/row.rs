@@ -8,7 +8,7 @@ use super::tree::FAN;
 use crate::protocol::partition_sync::Leaves;
 use crate::types::{Database, PartitionId};
 
-/// The databases compared per partition: as many as SELECT can address.
+/// The databases in a row of database roots. The others are compared from their groups down.
 pub const DATABASES: usize = 16;
 
 /// The maximum hashes per request, which makes a 32 KiB reply.
@@ -79,6 +79,14 @@ impl Row {
 }
 
 impl Row {
+    /// The groups of the databases up to `last` that [`Self::Databases`] leaves out.
+    pub(super) fn further_databases(
+        partition: PartitionId,
+        last: Database,
+    ) -> impl Iterator<Item = Self> {
+        (DATABASES as u8..=last.0).map(move |number| Self::Groups(partition, Database(number)))
+    }
+
     /// The partitions that the row covers.
     pub fn partitions(self) -> impl Iterator<Item = PartitionId> {
         let (first, count) = match self {

@@ -17,27 +17,43 @@ const _: () = assert!(FAN * FAN == LEAVES, "one level between root and leaves");
 pub const UNREADY: u64 = u64::MAX;
 
 /// The Merkle tree of one database in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 #[repr(C)]
 pub struct HashTree {
     root: u64,
-    leaves: [u64; LEAVES],
+    /// `None` until the first key arrives, because most databases stay empty.
+    leaves: Option<Box<[u64; LEAVES]>>,
 }
 
-impl Default for HashTree {
-    fn default() -> Self {
-        Self {
-            root: 0,
-            leaves: [0; LEAVES],
-        }
+impl PartialEq for HashTree {
+    fn eq(&self, other: &Self) -> bool {
+        self.root == other.root && self.all() == other.all()
     }
 }
 
 impl HashTree {
+    #[inline]
+    fn all(&self) -> &[u64; LEAVES] {
+        self.leaves.as_deref().unwrap_or(&[0; LEAVES])
+    }
+
+    #[inline]
+    fn all_mut(&mut self) -> &mut [u64; LEAVES] {
+        #[cold]
+        #[allow(
+            clippy::unnecessary_box_returns,
+            reason = "keeps the array off the caller's stack"
+        )]
+        fn empty() -> Box<[u64; LEAVES]> {
+            Box::new([0; LEAVES])
+        }
+        self.leaves.get_or_insert_with(empty)
+    }
+
     /// Adds or removes a key's contribution.
     #[inline]
     pub fn toggle(&mut self, token: Token, contribution: u64) {
-        if let Some(hash) = self.leaves.get_mut(usize::from(leaf_of(token))) {
+        if let Some(hash) = self.all_mut().get_mut(usize::from(leaf_of(token))) {
             *hash ^= contribution;
             self.root ^= contribution;
         }
@@ -47,29 +63,29 @@ impl HashTree {
     #[inline]
     pub fn fetch(&self, token: Token) {
         fetch(&self.root);
-        if let Some(leaf) = self.leaves.get(usize::from(leaf_of(token))) {
+        if let Some(leaf) = self.all().get(usize::from(leaf_of(token))) {
             fetch(leaf);
         }
     }
 
     /// The index and hash of each nonzero leaf.
     pub fn filled(&self) -> impl Iterator<Item = (u16, u64)> {
-        let all = (0..).zip(self.leaves);
+        let all = (0..).zip(*self.all());
         all.filter(|(_, hash)| *hash != 0)
     }
 
     /// Restores a leaf that [`Self::filled`] returned.
     pub fn fill(&mut self, number: u16, hash: u64) {
-        if let Some(leaf) = self.leaves.get_mut(usize::from(number)) {
-            self.root ^= *leaf ^ hash;
-            *leaf = hash;
+        if let Some(leaf) = self.all_mut().get_mut(usize::from(number)) {
+            let before = std::mem::replace(leaf, hash);
+            self.root ^= before ^ hash;
         }
     }
 
     /// The hash of the leaf that covers this token.
     #[inline]
     pub(crate) fn leaf(&self, token: Token) -> Option<u64> {
-        self.leaves.get(usize::from(leaf_of(token))).copied()
+        self.all().get(usize::from(leaf_of(token))).copied()
     }
 
     /// The hash of everything.
@@ -79,12 +95,12 @@ impl HashTree {
 
     /// The hashes below the root.
     pub fn groups(&self) -> impl Iterator<Item = u64> {
-        self.leaves.chunks(FAN).map(xor)
+        self.all().chunks(FAN).map(xor)
     }
 
     /// The leaves of a group.
     pub fn leaves(&self, group: u8) -> &[u64] {
-        let mut groups = self.leaves.chunks(FAN);
+        let mut groups = self.all().chunks(FAN);
         groups.nth(usize::from(group)).unwrap_or_default()
     }
 }
@@ -101,7 +117,7 @@ pub fn contribution(database: Database, token: Token, digest: u64) -> u64 {
     if digest == 0 {
         return 0;
     }
-    let mut x = digest ^ token.0.rotate_left(29) ^ u64::from(database.0) << 59;
+    let mut x = digest ^ token.0.rotate_left(29) ^ u64::from(database.0).rotate_left(59);
     x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     x ^ (x >> 31)

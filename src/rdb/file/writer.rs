@@ -53,7 +53,7 @@ impl FileWriter {
         let (kind, value) = body.split_first()?;
         if self.database.replace(database) != Some(database) {
             self.bytes.push(SELECT);
-            length::write(&mut self.bytes, database.0.into());
+            length::write(&mut self.bytes, database.index().into());
         }
         if let Some(deadline) = deadline {
             self.bytes.push(DEADLINE_MS);

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use super::RepairDriver;
 use crate::protocol::anti_entropy::{Descent, Row};
 use crate::protocol::partition_sync::{Input, JobId, Leaves};
+use crate::repair::anti_entropy::last_compared;
 use crate::repair::tree_builder::Priority;
 use crate::replication::rpc::{self, RpcError};
 use crate::types::{NodeId, PartitionId};
@@ -40,8 +41,8 @@ impl RepairDriver {
         partition: PartitionId,
     ) -> Result<Option<Leaves>, RpcError> {
         let mut descent = Descent::new(partition);
-        if self.worker.node.view.load().has_transactions() {
-            descent.include_internal(partition);
+        if let Some(last) = last_compared(&self.worker.node) {
+            descent.include_up_to(partition, last);
         }
         loop {
             let rows = descent.rows();

@@ -3,12 +3,9 @@
 //! It travels as one digest read, with the leaves in the place of the key. The answer has a bit for each confirmed leaf
 //! in the place of a witness's digest.
 
-use super::{Malformed, ReadItem};
+use super::{Malformed, Purpose, ReadItem};
 use crate::node::Place;
 use crate::types::{Database, PartitionId, Token};
-
-/// Marks the request. Release 0.3.0 takes it for an invalid vote, and so confirms nothing.
-const MARK: Database = Database(0xFE);
 
 /// The most leaves in a request, which is the number of bits in its answer.
 pub(crate) const LEAVES_MAX: usize = u64::BITS as usize;
@@ -56,16 +53,11 @@ pub(crate) fn request(leaves: &[u8]) -> ReadItem<'_> {
             partition: PartitionId(0),
             token: Token(0),
         },
-        database: MARK,
+        purpose: Purpose::Leaves,
+        database: Database(0),
         key: leaves,
         digest: 0,
     }
-}
-
-/// Whether a digest read is such a request.
-#[inline]
-pub(crate) fn is_request(item: &ReadItem<'_>) -> bool {
-    item.database == MARK
 }
 
 /// The leaves of a request, for a cluster with this many partitions.
@@ -76,7 +68,8 @@ pub(crate) fn leaves_of<'a>(
     let (leaves, rest) = request.key.as_chunks::<LEAF_BYTES>();
     let is_valid = rest.is_empty() && leaves.len() <= LEAVES_MAX;
     let leaves = leaves.iter().map(Leaf::decode);
-    let is_known = |it: Leaf| it.place.partition.0 < partitions && it.database < Database::INTERNAL;
+    let is_known =
+        |it: Leaf| it.place.partition.0 < partitions && it.database != Database::INTERNAL;
     if is_valid && leaves.clone().all(is_known) {
         Ok(leaves)
     } else {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::node::{Place, Policies};
-use crate::replication::codec::ReadItem;
+use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::link::{Compared, Link};
@@ -114,6 +114,7 @@ impl Key {
     #[inline]
     fn send(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         let number = plane.link(to).compare(&ReadItem {
+            purpose: Purpose::Compare,
             place: self.place,
             database: self.database,
             key: &self.name,

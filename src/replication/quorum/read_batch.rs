@@ -13,8 +13,8 @@ use smallvec::SmallVec;
 use super::read::{Read, ReadQuorum, SEAT_HEDGE_DELAY_US};
 use crate::node::Place;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::codec::ReadItem;
 use crate::replication::codec::leaves::{LEAVES_MAX, Leaf, request};
+use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::pipeline::{Item, SavedSession, Span, Waits};
@@ -262,6 +262,7 @@ impl ReadBatch {
                         unknown.insert(place.token);
                     }
                     let item = ReadItem {
+                        purpose: Purpose::Compare,
                         place,
                         database,
                         key: name,

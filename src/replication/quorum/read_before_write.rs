@@ -14,7 +14,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
 use crate::node::{Locked, Place};
 use crate::protocol::seat::{Epoch, SeatMap};
-use crate::replication::codec::ReadItem;
+use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::read_repair::collections::Ahead;
@@ -127,6 +127,7 @@ impl ReadBeforeWrite {
         // Invariant 10: no owner counts twice.
         debug_assert!(to != NodeIndex::ME && self.sent.iter().all(|(other, _)| *other != to));
         let number = plane.link(to).consult(&ReadItem {
+            purpose: Purpose::Compare,
             place: self.place,
             database: self.database,
             key: &self.key,

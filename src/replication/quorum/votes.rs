@@ -1,7 +1,7 @@
 //! The read quorum of strong keys: after a seat has read, a majority of the owners has promised no later epoch.
 //!
 //! A seat asks the other owners for their promises. Another owner instead asks the seat whether its copy is current,
-//! and adds its own vote to the seat's. Both kinds of request travel as digest reads, marked in the database's byte.
+//! and adds its own vote to the seat's. Both kinds of request travel as digest reads.
 
 use smallvec::SmallVec;
 
@@ -10,17 +10,11 @@ use crate::node::transaction::is_fenced;
 use crate::node::{Locked, Place, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
-use crate::replication::codec::ReadItem;
+use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::pipeline::Settled;
 use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
-
-/// Set in the database's byte of a request for a vote.
-const VOTE: u8 = 0x80;
-
-/// The database of a request that has no key, and asks only for the promise.
-const PROMISE: Database = Database(u8::MAX);
 
 /// The votes that one read waits for.
 #[derive(Debug)]
@@ -62,7 +56,8 @@ impl Votes {
         };
         let item = ReadItem {
             place,
-            database: PROMISE,
+            purpose: Purpose::Promise,
+            database: Database(0),
             key: &[],
             digest: 0,
         };
@@ -87,10 +82,10 @@ impl Votes {
         if let Some(seat) = plane.seat(place.partition)
             && let Some(digest) = keys.digest_at(place, key, &plane.actors)
         {
-            let database = Database(keys.database.0 | VOTE);
             let item = ReadItem {
+                purpose: Purpose::Vote,
                 place,
-                database,
+                database: keys.database,
                 key,
                 digest,
             };
@@ -171,12 +166,6 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
     .then_some(epoch)
 }
 
-/// Whether a digest read asks for a vote.
-#[inline]
-pub(in crate::replication) fn is_request(item: &ReadItem<'_>) -> bool {
-    item.database.0 & VOTE != 0
-}
-
 /// Answers a request for a vote. `None` denies it.
 pub(in crate::replication) fn answer(
     plane: &DataPlane,
@@ -185,14 +174,13 @@ pub(in crate::replication) fn answer(
     now: WallMs,
 ) -> Option<Epoch> {
     let (node, place) = (&plane.node, item.place);
-    if item.database == PROMISE {
+    if item.purpose == Purpose::Promise {
         return promise(plane, place.partition);
     }
-    let database = Database(item.database.0 & !VOTE);
-    if database >= Database::INTERNAL || !node.wholeness.may_vote() {
+    if item.database == Database::INTERNAL || !node.wholeness.may_vote() {
         return None;
     }
-    let mut keys = Locked::new(&node.keyspace, database, now, stage);
+    let mut keys = Locked::new(&node.keyspace, item.database, now, stage);
     keys.lock_unless_stuck(place.partition).ok()?;
     keys.note_remote_read(place, item.key);
     let is_cold = item.digest == 0

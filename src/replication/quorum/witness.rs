@@ -10,14 +10,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::Place;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::codec::{Malformed, ReadItem};
+use crate::replication::codec::{Malformed, Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
 use crate::types::Database;
 use crate::version::wire::{Reader, put_varint};
-
-/// Set in the database's byte of a request to a witness. Release 0.3.0 takes it for an invalid vote, and denies it.
-const MARK: u8 = 0xC0;
 
 /// An open request for a digest.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +31,9 @@ impl Witness {
         key: &[u8],
     ) -> Self {
         let number = plane.link(to).compare(&ReadItem {
+            purpose: Purpose::Witness,
             place,
-            database: Database(database.0 | MARK),
+            database,
             key,
             digest: 0,
         });
@@ -62,12 +60,6 @@ impl Witness {
             Standing::Waiting | Standing::Lost | Standing::Unsent => None,
         }
     }
-}
-
-/// The key's database, if this is a request to a witness.
-#[inline]
-pub(in crate::replication) fn database_of(item: &ReadItem<'_>) -> Option<Database> {
-    Some(Database(item.database.0 ^ MARK)).filter(|it| *it < Database::INTERNAL)
 }
 
 /// Appends an entry to the extension `DIGESTS`.

@@ -24,9 +24,9 @@ use crate::record::{self, Record};
 use crate::replication::codec::epochs;
 use crate::replication::codec::framing::put_frame;
 use crate::replication::codec::leaves;
-use crate::replication::codec::{self, DigestReply, Malformed, ReadItem};
+use crate::replication::codec::{self, DigestReply, Malformed, Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
-use crate::replication::quorum::{votes, witness};
+use crate::replication::quorum::votes;
 use crate::store::log::append_record;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId, WallMs};
@@ -164,7 +164,7 @@ fn unread(number: u64, item: &ReadItem<'_>, consulting: bool) -> Unread {
     codec::put_numbers(&mut body, &[number, 1]);
     codec::put_read(&mut body, item);
     Unread {
-        database: witness::database_of(item).unwrap_or(item.database),
+        database: item.database,
         key: item.key.into(),
         body,
         consulting,
@@ -236,15 +236,13 @@ impl Served {
                 ));
             }
             if items.len() > 1 {
-                let database =
-                    |item: &ReadItem<'_>| witness::database_of(item).unwrap_or(item.database);
-                keyspace.glance(items.iter().map(|(_, item)| (database(item), item.place)));
+                keyspace.glance(items.iter().map(|(_, item)| (item.database, item.place)));
             }
             for (number, item) in &items {
                 answers.number = *number;
-                if leaves::is_request(item) {
+                if item.purpose == Purpose::Leaves {
                     answers.witness(Some(confirmed_leaves(plane, &mut keys, item)?));
-                } else if votes::is_request(item) && witness::database_of(item).is_none() {
+                } else if matches!(item.purpose, Purpose::Vote | Purpose::Promise) {
                     answers.promise(
                         votes::answer(plane, item, keys.stage, now).unwrap_or(Epoch::NONE),
                     );
@@ -271,18 +269,12 @@ impl Served {
         &mut self,
         plane: &DataPlane,
         keys: &mut Locked<'_>,
-        (request, promised): (&ReadItem<'_>, Option<Epoch>),
+        (item, promised): (&ReadItem<'_>, Option<Epoch>),
         answers: &mut Answers,
     ) {
-        let witnessed = witness::database_of(request);
-        let database = witnessed.unwrap_or(request.database);
-        let item = &ReadItem {
-            database,
-            ..*request
-        };
         let (node, place, partition) = (&plane.node, item.place, item.place.partition);
         let lacks = node.wholeness.lacks(partition);
-        keys.database = database;
+        keys.database = item.database;
         if promised.is_some() {
             // Without a real answer, the coordinator would decide its write on a copy that may be stale.
             keys.lock_at(partition);
@@ -305,7 +297,7 @@ impl Served {
         {
             return self
                 .unread
-                .push(unread(answers.number, request, promised.is_some()));
+                .push(unread(answers.number, item, promised.is_some()));
         }
         // Only a key without a digest can be unreadable.
         let is_unreadable = digest.is_none() && keys.is_unreadable(place, item.key);
@@ -322,7 +314,7 @@ impl Served {
             return answers.unknown();
         }
         let may_be_lost = lacks && is_missing;
-        if witnessed.is_some() {
+        if item.purpose == Purpose::Witness {
             return answers
                 .witness(digest.filter(|_| plane.view.route(partition).mine && !may_be_lost));
         }

@@ -12,7 +12,7 @@ use crate::node::{Deadline, Locked, Place};
 use crate::peer::FrameReader;
 use crate::replication::codec::epochs::{UNHEARD, take_hidden};
 use crate::replication::codec::watermarks::FLOORS;
-use crate::replication::codec::{ReadItem, put_read};
+use crate::replication::codec::{Purpose, ReadItem, put_read};
 use crate::store::log::{append_opaque, append_record};
 use crate::types::{Database, Hlc};
 use crate::version::wire::put_varint;
@@ -36,6 +36,7 @@ fn a_cold_key_is_loaded_before_its_read_is_answered() {
     let mut stage = WriteBatch::unlogged();
     let mut body = vec![1, 1];
     let item = ReadItem {
+        purpose: Purpose::Compare,
         place,
         database: Database(0),
         key: b"k",
@@ -65,6 +66,7 @@ fn a_key_evicted_during_a_read_is_not_reported_missing() {
         let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
         let mut body = vec![1, 1];
         let item = ReadItem {
+            purpose: Purpose::Compare,
             place,
             database: Database(0),
             key: b"k",
@@ -105,6 +107,7 @@ fn an_unreadable_key_is_not_reported_missing() {
     let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
     let mut body = vec![1, 1];
     let item = ReadItem {
+        purpose: Purpose::Compare,
         place,
         database: Database(0),
         key: b"k",
@@ -167,6 +170,7 @@ fn a_non_owner_does_not_report_a_key_missing() {
     let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
     let mut body = vec![1, 1];
     let item = ReadItem {
+        purpose: Purpose::Compare,
         place: node.keyspace.place(b"k"),
         database: Database(0),
         key: b"k",

@@ -11,8 +11,8 @@ use crate::node::replication::outbox::{Fanout, Touched};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::select;
 use crate::protocol::transaction::Key;
-use crate::replication::codec::ReadItem;
 use crate::replication::codec::transaction::quorum_of;
+use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read::{Read, ReadQuorum};
 use crate::replication::quorum::write::{Copies, Wanted};
@@ -211,6 +211,7 @@ impl Router<'_> {
             return;
         }
         let item = ReadItem {
+            purpose: Purpose::Compare,
             place,
             database: keys.database,
             key,

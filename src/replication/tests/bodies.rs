@@ -8,7 +8,7 @@ use crate::peer::{FrameKind, Header};
 use crate::replication::codec::epochs::Epochs;
 use crate::replication::codec::operations::{Acknowledged, put_ack, take_ack};
 use crate::replication::codec::transaction::PLAIN;
-use crate::replication::codec::{self, CommandItem, DigestReply, Outcome, ReadItem};
+use crate::replication::codec::{self, CommandItem, DigestReply, Outcome, Purpose, ReadItem};
 use crate::store::log::append_record;
 use crate::types::{Actor, Token};
 use crate::version::wire::Reader;
@@ -71,6 +71,7 @@ fn request_frames_match_the_fixture() {
     let words: [&[u8]; 2] = [b"GET", b"key"];
     link.command(&item, words.into_iter());
     link.compare(&ReadItem {
+        purpose: Purpose::Compare,
         place: PLACE,
         database: Database(1),
         key: b"key",

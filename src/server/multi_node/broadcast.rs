@@ -77,8 +77,7 @@ async fn flush(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) -> Value {
     let calls = rpc::PrepareFlush::call(&()).to_each(&nodes);
     let fixed = sub.rpcs(&calls).await.into_iter().flatten();
     let marker = joined(&fixed.collect::<Vec<_>>());
-    let flushed: Vec<_> = (0..sub.worker.node.config.load().client.databases)
-        .map(Database)
+    let flushed: Vec<_> = Database::selectable(sub.worker.node.config.load().client.databases)
         .filter(|database| all || *database == sub.session.database)
         .map(|database| (database, marker.clone()))
         .collect();

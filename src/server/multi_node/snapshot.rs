@@ -118,7 +118,7 @@ async fn write_all(
     tracing::warn!("an export is not of one instant: {reason}");
     snapshot.file.aux(SCAN_FIELD, reason.as_bytes());
     let databases = node.config.load().client.databases;
-    for database in (0..databases).map(Database) {
+    for database in Database::selectable(databases) {
         write_database(&mut sub.with([With::Database(database)]), snapshot).await?;
     }
     Ok(())

@@ -15,6 +15,7 @@ mod cold;
 mod commands;
 mod console;
 mod copies;
+mod databases;
 mod faults;
 mod forgetting;
 mod full_cache;

@@ -132,7 +132,7 @@ fn all_configuration_errors_are_reported_together() {
     let file = data.path().join("dynamo.toml");
     fs::write(
         &file,
-        "[storage]\nengin = 'memory'\n[client]\ndatabases = 99\n",
+        "[storage]\nengin = 'memory'\n[client]\ndatabases = 999\n",
     )
     .unwrap();
     let (status, output) = Launch::memory(data.path())
@@ -148,7 +148,9 @@ fn all_configuration_errors_are_reported_together() {
             format!(
                 "dynamo: {file}:2: unknown setting storage.engin; did you mean storage.engine?"
             ),
-            format!("dynamo: {file}:4: client.databases = 99: must be a whole number from 1 to 16"),
+            format!(
+                "dynamo: {file}:4: client.databases = 999: must be a whole number from 1 to 255"
+            ),
             "dynamo: environment: DYNAMO_CLIENT_TIMEOUT_SECONDS=soon: must be a whole number from \
              0 to 2147483647"
                 .to_owned(),

@@ -84,7 +84,7 @@ impl Estimate {
     fn add(&mut self, client: &mut Client, batch: &[Key]) -> anyhow::Result<()> {
         let mut missing = Vec::new();
         for keys in batch.chunk_by(|one, next| one.position.database == next.position.database) {
-            let database = keys.first().map_or(0, |it| it.position.database.0);
+            let database = keys.first().map_or(0, |it| it.position.database.index());
             client.ask(&["SELECT", database.to_string().as_str()])?;
             let lookups = keys
                 .iter()

@@ -52,7 +52,7 @@ impl Wanted {
                 token: Token(0),
             });
         }
-        (inside && next.database <= Database::INTERNAL).then_some(next)
+        (inside && next.database <= Database::last(self.databases)).then_some(next)
     }
 
     fn has(&self, place: Place) -> bool {

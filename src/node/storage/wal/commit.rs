@@ -320,9 +320,7 @@ impl Node {
     ) -> Result<(), &'static str> {
         let databases: Vec<Database> = match database {
             Some(one) => vec![one],
-            None => (0..self.config.load().client.databases)
-                .map(Database)
-                .collect(),
+            None => Database::selectable(self.config.load().client.databases).collect(),
         };
         locked.flush(&databases, true);
         if let Some(durable) = &self.durable {
