@@ -41,7 +41,7 @@ use crate::membership::Capability;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, WriteBatch};
 use crate::resp::{Argv, Reply};
-use crate::session::Session;
+use crate::session::{ScriptSearch, Session};
 use crate::types::{Database, WallMs};
 
 /// The worker state that dispatch borrows to run commands.
@@ -126,6 +126,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         self.stage.ahead.clear();
         self.stage.pushes.clear();
         self.stage.reset_route();
+        if !matches!(ended, Ended::Load(..) | Ended::Hold | Ended::Again) {
+            session.script_search = ScriptSearch::Idle;
+        }
         // The connection replies to a waiting command, or reruns it, later. A forwarded command has no reply yet.
         if matches!(ended, Ended::Replied | Ended::Close | Ended::Sent) {
             session.settle_reply(start, out);
@@ -133,7 +136,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         ended
     }
 
-    /// Looks up and checks the command. If it is rejected or queued for EXEC, writes the reply and returns `Err`.
+    /// Looks up and checks the command. If it is rejected or queued for EXEC, writes the reply and returns `Err`. It
+    /// also returns `Err` if the connection must fetch a script first.
     fn admitted(
         &mut self,
         session: &mut Session,
@@ -162,6 +166,13 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             && let Err(error) = self.node.view.load().require(Capability::Redis8Commands)
         {
             return Err(self.refuse(session, Some(command), &error.into(), out));
+        }
+        if self.elsewhere.is_some()
+            && !scripting::missing_scripts(&self.node.scripts, command, argv).is_empty()
+            && session.may_search_scripts()
+        {
+            session.script_search = ScriptSearch::Wanted;
+            return Err(Ended::Hold);
         }
         if command.write {
             session.write_window.note_write(self.instant);

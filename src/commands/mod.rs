@@ -55,8 +55,8 @@ pub(crate) use latency_totals::{read_latency, record_batch, write_latency};
 pub use registry::{Command, Registry};
 pub use scripting::named_script;
 pub(crate) use scripting::{
-    Placement, begin_worker, enable_merge_functions, end_trials, is_script, note_refusal,
-    placement, preload_script,
+    Placement, begin_worker, enable_merge_functions, end_trials, is_script, missing_scripts,
+    note_refusal, placement, preload_script,
 };
 pub(crate) use server::SWAPDB_ON_CLUSTER;
 pub use spec::{

@@ -109,6 +109,16 @@ pub(crate) struct SnapshotOptions {
     pub(crate) takes_scan: bool,
 }
 
+/// The search on other members for scripts that the next request names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScriptSearch {
+    Idle,
+    /// The request is held until the connection has searched.
+    Wanted,
+    /// The request runs, whatever was found.
+    Done,
+}
+
 /// One connection's own state.
 #[derive(Debug)]
 pub struct Session {
@@ -163,6 +173,7 @@ pub struct Session {
     pub script_since_us: Option<u64>,
     /// Whether a script moves the connection to another worker.
     pub(crate) script_move: ScriptMove,
+    pub(crate) script_search: ScriptSearch,
     /// A blocked command is being retried, or a transaction runs on copies. The command does not block, and is not
     /// counted in the statistics.
     pub again: bool,
@@ -208,6 +219,7 @@ impl Session {
             in_unit: false,
             script_since_us: None,
             script_move: ScriptMove::default(),
+            script_search: ScriptSearch::Idle,
             again: false,
             is_reported: false,
             timing: None,
@@ -215,6 +227,11 @@ impl Session {
             is_error_counted: false,
             closing: false,
         }
+    }
+
+    /// Only the client's own connection searches, and once for each request. Sessions of peers have the ID 0.
+    pub(crate) fn may_search_scripts(&self) -> bool {
+        !self.is_reported && self.handle.id != 0 && self.script_search != ScriptSearch::Done
     }
 
     /// Keeps or discards the reply that begins at `start`, according to CLIENT REPLY.

@@ -40,7 +40,9 @@ pub(crate) fn admit_to_batch(
     let (Some(command), Some(leader)) = (resolve(argv), resolve(first)) else {
         return false;
     };
-    if lookup::check(session, command, argv).is_err() {
+    if lookup::check(session, command, argv).is_err()
+        || !scripting::missing_scripts(&node.scripts, command, argv).is_empty()
+    {
         return false;
     }
     let policies = node.keyspace.policies.load();

@@ -1,9 +1,24 @@
 //! SCRIPT LOAD, EXISTS, SHOW, FLUSH and KILL.
 
 use super::{engine, header, library, name_of, not_compiled};
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait};
+use crate::node::clients::script_cache::{Name, Scripts};
 use crate::node::keyspace::long_scripts::Kill;
 use crate::resp::Argv;
+
+/// The scripts that a request names by hash, and that are not in this cache.
+#[inline]
+pub(crate) fn missing_scripts(scripts: &Scripts, command: &Command, argv: Argv<'_>) -> Vec<Name> {
+    let words = if command.is(Trait::ByHash) {
+        argv.from(1).first(1)
+    } else if command.is(Trait::NamesScripts) {
+        argv.from(2)
+    } else {
+        return Vec::new();
+    };
+    let names = words.iter().filter_map(name_of);
+    names.filter(|name| !scripts.contains(name)).collect()
+}
 
 pub(super) fn load(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let text = argv.get(2).unwrap_or_default();

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use mlua::Value;
 use smallvec::SmallVec;
 
+pub(crate) use self::cache::missing_scripts;
 use self::call::Calls;
 use self::engine::{Engine, FUNCTION_CHUNK, OUT_OF_MEMORY, SCRIPT_CHUNK};
 use self::header::Flags;

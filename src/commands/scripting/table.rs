@@ -249,12 +249,14 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "request_policy:all_shards",
                     "response_policy:agg_logical_and",
                 ],
+                traits: &[Trait::NamesScripts],
                 ..about("exists", -3, "Checks which scripts are cached.", exists)
             },
             CommandSpec {
                 since: "8.0.0",
                 flags: &[Flag::Noscript, Flag::Stale],
                 args: &[Arg::string("sha1")],
+                traits: &[Trait::NamesScripts],
                 ..about("show", 3, "Returns the text of a cached script.", show)
             },
             CommandSpec {

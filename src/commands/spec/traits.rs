@@ -84,4 +84,6 @@ pub enum Trait {
     Claims,
     /// Is what load balancers and connection pools send to test a server.
     ChecksHealth,
+    /// All arguments after its subcommand are SHA-1 names of scripts.
+    NamesScripts,
 }

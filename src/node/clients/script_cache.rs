@@ -36,6 +36,10 @@ impl Scripts {
         self.known.read().texts.get(name).cloned()
     }
 
+    pub(crate) fn contains(&self, name: &Name) -> bool {
+        self.known.read().texts.contains_key(name)
+    }
+
     /// Remembers a script until SCRIPT FLUSH.
     pub fn load(&self, name: Name, text: &[u8]) {
         let known = &mut *self.known.write();
@@ -45,7 +49,7 @@ impl Scripts {
 
     /// Caches a script from EVAL, which may be evicted later.
     pub fn pass(&self, name: Name, text: &[u8]) {
-        if self.known.read().texts.contains_key(&name) {
+        if self.contains(&name) {
             return;
         }
         let known = &mut *self.known.write();

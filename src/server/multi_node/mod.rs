@@ -11,6 +11,7 @@ mod per_key;
 mod policy;
 mod publish;
 mod scan;
+pub(super) mod script_search;
 mod scripts;
 pub(super) mod snapshot;
 mod sort;

@@ -11,11 +11,11 @@ use crate::env::clock::sleep;
 use crate::env::net::has_ended;
 use crate::replication::Split;
 use crate::resp::Reply;
-use crate::server::multi_node::{self, snapshot, wait_command};
+use crate::server::multi_node::{self, script_search, snapshot, wait_command};
 use crate::server::socket::Socket;
 use crate::server::subrequests::Subrequests;
 use crate::server::suspend;
-use crate::session::Session;
+use crate::session::{ScriptSearch, Session};
 
 /// How long a client waits for a blocked client that it has woken, which may be stalled.
 const TURN_MAX: Duration = Duration::from_secs(1);
@@ -28,6 +28,13 @@ impl Pipeline {
         let blocked = handle.blocked.load(Ordering::Relaxed);
         match ended {
             Ended::Load(database, key) => self.load(session, database, &key).await,
+            Ended::Hold if session.script_search == ScriptSearch::Wanted => {
+                Box::pin(script_search::run(&mut Subrequests::new(
+                    self, session, socket,
+                )))
+                .await;
+                session.script_search = ScriptSearch::Done;
+            }
             Ended::Hold => {
                 handle.blocked.store(true, Ordering::Relaxed);
                 self.hold(session, socket).await;

@@ -29,6 +29,7 @@ mod long_scripts;
 mod losses;
 mod narrow;
 mod nodes;
+mod one_server;
 mod operations;
 mod pairs;
 mod planted;
