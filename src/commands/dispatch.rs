@@ -148,7 +148,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             Ok(command) => command,
             Err(error) => return Err(self.refuse(session, None, &error, out)),
         };
-        if let Err(mut error) = lookup::check(session, command, argv) {
+        if let Err(mut error) = lookup::check(session, command, argv)
+            && !lookup::admit_anonymous(self.node, session, command, argv)
+        {
             if transaction::is_exec(command) {
                 error = transaction::abort(session, &error);
             }

@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     arity: -2,
     summary: "Commands for Sentinel clients.",
     complexity: "By subcommand",
-    traits: &[Trait::UsesSession],
+    traits: &[Trait::ForSentinel, Trait::UsesSession],
     subcommands: &[
         query(
             "get-master-addr-by-name",

@@ -22,6 +22,8 @@ pub struct ClientConfig {
     pub(crate) unix_socket_permissions: u32,
     /// The master names that SENTINEL answers for.
     pub(crate) sentinel_names: Vec<String>,
+    /// Sentinel queries need no login.
+    pub(crate) sentinel_without_password: bool,
     /// The keyspace notifications to publish.
     pub(crate) notify_keyspace_events: EventClasses,
     /// Keys that the node tracks for client-side caching; 0: no limit.
@@ -120,6 +122,7 @@ impl Default for ClientConfig {
             safe_writes: SafeWrites::Consumers,
             hello_as_redis: false,
             sentinel_names: vec!["mymaster".to_owned()],
+            sentinel_without_password: false,
             advertise: String::new(),
             databases: 16,
             max_clients: 10_000,

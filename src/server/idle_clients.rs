@@ -55,7 +55,11 @@ fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
     let listens = handle.kind() == ClientKind::Pubsub
         || handle.monitor.load(Ordering::Relaxed)
         || handle.blocked.load(Ordering::Relaxed);
-    if is_auth_overdue(handle, now) || (timeout_ms > 0 && !listens && silent > timeout_ms) {
+    let needs_login =
+        !(config.sentinel_without_password && handle.is_anonymous.load(Ordering::Relaxed));
+    if (needs_login && is_auth_overdue(handle, now))
+        || (timeout_ms > 0 && !listens && silent > timeout_ms)
+    {
         handle.kill();
     }
 }
@@ -137,6 +141,21 @@ mod tests {
                 stays,
                 "{replies} {seconds} {pushed}"
             );
+        }
+    }
+
+    #[test]
+    fn a_sentinel_client_stays_without_a_login_only_while_the_setting_is_on() {
+        let nowhere = "127.0.0.1:1".parse().expect("an address");
+        for (is_on, is_anonymous) in [(true, true), (true, false), (false, true)] {
+            let handle = ClientHandle::new(1, nowhere, nowhere, 0, 1);
+            handle.is_anonymous.store(is_anonymous, Ordering::Relaxed);
+            let config = ClientConfig {
+                sentinel_without_password: is_on,
+                ..ClientConfig::default()
+            };
+            judge(&handle, 2 * UNAUTHENTICATED_MS, &config);
+            assert_ne!(handle.killed.load(Ordering::Acquire), is_on && is_anonymous);
         }
     }
 

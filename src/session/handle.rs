@@ -64,6 +64,8 @@ pub struct ClientHandle {
     /// When the client became unauthenticated, in wall-clock milliseconds, or 0 if it is authenticated. It is closed 10
     /// s later.
     pub stranger_ms: AtomicU64,
+    /// It uses Sentinel without a login. Its subscriptions receive only Sentinel's events.
+    pub(crate) is_anonymous: AtomicBool,
     /// Number of the last command in the table; `u16::MAX`: none yet.
     pub last_command: AtomicU16,
     /// Channels subscribed to.
@@ -119,6 +121,7 @@ impl ClientHandle {
             database: AtomicU8::new(0),
             resp: AtomicU8::new(2),
             stranger_ms: AtomicU64::new(created_ms),
+            is_anonymous: AtomicBool::new(false),
             last_command: AtomicU16::new(u16::MAX),
             channels: AtomicU32::new(0),
             patterns: AtomicU32::new(0),

@@ -114,14 +114,16 @@ impl PubSub {
     /// Delivers a message and returns the number of receivers. Subscribers that are closed for not reading do not
     /// count.
     pub fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
+        let has_login =
+            |to: &ClientHandle| !to.is_anonymous.load(std::sync::atomic::Ordering::Acquire);
         if let Some(default) = self.default_account.get()
             && let Some(key) = notified_key(channel, Some(message))
         {
             let sees =
                 |to: &ClientHandle| to.account().as_ref().unwrap_or(default).user().sees(key);
-            return self.publish_if(channel, message, sees);
+            return self.publish_if(channel, message, |to| has_login(to) && sees(to));
         }
-        self.publish_if(channel, message, |_| true)
+        self.publish_if(channel, message, has_login)
     }
 
     /// From now on, a keyspace notification reaches only the subscribers whose user may see its key.

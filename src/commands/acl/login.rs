@@ -26,6 +26,12 @@ pub(in crate::commands) fn authenticate(
     (name, password): (&[u8], &[u8]),
 ) -> Result<(), CommandError> {
     let (node, now, session) = (context.node, context.keys.now, &mut *context.session);
+    // No user's rules have been applied to these subscriptions.
+    if !session.authenticated && session.subscriptions() > 0 {
+        return Err(CommandError::text(
+            "ERR unsubscribe before you authenticate",
+        ));
+    }
     let peer = session.handle.peer.ip();
     // An unknown name costs the same hash as a known one.
     let account = node.users.account(name);
@@ -58,6 +64,7 @@ pub(in crate::commands) fn authenticate(
         return Err(format!("ERR max number of connections reached for user '{name}'").into());
     }
     session.authenticated = true;
+    session.handle.is_anonymous.store(false, Relaxed);
     session.login.generation = 0;
     // Do this now, because the pipeline's next command may block for longer than the authentication timeout.
     session.handle.stranger_ms.store(0, Relaxed);
@@ -85,7 +92,7 @@ fn reload(node: &Node, session: &mut Session, generation: u64) -> bool {
     let account = session.handle.account();
     let account = account.unwrap_or_else(|| Arc::clone(&node.users.default));
     let user = account.user();
-    let must_close = account.is_deleted() || !may_listen(&user, session);
+    let must_close = account.is_deleted() || session.authenticated && !may_listen(&user, session);
     if must_close {
         session.handle.kill();
     }

@@ -79,6 +79,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     context.node.stop_monitoring(id);
     session.monitor = false;
     let handle = &session.handle;
+    handle.is_anonymous.store(false, Relaxed);
     handle.channels.store(0, Relaxed);
     handle.patterns.store(0, Relaxed);
     handle.shard_channels.store(0, Relaxed);

@@ -61,7 +61,9 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if let Some(credentials) = credentials {
         authenticate(context, argv.get(0).unwrap_or_default(), credentials)?;
     }
-    if !context.session.authenticated {
+    if !context.session.authenticated
+        && !context.node.config.load().client.sentinel_without_password
+    {
         return Err(CommandError::text(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
              HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and \

@@ -106,7 +106,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns PONG, or the given message.",
         args: &[Arg::string("message").maybe()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        traits: &[Trait::WhileSubscribed, Trait::ChecksHealth],
+        traits: &[
+            Trait::WhileSubscribed,
+            Trait::ChecksHealth,
+            Trait::ForSentinel,
+        ],
         run: basic::ping,
         ..CommandSpec::new(Group::Connection, "1.0.0")
     },
@@ -181,6 +185,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Names the connection.",
                 args: &[Arg::string("connection-name")],
+                traits: &[Trait::ForSentinel],
                 run: identity::client_setname,
                 ..CommandSpec::new(Group::Connection, "2.6.9")
             },
@@ -196,6 +201,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                         Arg::string("libver").with("LIB-VER"),
                     ],
                 )],
+                traits: &[Trait::ForSentinel],
                 run: identity::client_setinfo,
                 ..CommandSpec::new(Group::Connection, "7.2.0")
             },

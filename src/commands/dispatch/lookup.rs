@@ -1,11 +1,14 @@
 //! Checks a command's name, its arity and the connection's state. As in Redis, an unauthenticated client gets the
 //! errors for name and arity before NOAUTH.
 
+use std::sync::atomic::Ordering::Release;
+
 use super::unknown::{unknown_command, unknown_subcommand};
 use crate::commands::error::CommandError;
 use crate::commands::registry::{Command, Registry};
-use crate::commands::spec::Flag;
+use crate::commands::spec::{Flag, Trait};
 use crate::commands::transaction;
+use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::Session;
 
@@ -45,4 +48,31 @@ pub(super) fn check(
         ));
     }
     Ok(())
+}
+
+/// Whether `client.sentinel_without_password` allows a call that [`check`] has refused. If so, marks the client.
+#[cold]
+pub(super) fn admit_anonymous(
+    node: &Node,
+    session: &Session,
+    command: &'static Command,
+    argv: Argv<'_>,
+) -> bool {
+    /// Each PUBLISH matches every pattern, so a client without a login gets only a few short ones.
+    const SUBSCRIPTIONS_MAX: usize = 32;
+    const NAME_BYTES_MAX: usize = 64;
+    let is_small = || {
+        session.subscriptions() < SUBSCRIPTIONS_MAX
+            && argv.iter().all(|it| it.len() <= NAME_BYTES_MAX)
+    };
+    let is_admitted = !session.authenticated
+        && command.is(Trait::ForSentinel)
+        && node.config.load().client.sentinel_without_password
+        && command.spec.fits(argv.len())
+        && transaction::allowed_while_subscribed(session, command).is_ok()
+        && (!command.is(Trait::Subscribes) || is_small());
+    if is_admitted {
+        session.handle.is_anonymous.store(true, Release);
+    }
+    is_admitted
 }

@@ -12,6 +12,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N), N channels",
         args: &[Arg::string("channel").many()],
         traits: &[
+            Trait::ForSentinel,
             Trait::UsesSession,
             Trait::ChangesReplies,
             Trait::WhileSubscribed,
@@ -27,7 +28,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Unsubscribes from channels.",
         complexity: "O(N), N channels of the connection",
         args: &[Arg::string("channel").maybe().many()],
-        traits: &[Trait::UsesSession, Trait::WhileSubscribed],
+        traits: &[
+            Trait::ForSentinel,
+            Trait::UsesSession,
+            Trait::WhileSubscribed,
+        ],
         run: channels::unsubscribe,
         ..CommandSpec::new(Group::PubSub, "2.0.0")
     },
@@ -39,6 +44,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N), N patterns",
         args: &[Arg::block("pattern", &[Arg::new("pattern", ArgKind::Pattern)]).many()],
         traits: &[
+            Trait::ForSentinel,
             Trait::UsesSession,
             Trait::ChangesReplies,
             Trait::WhileSubscribed,
@@ -55,7 +61,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Unsubscribes from patterns.",
         complexity: "O(N), N patterns of the connection",
         args: &[Arg::new("pattern", ArgKind::Pattern).maybe().many()],
-        traits: &[Trait::UsesSession, Trait::WhileSubscribed, Trait::Patterns],
+        traits: &[
+            Trait::ForSentinel,
+            Trait::UsesSession,
+            Trait::WhileSubscribed,
+            Trait::Patterns,
+        ],
         run: channels::punsubscribe,
         ..CommandSpec::new(Group::PubSub, "2.0.0")
     },

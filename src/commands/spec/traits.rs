@@ -86,4 +86,6 @@ pub enum Trait {
     ChecksHealth,
     /// All arguments after its subcommand are SHA-1 names of scripts.
     NamesScripts,
+    /// Clients send it to a sentinel, so `client.sentinel_without_password` allows it before AUTH.
+    ForSentinel,
 }

@@ -214,6 +214,16 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.sentinel_without_password",
+        default: "false",
+        allowed: YES_NO,
+        doc: "Clients can ask Sentinel for the nodes' addresses without a password. All data still needs one.",
+        mutable: true,
+        get: |c| yes_no(c.client.sentinel_without_password),
+        put: |c, text| truth(text).map(|on| c.client.sentinel_without_password = on),
+        ..PLAIN
+    },
+    Setting {
         name: "client.advertise",
         default: "\"\"",
         allowed: ADVERTISED,

@@ -1,6 +1,6 @@
 //! Tests what applications assume of a single Redis server.
 
-use super::nodes::Cluster;
+use super::nodes::{Cluster, texts};
 use crate::common::wire::Reply;
 
 /// The SHA-1 of `return 1`.
@@ -35,4 +35,54 @@ fn a_script_of_any_member_runs_on_every_node() {
     cluster.until("the restarted node finds the script", |wire| {
         wire.ask(&format!("EVALSHA {SCRIPT} 0")).unwrap() == one
     });
+}
+
+#[test]
+fn sentinel_without_a_password_shows_only_addresses() {
+    const QUERY: &str = "SENTINEL get-master-addr-by-name mymaster";
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_with(directory.path(), 2, &["cluster.partitions=16"]);
+    let mut operator = cluster.wire(0);
+    let mut operate = |command: &str| {
+        let reply = operator.ask(command).unwrap();
+        assert!(!reply.is_error(), "{command}: {reply:?}");
+    };
+    operate("CONFIG SET requirepass garden-gate notify-keyspace-events KEA");
+    let client = &mut cluster.wire(0);
+    let refused = Reply::Error("NOAUTH Authentication required.".to_owned());
+    assert_eq!(client.ask(QUERY).unwrap(), refused);
+    operate("CONFIG SET client.sentinel_without_password yes");
+    for command in ["HELLO 2", "CLIENT SETNAME app", "PING", "SENTINEL masters"] {
+        assert!(!client.ask(command).unwrap().is_error(), "{command}");
+    }
+    for command in [
+        "GET k",
+        "INFO",
+        "CLIENT LIST",
+        "MULTI",
+        "PUBLISH c m",
+        "SSUBSCRIBE c",
+    ] {
+        assert_eq!(client.ask(command).unwrap(), refused, "{command}");
+    }
+    let port = texts(client.ask(QUERY).unwrap()).remove(1);
+    client.ask("SUBSCRIBE news").unwrap();
+    client.ask("PSUBSCRIBE *").unwrap();
+    operate("PUBLISH news private");
+    cluster.wire(1).ask("PUBLISH news private").unwrap();
+    operate("ACL SETUSER other on >pw");
+    operate("SET private 1");
+    let is_first = port == cluster.address(0).1.to_string();
+    operate(if is_first {
+        "RING DRAIN n1"
+    } else {
+        "RING DRAIN n2"
+    });
+    loop {
+        let message = texts(client.read().unwrap());
+        assert!(!message.concat().contains("private"), "{message:?}");
+        if message[2] == "+switch-master" {
+            break;
+        }
+    }
 }
