@@ -76,6 +76,20 @@ pub(super) fn read<'a>(
     Some(Decoded::Value(value))
 }
 
+/// The name of a type that [`read`] can neither decode nor skip.
+pub(super) fn unknown_type(kind: u8, dialect: Dialect) -> Option<String> {
+    let mut pieces = Pieces {
+        size: usize::MAX,
+        emit: &mut |_| None,
+    };
+    // Only a known type needs input.
+    let mut nothing: &[u8] = &[];
+    match read((kind, dialect), &mut nothing, &mut pieces)? {
+        Decoded::Unknown(name) => Some(name),
+        Decoded::Value(_) | Decoded::Skipped(_) => None,
+    }
+}
+
 impl Value {
     /// Reads a DUMP payload of any version. As in Redis, bytes between the value and the footer are ignored.
     pub(crate) fn of_payload(payload: &[u8]) -> Result<Self, PayloadError> {

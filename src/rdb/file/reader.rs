@@ -282,7 +282,11 @@ impl<R: Read> Reader<R> {
     #[allow(clippy::option_option, reason = "the outer one stops the reader")]
     fn key_and_value(&mut self, kind: u8, take: Take<'_>) -> Option<Option<String>> {
         let (database, deadline) = (self.database, self.deadline.take());
-        let key = self.key.insert(string::read(&mut self.input)?.into_owned());
+        let Some(key) = string::read(&mut self.input) else {
+            // An unknown byte may be an opcode, which no key follows.
+            return value::unknown_type(kind, self.dialect).map(Some);
+        };
+        let key = self.key.insert(key.into_owned());
         let (key, mut is_first) = (key.as_slice(), true);
         let mut emit = |value: Value, is_last: bool| {
             take(Item::Piece(Piece {

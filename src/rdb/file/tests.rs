@@ -125,6 +125,19 @@ fn every_cut_and_every_changed_byte_is_an_error_with_an_offset() {
 }
 
 #[test]
+fn an_unknown_opcode_is_named_whatever_follows_it() {
+    for record in [
+        &b"\xc8\x3f"[..],
+        b"\xc8\x80\xff\xff\xff\xff",
+        b"\xc8\xfe",
+        b"\xc8\x00",
+    ] {
+        let error = read(&file(b"REDIS0009", &[record])).unwrap_err();
+        assert!(error.contains("type 200, which dynamo does not"), "{error}");
+    }
+}
+
+#[test]
 fn field_deadlines_are_read_in_every_form_and_written_in_one() {
     let hash = |at| Value::ExpiringHash(texts(&["a", "1", "b", "2"]), vec![Some(WallMs(at)), None]);
     let decoded = |payload: &[u8]| Value::of_payload(payload).unwrap();

@@ -1,7 +1,12 @@
 //! Tests what applications assume of a single Redis server.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+
 use super::nodes::{Cluster, texts};
-use crate::common::wire::Reply;
+use super::operations::admin;
+use crate::common::server::Launch;
+use crate::common::wire::{Reply, encode};
 
 /// The SHA-1 of `return 1`.
 const SCRIPT: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -85,4 +90,51 @@ fn sentinel_without_a_password_shows_only_addresses() {
             break;
         }
     }
+}
+
+/// Serves the keys `events` and `plain`. As in Kvrocks, DUMP fails for the stream. Without a payload, it always fails.
+fn serve_source(mut socket: &TcpStream, payload: Option<&[u8]>) {
+    let mut lines = BufReader::new(socket).lines().map_while(Result::ok);
+    while let Some(header) = lines.next() {
+        let count: usize = header[1..].parse().unwrap();
+        let words: Vec<String> = (0..count).map(|_| lines.nth(1).unwrap()).collect();
+        let reply = match (&*words[0], &*words[count - 1], payload) {
+            ("INFO", ..) => b"$0\r\n\r\n".to_vec(),
+            ("SCAN", ..) => [&b"*2\r\n$1\r\n0\r\n"[..], &encode(&[b"events", b"plain"])].concat(),
+            ("PTTL", ..) => b":-1\r\n".to_vec(),
+            ("DUMP", _, None) => b"-ERR this command is disabled\r\n".to_vec(),
+            ("DUMP", "events", _) => b"-ERR unsupported object type\r\n".to_vec(),
+            ("DUMP", "plain", Some(payload)) => encode(&[payload]).split_off("*1\r\n".len()),
+            ("DUMP", ..) => b"$-1\r\n".to_vec(),
+            _ => b"-ERR unknown command\r\n".to_vec(),
+        };
+        socket.write_all(&reply).unwrap();
+    }
+}
+
+#[test]
+fn an_import_skips_a_key_that_the_source_cannot_dump() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(directory.path()).start();
+    let wire = &mut server.connect();
+    wire.ask("SET model v").unwrap();
+    for (payload, code) in [(None, 1), (wire.ask("DUMP model").unwrap().bytes(), 2)] {
+        let source = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("redis://{}", source.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for socket in source.incoming() {
+                let payload = payload.clone();
+                std::thread::spawn(move || serve_source(&socket.unwrap(), payload.as_deref()));
+            }
+        });
+        let output = admin(server.port, &["import", "--scan", &url]);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        let notes = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(
+            notes.contains("skipped the key \"events\""),
+            code == 2,
+            "{notes}"
+        );
+    }
+    assert_eq!(wire.ask("GET plain").unwrap().bytes().unwrap(), b"v");
 }

@@ -189,12 +189,11 @@ impl Scan {
         }
         for (key, reply) in keys.iter().zip(replies) {
             match reply {
-                (Value::Error(text), _)
-                    if ErrorCode::of(&text) == ErrorCode::NoPerm && text.contains("to access") =>
-                {
-                    loader
-                        .report()
-                        .skip(&format!("the key {}", quoted(key)), &text);
+                (Value::Error(text), _) if self.concerns_one_key(&text)? => {
+                    loader.report().skip(
+                        &format!("the key {} of database {}", quoted(key), self.database),
+                        &text,
+                    );
                 }
                 (Value::Error(text), _) | (_, Value::Error(text)) => {
                     bail!("{}: {text}", failed(key))
@@ -210,6 +209,18 @@ impl Scan {
             }
         }
         Ok(())
+    }
+
+    /// Whether an error of DUMP is about its key, and not about the server or the user. Servers word that differently,
+    /// so the test is whether DUMP of a missing key works.
+    fn concerns_one_key(&mut self, error: &str) -> anyhow::Result<bool> {
+        let is_denied =
+            |text: &str| ErrorCode::of(text) == ErrorCode::NoPerm && text.contains("to access");
+        if !matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE")) {
+            return Ok(is_denied(error));
+        }
+        let probe = self.client.call(&["DUMP", "dynamo-import:probe"])?;
+        Ok(!matches!(probe, Value::Error(text) if text.starts_with("ERR")))
     }
 
     fn load(
