@@ -250,17 +250,19 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Verb::Status => {
             let mut answer = status::ask(&mut access.connect_first(address)?)?;
             let is_degraded = command::is_degraded(&["RING", "STATUS"], &answer);
-            if !args.json {
-                status::reword(&mut answer);
+            if args.json {
+                return report(&answer, is_degraded);
             }
-            report(&answer, is_degraded)
+            status::reword(&mut answer);
+            print_line(&node.addressed(&show::table(&answer)))?;
+            Ok(degraded(is_degraded))
         }
         Verb::Doctor => {
             let diagnosis = Diagnosis::ask(&mut access.connect_first(address)?, access)?;
             if args.json {
                 return report(&diagnosis.answer(), diagnosis.is_degraded());
             }
-            print_line(&diagnosis.text())?;
+            print_line(&node.addressed(&diagnosis.text()))?;
             Ok(degraded(diagnosis.is_degraded()))
         }
         Verb::Top(it) => top::top(&node, it),

@@ -15,6 +15,7 @@ use crate::http::{Connecting, Opening};
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::server::{Bound, Server, enter_or_rejoin, shutdown, take_part};
+use crate::types::ShellWord;
 
 /// Merges the flags before and after the subcommand, as in `dynamo --port 1 server --set a=b`.
 pub(super) fn merged(before: ServerArgs, after: ServerArgs) -> ServerArgs {
@@ -212,7 +213,7 @@ fn banner(config: &Config, http: Option<SocketAddr>, view: &RoutingTable) -> Str
     let socket = Some(&config.client.unix_socket).filter(|path| !path.is_empty());
     let urls: Vec<String> = open
         .map(|(scheme, port, flag)| format!("{scheme}://{host}:{port} (redis-cli{flag} -p {port})"))
-        .chain(socket.map(|path| format!("{path} (redis-cli -s {path})")))
+        .chain(socket.map(|path| format!("{path} (redis-cli -s {})", ShellWord::new(path))))
         .collect();
     let http = http.map_or("off".to_owned(), |address| {
         let scheme = if config.http.tls { "https" } else { "http" };

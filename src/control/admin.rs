@@ -14,7 +14,7 @@ use crate::membership::{
 };
 use crate::node::control::admin_queue::{Answer, Moved, Plan, Planned, Request, Wanted};
 use crate::ring::{Capacity, Layout, Member, claim, moves};
-use crate::types::{NodeId, hex};
+use crate::types::{NodeId, ShellWord, hex};
 
 /// The minimum length of the hash prefix that COMMIT accepts.
 const HASH_SHOWN: usize = 12;
@@ -248,6 +248,7 @@ impl Control {
         for gone in members.filter(leaves) {
             if gone != self.node.id && !self.up.contains(&gone) {
                 let name = self.name(gone);
+                let name = ShellWord::new(&name);
                 warnings.push(format!(
                     "{name} is unreachable: the change waits for it; if it is gone for good, run RING LOST {name}"
                 ));
@@ -342,7 +343,7 @@ impl Control {
             let advice = silent.map_or_else(
                 || "see RING STATUS".to_owned(),
                 |id| {
-                    let name = self.name(*id);
+                    let name = self.name(*id); let name = ShellWord::new(&name);
                     format!(
                         "it is waiting for {name}, which is unreachable: start it, or run RING LOST {name}"
                     )

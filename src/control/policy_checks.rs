@@ -4,6 +4,7 @@ use super::state_file::Memory;
 use crate::config::{Config, Engine};
 use crate::node::control::activation::strong_facts;
 use crate::node::control::settings::{POLICY, has_settings};
+use crate::types::ShellWord;
 
 /// Why a member cannot start with this configuration and saved state.
 pub(super) fn restart_problem(config: &Config, memory: &Memory) -> Option<String> {
@@ -25,8 +26,9 @@ pub(super) fn restart_problem(config: &Config, memory: &Memory) -> Option<String
         .iter()
         .find(|it| it.strong && has_settings(facts) && is_unknown(&it.prefix));
     let prefix = &ignored?.prefix;
+    let word = ShellWord::new(prefix);
     Some(format!(
         "policy.\"{prefix}\": the file's policies apply only to a new cluster, so these keys would not be strong. \
-         Start without this section, and run POLICY SET \"{prefix}\" STRONG"
+         Start without this section, and run POLICY SET {word:#} STRONG"
     ))
 }

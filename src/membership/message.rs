@@ -23,7 +23,7 @@ use super::codec::{
 use super::exchange::{Delta, Digest, MAX_WANTED};
 use super::member::{MAX_TEXT_BYTES, MemberEntry};
 use super::state::{Item, Key};
-use crate::types::ClusterId;
+use crate::types::{ClusterId, ShellWord};
 use crate::version::wire::{Reader, put_varint};
 
 /// The format that this program writes: the first byte of every message.
@@ -99,7 +99,7 @@ impl Refusal {
                 .to_owned(),
             Self::NameTaken { name } => format!(
                 "the name \"{name}\" is taken by another member; change node.name, or declare that member lost \
-                 on another node: RING LOST {name}"
+                 on another node: RING LOST {}", ShellWord::new(name)
             ),
             Self::Removed => "this node was removed from the cluster and its ID cannot be reused; empty its data \
                 directory to join as a new node"

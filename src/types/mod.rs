@@ -12,6 +12,7 @@ pub(crate) mod output_limit;
 pub mod planted;
 mod printable;
 mod reads;
+mod shell_word;
 mod time;
 mod writes;
 
@@ -22,5 +23,6 @@ pub use id::{Actor, ActorIndex, ClusterId, Database, NodeId, PartitionId, Slot, 
 pub use key::{MAX_BULK_BYTES, SLOTS, crc16, hash_tag, slot_of};
 pub(crate) use printable::Printable;
 pub(crate) use reads::Reads;
+pub(crate) use shell_word::ShellWord;
 pub use time::{Hlc, MonoMs, WallMs};
 pub(crate) use writes::Writes;

@@ -12,6 +12,7 @@ use crate::cli::{arguments, show};
 use crate::commands::ring::report::Field as _;
 use crate::env::log;
 use crate::resp::{ErrorCode, Value};
+use crate::types::ShellWord;
 
 /// The node to send a command to.
 pub(super) struct Target<'a> {
@@ -126,8 +127,8 @@ impl Target<'_> {
         Ok(degraded(has_problem || !replies.unanswered.is_empty()))
     }
 
-    /// The command that commits a plan, with this call's options except for the password.
-    fn how_to_commit(&self, hash: &str) -> String {
+    /// A command followed by this call's connection options, except for the password.
+    fn with_options(&self, command: &str) -> String {
         let (args, tls) = (self.args, &self.args.tls);
         let is_default = args.addr.is_none() && args.host.is_none() && args.port.is_none();
         let address = (!is_default).then(|| self.url.address.clone());
@@ -143,19 +144,29 @@ impl Target<'_> {
             ("--user", self.access.user.clone()),
             ("--sni", tls.sni.clone()),
         ];
-        let mut words = vec![format!("dynamo admin commit {hash}")];
+        let mut words = vec![command.to_owned()];
         for (flag, value) in texts.into_iter().chain(files) {
-            words.extend(value.map(|value| format!("{flag} {}", shell_word(&value))));
+            words.extend(value.map(|value| format!("{flag} {}", ShellWord::new(&value))));
         }
         words.extend((tls.tls || self.url.is_tls).then(|| "--tls".to_owned()));
         words.extend(tls.insecure.then(|| "--insecure".to_owned()));
-        let has_password = args.password.is_some() || self.url.password.is_some();
+        words.join(" ")
+    }
+
+    /// Directs the commands that a text suggests to this node, instead of the default address.
+    pub(super) fn addressed(&self, text: &str) -> String {
+        text.replace("`dynamo admin", &self.with_options("`dynamo admin"))
+    }
+
+    fn how_to_commit(&self, hash: &str) -> String {
+        let command = self.with_options(&format!("dynamo admin commit {hash}"));
+        let has_password = self.args.password.is_some() || self.url.password.is_some();
         let note = if has_password {
             ", add your password to"
         } else {
             ", run"
         };
-        format!("\nTo commit this plan{note}:\n  {}", words.join(" "))
+        format!("\nTo commit this plan{note}:\n  {command}")
     }
 }
 
@@ -191,15 +202,6 @@ fn suggestion(word: &str) -> String {
         _ if word == "version" => "`dynamo admin status` shows each node's version".to_owned(),
         _ => "`dynamo admin --help` lists the verbs".to_owned(),
     }
-}
-
-/// Quotes a word for the shell, if it needs that.
-fn shell_word(word: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.:/@".contains(it);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 fn starts_with(words: &[&str], name: &[&str]) -> bool {
@@ -268,12 +270,5 @@ mod tests {
     fn a_misspelled_verb_gets_a_suggestion() {
         assert_eq!(suggestion("STATSU"), "did you mean `dynamo admin status`?");
         assert!(suggestion("frobnicate").contains("--help"));
-    }
-
-    #[test]
-    fn only_words_with_special_characters_are_quoted() {
-        assert_eq!(shell_word("n1:7001"), "n1:7001");
-        assert_eq!(shell_word("[::1]:1"), "'[::1]:1'");
-        assert_eq!(shell_word("it's"), r"'it'\''s'");
     }
 }

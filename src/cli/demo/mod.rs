@@ -26,6 +26,7 @@ use super::signals::Signals;
 use super::{DemoArgs, show};
 use crate::env::task;
 use crate::resp::Value;
+use crate::types::ShellWord;
 
 /// The default of `cluster.n`.
 const REPLICAS: usize = 3;
@@ -58,7 +59,10 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     ))?;
     print_line(&format!("console: {}", demo.nodes.console()))?;
     if let Some((files, _)) = &demo.nodes.tls {
-        let (ca, port) = (files.ca.display(), args.port);
+        let (ca, port) = (
+            ShellWord::new(files.ca.as_os_str().as_encoded_bytes()),
+            args.port,
+        );
         print_line(&format!(
             "connect with: redis-cli --tls --cacert {ca} -p {port}"
         ))?;

@@ -14,12 +14,29 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<&str> {
     let (mut lines, mut rest) = (Vec::new(), text);
     while let Some((limit, _)) = rest.char_indices().nth(width.max(1)) {
         let (fitting, _) = rest.split_at(limit);
-        let (line, tail) = rest.split_at(fitting.rfind([' ', ',']).map_or(limit, |at| at + 1));
+        let end = fitting.rfind([' ', ',']).map_or(limit, |at| at + 1);
+        let (line, tail) = rest.split_at(outside_command(rest, end));
+        if tail.is_empty() {
+            break;
+        }
         lines.push(line.trim_end());
         rest = tail.trim_start();
     }
     lines.push(rest);
     lines
+}
+
+/// Moves a line break out of a suggested command, which must stay on one line to be pasted.
+fn outside_command(text: &str, at: usize) -> usize {
+    let (before, after) = text.split_at(at);
+    let open = before
+        .rfind('`')
+        .filter(|it| text.split_at(*it).1.starts_with("`dynamo "));
+    match (open, after.find('`')) {
+        (Some(0), Some(close)) => at + close + 1,
+        (Some(open), Some(_)) => open,
+        _ => at,
+    }
 }
 
 /// Returns the lines of a table whose first row is its header.

@@ -7,7 +7,7 @@ use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::node::control::admin_queue::{Plan, Request, Wanted};
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
-use crate::types::{NodeId, Printable};
+use crate::types::{NodeId, Printable, ShellWord};
 
 /// Finds a known node by name or ID. If several share the name, prefers one that has not left.
 fn named(view: &RoutingTable, name: &[u8]) -> Result<NodeId, CommandError> {
@@ -103,6 +103,7 @@ pub(super) fn lost(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if others_silent > 0 && !anyway {
         let known = view.nodes.iter().find(|known| known.id == node);
         let name = known.map_or_else(|| node.to_string(), |known| known.name.clone());
+        let name = ShellWord::new(&name);
         return Err(CommandError::from(format!(
             "ERR {name} may hold the only copy of some data: {others_silent} of its partitions have another \
              owner that is unreachable or lost. RING LOST {name} ANYWAY accepts the permanent loss"

@@ -10,7 +10,7 @@ use crate::node::repair::hints::Kept;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::cluster_stats::is_below_quorum;
 use crate::resp::Argv;
-use crate::types::{NodeId, SLOTS};
+use crate::types::{NodeId, SLOTS, ShellWord};
 
 /// Partitions owned and seated, by node.
 fn shares(view: &RoutingTable) -> Vec<(u64, u64)> {
@@ -112,9 +112,13 @@ fn names(view: &RoutingTable, ids: &[NodeId]) -> String {
 /// Describes why a layout change cannot start.
 fn waits(view: &RoutingTable, held: &Held) -> String {
     let (waiting, silent) = (names(view, &held.waiting), names(view, &held.silent));
+    // Each command takes one node.
+    let first =
+        |ids: &[NodeId]| ShellWord::new(&names(view, ids.get(..1).unwrap_or(ids))).to_string();
+    let (new, dead) = (first(&held.waiting), first(&held.silent));
     format!(
         "none: {waiting} waits for a layout while {silent} is unreachable; start {silent}, or run `dynamo admin stage \
-         replace {silent} {waiting} now` or `dynamo admin lost {silent}`"
+         replace {dead} {new} now` or `dynamo admin lost {dead}`"
     )
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::super::message::Refusal;
 use super::Lifecycle;
-use crate::types::{MonoMs, NodeId};
+use crate::types::{MonoMs, NodeId, ShellWord};
 
 /// The seeds' answers since the last log message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Lifecycle {
             return format!("a seed refused this node: {}", refusal.text());
         }
         if self.heard.cluster {
-            let name = &self.me.name;
+            let name = ShellWord::new(&self.me.name);
             return format!(
                 "waiting: the cluster at the seeds ({seeds}) has not admitted this node yet; a node that returns \
                  without its data must wait until all other members are reachable and no layout change is in \

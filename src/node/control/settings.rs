@@ -27,7 +27,7 @@ use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
 use crate::node::keyspace::policy::{Policies, Policy};
-use crate::types::Database;
+use crate::types::{Database, ShellWord};
 
 pub(crate) const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
@@ -293,8 +293,9 @@ impl Node {
         if has_settings(facts) && !self.facts.compared.swap(true, Ordering::AcqRel) {
             warn_of_differences(&before, &config, &policies);
             for prefix in self.ignored_strong_prefixes() {
+                let prefix = ShellWord::new(&prefix);
                 tracing::error!(
-                    "policy {prefix:?}: the file's STRONG policy is not in effect. Run POLICY SET {prefix:?} STRONG \
+                    "policy {prefix:#}: the file's STRONG policy is not in effect. Run POLICY SET {prefix:#} STRONG \
                      or remove the section, or this node will refuse to restart"
                 );
             }

@@ -28,6 +28,8 @@ const QUIET_MS: u64 = 10 * 60 * 1_000;
 struct Count {
     samples: u64,
     last_ms: u64,
+    /// What all sampled keys begin with.
+    common: Vec<u8>,
 }
 
 /// A bounded count of sampled prefixes.
@@ -36,10 +38,30 @@ pub(super) struct FrequentPrefixes(Mutex<BTreeMap<Box<[u8]>, Count>>);
 
 impl FrequentPrefixes {
     pub(super) fn add(&self, prefix: &[u8], now_ms: u64) {
+        self.add_key(prefix, prefix, now_ms);
+    }
+
+    /// Drops the counts whose common prefix needs no more advice.
+    pub(super) fn remove_if(&self, is_done: impl Fn(&[u8]) -> bool) {
+        self.0.lock().retain(|_, count| !is_done(&count.common));
+    }
+
+    /// Counts a key under its `prefix`. The count is reported with all that its keys have in common.
+    pub(super) fn add_key(&self, prefix: &[u8], key: &[u8], now_ms: u64) {
         let mut counts = self.0.lock();
         counts.retain(|_, count| count.samples > 0 && now_ms < count.last_ms + QUIET_MS);
         if counts.len() < PREFIXES_MAX || counts.contains_key(prefix) {
-            let count = counts.entry(prefix.into()).or_default();
+            let count = counts.entry(prefix.into()).or_insert_with(|| Count {
+                common: key.to_vec(),
+                ..Count::default()
+            });
+            let shared = count
+                .common
+                .iter()
+                .zip(key)
+                .take_while(|(a, b)| a == b)
+                .count();
+            count.common.truncate(shared);
             (count.samples, count.last_ms) = (count.samples + 1, now_ms);
         } else {
             counts.values_mut().for_each(|count| count.samples -= 1);
@@ -49,9 +71,9 @@ impl FrequentPrefixes {
     /// The prefixes with this many recent samples, each with their number. The busiest is first.
     pub(super) fn at_least(&self, samples: u64, now_ms: u64) -> Vec<(u64, Box<[u8]>)> {
         let mut found = Vec::new();
-        for (prefix, count) in &*self.0.lock() {
+        for count in self.0.lock().values() {
             if count.samples >= samples && now_ms < count.last_ms + QUIET_MS {
-                found.push((count.samples, prefix.clone()));
+                found.push((count.samples, count.common.as_slice().into()));
             }
         }
         found.sort_by(|a, b| b.cmp(a));

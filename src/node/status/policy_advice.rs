@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::hash_tags::{FrequentPrefixes, PREFIX_BYTES_MAX};
 use crate::node::Node;
-use crate::node::keyspace::policy::Policies;
-use crate::types::Printable;
+use crate::node::keyspace::policy::{Policies, Policy};
+use crate::types::ShellWord;
 
 /// The commands sampled after each step, which take a few microseconds together.
 const SAMPLES_PER_STEP: i64 = 32;
@@ -29,6 +29,49 @@ pub(crate) struct PolicyAdvice {
     /// Ordinary prefixes of locks and queues.
     claimed: FrequentPrefixes,
     logged: Mutex<Vec<String>>,
+}
+
+/// A problem of one prefix. Nodes that report the same prefix share a finding.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Advice {
+    /// The prefix, quoted.
+    pub(super) prefix: String,
+    /// The problem and its remedy.
+    pub(super) text: String,
+}
+
+impl Advice {
+    fn new(prefix: &[u8], problem: &str, remedy: &str) -> Self {
+        let prefix = format!("{:#}", ShellWord::new(prefix));
+        let text = format!("{prefix} {problem}. {remedy}.");
+        Self { prefix, text }
+    }
+}
+
+/// The sentence that tells an operator to run a subcommand of POLICY.
+fn remedy(verb: &str, prefix: &[u8], options: &str) -> String {
+    if prefix.contains(&0) || str::from_utf8(prefix).is_err() {
+        return format!("The prefix is binary, so send POLICY {verb} from a client library");
+    }
+    let words = format!("{verb} {:#} {options}", ShellWord::new(prefix));
+    format!("Run `dynamo admin POLICY {}`", words.trim_end())
+}
+
+/// The remedy that makes a prefix strong, and keeps the TTL that its keys get now.
+fn make_strong(policies: &Policies, prefix: &[u8]) -> String {
+    match policies.of(prefix).ttl_seconds {
+        Some(seconds) => remedy("SET", prefix, &format!("STRONG TTL {seconds}")),
+        None => remedy("SET", prefix, "STRONG"),
+    }
+}
+
+/// A policy as the arguments of POLICY SET.
+fn options(policy: &Policy, function: Option<&str>) -> String {
+    let words = policy.to_string().replace('=', " ").to_uppercase();
+    match function {
+        Some(name) => words.replacen("SIBLINGS", &format!("MERGE {}", ShellWord::new(name)), 1),
+        None => words,
+    }
 }
 
 /// The start of `key` that would match a strong policy without its braces.
@@ -51,8 +94,12 @@ impl Node {
             advice.samples_left.store(SAMPLES_PER_STEP, Relaxed);
             self.monitors.set_sampling(true);
         }
+        let policies = self.keyspace.policies.load();
+        advice
+            .claimed
+            .remove_if(|prefix| policies.is_strong(prefix));
         let (mistakes, mut logged) = (self.policy_mistakes(), advice.logged.lock());
-        for mistake in mistakes {
+        for Advice { text: mistake, .. } in mistakes {
             if logged.len() < LOGGED_MAX && !logged.contains(&mistake) {
                 tracing::warn!("{mistake}");
                 logged.push(mistake);
@@ -89,43 +136,58 @@ impl Node {
         {
             advice.missed.add(prefix, self.mono_ms());
         } else if is_claim && let Some(prefix) = key.split_inclusive(|it| *it == b':').next() {
-            advice.claimed.add(prefix, self.mono_ms());
+            advice.claimed.add_key(prefix, key, self.mono_ms());
         }
     }
 
     /// Describes each policy that misses its keys, with the remedy.
-    pub(super) fn policy_mistakes(&self) -> Vec<String> {
+    pub(super) fn policy_mistakes(&self) -> Vec<Advice> {
+        const LITERAL: &str = "has a policy that takes its * literally";
         let (policies, mut found) = (self.keyspace.policies.load(), Vec::new());
-        for (prefix, policy) in policies.iter() {
-            if let Some(meant) = prefix.strip_suffix(b"*")
-                && policies
-                    .get(meant)
-                    .is_none_or(|it| policy.strong && !it.strong)
+        for (prefix, policy) in policies.iter().filter(|(it, _)| it.contains(&b'*')) {
+            let meant = prefix.strip_suffix(b"*").unwrap_or(prefix);
+            if meant.contains(&b'*') {
+                let remedy = remedy("DEL", prefix, "") + ", and set it on the start of the keys";
+                found.push(Advice::new(prefix, LITERAL, &remedy));
+            } else if policies
+                .get(meant)
+                .is_none_or(|it| policy.strong && !it.strong)
             {
-                let (meant, options) = (
-                    Printable::new(meant),
-                    if policy.strong { "STRONG" } else { "..." },
-                );
-                found.push(format!("The policy on '{meant}*' takes its * literally. Run `POLICY SET \"{meant}\" {options}`."));
+                let options = options(policy, policies.function(prefix));
+                found.push(Advice::new(
+                    prefix,
+                    LITERAL,
+                    &remedy("SET", meant, &options),
+                ));
             }
         }
         for (_, prefix) in self.stats.policy_advice.missed.at_least(1, self.mono_ms()) {
             if !policies.is_strong(&prefix) && policies.get(&prefix).is_none() {
-                let prefix = Printable::new(&prefix);
-                found.push(format!("The hash tag in '{prefix}' makes a strong policy miss. Run `POLICY SET \"{prefix}\" STRONG`."));
+                let problem = "has a hash tag that makes a strong policy miss";
+                found.push(Advice::new(
+                    &prefix,
+                    problem,
+                    &make_strong(&policies, &prefix),
+                ));
             }
         }
         found
     }
 
     /// Describes each prefix whose locks or jobs a network partition could hand out twice, with the remedy.
-    pub(super) fn unprotected_claims(&self) -> Vec<String> {
+    pub(super) fn unprotected_claims(&self) -> Vec<Advice> {
         let (advice, policies) = (&self.stats.policy_advice, self.keyspace.policies.load());
         let mut found = advice.claimed.at_least(CLAIMS_MIN, self.mono_ms());
         found.retain(|(_, prefix)| self.needs_strong() && !policies.is_strong(prefix));
-        let prefixes = found.iter().map(|(_, prefix)| Printable::new(prefix));
-        let describe =
-            |it| format!("'{it}' holds locks or queues. Run `POLICY SET \"{it}\" STRONG`.");
-        prefixes.map(describe).collect()
+        let describe = |(_, common): &(u64, Box<[u8]>)| {
+            let colon = common.iter().rposition(|it| *it == b':');
+            let prefix = colon.and_then(|at| common.get(..=at)).unwrap_or(common);
+            Advice::new(
+                prefix,
+                "holds locks or queues",
+                &make_strong(&policies, prefix),
+            )
+        };
+        found.iter().map(describe).collect()
     }
 }

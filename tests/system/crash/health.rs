@@ -223,13 +223,13 @@ fn a_policy_that_misses_its_keys_is_reported_until_the_advice_is_followed() {
         ("q:", "{q:mail}:id", "{q:"),
     ] {
         ask(wire, &format!("POLICY SET {wrong} STRONG"));
-        let advice = format!("POLICY SET \"{right}\" STRONG");
+        let advice = format!("POLICY SET '{right}' STRONG");
         until(&advice, || {
             ask(wire, &format!("INCR {key}"));
             ask(wire, "RING DOCTOR").contains(&advice)
         });
         server.expect_output(&advice);
-        ask(wire, &advice.replace('"', ""));
+        ask(wire, &advice.replace('\'', ""));
         assert!(!ask(wire, "RING DOCTOR").contains("policy-misses"));
     }
 }

@@ -32,7 +32,7 @@ macro_rules! catalog {
 
 catalog! {
     LOG_FAILED: Critical "log-failed", "Check the disk and the kernel log, then restart {}. `dynamo check \
-        --data-dir` reports the state of its data.";
+        --data-dir DIR` reports the state of its data.";
     DISK_FULL: Critical "disk-full", "Free disk space on {}, or move its data directory to a larger disk. Writes \
         resume automatically.";
     LIMIT_REACHED: Critical "limit-reached", "Raise that limit on {} with CONFIG SET, choose a storage.eviction \
@@ -105,8 +105,8 @@ catalog! {
         have more. The job retries by itself.";
     DESCRIPTORS: Warning "open-files", "Raise `ulimit -n` (LimitNOFILE) for {} and restart it. At the limit it \
         cannot open connections or data files.";
-    CLIENTS: Warning "clients-near-limit", "Raise client.max_clients, or use CLIENT LIST to find the source of \
-        the connections.";
+    CLIENTS: Warning "clients-near-limit", "Run `dynamo admin --all config set client.max_clients VALUE`, or use \
+        CLIENT LIST to find the source of the connections.";
     FEW_ZONES: Warning "few-zones", "Add a node in another zone, or run two sites with cluster.n = 4 and at least two \
         nodes in each. Losing one zone now would lose several copies of a key.";
     FEW_MEMBERS: Warning "few-members", "Add nodes with --seed. They receive their share of the data \
@@ -125,10 +125,11 @@ catalog! {
         two clients can then hold one lock, and jobs can run twice or be lost.";
     TWO_SITES: Note "two-sites", "Use WRITES LOCAL for keys that each site must serve alone. Strong keys need a \
         third zone to survive the loss of one.";
-    WEAK_QUORUM: Note "weak-quorum", "Unless you have chosen this for latency, raise cluster.r or cluster.w with \
-        `dynamo admin config set`, so that R + W > N.";
-    SETTINGS_DIFFER: Note "settings-differ", "Unless this is intended, run `dynamo admin --all config set {} VALUE` \
-        and `dynamo admin --all config rewrite`. If the setting is not live, edit the files and restart the nodes.";
+    WEAK_QUORUM: Note "weak-quorum", "Unless you have chosen this for latency, raise cluster.r or cluster.w so \
+        that R + W > N: `dynamo admin config set cluster.r VALUE`.";
+    SETTINGS_DIFFER: Note "settings-differ", "Unless this is intended, run `dynamo admin --all config set {} VALUE`. \
+        If the nodes have configuration files, save it with `dynamo admin --all config rewrite`. If the setting is not \
+        live, edit the files and restart the nodes.";
     DRAINED: Note "drained", "Run `dynamo admin undrain {}` when the maintenance is done.";
     OWNS_NOTHING: Note "owns-nothing", "Run `dynamo admin stage join {} now`, or set \
         cluster.auto_join = true.";

@@ -3,9 +3,10 @@
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
+use crate::node::status::policy_advice::Advice;
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::rebalance::Step;
-use crate::types::Printable;
+use crate::types::ShellWord;
 
 /// A smaller clock skew is harmless, since TTLs are counted in seconds.
 const SKEW_MS: u64 = 1_000;
@@ -160,7 +161,7 @@ pub(super) fn remembered(facts: &Facts, found: &mut Findings) {
             "{} holds {dead} tombstones in memory; some cannot be collected while {names} is unreachable.",
             facts.node
         );
-        found.add(catalog::DELETES_REMEMBERED, &names, what);
+        found.add_each(catalog::DELETES_REMEMBERED, &away, &what);
     }
 }
 
@@ -180,12 +181,12 @@ pub(super) fn gc_paused(facts: &Facts, found: &mut Findings) {
 
 /// A stalled layout change, and the nodes that it waits for.
 pub(super) fn change(facts: &Facts, found: &mut Findings) {
-    if let Some((waiting, silent)) = &facts.held {
-        let (waiting, silent) = (all(waiting), all(silent));
+    if let Some((waiting, nodes)) = &facts.held {
+        let (waiting, silent) = (all(waiting), all(nodes));
         let what = format!(
             "{waiting} is waiting for a layout, but none can be committed while {silent} is unreachable."
         );
-        found.add(catalog::CHANGE_WAITS, &silent, what);
+        found.add_each(catalog::CHANGE_WAITS, nodes, &what);
     }
     let Some(change) = &facts.change else {
         return;
@@ -211,7 +212,7 @@ pub(super) fn change(facts: &Facts, found: &mut Findings) {
     let to = change.to;
     let about = all(&whom);
     let what = format!("The change to layout {to} is waiting for {about} to {what}: {why}.");
-    found.add(catalog::CHANGE_WAITS, &about, what);
+    found.add_each(catalog::CHANGE_WAITS, &whom, &what);
 }
 
 /// Peers that have used a different layout for longer than gossip should take.
@@ -315,22 +316,25 @@ pub(super) fn intents(facts: &Facts, found: &mut Findings) {
 
 /// Strong policies whose guarantee does not hold.
 pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
-    found.add_all(catalog::POLICY_MISSES, &facts.node, &facts.policy_mistakes);
-    found.add_all(
-        catalog::NEEDS_STRONG,
-        &facts.node,
-        &facts.unprotected_claims,
-    );
+    for (ailment, all) in [
+        (catalog::POLICY_MISSES, &facts.policy_mistakes),
+        (catalog::NEEDS_STRONG, &facts.unprotected_claims),
+    ] {
+        for Advice { prefix, text } in all {
+            found.add(ailment, prefix, text.clone());
+        }
+    }
     for prefix in &facts.pending_strong {
-        let prefix = Printable::new(prefix);
+        let prefix = ShellWord::new(prefix);
         let what = format!(
-            "STRONG is pending for prefix '{prefix}', so an earlier write can still appear."
+            "STRONG is pending for prefix {prefix:#}, so an earlier write can still appear."
         );
         found.add(catalog::STRONG_PENDING, "cluster", what);
     }
     for prefix in &facts.ignored_strong {
+        let prefix = ShellWord::new(prefix);
         let what = format!(
-            "The file makes prefix '{prefix}' strong, but the cluster has no policy for it."
+            "The file makes prefix {prefix:#} strong, but the cluster has no policy for it."
         );
         found.add(catalog::STRONG_IGNORED, &facts.node, what);
     }
@@ -339,7 +343,7 @@ pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
 /// Key prefixes that would gain from a hash tag.
 pub(super) fn hash_tags(facts: &Facts, found: &mut Findings) {
     let describe = |(count, prefix): &(u64, Box<[u8]>)| {
-        let prefix = Printable::new(prefix);
+        let prefix = ShellWord::new(prefix);
         format!(
             "About {count} transactions across partitions used `{prefix}:*`, which could be `{{{prefix}}}:*`."
         )

@@ -15,6 +15,7 @@ use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::jobs::JobReport;
 use crate::node::status::obstacles::{Effect, StorageUse};
+use crate::node::status::policy_advice::Advice;
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -54,9 +55,9 @@ pub struct Facts {
     pub(crate) obstacles: Vec<(Effect, &'static str)>,
     pub(crate) storage_use: Option<StorageUse>,
     /// Policies that miss their keys, one description each.
-    pub(crate) policy_mistakes: Vec<String>,
+    pub(crate) policy_mistakes: Vec<Advice>,
     /// Ordinary prefixes of locks and queues, one description each.
-    pub(crate) unprotected_claims: Vec<String>,
+    pub(crate) unprotected_claims: Vec<Advice>,
     /// Background jobs that keep failing, one description each.
     pub(crate) failing_jobs: Vec<String>,
     /// Strong prefixes that are not active yet.

@@ -13,6 +13,7 @@ mod machine;
 mod sites;
 pub(crate) mod words;
 
+use crate::types::ShellWord;
 pub use catalog::{AILMENTS, Ailment};
 pub(crate) use catalog::{SECOND_CLUSTER, SETTINGS_DIFFER};
 pub use facts::{Change, Facts, Machine, Other, Replicas, Ring, Storage};
@@ -44,7 +45,7 @@ impl Severity {
 pub struct Finding {
     /// The kind of problem.
     pub ailment: Ailment,
-    /// The affected node, or `cluster`.
+    /// The affected node or prefix, or `cluster`.
     pub about: String,
     /// A description of the problem.
     pub what: String,
@@ -53,7 +54,17 @@ pub struct Finding {
 impl Finding {
     /// What to do about it.
     pub fn advice(&self) -> String {
-        self.ailment.advice.replace("{}", &self.about)
+        let word = ShellWord::new(&self.about).to_string();
+        // Backticks enclose commands.
+        let parts = self
+            .ailment
+            .advice
+            .split('`')
+            .zip([&self.about, &word].into_iter().cycle());
+        let parts: Vec<String> = parts
+            .map(|(part, about)| part.replace("{}", about))
+            .collect();
+        parts.join("`")
     }
 }
 
@@ -65,6 +76,13 @@ impl Findings {
     fn add_all(&mut self, ailment: Ailment, about: &str, sentences: &[String]) {
         if !sentences.is_empty() {
             self.add(ailment, about, sentences.join(" "));
+        }
+    }
+
+    /// Adds a finding for each node, because the advised commands take one.
+    fn add_each(&mut self, ailment: Ailment, nodes: &[String], what: &str) {
+        for node in nodes {
+            self.add(ailment, node, what.to_owned());
         }
     }
 

@@ -28,7 +28,7 @@ use crate::store::lock::LockError;
 use crate::store::log::{EntryKind, EntryRef, Log, LogConfig, LogError, Reason};
 use crate::store::tree::TreeError;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Actor, ActorIndex, Hlc, PartitionId, WallMs};
+use crate::types::{Actor, ActorIndex, Hlc, PartitionId, ShellWord, WallMs};
 use crate::version::Floor;
 
 /// The settings of the disk engine.
@@ -70,21 +70,23 @@ pub enum OpenError {
     Lock(#[from] LockError),
     /// The log is damaged, or unreadable.
     #[error(
-        "{0}; nothing was changed. `dynamo check --data-dir {1}` reports the damage, and with --accept-loss sets \
-         the damaged part aside"
+        "{0}; nothing was changed. `dynamo check --data-dir {dir}` reports the damage, and with --accept-loss sets \
+         the damaged part aside",
+        dir = ShellWord::new(.1)
     )]
     Log(LogError, String),
     /// The high-water mark is damaged.
-    #[error("{0}; `dynamo check --data-dir {1}` reports the state of the data")]
+    #[error("{0}; `dynamo check --data-dir {dir}` reports the state of the data", dir = ShellWord::new(.1))]
     HighWater(HighWaterError, String),
     /// The tree cannot be opened, or a record that replay needs is unreadable.
-    #[error("{0}; `dynamo check --data-dir {1}` reports the state of the data")]
+    #[error("{0}; `dynamo check --data-dir {dir}` reports the state of the data", dir = ShellWord::new(.1))]
     Tree(TreeError, String),
     /// The tree is older than the high-water mark records.
     #[error(
         "the LSM tree in {0} is older than when the node last ran: it covers the log through segment {1}, but \
          earlier covered it through {2}. It was replaced with an old copy or truncated; `dynamo check --data-dir \
-         {0} --accept-loss` continues with the remaining data"
+         {dir} --accept-loss` continues with the remaining data",
+        dir = ShellWord::new(.0)
     )]
     TreeShortened(String, u64, u64),
     /// An entry of the metadata does not decode.
