@@ -102,7 +102,6 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    hint_at_dump(&config.node.data_dir);
     let clients = &mut config.client.max_clients;
     if let Err(room) = descriptors::make_room(*clients) {
         tracing::warn!(
@@ -149,7 +148,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         }
         crate::node::status::headroom::guard_process()?;
         let node = Node::open_as(&entered.identity, config, Clock::System, entered.part)?;
-        if allow_faults {
+        hint_at_dump(&node); if allow_faults {
             node.faults.allow();
         }
         task::local("reload", signals::reload_on(hangups, Arc::clone(&node)));
@@ -176,16 +175,12 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     })
 }
 
-/// Points out an RDB file or AOF that the node ignores. Redis would load it, so a user may expect the same here.
-fn hint_at_dump(data_dir: &str) {
-    // An AOF has later writes than a snapshot beside it.
-    let names = ["appendonlydir", "appendonly.aof", "dump.rdb"];
-    let paths = names.map(|name| std::path::Path::new(data_dir).join(name));
-    if let Some(path) = paths.iter().find(|path| path.exists()) {
-        let path = path.display();
-        tracing::warn!(
-            "{path} is not loaded at start; run `dynamo admin import {path}` once, then remove it"
-        );
+/// Points out an RDB file or AOF that the node ignores.
+fn hint_at_dump(node: &Node) {
+    let files = &node.stats.redis_files;
+    files.look_in(&node.config.load().node.data_dir);
+    if let Some(advice) = files.advice(node.cluster) {
+        tracing::warn!("{advice}");
     }
 }
 

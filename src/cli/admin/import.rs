@@ -35,6 +35,7 @@ use self::source::Source;
 use self::translate::Translator;
 use super::Access;
 use super::progress::{Observed, Progress, note, size, summary};
+use crate::node::status::redis_files::record_import;
 use crate::rdb::check_file;
 use crate::rdb::file::END_MARK_BYTES;
 use crate::resp::Value;
@@ -193,6 +194,13 @@ fn import_source(
                 }
             } else {
                 import_rdb(Path::new(path), cluster, translator, args.flush)?;
+            }
+            if let Some(id) = &cluster.id
+                && let Err(error) = record_import(Path::new(path), &id.plain())
+            {
+                note(&format!(
+                    "cannot record the import ({error}); remove {path} to end the doctor's warning"
+                ));
             }
         }
     }

@@ -90,6 +90,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         capabilities: view.capabilities.to_string(),
         staged: node.facts.staged(),
         pending: IfAny(pending(&view, cluster.n).filter(|_| node.transfers.report().is_none())),
+        import: IfAny(node.stats.redis_files.advice(node.cluster)),
     };
     status.write(&mut context.reply);
     Ok(Flow::Done)

@@ -9,6 +9,7 @@
 //! - `obstacles`: why the node refuses or stalls requests.
 //! - `hash_tags`, `policy_advice`: what the doctor learns from sampled keys.
 //! - `readiness`, `freshness`: `/readyz`.
+//! - `redis_files`: data of Redis that waits for an import.
 
 pub mod cluster_stats;
 pub mod doctor;
@@ -26,6 +27,7 @@ pub(crate) mod obstacles;
 pub(super) mod peers;
 mod policy_advice;
 mod readiness;
+pub(crate) mod redis_files;
 pub(crate) mod second_cluster;
 pub mod slowlog;
 pub mod stats;

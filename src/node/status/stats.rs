@@ -155,6 +155,7 @@ pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
     pub(crate) untagged: super::hash_tags::UntaggedPrefixes,
     pub(crate) jobs: super::jobs::Jobs,
+    pub(crate) redis_files: super::redis_files::RedisFiles,
     pub(crate) obstacles: super::obstacles::Obstacles,
     pub(super) policy_advice: super::policy_advice::PolicyAdvice,
     pub(crate) hot_keys: super::hot_keys::HotKeys,

@@ -44,6 +44,7 @@ reports! {
         capabilities: String,
         staged: u64,
         pending: IfAny,
+        import: IfAny,
     }
 
     /// A node in RING STATUS.

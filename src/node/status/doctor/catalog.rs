@@ -57,6 +57,8 @@ catalog! {
         Writes are refused at the limit.";
     POLICY_MISSES: Warning "policy-misses", "Run that command. A policy covers the keys that begin with exactly its \
         prefix.";
+    NOT_IMPORTED: Warning "not-imported", "If the cluster already has that data, or does not need it, move the file \
+        out of the data directory of {} instead. An import replaces keys of the same name.";
     SILENT: Warning "node-silent", "Restart {}, or repair its links. If it will never return, start a new node and run \
         `dynamo admin stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
     REFUSES: Warning "node-refuses", "Check peer.secret, peer.tls, the version and the address of {} against this node's. \

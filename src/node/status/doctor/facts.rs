@@ -58,6 +58,8 @@ pub struct Facts {
     pub(crate) policy_mistakes: Vec<Advice>,
     /// Ordinary prefixes of locks and queues, one description each.
     pub(crate) unprotected_claims: Vec<Advice>,
+    /// Describes a file of Redis that waits for an import.
+    pub(crate) not_imported: Option<String>,
     /// Background jobs that keep failing, one description each.
     pub(crate) failing_jobs: Vec<String>,
     /// Strong prefixes that are not active yet.
@@ -232,6 +234,7 @@ impl Facts {
             storage_use: node.storage_use(),
             policy_mistakes: node.policy_mistakes(),
             unprotected_claims: node.unprotected_claims(),
+            not_imported: node.stats.redis_files.advice(node.cluster),
             failing_jobs: failing_jobs(node, &view, now),
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.ignored_strong_prefixes(),

@@ -71,6 +71,14 @@ pub(super) fn reads(facts: &Facts, found: &mut Findings) {
     }
 }
 
+pub(super) fn redis_files(facts: &Facts, found: &mut Findings) {
+    found.add_all(
+        catalog::NOT_IMPORTED,
+        &facts.node,
+        facts.not_imported.as_slice(),
+    );
+}
+
 pub(super) fn jobs(facts: &Facts, found: &mut Findings) {
     found.add_all(catalog::JOB_FAILING, &facts.node, &facts.failing_jobs);
 }

@@ -104,6 +104,7 @@ const CHECKS: &[Check] = &[
     machine::applier,
     machine::reads,
     machine::jobs,
+    machine::redis_files,
     machine::memory,
     machine::limits,
     machine::certificates,
