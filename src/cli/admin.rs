@@ -32,6 +32,7 @@ use super::client::{Client, Connector, TlsArgs};
 use super::show;
 use crate::node::clients::isolation::OPERATOR_NAME;
 use crate::resp::{ErrorCode, Value};
+use crate::server::listener::reserve;
 use crate::tls::{Failure, PLAIN_TEXT_ERROR};
 pub(super) use archive::verify;
 pub(super) use doctor::Diagnosis;
@@ -41,6 +42,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for a command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The error of a server at its limit of connections.
+const FULL: &str = "ERR max number of clients reached";
 
 /// The exit code for a reply that reports a problem.
 const DEGRADED: u8 = 2;
@@ -136,8 +140,24 @@ impl Access {
         })
     }
 
+    /// Connects and logs in. On a node that is full, it asks for a reserved connection.
     fn connect(&self, address: &str) -> anyhow::Result<Client> {
-        let mut client = Client::connect(address, self.tls.as_ref(), CONNECT_TIMEOUT)?;
+        let open = || Client::connect(address, self.tls.as_ref(), CONNECT_TIMEOUT);
+        match self.log_in(open()?) {
+            Err(error) if error.to_string().starts_with(FULL) => {
+                let mut client = open()?;
+                client.send(reserve::REQUEST)?;
+                ensure!(
+                    !client.receive()?.plain().contains(FULL),
+                    "{FULL} (client.max_clients)"
+                );
+                self.log_in(client)
+            }
+            done => done,
+        }
+    }
+
+    fn log_in(&self, mut client: Client) -> anyhow::Result<Client> {
         let auth = match (self.user.as_deref(), self.password.as_deref()) {
             (Some(user), password) => vec!["AUTH", user, password.unwrap_or_default()],
             (None, Some(password)) => vec!["AUTH", password],
@@ -152,9 +172,9 @@ impl Access {
             bail!("{text}");
         }
         // RESP3 has maps. A server without it returns lists.
-        let hello = client.call(&["HELLO", "3", "SETNAME", OPERATOR_NAME])?;
-        if matches!(hello, Value::Error(text) if text == PLAIN_TEXT_ERROR) {
-            bail!(Failure::new(PLAIN_TEXT_ERROR));
+        if let Value::Error(text) = client.call(&["HELLO", "3", "SETNAME", OPERATOR_NAME])? {
+            ensure!(text != PLAIN_TEXT_ERROR, Failure::new(PLAIN_TEXT_ERROR));
+            ensure!(!text.starts_with(FULL), "{text}");
         }
         client.set_timeouts(COMMAND_TIMEOUT)?;
         Ok(client)

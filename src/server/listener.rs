@@ -2,6 +2,7 @@
 
 mod bind;
 pub(crate) mod in_process;
+pub(crate) mod reserve;
 mod tls;
 mod unix;
 
@@ -190,20 +191,25 @@ async fn accept_failed(error: &std::io::Error) {
 }
 
 /// Registers a new client and hands it to a worker, or refuses it.
-async fn admit(node: &Node, spread: &WorkerPool, stream: Stream, peer: SocketAddr) {
+async fn admit(node: &Arc<Node>, spread: &Arc<WorkerPool>, stream: Stream, peer: SocketAddr) {
     node.stats.connections.fetch_add(1, Ordering::Relaxed);
-    if let Some(refusal) = refusal(node, peer) {
-        node.stats
-            .rejected_connections
-            .fetch_add(1, Ordering::Relaxed);
-        // The reply fits the socket's empty buffer; a client that is gone is no loss.
-        let _ = stream.try_write(refusal.as_bytes());
-        return;
+    if reserve::is_needed(node) {
+        return reserve::offer(node, spread, stream, peer);
+    }
+    if let Some(denial) = denial(node, peer) {
+        return refuse(node, &stream, denial);
     }
     let Ok(local) = stream.local_addr() else {
         return;
     };
-    hand_to_worker(node, spread, stream, (peer, local), "").await;
+    hand_to_worker(node, spread, stream, (peer, local), "", Quota::Ordinary).await;
+}
+
+/// Which limit admits a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quota {
+    Ordinary,
+    Reserved,
 }
 
 async fn hand_to_worker(
@@ -212,11 +218,13 @@ async fn hand_to_worker(
     stream: Stream,
     (peer, local): (SocketAddr, SocketAddr),
     name: &str,
+    quota: Quota,
 ) {
     let now = node.clock.wall().0;
     let id = node.clients.next_id();
     let mut handle = ClientHandle::new(id, peer, local, stream.descriptor(), now);
     handle.names.get_mut().name = name.into();
+    handle.is_reserved = quota == Quota::Reserved;
     if let Stream::Unix(_) = stream {
         handle.unix_socket = Some(node.config.load().client.unix_socket.as_str().into());
     } else {
@@ -240,11 +248,17 @@ async fn hand_to_worker(
     }
 }
 
-fn refusal(node: &Node, peer: SocketAddr) -> Option<&'static str> {
+fn refuse(node: &Node, stream: &Stream, reply: &str) {
+    node.stats
+        .rejected_connections
+        .fetch_add(1, Ordering::Relaxed);
+    // The reply fits the socket's empty buffer; a client that is gone is no loss.
+    let _ = stream.try_write(reply.as_bytes());
+}
+
+/// The reply of protected mode, if it refuses this client.
+fn denial(node: &Node, peer: SocketAddr) -> Option<&'static str> {
     let config = node.config.load();
-    if node.clients.len() >= config.client.max_clients as usize {
-        return Some("-ERR max number of clients reached\r\n");
-    }
     let open = config.client.protected_mode && node.is_open();
     (open && !peer.ip().to_canonical().is_loopback()).then_some(
         "-DENIED dynamo is running in protected mode because protected mode is enabled and no \

@@ -49,6 +49,8 @@ pub struct ClientHandle {
     pub created_ms: u64,
     /// It has connected to `client.cluster_port`.
     pub(crate) is_cluster_client: bool,
+    /// It is an operator's connection beyond `client.max_clients`.
+    pub(crate) is_reserved: bool,
     /// The path of the Unix socket to which it has connected.
     pub(crate) unix_socket: Option<Box<str>>,
     /// The client's name and library.
@@ -114,6 +116,7 @@ impl ClientHandle {
             fd,
             created_ms,
             is_cluster_client: false,
+            is_reserved: false,
             unix_socket: None,
             names: Mutex::default(),
             account: Mutex::default(),

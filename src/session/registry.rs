@@ -1,7 +1,7 @@
 //! All connections of the node, by id.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 
@@ -13,6 +13,7 @@ use super::turn::Turn;
 pub struct Clients {
     by_id: DashMap<u64, Arc<ClientHandle>>,
     last_id: AtomicU64,
+    reserved: AtomicUsize,
     /// Wait queues have moved, and the blocked clients have not been woken yet.
     lines_moved: AtomicBool,
 }
@@ -25,12 +26,16 @@ impl Clients {
 
     /// Registers a connection.
     pub fn add(&self, handle: Arc<ClientHandle>) {
+        self.reserved
+            .fetch_add(handle.is_reserved.into(), Ordering::Relaxed);
         self.by_id.insert(handle.id, handle);
     }
 
     /// Unregisters a connection.
     pub fn remove(&self, id: u64) {
         if let Some((_, handle)) = self.by_id.remove(&id) {
+            self.reserved
+                .fetch_sub(handle.is_reserved.into(), Ordering::Relaxed);
             handle.log_off();
         }
     }
@@ -71,6 +76,11 @@ impl Clients {
     /// The number of connections.
     pub fn len(&self) -> usize {
         self.by_id.len()
+    }
+
+    /// The number of connections that were admitted beyond `client.max_clients`.
+    pub(crate) fn reserved(&self) -> usize {
+        self.reserved.load(Ordering::Relaxed)
     }
 
     /// Whether there are no connections.

@@ -65,6 +65,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         member((index, known), (lacking > 0, has_tls), share, kept)
     });
     let ready = node.readiness();
+    let max_clients = node.config.load().client.max_clients;
     let status = Status {
         node: name_at(&view, NodeIndex::ME),
         cluster: node.cluster.to_string(),
@@ -91,6 +92,10 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         staged: node.facts.staged(),
         pending: IfAny(pending(&view, cluster.n).filter(|_| node.transfers.report().is_none())),
         import: IfAny(node.stats.redis_files.advice(node.cluster)),
+        connections: IfAny(
+            (node.clients.len() >= max_clients as usize)
+                .then(|| format!("refused: client.max_clients ({max_clients}) is reached")),
+        ),
     };
     status.write(&mut context.reply);
     Ok(Flow::Done)

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::net::{TcpStream, UnixStream};
 
-use super::{Server, hand_to_worker, refusal};
+use super::{Quota, Server, denial, hand_to_worker, reserve};
 use crate::env::net::Stream;
 use crate::node::Node;
 use crate::node::clients::isolation::OPERATOR_NAME;
@@ -42,12 +42,26 @@ impl Connector {
             return Err("TRYAGAIN the node is stopping".to_owned());
         }
         node.stats.connections.fetch_add(1, Relaxed);
-        if let Some(refusal) = refusal(node, peer) {
+        let quota = if reserve::is_needed(node) {
+            Quota::Reserved
+        } else {
+            Quota::Ordinary
+        };
+        let is_full = quota == Quota::Reserved && !reserve::has_room(node);
+        if let Some(refusal) = denial(node, peer).or(is_full.then_some(reserve::FULL)) {
             node.stats.rejected_connections.fetch_add(1, Relaxed);
             return Err(refusal.trim_start_matches('-').trim_end().to_owned());
         }
         let (client, served) = pair().map_err(|error| format!("TRYAGAIN {error}"))?;
-        hand_to_worker(node, &self.spread, served, (peer, local), OPERATOR_NAME).await;
+        hand_to_worker(
+            node,
+            &self.spread,
+            served,
+            (peer, local),
+            OPERATOR_NAME,
+            quota,
+        )
+        .await;
         Ok(client)
     }
 }

@@ -30,7 +30,7 @@ mod losses;
 mod narrow;
 mod nodes;
 mod one_server;
-mod operations;
+pub(crate) mod operations;
 mod pairs;
 mod planted;
 mod pubsub;

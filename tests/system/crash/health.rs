@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use dynamo::env::rng::Sampler;
 
 use super::faults::compile_shim;
+use crate::cluster::operations::says;
 use crate::common::admission::admit;
 use crate::common::server::{Launch, page};
 use crate::common::wire::{Reply, Wire, encode};
@@ -210,6 +211,20 @@ fn a_node_at_its_client_limit_says_so() {
     assert!(ask(wire, "RING DOCTOR").contains("clients-near-limit"));
     let (_, metrics) = page(server.port + 2_000, "/metrics");
     assert!(metrics.contains("requests_blocked{reason=\"max_clients\"} 1"));
+    let full = Reply::Error("ERR max number of clients reached".to_owned());
+    assert_eq!(server.connect().ask("PING").unwrap(), full);
+    assert_eq!(server.connect().read().unwrap(), full, "a silent client");
+    let (code, overview) = page(server.port + 2_000, "/api/v1/overview");
+    assert!(
+        code == 200 && overview.contains("client.max_clients"),
+        "{overview}"
+    );
+    ask(wire, "CONFIG SET requirepass garden-gate");
+    assert!(says(server.port, &["status"], 1).contains("NOAUTH"));
+    for (verb, code) in [("status", 0), ("doctor", 2)] {
+        let report = says(server.port, &[verb, "-a", "garden-gate"], code);
+        assert!(report.contains("client.max_clients"), "{report}");
+    }
 }
 
 #[test]

@@ -45,6 +45,7 @@ reports! {
         staged: u64,
         pending: IfAny,
         import: IfAny,
+        connections: IfAny,
     }
 
     /// A node in RING STATUS.

@@ -139,7 +139,7 @@ pub(super) fn limits(facts: &Facts, found: &mut Findings) {
     }
     let (clients, most) = facts.machine.clients;
     if is_near(clients, most) {
-        let what = format!("{clients} of {most} connections are in use.");
+        let what = format!("{clients} of {most} connections (client.max_clients) are in use.");
         found.add(catalog::CLIENTS, &facts.node, what);
     }
 }
