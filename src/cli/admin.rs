@@ -12,6 +12,7 @@ mod import;
 mod nodes;
 mod progress;
 mod restore;
+mod stage;
 mod status;
 mod top;
 mod url;
@@ -294,7 +295,13 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Verb::Map => node.ring("MAP", []),
         Verb::Owners { key } => node.ring("OWNERS", [key]),
         Verb::Explain { key } => node.ring("EXPLAIN", [key]),
-        Verb::Stage { change } => node.ring("STAGE", change),
+        Verb::Stage { change } => match stage::immediate_replacement(change) {
+            Some(nodes) => report(
+                &stage::replace(&mut access.connect_first(address)?, nodes)?,
+                false,
+            ),
+            None => node.ring("STAGE", change),
+        },
         Verb::Plan => node.ring("PLAN", []),
         Verb::Commit { hash } => node.ring("COMMIT", [hash]),
         Verb::Clear => node.ring("CLEAR", []),

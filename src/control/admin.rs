@@ -12,7 +12,9 @@ use super::rebalance::ring_member;
 use crate::membership::{
     Change, Drained, Input as GossipInput, Staged, Status, drained_fact, staged,
 };
-use crate::node::control::admin_queue::{Answer, Moved, Plan, Planned, Request, Wanted};
+use crate::node::control::admin_queue::{
+    Answer, Moved, NEEDS_REVIEW, Plan, Planned, Request, Wanted,
+};
 use crate::ring::{Capacity, Layout, Member, claim, moves};
 use crate::types::{NodeId, ShellWord, hex};
 
@@ -57,7 +59,7 @@ impl Control {
                     if let Some(gone) = self.given_up(&[(node, change)]).first() {
                         let name = self.name(*gone);
                         return Err(format!(
-                            "ERR {name} is unreachable; replacing it may lose data. Stage without NOW and review RING PLAN; nothing was changed"
+                            "ERR {name} is unreachable; replacing it may lose data. {NEEDS_REVIEW}; nothing was changed"
                         ));
                     }
                     self.commit_plan(&next)?;

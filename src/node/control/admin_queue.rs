@@ -7,6 +7,9 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::types::NodeId;
 
+/// Part of the refusal to replace an unreachable member without a plan. `dynamo admin` looks for it.
+pub(crate) const NEEDS_REVIEW: &str = "Stage without NOW and review RING PLAN";
+
 /// A change to one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {

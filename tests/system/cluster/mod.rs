@@ -35,6 +35,7 @@ mod pairs;
 mod planted;
 mod pubsub;
 mod quorums;
+mod remedies;
 mod repair;
 mod scenarios;
 mod second_cluster;

@@ -1,0 +1,276 @@
+//! Pastes the commands of the doctor and of `docs/deployment.md` into a shell, and checks that they work.
+
+use std::fs;
+use std::process::{Command, Output};
+
+use dynamo::node::status::doctor::AILMENTS;
+use tempfile::TempDir;
+
+use super::operations::admin;
+use crate::common::server::{Launch, Server, binary};
+use crate::common::writers::until;
+
+/// Nodes with configuration files. Commands go to the first.
+struct Site {
+    nodes: Vec<Option<Server>>,
+    directory: TempDir,
+}
+
+impl Site {
+    /// The first node starts in the directory of a Redis server.
+    fn start(count: usize) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data 1");
+        fs::create_dir(&data).unwrap();
+        fs::write(data.join("dump.rdb"), b"REDIS0004\x00\x01k\x01v\xff").unwrap();
+        let mut site = Self {
+            nodes: Vec::new(),
+            directory,
+        };
+        for members in 1..=count {
+            site.add(&format!("n{members}"));
+            site.until_stable(members);
+        }
+        site
+    }
+
+    fn add(&mut self, name: &str) {
+        let data = self
+            .directory
+            .path()
+            .join(format!("data {}", self.nodes.len() + 1));
+        let file = data.with_extension("toml");
+        fs::write(&file, "[node]\nworkers = 1\n[cluster]\npartitions = 16\n").unwrap();
+        let launch = Launch::fjall(&data, "os").set(&format!("node.name={name}"));
+        let mut launch = launch.flag("--config").flag(file);
+        if !self.nodes.is_empty() {
+            launch = launch.flag(format!("--seed=127.0.0.1:{}", self.first().port + 10_000));
+        }
+        self.nodes.push(Some(launch.start()));
+        self.until_status(&[name]);
+    }
+
+    fn first(&self) -> &Server {
+        self.nodes[0].as_ref().unwrap()
+    }
+
+    fn until_status(&self, texts: &[&str]) {
+        until(&texts.concat(), || {
+            let status = String::from_utf8(admin(self.first().port, &["status"]).stdout).unwrap();
+            texts.iter().all(|it| status.contains(it))
+        });
+    }
+
+    fn until_stable(&self, members: usize) {
+        let counts = format!("\"members\":{members},\"reachable\":{members}");
+        self.until_status(&[&counts, "\"change\":\"none\""]);
+    }
+
+    /// Kills a node, and waits until this many members are left.
+    fn kill(&mut self, n: usize, reachable: usize) {
+        self.nodes[n].take().unwrap().kill();
+        self.until_status(&[&format!("\"reachable\":{reachable}")]);
+    }
+
+    fn prefix(&self) -> String {
+        format!("dynamo admin --addr 127.0.0.1:{}", self.first().port)
+    }
+
+    fn shell(&self, line: &str) -> Output {
+        assert!(line.starts_with(&self.prefix()), "no address: {line}");
+        let script = format!("dynamo() {{ \"$0\" \"$@\"; }}; {line}");
+        let mut bash = Command::new("bash");
+        bash.args(["-c", &script]).arg(binary());
+        bash.current_dir(&self.directory).output().unwrap()
+    }
+
+    fn paste(&self, line: &str) -> String {
+        let output = self.shell(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn run(&self, words: &str) {
+        self.paste(&format!("{} {words}", self.prefix()));
+    }
+
+    /// The doctor's paragraphs on one kind of finding.
+    fn findings(&self, name: &str) -> Vec<String> {
+        let text = String::from_utf8(self.shell(&(self.prefix() + " doctor")).stdout).unwrap();
+        assert!(!text.is_empty());
+        let named = text
+            .split("\n\n")
+            .filter(|it| it.contains(&format!(": {name} (")));
+        named.map(str::to_owned).collect()
+    }
+
+    /// Takes locks until the doctor has noticed them.
+    fn take_locks(&self, prefix: &str) {
+        let wire = &mut self.first().connect();
+        until("the locks are sampled", || {
+            for number in 0..20 {
+                wire.call(&[b"SETNX", format!("{prefix}{number}").as_bytes(), b"1"])
+                    .unwrap();
+            }
+            !self.findings("needs-strong").is_empty()
+        });
+    }
+}
+
+/// The commands of a text, between backticks or after a prompt.
+fn commands(text: &str) -> impl Iterator<Item = &str> {
+    let parts = text
+        .split(['`', '\n'])
+        .map(|it| it.trim_start_matches("$ "));
+    parts.filter(|it| it.starts_with("dynamo admin "))
+}
+
+/// A finding, a text that selects its commands, the word for their placeholder, and its cause.
+type Case = (&'static str, &'static str, &'static str, fn(&mut Site));
+
+const ON_ONE_NODE: &[Case] = &[
+    ("not-imported", "import", "", |it| {
+        it.run("set written early");
+        it.until_status(&["dynamo admin import"]);
+    }),
+    ("policy-misses", "W 1 TTL 9", "", |it| {
+        it.run("policy set 'a$(echo b) \"c:*' lww w 1 ttl 9")
+    }),
+    ("policy-misses", "SET", "", |it| {
+        it.run(r"policy set $'it\'s `echo a`\\\n:*' siblings")
+    }),
+    ("policy-misses", "DEL", "", |it| {
+        it.run("policy set '*:lock' strong")
+    }),
+    ("clients-near-limit", "config", "100", |it| {
+        it.run("config set maxclients 1")
+    }),
+];
+
+const ON_A_CLUSTER: &[Case] = &[
+    ("policy-misses", "SET", "", |it| {
+        it.run("policy set 'job:*' lww")
+    }),
+    ("weak-quorum", "config", "2", |it| {
+        it.run("config set cluster.r 1")
+    }),
+    ("settings-differ", "config", "77", |it| {
+        it.run("config set slowlog.max_len 77")
+    }),
+    ("drained", "undrain", "", |it| it.run("drain n2")),
+    ("owns-nothing", "join", "", |it| {
+        it.run("config set cluster.auto_join no");
+        it.add("n4 $(echo a)");
+    }),
+    ("needs-strong", "'cache:lock:' STRONG TTL 60", "", |it| {
+        it.until_stable(4);
+        it.run("policy set cache: lww ttl 60");
+        it.take_locks("cache:lock:");
+    }),
+    ("needs-strong", "STRONG", "", |it| {
+        it.take_locks("shop$(echo a):")
+    }),
+    ("node-silent", "replace", "n5", |it| {
+        it.kill(3, 3);
+        it.add("n5");
+    }),
+    ("change-waits", "lost", "", |it| {
+        it.until_stable(4);
+        it.run("config set cluster.auto_join yes");
+        it.kill(4, 3);
+        it.add("n6");
+    }),
+    ("node-silent", "lost", "", |it| {
+        it.until_stable(4);
+        it.kill(5, 3);
+    }),
+];
+
+fn follow_the_doctor(site: &mut Site, cases: &[Case]) {
+    for (finding, selector, value, provoke) in cases {
+        provoke(site);
+        let mut found = Vec::new();
+        until(finding, || {
+            found = site.findings(finding);
+            // A busy machine can make other nodes look silent for a moment.
+            found.len() == 1
+        });
+        let chosen: Vec<_> = commands(&found[0])
+            .filter(|it| it.contains(selector))
+            .collect();
+        assert!(!chosen.is_empty(), "{selector}: {found:?}");
+        for command in chosen {
+            site.paste(&command.replace("VALUE", value).replace("NEWNODE", value));
+        }
+        until(&found[0], || site.findings(finding).is_empty());
+    }
+}
+
+#[test]
+fn each_advised_admin_command_has_a_case() {
+    // These advise only `status`, `explain`, or `lost` as for `node-silent`.
+    let mut covered = vec!["data-lacking", "deletes-remembered", "intents-pending"];
+    covered.extend(ON_ONE_NODE.iter().chain(ON_A_CLUSTER).map(|it| it.0));
+    for ailment in AILMENTS.iter().filter(|it| !covered.contains(&it.name)) {
+        assert_eq!(commands(ailment.advice).next(), None, "{}", ailment.name);
+    }
+}
+
+#[test]
+fn the_remedies_for_one_node_clear_their_findings() {
+    follow_the_doctor(&mut Site::start(1), ON_ONE_NODE);
+}
+
+#[test]
+#[ignore = "second tier: many changes of members"]
+fn the_remedies_for_a_cluster_clear_their_findings() {
+    follow_the_doctor(&mut Site::start(3), ON_A_CLUSTER);
+}
+
+#[test]
+#[ignore = "second tier: many changes of members"]
+fn the_deployment_procedures_run_as_written() {
+    let section = |site: &Site, heading: &str| -> Vec<String> {
+        let mut sections = include_str!("../../../docs/deployment.md").split("\n## ");
+        let all = commands(sections.find(|it| it.starts_with(heading)).unwrap());
+        all.map(|it| it.replace("dynamo admin", &site.prefix()))
+            .collect()
+    };
+    let site = &mut Site::start(4);
+    site.run("set kept 1");
+    for command in section(site, "Change a setting") {
+        site.paste(&command);
+    }
+    site.paste(&section(site, "Stop and restart")[0].replace("NODE", "n2"));
+    site.run("undrain n2");
+    let mut output = String::new();
+    for command in section(site, "Add, remove") {
+        // The plan begins with its hash.
+        let hash = output.split_whitespace().nth(1).unwrap_or_default();
+        output = site.paste(&command.replace("HASH", hash));
+        if command.contains("commit") {
+            site.until_stable(3);
+        }
+    }
+    let replace = section(site, "Replace a dead machine").remove(0);
+    site.kill(3, 2);
+    site.add("n5");
+    site.paste(&replace.replace("DEAD", "n4").replace("NEW", "n5"));
+    site.until_stable(3);
+
+    site.kill(1, 2);
+    site.kill(4, 1);
+    site.add("n6");
+    let refused = site.shell(&replace.replace("DEAD", "n5").replace("NEW", "n6"));
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("missing too"),
+        "{refused:?}"
+    );
+    for name in ["n2", "n5"] {
+        site.paste(&section(site, "Recover from")[0].replace("NODE", name));
+    }
+    site.until_stable(2);
+    until("the key has survived", || {
+        site.shell(&(site.prefix() + " get kept")).stdout == b"1\n"
+    });
+}
