@@ -5,6 +5,8 @@ COPY . .
 RUN cargo build --profile dist --locked && strip target/dist/dynamo
 
 FROM debian:bookworm-slim
+# An import from a managed server verifies its certificate.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --uid 10001 --user-group --home-dir /data --shell /usr/sbin/nologin dynamo \
     && install -d -o dynamo -g dynamo /data
 COPY --from=build /src/target/dist/dynamo /usr/local/bin/dynamo

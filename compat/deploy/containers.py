@@ -22,7 +22,9 @@ class Container(Host):
         stage = (DEPLOY / "Dockerfile").read_text().replace("\\\n", "").rsplit("\nFROM ", 1)[1]
         for instruction, text in re.findall(r"^([A-Z]+) (.*)", stage, re.MULTILINE):
             if instruction == "RUN":
-                self.run("sh", "-c", text)
+                # The sandbox has the packages of this machine, and installs none.
+                if not text.startswith("apt-get "):
+                    self.run("sh", "-c", text)
             elif instruction == "COPY":
                 run("mount", "--bind", binary, self.write(text.split()[-1], ""))
             elif instruction == "ENV":

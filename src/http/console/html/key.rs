@@ -206,6 +206,8 @@ fn replicas(nodes: &[Explained], versions: &[Version]) -> Markup {
             @let labelled = versions.iter().filter(|it| holds(record, &it.dot)).count();
             @let is_string = record.siblings.iter().all(|it| ["string", "counter"].contains(&&*it.r#type));
             @let noun = if is_string { "version" } else { "element" };
+            // A stream also stores its groups and its metadata as elements, which no user counts.
+            @let is_stream = record.siblings.iter().any(|it| it.r#type == "stream");
             @let others = record.versions.saturating_sub(labelled as u64);
             tr {
                 th scope="row" { (node.node) }
@@ -214,7 +216,10 @@ fn replicas(nodes: &[Explained], versions: &[Version]) -> Markup {
                     @else if node.owners.contains(&node.node) { "owner" }
                     @else { "not an owner" }
                 }
-                td { (which(&|dot| holds(record, dot))) @if others > 0 { (counted(others, noun)) } }
+                td {
+                    (which(&|dot| holds(record, dot)))
+                    @if is_stream { "the stream" } @else if others > 0 { (counted(others, noun)) }
+                }
                 td { (which(&|dot| has_replaced(record, dot))) }
                 td { (which(&|dot| !holds(record, dot) && !record.has_seen(dot))) }
                 td {

@@ -70,7 +70,8 @@ pub(in crate::http::console) fn tree_page(tree: &Tree) -> Page {
         .as_ref()
         .map(|it| format!("{}&cursor={it}", tree.url));
     let largest = tree.branches.first().map_or(1, |it| it.keys);
-    let found = counted(tree.counted, "key");
+    let bound = if tree.complete { "" } else { "at least " };
+    let found = format!("{bound}{}", counted(tree.counted, "key"));
     let content = html! {
         h1 { "Keys " small { a href=(tree.list_url) { "Show as a list" } } }
         section.card #keys {
