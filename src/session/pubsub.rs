@@ -114,8 +114,7 @@ impl PubSub {
     /// Delivers a message and returns the number of receivers. Subscribers that are closed for not reading do not
     /// count.
     pub fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
-        let has_login =
-            |to: &ClientHandle| !to.is_anonymous.load(std::sync::atomic::Ordering::Acquire);
+        let has_login = |to: &ClientHandle| !to.is_anonymous.load(Ordering::Acquire);
         if let Some(default) = self.default_account.get()
             && let Some(key) = notified_key(channel, Some(message))
         {

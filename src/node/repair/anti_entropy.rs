@@ -178,12 +178,15 @@ impl Kept {
 impl Partition {
     /// The first database with an incomplete tree, and the token at which to continue.
     fn unhashed(&self, databases: u8) -> Option<(Database, Token)> {
-        let mut all = Database::replicated(databases);
-        all.find_map(|database| match self.space(database) {
+        Database::replicated(databases).find_map(|it| self.unhashed_in(it))
+    }
+
+    fn unhashed_in(&self, database: Database) -> Option<(Database, Token)> {
+        match self.space(database) {
             Some(space) => Some((database, space.hashes.next()?)),
             // A database without a memtable is empty, unless it may have cold keys.
             None => (!self.complete && !self.hashed).then_some((database, Token(0))),
-        })
+        }
     }
 
     /// The trees, if they are complete and match what recovery would find. They do not match while tombstone GC is
@@ -346,7 +349,12 @@ impl crate::node::Keyspace {
             } else if there(&first)
                 && let Ok(partition) = self.lock_unless_stuck(first)
             {
-                let ready = !lacks(first) && partition.unhashed(databases).is_none();
+                let unhashed = match *row {
+                    // Each further database has such a row, so checking all for each would take quadratic time.
+                    Row::Groups(_, it) if it > Database::INTERNAL => partition.unhashed_in(it),
+                    _ => partition.unhashed(databases),
+                };
+                let ready = !lacks(first) && unhashed.is_none();
                 if ready {
                     hashes.extend(partition.row(*row));
                 }

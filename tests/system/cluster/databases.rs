@@ -1,13 +1,14 @@
 //! Tests more than 16 databases, whose indexes differ from their stored numbers.
 
-use super::nodes::{Cluster, siblings, texts};
+use super::nodes::{Cluster, field, siblings, texts};
 use super::operations::says;
 use crate::common::server::Launch;
 use crate::common::wire::{Reply, Wire};
+use crate::common::writers::until;
 
 /// Both sides of the internal database, and numbers that look like the marks of a read request.
 const INDEXES: [u8; 8] = [0, 15, 16, 31, 127, 191, 253, 254];
-const SETTINGS: [&str; 2] = ["client.databases=255", "cluster.partitions=16"];
+const SETTINGS: [&str; 2] = ["client.databases=255", "cluster.partitions=64"];
 const KEYS: [&str; 3] = ["a", "b", "strong:c"];
 
 /// Runs commands, and returns the last reply.
@@ -68,7 +69,10 @@ fn every_database_is_replicated_repaired_backed_up_and_flushed() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
     let (wire, port) = (&mut cluster.wire(0), cluster.address(0).1);
-    run(wire, "QUORUM TIMEOUT 20000; POLICY SET strong: STRONG");
+    run(wire, "QUORUM TIMEOUT 20000");
+    until("the policy is active", || {
+        wire.ask("POLICY SET strong: STRONG").unwrap() == Reply::ok()
+    });
     for index in INDEXES {
         run(
             wire,
@@ -88,7 +92,9 @@ fn every_database_is_replicated_repaired_backed_up_and_flushed() {
     // The new node has the default in its own configuration.
     cluster.add();
     cluster.until_whole();
-    cluster.until_settled();
+    cluster.until("the join has finished", |wire| {
+        field(&run(wire, "RING STATUS"), "change") == Some(&Reply::Bulk(Some("none".into())))
+    });
     cluster.until("each node reads all keys", has_all);
     for (save, load) in [("backup", "restore"), ("export", "import")] {
         let (path, data) = (directory.path().join(save), directory.path().join(load));

@@ -14,7 +14,7 @@ const SCRIPT: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 #[test]
 fn a_script_of_any_member_runs_on_every_node() {
     let directory = tempfile::tempdir().unwrap();
-    let settings = ["cluster.partitions=16", "cluster.request_timeout_ms=20000"];
+    let settings = ["cluster.partitions=64", "cluster.request_timeout_ms=20000"];
     let mut cluster = Cluster::start_with(directory.path(), 3, &settings);
     let (one, list) = (Reply::Integer(1), Reply::Array(vec![Reply::Integer(1)]));
     let last_reply = |cluster: &Cluster, pipeline: &str| {
@@ -46,7 +46,7 @@ fn a_script_of_any_member_runs_on_every_node() {
 fn sentinel_without_a_password_shows_only_addresses() {
     const QUERY: &str = "SENTINEL get-master-addr-by-name mymaster";
     let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start_with(directory.path(), 2, &["cluster.partitions=16"]);
+    let cluster = Cluster::start_with(directory.path(), 2, &["cluster.partitions=64"]);
     let mut operator = cluster.wire(0);
     let mut operate = |command: &str| {
         let reply = operator.ask(command).unwrap();

@@ -2,6 +2,8 @@
 
 use std::fs;
 use std::process::{Command, Output};
+use std::thread::sleep;
+use std::time::Duration;
 
 use dynamo::node::status::doctor::AILMENTS;
 use tempfile::TempDir;
@@ -9,6 +11,9 @@ use tempfile::TempDir;
 use super::operations::admin;
 use crate::common::server::{Launch, Server, binary};
 use crate::common::writers::until;
+
+/// Each poll starts a process.
+const POLL_PAUSE: Duration = Duration::from_millis(150);
 
 /// Nodes with configuration files. Commands go to the first.
 struct Site {
@@ -27,10 +32,10 @@ impl Site {
             nodes: Vec::new(),
             directory,
         };
-        for members in 1..=count {
-            site.add(&format!("n{members}"));
-            site.until_stable(members);
+        for number in 1..=count {
+            site.add(&format!("n{number}"));
         }
+        site.until_stable(count);
         site
     }
 
@@ -40,7 +45,7 @@ impl Site {
             .path()
             .join(format!("data {}", self.nodes.len() + 1));
         let file = data.with_extension("toml");
-        fs::write(&file, "[node]\nworkers = 1\n[cluster]\npartitions = 16\n").unwrap();
+        fs::write(&file, "[node]\nworkers = 1\n[cluster]\npartitions = 64\n").unwrap();
         let launch = Launch::fjall(&data, "os").set(&format!("node.name={name}"));
         let mut launch = launch.flag("--config").flag(file);
         if !self.nodes.is_empty() {
@@ -56,6 +61,7 @@ impl Site {
 
     fn until_status(&self, texts: &[&str]) {
         until(&texts.concat(), || {
+            sleep(POLL_PAUSE);
             let status = String::from_utf8(admin(self.first().port, &["status"]).stdout).unwrap();
             texts.iter().all(|it| status.contains(it))
         });
@@ -96,6 +102,7 @@ impl Site {
 
     /// The doctor's paragraphs on one kind of finding.
     fn findings(&self, name: &str) -> Vec<String> {
+        sleep(POLL_PAUSE);
         let text = String::from_utf8(self.shell(&(self.prefix() + " doctor")).stdout).unwrap();
         assert!(!text.is_empty());
         let named = text

@@ -27,6 +27,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::large_values::each_node_holds_", ALONE),
     ("cluster::changes::", TIMED),
     ("cluster::copies::", TIMED),
+    ("cluster::databases::every_", TIMED),
     ("cluster::growth::", TIMED),
     ("cluster::scenarios::", TIMED),
     ("cluster::tls_peers::a_cluster_under_load_", TIMED),

@@ -16,7 +16,7 @@ use crate::node::storage::DiskEngine;
 use crate::protocol::anti_entropy::contribution;
 use crate::record::{self, Peek};
 use crate::store::table::entry;
-use crate::types::{PartitionId, Token};
+use crate::types::{Database, PartitionId, Token};
 use crate::version::ActorTable;
 
 /// The most cold records hashed in one step.
@@ -57,19 +57,50 @@ impl Keyspace {
             to,
         };
         space.hash_stretch(at, &self.actors, &[]);
+        // Callers throttle each step, so the many further databases take none while they are empty.
+        for database in Database::replicated(databases).filter(|it| *it > Database::INTERNAL) {
+            if partition
+                .space(database)
+                .is_some_and(|it| it.hashes.0.is_none() && it.table.is_empty())
+            {
+                let all = Where {
+                    database,
+                    from: Token(0),
+                    to: None,
+                    ..at
+                };
+                partition
+                    .space_mut(database)
+                    .hash_stretch(all, &self.actors, &[]);
+            }
+        }
         Hashing::Going
     }
 
     /// Like [`Self::hash_page`], for a partition with cold keys. Blocks. Returns [`Hashing::Cold`] after a read error.
     pub fn hash_cold(&self, id: PartitionId, databases: u8, durable: &DiskEngine) -> Hashing {
+        loop {
+            if let Some(progress) = self.hash_cold_page(id, databases, durable) {
+                return progress;
+            }
+        }
+    }
+
+    /// `None`: it has only completed an empty database beyond the first 16, which does not count as a step.
+    fn hash_cold_page(
+        &self,
+        id: PartitionId,
+        databases: u8,
+        durable: &DiskEngine,
+    ) -> Option<Hashing> {
         let (at, evictions) = {
             let partition = self.lock(id);
             let Some((database, from)) = partition.unhashed(databases) else {
-                return Hashing::Built;
+                return Some(Hashing::Built);
             };
             // After a release, the LSM tree has stale records until the next flush.
             if partition.complete {
-                return Hashing::Going;
+                return Some(Hashing::Going);
             }
             let space = partition.space(database);
             let to = space.and_then(|space| space.table.page_end(from));
@@ -85,7 +116,7 @@ impl Keyspace {
         let actors = self.actors.lock().entries().to_vec();
         let read = stored(self, durable, at, COLD_RECORDS, &actors, |_| false);
         let Some((cold, stopped)) = read else {
-            return Hashing::Cold;
+            return Some(Hashing::Cold);
         };
         let Where { database, from, .. } = at;
         let mut partition = self.lock(id);
@@ -96,8 +127,15 @@ impl Keyspace {
             let to = stopped.or(at.to);
             let space = partition.space_mut(database);
             space.hash_stretch(Where { to, ..at }, &self.actors, &cold);
+            if database > Database::INTERNAL
+                && to.is_none()
+                && cold.is_empty()
+                && space.table.is_empty()
+            {
+                return None;
+            }
         }
-        Hashing::Going
+        Some(Hashing::Going)
     }
 }
 
