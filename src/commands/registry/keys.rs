@@ -4,6 +4,7 @@ use super::Command;
 use crate::commands::spec::KeySpec;
 use crate::commands::{generic, sort, stream};
 use crate::resp::Argv;
+use crate::resp::number::parse_i64;
 
 /// Iterates over a call's keys, in the order of these fields. Position 0 is the command name, and means no key.
 #[derive(Clone, Debug)]
@@ -95,16 +96,22 @@ impl Command {
             }
             _ => 0,
         };
-        self.keys_before(argv, behind)
+        self.keys_before(argv, behind, parse_i64)
     }
 
-    /// Like `keys`, for COMMAND GETKEYS. As in Redis, the count may take in trailing arguments.
+    /// Like `keys`, for COMMAND GETKEYS. As in Redis, the count may take in trailing arguments, and text after its
+    /// digits is ignored.
     pub fn said_keys<'a>(&self, argv: Argv<'a>) -> Keys<'a> {
-        self.keys_before(argv, 0)
+        self.keys_before(argv, 0, leading_integer)
     }
 
     #[inline]
-    fn keys_before<'a>(&self, argv: Argv<'a>, behind: usize) -> Keys<'a> {
+    fn keys_before<'a>(
+        &self,
+        argv: Argv<'a>,
+        behind: usize,
+        parse_count: impl Fn(&[u8]) -> Option<i64>,
+    ) -> Keys<'a> {
         let together = |first: usize, last: usize, step| (first, (last + 1).min(argv.len()), step);
         let mut keys = Keys::range(argv, together(1, 1, 1));
         match self.spec.keys {
@@ -124,11 +131,13 @@ impl Command {
                 let count = usize::from(count);
                 keys.destination = usize::from(destination);
                 let step = self.spec.key_step();
-                keys.together = together(
-                    count + 1,
-                    count + counted(argv, (count, step), behind),
-                    step,
-                );
+                let room = argv.len().saturating_sub(count + 1 + behind);
+                let arguments = argv
+                    .get(count)
+                    .and_then(parse_count)
+                    .and_then(|stated| usize::try_from(stated).ok()?.checked_mul(step))
+                    .filter(|arguments| *arguments <= room);
+                keys.together = together(count + 1, count + arguments.unwrap_or(0), step);
             }
             KeySpec::Sorted { stores: true } => keys.stored = sort::destination(argv),
             KeySpec::Sorted { stores: false } => {}
@@ -149,12 +158,12 @@ impl Command {
     }
 }
 
-/// The number of arguments that the counted keys take, or 0 if they leave no room for `behind` trailing arguments.
-fn counted(argv: Argv<'_>, (at, step): (usize, usize), behind: usize) -> usize {
-    let said = argv.get(at).and_then(crate::resp::number::parse_i64);
-    said.and_then(|said| usize::try_from(said).ok()?.checked_mul(step))
-        .filter(|said| said.saturating_add(behind) < argv.len() - at)
-        .unwrap_or(0)
+/// Reads a count as C's `atoi` does: it skips leading spaces and a plus sign, and stops at the first other character.
+fn leading_integer(text: &[u8]) -> Option<i64> {
+    let text = text.trim_ascii_start();
+    let text = text.strip_prefix(b"+").unwrap_or(text);
+    let digits = text.split(|byte| !byte.is_ascii_digit()).next()?;
+    str::from_utf8(digits).ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -178,6 +187,7 @@ mod tests {
             ("BLMPOP 0.01 2 b LEFT", 0),
             ("BZMPOP 0.01 2 z MAX", 0),
             ("SINTERCARD 2 a b", 2),
+            ("SINTERCARD 1.5 a b", 0),
             ("ZUNIONSTORE to 2 a b", 3),
             ("ZUNION 2 a b", 2),
             ("EVAL script 2 a b", 2),

@@ -442,6 +442,10 @@ fn an_invalid_key_count_yields_no_keys() {
         ("COMMAND GETKEYS ZDIFFSTORE to 2 a b", "[to, a, b]"),
         ("COMMAND GETKEYS ZDIFFSTORE to a b", invalid),
         ("COMMAND GETKEYS ZINTERCARD 3 a b", invalid),
+        ("COMMAND GETKEYS SINTERCARD 1.5 e GT", "[e]"),
+        ("COMMAND GETKEYS ZDIFFSTORE to +02x a b", "[to, a, b]"),
+        ("COMMAND GETKEYS SINTERCARD -1.5 e", invalid),
+        ("COMMAND GETKEYS SINTERCARD .5 e", invalid),
     ]);
 }
 
