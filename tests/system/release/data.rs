@@ -7,7 +7,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::{FIRST_RELEASE, admin, pack, releases, run, unpack, words};
+use super::{
+    FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, admin, pack, releases, run, unpack, words,
+};
 use crate::common::needs::require;
 use crate::common::server::{Launch, Server, binary};
 use crate::common::wire::Wire;
@@ -112,6 +114,8 @@ ACL DELUSER deleted";
 const LIBRARY: &str = "#!lua name=fixture
 redis.register_function('read', function(keys) return redis.call('GET', keys[1]) end)";
 
+const ADD_ONCE: &str = "XADD produced IDMP producer message * f v";
+
 const ARCHIVE: &str = "stored.tar.xz";
 
 const PREFIXES: [&str; 3] = ["tree:", "both:", "log:"];
@@ -147,6 +151,12 @@ fn a_data_directory_of_each_release_opens_with_all_its_data() {
             ["resolved"]
         );
         assert_eq!(ask(&mut wire, "INCR both:counter"), ["43"]);
+        if ![FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE]
+            .iter()
+            .any(|it| release.ends_with(it))
+        {
+            expect_producers(&mut wire, &fs::read(directory.path().join("dump")).unwrap());
+        }
     }
 }
 
@@ -182,6 +192,9 @@ pub(crate) fn record(program: &Path, release: &Path) {
         wire.call(&[b"FUNCTION", b"LOAD", library.as_bytes()])
             .unwrap(),
     );
+    ask(wire, ADD_ONCE);
+    let dump = wire.ask("DUMP produced").unwrap().bytes().unwrap();
+    fs::write(directory.path().join("dump"), dump).unwrap();
     create(wire, "tree:");
     create(wire, "both:");
     ask(wire, "SAVE");
@@ -200,9 +213,17 @@ pub(crate) fn record(program: &Path, release: &Path) {
     server.kill();
     pack(
         directory.path(),
-        &["data", "backup", "context"],
+        &["data", "backup", "context", "dump"],
         &release.join(ARCHIVE),
     );
+}
+
+/// A stream that is restored from the release's DUMP has its entry and its producer.
+fn expect_producers(wire: &mut Wire, dump: &[u8]) {
+    words(wire.call(&[b"RESTORE", b"restored", b"0", dump]).unwrap());
+    assert_eq!(ask(wire, "XRANGE restored - +")[1..], ["f", "v"]);
+    let info = ask(wire, "XINFO STREAM restored").join(" ");
+    assert!(info.contains("iids-added 1"), "{info}");
 }
 
 fn create(wire: &mut Wire, prefix: &str) {

@@ -23,7 +23,10 @@ use crate::common::needs::require;
 use crate::common::wire::Reply;
 
 /// The commit of the latest release.
-const RELEASE: &str = "6f2b72b7";
+const RELEASE: &str = "23805758";
+
+/// The commit of 0.3.0, which has no commit in one round.
+const THIRD_RELEASE: &str = "6f2b72b7";
 
 /// The commit of 0.2.0, which has no strong keys.
 const SECOND_RELEASE: &str = "cbf02725";
@@ -62,7 +65,7 @@ fn the_rust_api_of_each_release_is_still_offered() {
 fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(Path::new(ROOT).join("tests/fixtures/releases")).unwrap();
     let all: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-    for commit in [FIRST_RELEASE, SECOND_RELEASE, RELEASE] {
+    for commit in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, RELEASE] {
         assert!(all.iter().any(|path| path.ends_with(commit)));
     }
     all

@@ -1,7 +1,7 @@
 //! A cluster of a release that was killed in the middle of transactions finishes them with this build.
 //!
-//! `cluster.tar.xz` has the three data directories, with their intents, decisions and receipts. Each client increments
-//! two counters and appends to a list in one transaction. `acknowledged.json` counts each client's commits.
+//! `cluster.tar.xz` has the three data directories, with their intents, decisions, receipts and commit records. Each
+//! client increments three numbers in one transaction. `acknowledged.json` counts each client's commits.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -18,7 +18,29 @@ const ARCHIVE: &str = "cluster.tar.xz";
 const ACKNOWLEDGED: &str = "acknowledged.json";
 
 /// Enough that the kill finds transactions in every phase.
-const CLIENTS: usize = 24;
+const CLIENTS_PER_FORMAT: usize = 24;
+const CLIENTS: usize = CLIENTS_PER_FORMAT * Format::ALL.len();
+
+/// A transaction patches a string of this size, instead of copying it.
+const LONG_STRING_BYTES: usize = 20_000;
+
+/// What a client's open transaction leaves on disk. Archives before 0.4.0 have only the first kind of client.
+#[derive(Clone, Copy, PartialEq)]
+enum Format {
+    Intent,
+    /// From strong keys of one partition.
+    CommitRecord,
+    /// From two ranges of a long string.
+    Patch,
+}
+
+impl Format {
+    const ALL: [Self; 3] = [Self::Intent, Self::CommitRecord, Self::Patch];
+
+    fn of(client: usize) -> Self {
+        Self::ALL[client / CLIENTS_PER_FORMAT]
+    }
+}
 
 #[test]
 #[ignore = "second tier: earlier releases"]
@@ -32,7 +54,7 @@ fn the_open_transactions_of_each_release_end_whole_and_count_once() {
 fn recover(program: &Path, release: &Path) {
     let cluster = Cluster::start_in(unpack(&release.join(ARCHIVE)), program, &[]);
     let counts = fs::read(cluster.directory.path().join(ACKNOWLEDGED)).unwrap();
-    let counts: [usize; CLIENTS] = serde_json::from_slice(&counts).unwrap();
+    let counts: Vec<usize> = serde_json::from_slice(&counts).unwrap();
     let connect = |n: usize| Wire::connect(cluster.port(n % NODES)).unwrap();
     let total = |field| {
         (0..NODES)
@@ -57,19 +79,30 @@ fn recover(program: &Path, release: &Path) {
 }
 
 fn transact(wire: &mut Wire, client: usize) -> io::Result<Reply> {
+    let prefix = match Format::of(client) {
+        Format::CommitRecord => format!("strong:{{{client}}}"),
+        Format::Intent | Format::Patch => client.to_string(),
+    };
     wire.ask("MULTI")?;
-    wire.ask(&format!("INCR {client}:first"))?;
-    wire.ask(&format!("INCR {client}:second"))?;
-    wire.ask(&format!("RPUSH {client}:list x"))?;
+    wire.ask(&format!("INCR {prefix}:first"))?;
+    if Format::of(client) == Format::Patch {
+        wire.ask(&format!("BITFIELD {prefix}:long INCRBY u32 #0 1"))?;
+        wire.ask(&format!("BITFIELD {prefix}:long INCRBY u32 #4000 1"))?;
+    } else {
+        wire.ask(&format!("INCR {prefix}:second"))?;
+        wire.ask(&format!("RPUSH {prefix}:list x"))?;
+    }
     wire.ask("EXEC")
 }
 
 /// Writes `cluster.tar.xz` with the binary of a release, and checks that the release itself recovers from it.
 pub(super) fn record(program: &Path, release: &Path) {
     let mut cluster = Cluster::start(program, &[]);
-    let counts: [AtomicUsize; CLIENTS] = Default::default();
+    cluster.make_strong("strong:");
+    let counts: Vec<_> = (0..CLIENTS).map(|_| AtomicUsize::new(0)).collect();
     let wait_for_commits = || {
-        for (count, goal) in counts.each_ref().map(|it| (it, it.load(SeqCst) + 5)) {
+        let goals: Vec<_> = counts.iter().map(|it| it.load(SeqCst) + 5).collect();
+        for (count, goal) in counts.iter().zip(goals) {
             wait_until(|| {
                 (count.load(SeqCst) >= goal)
                     .then_some(())
@@ -80,6 +113,12 @@ pub(super) fn record(program: &Path, release: &Path) {
     thread::scope(|scope| {
         for (client, count) in counts.iter().enumerate() {
             let mut wire = Wire::connect(cluster.port(client % NODES)).unwrap();
+            if Format::of(client) == Format::Patch {
+                ask(
+                    &mut wire,
+                    &format!("SETRANGE {client}:long {LONG_STRING_BYTES} end"),
+                );
+            }
             scope.spawn(move || {
                 while let Ok(Reply::Array(_)) = transact(&mut wire, client) {
                     count.fetch_add(1, SeqCst);
@@ -88,7 +127,9 @@ pub(super) fn record(program: &Path, release: &Path) {
         }
         wait_for_commits();
         // One node has these formats in its LSM tree too.
-        ask(&mut Wire::connect(cluster.port(0)).unwrap(), "SAVE");
+        let wire = &mut Wire::connect(cluster.port(0)).unwrap();
+        ask(wire, "SAVE");
+        assert!(info(wire, "transactions_one_round") > 0);
         wait_for_commits();
         cluster.kill_all();
     });

@@ -10,7 +10,9 @@ use std::thread;
 use parking_lot::RwLock;
 
 use super::cluster::{Cluster, NODES, wait_until};
-use super::{FIRST_RELEASE, RELEASE, SECOND_RELEASE, admin, release_binary, run, words};
+use super::{
+    FIRST_RELEASE, RELEASE, SECOND_RELEASE, THIRD_RELEASE, admin, release_binary, run, words,
+};
 use crate::common::needs::require;
 use crate::common::report::say;
 use crate::common::server::{Launch, binary};
@@ -39,8 +41,14 @@ fn a_cluster_of_the_second_release_is_upgraded_without_an_error_or_a_lost_write(
 
 #[test]
 #[ignore = "second tier: earlier releases"]
+fn a_cluster_of_the_third_release_is_upgraded_without_an_error_or_a_lost_write() {
+    upgrade(THIRD_RELEASE, "0.3.0");
+}
+
+#[test]
+#[ignore = "second tier: earlier releases"]
 fn a_cluster_of_the_latest_release_is_upgraded_without_an_error_or_a_lost_write() {
-    upgrade(RELEASE, "0.3.0");
+    upgrade(RELEASE, "0.4.0");
 }
 
 #[test]
@@ -100,7 +108,7 @@ fn expect_versions(cluster: &Cluster, upgraded: usize, old: &str) {
 fn upgrade(commit: &str, version: &str) {
     require!(Commit(commit));
     let mut cluster = Cluster::start(&release_binary(commit), &[]);
-    if commit == RELEASE {
+    if ![FIRST_RELEASE, SECOND_RELEASE].contains(&commit) {
         // The keys of the first client are strong.
         cluster.make_strong("0:");
         cluster.make_strong("{0}:");
