@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use super::registry::{Command, Registry};
 use super::spec::{CommandSpec, Group};
+use crate::types::ColdSort as _;
 
 const GROUPS: [Group; 15] = [
     Group::String,
@@ -60,7 +61,7 @@ pub fn markdown() -> String {
             group.name()
         );
         let mut commands: Vec<_> = all.iter().filter(|it| it.spec.group == group).collect();
-        commands.sort_by(|a, b| a.full_name.cmp(&b.full_name));
+        commands.cold_sort_by(|a, b| a.full_name.cmp(&b.full_name));
         for command in commands {
             let (name, spec) = (name(command), command.spec);
             let _ = writeln!(page, "| {name} | {} | {} |", spec.since, description(spec));

@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use super::encoding::{self, NOT_UTF8, has_escapes};
 use super::settings::{find, set};
 use super::{Config, PolicyConfig, redis_conf, rules, value};
-use crate::types::{Reads, Writes};
+use crate::types::{ColdSort as _, Reads, Writes};
 
 /// Configuration errors, one per line.
 #[derive(Debug, thiserror::Error)]
@@ -178,7 +178,7 @@ pub(super) fn from_text(config: &mut Config, shown: &str, text: &str, problems: 
             }
         }
     }
-    config.policies.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+    config.policies.cold_sort_by(|a, b| a.prefix.cmp(&b.prefix));
 }
 
 type Entry<'a, 'i> = (
@@ -188,7 +188,7 @@ type Entry<'a, 'i> = (
 
 fn in_file_order<'a, 'i>(table: &'a DeTable<'i>) -> Vec<Entry<'a, 'i>> {
     let mut all: Vec<_> = table.iter().collect();
-    all.sort_by_key(|(key, _)| key.span().start);
+    all.cold_sort_by_key(|(key, _)| key.span().start);
     all
 }
 

@@ -19,7 +19,7 @@ use super::encoding::{NOT_UTF8, has_escapes};
 use super::settings::{Setting, find};
 use super::value::{bytes, truth};
 use super::{ClientAuth, ClientConfig, Config, Durability, Engine, PeerTls};
-use crate::types::Printable;
+use crate::types::{ColdSort as _, Printable};
 
 /// Applies a file, and then flags, each of which is a name and its values.
 pub(super) fn apply(
@@ -38,7 +38,7 @@ pub(super) fn apply(
         ..Translation::default()
     };
     // These two are checked against settings that may follow them.
-    directives.sort_by_key(|it| matches!(it.name.as_str(), "user" | "tls-protocols"));
+    directives.cold_sort_by_key(|it| matches!(it.name.as_str(), "user" | "tls-protocols"));
     for directive in &directives {
         if let Err(reason) = translation.take(config, directive) {
             let (place, name) = (&directive.place, &directive.name);

@@ -16,6 +16,8 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
+use crate::types::ColdSort as _;
+
 pub use stream::{
     Handed, Listener, Stream, hand_over, has_ended, listen, of_tcp, read_there, take_over,
 };
@@ -31,7 +33,7 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<String>> {
         return Ok(vec![address.to_owned()]);
     }
     let mut found: Vec<_> = tokio::net::lookup_host(address).await?.collect();
-    found.sort_unstable();
+    found.cold_sort();
     found.dedup();
     Ok(found.iter().map(ToString::to_string).collect())
 }

@@ -24,7 +24,7 @@ pub(crate) use self::waiting::Waiting;
 use super::member::MemberEntry;
 use super::message::Message;
 use super::state::Item;
-use crate::types::NodeId;
+use crate::types::{ColdSort as _, NodeId};
 
 /// The nodes that are to form the cluster, in the order of their IDs.
 pub(crate) type Roster = Vec<MemberEntry>;
@@ -129,7 +129,7 @@ impl Bootstrap {
 
     fn polled(&mut self, round: Round) -> Next {
         let mut roster: Roster = round.votes.into_iter().map(|vote| vote.voter).collect();
-        roster.sort_by_key(|entry| entry.id);
+        roster.cold_sort_by_key(|entry| entry.id);
         roster.dedup_by_key(|entry| entry.id);
         if roster.len() < self.expected || !round.silent.is_empty() {
             return Next::Wait(Waiting::Nodes {

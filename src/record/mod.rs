@@ -115,6 +115,11 @@ pub struct Version {
 }
 
 impl Version {
+    /// The sort key of a cell's versions.
+    pub(crate) fn order(&self) -> Dot {
+        self.dot
+    }
+
     /// Whether a reader may see its value: neither deleted nor expired.
     pub fn is_live(&self, now: WallMs) -> bool {
         self.value.is_some() && self.expiry.is_none_or(|expiry| now < expiry)
@@ -192,7 +197,7 @@ impl Record {
             .cells
             .sort_by(|a, b| (a.kind, &a.element).cmp(&(b.kind, &b.element)));
         for cell in &mut record.cells {
-            cell.versions.sort_by_key(|version| version.dot);
+            cell.versions.sort_by_key(Version::order);
             cell.versions.dedup_by_key(|version| version.dot);
         }
         record

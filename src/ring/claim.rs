@@ -25,7 +25,7 @@ use super::quota::quotas;
 use super::spread::{draw, of_partition};
 use super::zones::Zones;
 use super::{Layout, MEMBERS_MAX, Member, Violation, ZONE_BYTES_MAX, order};
-use crate::types::{NodeId, PartitionId};
+use crate::types::{ColdSort as _, NodeId, PartitionId};
 
 /// An error in computing a layout.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -130,7 +130,7 @@ fn checked(members: &[Member], n: u8) -> Result<Vec<Member>, ClaimError> {
         });
     }
     let mut sorted = members.to_vec();
-    sorted.sort_by_key(|member| member.id);
+    sorted.cold_sort_by_key(|member| member.id);
     let mut before = None;
     for member in &sorted {
         if before.replace(member.id) == Some(member.id) {
@@ -194,7 +194,7 @@ fn place(ring: &Ring<'_>) -> Vec<Vec<u16>> {
     }
     // Shuffle the partitions, so that a joining node takes them from all over the ring.
     let mut order: Vec<u16> = (0..partitions as u16).collect();
-    order.sort_by_key(|partition| of_partition(PartitionId(*partition)));
+    order.cold_sort_by_key(|partition| of_partition(PartitionId(*partition)));
     let mut choices = Vec::with_capacity(partitions * members);
     let mut vertex = MEMBERS_FROM + members as u32;
     for partition in order {

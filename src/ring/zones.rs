@@ -5,6 +5,7 @@
 //! each holds at most one.
 
 use super::Member;
+use crate::types::ColdSort as _;
 
 /// A zone and its replica limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ impl Zones {
     /// most one per member.
     pub(super) fn new(members: &[Member], replicas: u16) -> Self {
         let mut names: Vec<&str> = members.iter().map(|member| &*member.zone).collect();
-        names.sort_unstable();
+        names.cold_sort();
         names.dedup();
         let place = |zone: &str| names.binary_search(&zone).unwrap_or_default() as u16;
         let of: Vec<u16> = members.iter().map(|member| place(&member.zone)).collect();

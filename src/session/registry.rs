@@ -7,6 +7,7 @@ use dashmap::DashMap;
 
 use super::handle::ClientHandle;
 use super::turn::Turn;
+use crate::types::ColdSort as _;
 
 /// The registry of client connections.
 #[derive(Debug, Default)]
@@ -62,14 +63,14 @@ impl Clients {
     /// All connections, oldest first.
     pub fn all(&self) -> Vec<Arc<ClientHandle>> {
         let mut all: Vec<_> = self.by_id.iter().map(|found| Arc::clone(&found)).collect();
-        all.sort_unstable_by_key(|handle| handle.id);
+        all.cold_sort_by_key(|handle| handle.id);
         all
     }
 
     /// All connection IDs in order, for callers that work in chunks.
     pub fn ids(&self) -> Vec<u64> {
         let mut ids: Vec<_> = self.by_id.iter().map(|found| *found.key()).collect();
-        ids.sort_unstable();
+        ids.cold_sort();
         ids
     }
 

@@ -18,6 +18,7 @@ use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Host, with};
 use crate::env::rng::Sampler;
 use crate::node::Node;
+use crate::types::ColdSort as _;
 use crate::types::planted::{Wrong, plant};
 
 /// The time limit for forming the cluster.
@@ -117,7 +118,7 @@ impl Director {
         }
         self.outcome.log.append(&mut notes.log);
         // Lines begin with their time.
-        self.outcome.log.sort();
+        self.outcome.log.cold_sort();
         self.outcome.faults.append(&mut notes.changes);
         let (trace, delivered) = with(|network| network.trace());
         self.outcome.trace = trace;

@@ -25,6 +25,7 @@ use super::link::{Link, Silence};
 use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
+use crate::types::ColdSort as _;
 
 /// The invariant that a history breaks if no serial order explains it.
 pub const LINEARIZABLE: &str = "strong keys are linearizable";
@@ -120,7 +121,7 @@ impl History {
 }
 
 fn check(mut operations: Vec<Operation>) -> Result<Option<Violation>, Undecided> {
-    operations.sort_by_key(|it| it.from);
+    operations.cold_sort_by_key(|it| it.from);
     let stuck_at = match search(&operations) {
         Finding::Linearizable => return Ok(None),
         Finding::Undecided => return Err(Undecided),

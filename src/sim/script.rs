@@ -15,6 +15,7 @@ use crate::config::Durability;
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Delay, Host, with};
 use crate::store::disk::simulated::Survival;
+use crate::types::ColdSort as _;
 
 /// A handle for sending commands to a simulated cluster and injecting faults.
 pub struct Cluster {
@@ -106,7 +107,7 @@ impl Cluster {
         words.extend(local.then(|| "LOCAL".to_owned()));
         let replies = Link::to(node).ask(&[words]).await.unwrap_or_default();
         let (token, mut values) = replies.first().and_then(versions).unwrap_or_default();
-        values.sort();
+        values.cold_sort();
         (values, token)
     }
 

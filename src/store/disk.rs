@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
+use crate::types::ColdSort as _;
+
 #[cfg(feature = "simulation")]
 mod either;
 pub mod simulated;
@@ -118,7 +120,7 @@ impl Disk for RealDisk {
                 names.push(name);
             }
         }
-        names.sort();
+        names.cold_sort();
         Ok(names)
     }
 

@@ -3,6 +3,7 @@
 //! A *key* hashes to a *slot*, as in Redis Cluster. Each slot belongs to a *partition*, whose records are ordered by
 //! *token*.
 
+mod cold_sort;
 mod digits;
 pub(crate) mod event_classes;
 mod fetch;
@@ -16,6 +17,7 @@ mod shell_word;
 mod time;
 mod writes;
 
+pub(crate) use cold_sort::ColdSort;
 pub use digits::hex;
 pub(crate) use event_classes::EventClasses;
 pub use fetch::{fetch, fetch_all};

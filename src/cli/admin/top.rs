@@ -19,6 +19,7 @@ use crate::commands::ring::report::{
 };
 use crate::node::status::doctor::words::counted;
 use crate::resp::{ErrorCode, Value};
+use crate::types::ColdSort as _;
 
 /// List the hottest and the largest keys of the cluster.
 #[derive(Clone, Debug, Args)]
@@ -212,7 +213,7 @@ impl Top {
         mut keys: Vec<Bytes>,
     ) -> anyhow::Result<()> {
         // SCAN may return a key twice.
-        keys.sort();
+        keys.cold_sort();
         keys.dedup();
         keys.retain(|key| !self.largest.iter().any(|it| it.db == db && it.key == *key));
         let requests = keys
@@ -235,7 +236,7 @@ impl Top {
                 });
             }
         }
-        self.largest.sort_by_key(|it| Reverse(it.bytes));
+        self.largest.cold_sort_by_key(|it| Reverse(it.bytes));
         Ok(())
     }
 }

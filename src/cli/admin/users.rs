@@ -2,6 +2,7 @@
 
 use crate::cli::client::Client;
 use crate::resp::Value;
+use crate::types::ColdSort as _;
 
 /// The first words of a user's entry.
 pub(super) const BEGINS: [&[u8]; 2] = [b"ACL", b"SETUSER"];
@@ -57,7 +58,7 @@ pub(super) fn restore(
         .collect();
     missing.retain(|entry| !held.iter().any(|held| held.get(2) == entry.get(2)));
     // The default user goes last, because it may be the one that is restoring.
-    missing.sort_by_key(|entry| entry.get(2) == Some(&DEFAULT));
+    missing.cold_sort_by_key(|entry| entry.get(2) == Some(&DEFAULT));
     for entry in &mut missing {
         if entry.get(2) == Some(&DEFAULT) {
             entry.insert(3, b"resetkeys");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::cli::client::{Client, Connector};
 use crate::resp::Value;
+use crate::types::ColdSort as _;
 
 /// How long a node has for a command.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -60,7 +61,7 @@ impl Failover {
         let mut order: Vec<&mut Link> = self.links.iter_mut().collect();
         order.rotate_left((now as usize).checked_rem(count).unwrap_or(0));
         let intended = order.first().map(|link| link.port);
-        order.sort_by_key(|link| link.retry_at > now);
+        order.cold_sort_by_key(|link| link.retry_at > now);
         let mut sent = Sent::default();
         for (attempt, link) in (1..).zip(order) {
             let timeout = if attempt < count {

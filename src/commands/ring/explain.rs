@@ -10,7 +10,7 @@ use crate::node::repair::hints::OfKey;
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::record::{Kind, Record, Version};
 use crate::resp::Argv;
-use crate::types::{ActorIndex, NodeId, Printable, WallMs, slot_of};
+use crate::types::{ActorIndex, ColdSort as _, NodeId, Printable, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 
 /// The most versions to show. This covers all siblings of a key, but a large collection has one version per element.
@@ -98,7 +98,7 @@ fn remembered(
         .filter(|(by, to)| floor.get(*by).is_none_or(|end| end < *to))
         .map(|(by, _)| by)
         .collect();
-    open.sort_unstable();
+    open.cold_sort();
     open.dedup();
     if open.is_empty() {
         let heard = node.keyspace.floors.have_all_heard();

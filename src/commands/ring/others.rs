@@ -5,6 +5,7 @@ use crate::commands::{CommandError, Context, Flow, Outcome, Registry, Trait, acl
 use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::Session;
+use crate::types::ColdSort as _;
 
 /// Checks that a call is a report, and that the session's user may run it. The other nodes do not check again.
 pub(crate) fn check_report(
@@ -18,7 +19,7 @@ pub(crate) fn check_report(
             .iter()
             .filter(|it| it.is(Trait::Report));
         let mut names: Vec<&str> = reports.map(|it| it.full_name.as_str()).collect();
-        names.sort_unstable();
+        names.cold_sort();
         return Err(format!("ERR RING OTHERS runs only {}", names.join(", ")).into());
     };
     if !command.spec.fits(call.len()) {

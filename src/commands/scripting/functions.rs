@@ -19,6 +19,7 @@ use crate::node::Node;
 use crate::node::clients::functions::{FLAGS, Function, LIBRARY_BYTES_MAX, Libraries, Library};
 use crate::node::keyspace::long_scripts::Held;
 use crate::resp::{Argv, Reply};
+use crate::types::ColdSort as _;
 use crate::{glob, rdb};
 
 /// A library's name is limited because it is part of the names of gossiped settings.
@@ -78,7 +79,7 @@ fn compile(node: &Node, code: &[u8]) -> Result<(String, Library), String> {
     if functions.is_empty() {
         return Err("ERR No functions registered".to_owned());
     }
-    functions.sort_by(|a, b| a.name.cmp(&b.name));
+    functions.cold_sort_by(|a, b| a.name.cmp(&b.name));
     let code = code.to_vec();
     Ok((name, Library { code, functions }))
 }

@@ -11,6 +11,7 @@ use crate::config::settings::{SETTINGS, find};
 use crate::env::descriptors;
 use crate::glob;
 use crate::resp::Argv;
+use crate::types::ColdSort as _;
 
 /// Redis settings that tools query, and that are fixed here. Other values would imply guarantees that do not hold.
 const CONSTANTS: &[(&str, &str)] = &[
@@ -51,7 +52,7 @@ fn rows(context: &Context<'_>) -> Vec<(&'static str, String)> {
     }
     let fixed = fixed(context);
     rows.extend(fixed.map(|(name, value)| (name, value.to_owned())));
-    rows.sort_unstable();
+    rows.cold_sort();
     rows
 }
 

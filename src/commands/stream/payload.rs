@@ -8,6 +8,7 @@ use crate::record::stream::producers::{Counts, Message, Producers, Window};
 use crate::record::stream::{
     Consumer, Entry, EntryKey, Group, Header, Pending, Read, Run, Stream, name,
 };
+use crate::types::ColdSort as _;
 
 /// The payload of a stream that is in memory.
 pub(in crate::commands) fn dump(stream: Stream<'_>, target: Target) -> Read<Vec<u8>> {
@@ -98,7 +99,7 @@ pub(in crate::commands) fn restore(change: &mut Change<'_, '_>, stream: &rdb::St
                 },
             ));
         }
-        runs.sort_by_key(|(number, _)| *number);
+        runs.cold_sort_by_key(|(number, _)| *number);
         for ((id, words), (run, state)) in same.iter().zip(&mut runs) {
             let (id, run) = (*id, *run);
             change.put_encoded(

@@ -7,6 +7,7 @@ use crate::config::encoding::{self, escaped};
 use crate::config::value::expand_home;
 use crate::glob;
 use crate::resp::split_words;
+use crate::types::ColdSort as _;
 
 /// One line.
 #[derive(Debug)]
@@ -171,6 +172,6 @@ fn matching(pattern: &Path) -> io::Result<Vec<PathBuf>> {
             }
         }
     }
-    found.sort();
+    found.cold_sort();
     Ok(found)
 }

@@ -14,6 +14,7 @@ use super::failure::{Failure, Part};
 use super::text::Text;
 use crate::commands::ring::report::{Field, KeyCounts, Unanswered, hottest};
 use crate::resp::Value;
+use crate::types::ColdSort as _;
 
 /// The commands for the page's three lists. Hot keys are counted for longer than the longest pause between refreshes.
 pub(super) const COMMANDS: [&str; 3] = ["RING HOTKEYS 30", "SLOWLOG GET 50", "CLIENT LIST"];
@@ -105,7 +106,7 @@ fn slow_log(nodes: &[(String, Vec<Value>)], now_seconds: u64) -> Vec<Slow> {
     for (node, entries) in nodes {
         all.extend(entries.iter().filter_map(|entry| read(node, entry)));
     }
-    all.sort_by_key(|it| it.age_seconds);
+    all.cold_sort_by_key(|it| it.age_seconds);
     all
 }
 
@@ -150,7 +151,7 @@ fn clients(nodes: &[(String, String)]) -> Vec<Clients> {
         }
     }
     let mut groups: Vec<Clients> = groups.into_values().collect();
-    groups.sort_by_key(|it| Reverse(it.connections));
+    groups.cold_sort_by_key(|it| Reverse(it.connections));
     groups
 }
 

@@ -13,6 +13,7 @@ use super::params::{Params, url};
 use super::text::Text;
 use super::traffic::{self, History, Traffic};
 use crate::commands::ring::report::Unanswered;
+use crate::types::ColdSort as _;
 
 /// The page lists the keys of entire replies until it has at least this many.
 const LISTED: usize = 100;
@@ -128,14 +129,14 @@ async fn walk(client: &mut Client, params: &Params) -> Result<Found, Failure> {
     }
     found
         .keys
-        .sort_by(|one, other| one.name.text.cmp(&other.name.text));
+        .cold_sort_by(|one, other| one.name.text.cmp(&other.name.text));
     let here = url("/conflicts?prefix=", prefix, db);
     found.next_url = found
         .cursor
         .as_ref()
         .map(|cursor| format!("{here}&cursor={cursor}"));
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|(_, keys)| Reverse(*keys));
+    groups.cold_sort_by_key(|(_, keys)| Reverse(*keys));
     let largest = groups
         .into_iter()
         .take(PREFIXES_MAX)

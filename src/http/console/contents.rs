@@ -9,6 +9,7 @@ use super::key::{SHOWN_BYTES, VALUE_BYTES_MAX, VALUE_BYTES_MIN};
 use super::params::Params;
 use super::text::{Text, cut};
 use crate::commands::ring::report::{Field as _, reports};
+use crate::types::ColdSort as _;
 
 /// The elements of a page, unless the parameter `count` asks for another number.
 const COUNT: u64 = 50;
@@ -143,7 +144,7 @@ async fn scanned(
             member => (Bytes::new(), member.to_vec()),
         });
     }
-    elements.sort();
+    elements.cold_sort();
     let mut contents = Contents::new(&elements, Some(cursor).filter(|it| it != "0"));
     if is_hash && !elements.is_empty() {
         let count = elements.len().to_string();

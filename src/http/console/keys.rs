@@ -12,6 +12,7 @@ use super::params::{Params, url};
 use super::text::Text;
 use crate::commands::ring::report::{Field as _, length_command};
 use crate::resp::Value;
+use crate::types::ColdSort as _;
 
 /// The page lists the keys of entire SCAN replies until it has at least this many.
 pub(super) const LISTED: usize = 50;
@@ -111,7 +112,7 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Keys,
     } else {
         (Vec::new(), None)
     };
-    names.sort();
+    names.cold_sort();
     names.dedup();
     let keys = listed(client, &names, db).await?;
     Ok(Keys {

@@ -10,6 +10,7 @@ use super::failure::Failure;
 use super::keys::{LISTED, Listed, listed, scan};
 use super::params::{Params, url};
 use super::text::Text;
+use crate::types::ColdSort as _;
 
 /// A page counts about this many keys. It holds their names in memory.
 const COUNTED: usize = 10_000;
@@ -80,7 +81,7 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Tree,
     let pattern = pattern_of(prefix);
     client.select(db).await?;
     let (mut names, cursor) = scan(client, &pattern, first, COUNTED).await?;
-    names.sort();
+    names.cold_sort();
     names.dedup();
     let counted = names.len() as u64;
     let (mut counts, mut leaves) = (BTreeMap::new(), Vec::new());
@@ -100,7 +101,7 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Tree,
         let prefix = Linked::new(START, &name, db);
         branches.push(Branch { prefix, keys });
     }
-    branches.sort_by_key(|it| std::cmp::Reverse(it.keys));
+    branches.cold_sort_by_key(|it| std::cmp::Reverse(it.keys));
     branches.truncate(BRANCHES_MAX);
     leaves.truncate(LISTED);
     let shown = leaves.len() as u64 + branches.iter().map(|it| it.keys).sum::<u64>();

@@ -11,6 +11,7 @@ use super::slot_map::host_and_port;
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::session::ClientHandle;
+use crate::types::ColdSort as _;
 
 const SWITCH: &str = "+switch-master";
 const REPLICA_DOWN: &str = "+sdown";
@@ -62,7 +63,7 @@ impl<'a> Sentinels<'a> {
     fn ranked(self, name: &str) -> Vec<&'a NodeInfo> {
         let is_cut_off = is_cut_off(self.view);
         let mut ranked: Vec<_> = self.all().filter(|it| it.reachable != is_cut_off).collect();
-        ranked.sort_by_key(|known| {
+        ranked.cold_sort_by_key(|known| {
             let is_unfit = known.read_rank().0 || known.condition.is_read_only;
             let hasher = SipHasher13::new_with_key(&known.id.0.to_le_bytes());
             (

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
-use crate::types::{PartitionId, SLOTS, Writes};
+use crate::types::{ColdSort as _, PartitionId, SLOTS, Writes};
 
 /// A node that has lost a slot keeps serving it for this long. The new primary may not know yet, and would send the
 /// client back.
@@ -98,7 +98,7 @@ impl<'a> SlotMap<'a> {
             let mut replicas: Vec<_> = owners
                 .filter(|owner| *owner != primary && self.serves(*owner))
                 .collect();
-            replicas.sort_by_key(|index| self.0.node(*index).map(|known| known.id));
+            replicas.cold_sort_by_key(|index| self.0.node(*index).map(|known| known.id));
             let (first, last) = (number * width, number * width + (width - 1));
             match ranges.last_mut() {
                 Some(open) if open.primary == primary && open.replicas == replicas => {
@@ -233,7 +233,7 @@ pub(crate) mod tests {
             assert_eq!(range.replicas, [range.primary; 2]);
         }
         assert_eq!(ranges[3].replicas, [NodeIndex(1), NodeIndex(2)]);
-        ranges.sort_by_key(|range| range.first);
+        ranges.cold_sort_by_key(|range| range.first);
         let slots = ranges.iter().flat_map(|range| range.first..=range.last);
         assert!(slots.eq(0..SLOTS));
     }

@@ -25,7 +25,7 @@ use crate::membership::{Facts, MAX_VALUE_BYTES, Namespace};
 use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{Account, ClientKind, Denials};
-use crate::types::NodeId;
+use crate::types::{ColdSort as _, NodeId};
 
 /// The names of the facts that hold users begin with this.
 pub(crate) const PREFIX: &str = Namespace::Users.spec().prefix;
@@ -108,7 +108,7 @@ impl Users {
     pub(crate) fn accounts(&self) -> Vec<Arc<Account>> {
         let mut all: Vec<_> = self.accounts.lock().values().cloned().collect();
         all.push(Arc::clone(&self.default));
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.cold_sort_by(|a, b| a.name.cmp(&b.name));
         all
     }
 

@@ -16,6 +16,7 @@ use crate::membership::{Fact, Facts};
 use crate::node::transaction::own_actor;
 use crate::node::{Conflict, Node, Policy};
 use crate::protocol::activation::{Basis, Report, Task};
+use crate::types::ColdSort as _;
 
 /// The fact that lists the active versions, in 8 bytes each.
 const ACTIVE: &[u8] = b"strong/active";
@@ -152,7 +153,7 @@ impl Node {
             .filter(|it| !it.gone)
             .map(|it| it.id)
             .collect();
-        members.sort_unstable();
+        members.cold_sort();
         let obstacles = [
             (self.durable.is_none(), "has no disk"),
             (self.facts.is_unsaved(), "cannot save the cluster's state"),

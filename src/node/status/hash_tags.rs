@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+use crate::types::ColdSort as _;
 use crate::types::hash_tag;
 
 /// The sampling interval, in transactions. It is prime, so that it does not align with an application's cycle of
@@ -76,7 +77,7 @@ impl FrequentPrefixes {
                 found.push((count.samples, count.common.as_slice().into()));
             }
         }
-        found.sort_by(|a, b| b.cmp(a));
+        found.cold_sort_by(|a, b| b.cmp(a));
         found
     }
 }

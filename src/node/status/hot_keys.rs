@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 use crate::node::clients::monitor::Monitors;
-use crate::types::Database;
+use crate::types::{ColdSort as _, Database};
 
 /// Each connection uses one shard, so workers seldom wait for each other.
 const SHARDS: usize = 16;
@@ -112,7 +112,7 @@ impl HotKeys {
             Some((count, *database, key.to_vec()))
         });
         let mut rows: Vec<_> = rows.collect();
-        rows.sort_by_key(|row| Reverse(row.0));
+        rows.cold_sort_by_key(|row| Reverse(row.0));
         let end_ms = now_ms.min(self.until_ms.load(Relaxed));
         (end_ms.saturating_sub(periods.previous_start_ms), rows)
     }

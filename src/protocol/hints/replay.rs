@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::held::{HintPlace, Name};
 use super::join::joined;
 use super::{Entry, Hint, HintBook, HintFaults, HintLimits, Owners};
+use crate::types::ColdSort as _;
 
 /// Collects entries until the log ends.
 #[derive(Debug, Default)]
@@ -115,7 +116,7 @@ impl Replay {
         book.versions_above(self.last_version);
         let known = self.kept.into_values();
         let mut kept: Vec<(u64, Hint)> = known.filter_map(ReplayedHint::joined).collect();
-        kept.sort_by_key(|(version, hint)| (hint.taken, *version));
+        kept.cold_sort_by_key(|(version, hint)| (hint.taken, *version));
         for (version, hint) in kept {
             book.keep(version, hint);
         }

@@ -16,7 +16,7 @@ use super::message::{Guesses, Writes};
 use super::{Key, LockId, TransactionId};
 use crate::protocol::seat::Epoch;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Actor, Hlc, MonoMs, NodeId};
+use crate::types::{Actor, ColdSort as _, Hlc, MonoMs, NodeId};
 
 /// A seat closes a term that has been idle for this long. An open term gives its successor work, and the first commit
 /// after a closed one takes a round more.
@@ -124,7 +124,7 @@ pub(crate) fn adoptable(
         }
     }
     let mut live = Vec::from_iter(live);
-    live.sort_by_key(|(_, record)| record.writes.as_ref().map(|it| it.hlc));
+    live.cold_sort_by_key(|(_, record)| record.writes.as_ref().map(|it| it.hlc));
     Ok(live)
 }
 

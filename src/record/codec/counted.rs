@@ -215,7 +215,7 @@ pub(super) fn record(simple: &Simple<'_>, counted: &Counted) -> Record {
             expiry: simple.expiry,
             ..version(below.hlc, number.as_bytes())
         });
-        versions.sort_by_key(|version| version.dot);
+        versions.sort_by_key(Version::order);
     }
     Record {
         history: History::up_to(simple.dot),

@@ -96,7 +96,7 @@ impl Delta {
             for version in &mut cell.versions {
                 version.rename(&mut name)?;
             }
-            cell.versions.sort_by_key(|version| version.dot);
+            cell.versions.sort_by_key(Version::order);
         }
         let cells = self.cells;
         Ok(Self { history, cells })

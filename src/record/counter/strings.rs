@@ -132,7 +132,7 @@ impl Record {
             },
             ..shown
         });
-        cell.versions.sort_by_key(|version| version.dot);
+        cell.versions.sort_by_key(Version::order);
     }
 
     /// Removes the values that lose under `lww`. The sum depends on their notes, so those move to the run `by`, which

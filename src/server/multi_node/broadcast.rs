@@ -12,7 +12,7 @@ use crate::node::keyspace::flushdb::joined;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::rpc;
 use crate::resp::{Argv, ErrorCode, Value, request_of};
-use crate::types::Database;
+use crate::types::{ColdSort as _, Database};
 
 /// Gossip takes milliseconds. A member that lacks a setting after this long counts as unreachable.
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -157,7 +157,7 @@ fn merge_subscribers(replies: Vec<Value>) -> Option<Value> {
         && !is_counted(channels)
     {
         // Each node's list is sorted, and the stable sort merges such runs quickly.
-        channels.sort();
+        channels.cold_sort();
         channels.dedup();
     }
     Some(all)

@@ -16,7 +16,7 @@ use crate::cli::client::Client;
 use crate::node::backup::Claims;
 use crate::resp::Value;
 use crate::store::log::{Body, Entries, SavedRef};
-use crate::types::{PartitionId, SLOTS, slot_of};
+use crate::types::{ColdSort as _, PartitionId, SLOTS, slot_of};
 
 struct Node {
     /// This node's entry in the first node's RING STATUS.
@@ -97,7 +97,7 @@ impl Backup<'_, '_> {
             }
         }
         let seat = word(row, "seat");
-        owners.sort_by_key(|owner| *owner != seat);
+        owners.cold_sort_by_key(|owner| *owner != seat);
         self.copied.partitions += 1;
         let mut claims = self.hinted.remove(&id).unwrap_or_default();
         let mut copies = 0;

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{Finding, Unanswered};
 use crate::node::status::doctor::SETTINGS_DIFFER;
-use crate::types::Printable;
+use crate::types::{ColdSort as _, Printable};
 
 /// RING SETTINGS: names and values.
 pub(crate) type Settings = Vec<(String, String)>;
@@ -37,7 +37,7 @@ impl Diagnosis {
             };
             if let Some(known) = self.findings.iter_mut().find(is_same) {
                 known.told_by.push(node.clone());
-                known.told_by.sort();
+                known.told_by.cold_sort();
                 continue;
             }
             self.findings.push(Reported {
@@ -45,9 +45,10 @@ impl Diagnosis {
                 told_by: vec![node.clone()],
             });
         }
-        self.findings.sort_by_key(|it| rank(&it.finding.severity));
+        self.findings
+            .cold_sort_by_key(|it| rank(&it.finding.severity));
         self.asked.push(node);
-        self.asked.sort();
+        self.asked.cold_sort();
     }
 
     /// Adds a note for each setting that has several values. Call it after [`Self::add`].
@@ -71,7 +72,7 @@ impl Diagnosis {
                 r#do: SETTINGS_DIFFER.advice.replace("{}", name),
             };
             let mut told_by: Vec<String> = values.into_values().flatten().collect();
-            told_by.sort();
+            told_by.cold_sort();
             self.findings.push(Reported { finding, told_by });
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::reports;
+use crate::types::ColdSort as _;
 
 reports! {
     /// RING HOTKEYS.
@@ -44,7 +45,7 @@ pub(crate) fn hottest(nodes: &[(String, KeyCounts)]) -> Vec<(KeyCount, f64)> {
         .into_iter()
         .map(|((db, key), (commands, rate))| (KeyCount { key, db, commands }, rate));
     let mut rows: Vec<_> = rows.collect();
-    rows.sort_by(|one, other| other.1.total_cmp(&one.1));
+    rows.cold_sort_by(|one, other| other.1.total_cmp(&one.1));
     rows
 }
 

@@ -3,6 +3,7 @@
 use super::codec::pairs;
 use super::{Field, reports};
 use crate::resp::Value;
+use crate::types::ColdSort as _;
 
 reports! {
     /// A node that gave no answer.
@@ -22,7 +23,7 @@ pub(crate) struct Replies<T> {
 impl<T> Replies<T> {
     /// Sorts (node name, outcome) pairs by name, and separates the replies from the failures.
     pub(crate) fn new(mut all: Vec<(String, Result<T, String>)>) -> Self {
-        all.sort_by(|one, other| one.0.cmp(&other.0));
+        all.cold_sort_by(|one, other| one.0.cmp(&other.0));
         let (mut answered, mut unanswered) = (Vec::new(), Vec::new());
         for (name, outcome) in all {
             match outcome {
@@ -60,6 +61,6 @@ impl<T: Field> Replies<T> {
 
 pub(crate) fn add_unanswered(list: &mut Vec<Unanswered>, more: Vec<Unanswered>) {
     list.extend(more);
-    list.sort_by(|one, other| one.name.cmp(&other.name));
+    list.cold_sort_by(|one, other| one.name.cmp(&other.name));
     list.dedup_by(|one, other| one.name == other.name);
 }

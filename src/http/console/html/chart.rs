@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use super::figures::or_unknown;
 use crate::http::console::traffic::{Sample, Traffic, WINDOW_MS};
 use crate::node::status::history::HOUR_MS;
+use crate::types::ColdSort as _;
 
 /// The chart's own coordinates. The stylesheet stretches them.
 const WIDTH: f64 = 600.0;
@@ -88,7 +89,7 @@ fn plot(
 /// The scale ends at the highest value, or at four times the 90th percentile, so that a rare peak flattens no line.
 fn top_of_scale(mut values: Vec<f64>) -> f64 {
     values.retain(|it| *it > 0.0);
-    values.sort_by(f64::total_cmp);
+    values.cold_sort_by(f64::total_cmp);
     let usual = values.get(values.len() * 9 / 10).copied().unwrap_or(0.0);
     let peak = values.last().copied().unwrap_or(0.0);
     let wanted = peak.min(4.0 * usual);

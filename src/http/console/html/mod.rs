@@ -21,6 +21,7 @@ use super::failure::Failure;
 use super::text::Text;
 use super::{Frame, Screen};
 use crate::commands::ring::report::Unanswered;
+use crate::types::ColdSort as _;
 
 /// Rows of a table that can grow with the square of the nodes.
 const ROWS_MAX: usize = 50;
@@ -109,7 +110,7 @@ fn notice(tone: &str, text: &str) -> Markup {
 /// Names the nodes that did not answer, grouped by the reason.
 fn unanswered(nodes: &[Unanswered]) -> Markup {
     let mut reasons: Vec<&str> = nodes.iter().map(|node| node.why.as_str()).collect();
-    reasons.sort_unstable();
+    reasons.cold_sort();
     reasons.dedup();
     html! {
         div #unanswered data-live role="status" {
@@ -166,7 +167,7 @@ struct Palette<'n>(Vec<&'n str>);
 impl<'n> Palette<'n> {
     fn of(names: impl Iterator<Item = &'n str>) -> Self {
         let mut names: Vec<&str> = names.collect();
-        names.sort_unstable();
+        names.cold_sort();
         names.dedup();
         Self(names)
     }

@@ -9,6 +9,7 @@ use crate::commands::ring::report::{Member, Reported};
 use crate::http::console::failure::Part;
 use crate::http::console::overview::{Event, Overview, Policy, Verdict};
 use crate::http::console::traffic::{Limited, Traffic};
+use crate::types::ColdSort as _;
 
 const THROUGHPUT: [Series; 3] = [
     ("Reads", |it| Some(it.reads_per_second)),
@@ -130,7 +131,7 @@ fn state(report: &Overview, node: &Member) -> Markup {
 fn nodes(report: &Overview) -> Markup {
     let present = report.status.nodes.iter().filter(|node| !node.has_left());
     let mut nodes: Vec<&Member> = present.collect();
-    nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    nodes.cold_sort_by(|one, other| one.name.cmp(&other.name));
     let palette = Palette::of(nodes.iter().map(|node| node.name.as_str()));
     let headings = [
         "Node",

@@ -8,6 +8,7 @@ use super::figures::{bytes, count, millis, or_unknown};
 use super::{Page, ROWS_MAX, omitted, pill, table, unanswered};
 use crate::commands::ring::report::Link;
 use crate::http::console::repair::Repair;
+use crate::types::ColdSort as _;
 
 /// More nodes get a list of the worst links instead of a matrix.
 const MATRIX_NODES_MAX: usize = 12;
@@ -36,7 +37,7 @@ pub(in crate::http::console) fn page(report: &Repair) -> Page {
 
 fn zone_lag(report: &Repair) -> Markup {
     let mut all: Vec<_> = report.zone_lag.iter().collect();
-    all.sort_by_key(|lag| Reverse(lag.age_ms / 1_000));
+    all.cold_sort_by_key(|lag| Reverse(lag.age_ms / 1_000));
     let rows = html! {
         @for lag in all.iter().take(ROWS_MAX) {
             tr {
@@ -62,7 +63,7 @@ fn hints(report: &Repair) -> Markup {
         .iter()
         .flat_map(|(node, rows)| rows.iter().map(move |row| (node, row)));
     let mut all: Vec<_> = all.collect();
-    all.sort_by_key(|(_, row)| Reverse((row.missed_partitions, row.hints + row.missed_keys)));
+    all.cold_sort_by_key(|(_, row)| Reverse((row.missed_partitions, row.hints + row.missed_keys)));
     let headings = [
         "Held by",
         "For",
@@ -214,9 +215,9 @@ fn links(report: &Repair) -> Markup {
         .iter()
         .flat_map(|(node, link)| [*node, &link.to])
         .collect();
-    names.sort_unstable();
+    names.cold_sort();
     names.dedup();
-    all.sort_by_key(|(_, it)| {
+    all.cold_sort_by_key(|(_, it)| {
         Reverse((
             !it.reachable,
             it.via.is_some(),

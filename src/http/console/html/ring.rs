@@ -11,6 +11,7 @@ use crate::commands::ring::report::{Health, Partition, Plan};
 use crate::http::console::failure::{Failure, Part};
 use crate::http::console::params::{Params, encode, url};
 use crate::http::console::ring::{Located, Ring, owners, owners_after};
+use crate::types::ColdSort as _;
 
 /// Partitions on one page of the table.
 const PAGE_ROWS: usize = 16;
@@ -134,7 +135,7 @@ fn ownership(report: &Ring, selection: &Selection, palette: &Palette<'_>) -> Mar
         .iter()
         .filter(|it| !it.has_left())
         .collect();
-    nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    nodes.cold_sort_by(|one, other| one.name.cmp(&other.name));
     html! {
         section.card.ring #ring data-live {
             figure {
@@ -175,7 +176,7 @@ fn partitions(report: &Ring, selection: &Selection, palette: &Palette<'_>) -> Ma
             .is_none_or(|node| it.owners.contains(node))
     };
     let mut all: Vec<&Partition> = report.partitions.iter().filter(is_selected).collect();
-    all.sort_by_key(|it| Reverse(it.health));
+    all.cold_sort_by_key(|it| Reverse(it.health));
     let pages = all.len().div_ceil(PAGE_ROWS).max(1);
     let page = selection.page.min(pages - 1);
     let rows = html! {
@@ -233,7 +234,7 @@ fn staged(report: &Ring, plan: &Plan, palette: &Palette<'_>) -> Markup {
         donut.draw(palette)
     };
     let mut changed: Vec<_> = plan.nodes.iter().filter(|it| it.owned != it.then).collect();
-    changed.sort_by_key(|it| &it.name);
+    changed.cold_sort_by_key(|it| &it.name);
     let nodes = html! {
         @for node in &changed {
             tr {

@@ -112,7 +112,7 @@ impl Collection {
         let mut seen = vec![FORMAT];
         put_actor(&mut seen, me, &[covered(joined)], actors);
         versions.extend(shown.map(|shown| version(shown, seen.into(), mint.dot)));
-        versions.sort_by_key(|version| version.dot);
+        versions.sort_by_key(Version::order);
         self.set_single(Kind::Deadline, versions);
         self.cover(mint);
     }

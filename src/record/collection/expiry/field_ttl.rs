@@ -93,7 +93,7 @@ impl Collection {
                 seen: included(Kind::Hash, &before, mint.dot),
             },
         });
-        versions.sort_by_key(|version| version.dot);
+        versions.sort_by_key(Version::order);
         self.set_cell(Kind::Hash, field, versions, actors);
         before.iter().map(|version| version.dot).for_each(known);
     }

@@ -313,7 +313,7 @@ impl Element {
         let mut versions: SmallVec<[Version; 1]> = SmallVec::from_iter([shown]);
         if let Some(siblings) = siblings {
             versions.extend(siblings.others.iter().cloned());
-            versions.sort_by_key(|version| version.dot);
+            versions.sort_by_key(Version::order);
         }
         versions
     }

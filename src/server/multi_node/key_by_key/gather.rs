@@ -21,7 +21,7 @@ use crate::server::multi_node::per_key::PARTIAL_WRITE;
 use crate::server::multi_node::publish;
 use crate::server::multi_node::watch::{KEYS_AT_ONCE, watch_keys};
 use crate::session::Watched;
-use crate::types::Database;
+use crate::types::{ColdSort as _, Database};
 
 const CONTENDED: &str =
     "TRYAGAIN others wrote to these keys each time that it ran; nothing was written";
@@ -211,7 +211,7 @@ async fn on_copies(
         mut touched,
         published,
     } = made;
-    touched.sort_by_key(|one| matches!(one, Touched::Gone { .. }));
+    touched.cold_sort_by_key(|one| matches!(one, Touched::Gone { .. }));
     // A script may run for seconds, so its keys may have changed. Check the later keys now, because a conflict after
     // the first write cannot be retried.
     let later = touched.get(1..).unwrap_or_default();
