@@ -39,6 +39,7 @@ mod quorums;
 mod random_runs;
 mod read_batches;
 mod recorded_seeds;
+mod regression_seeds;
 mod report;
 mod retirement;
 mod retries;

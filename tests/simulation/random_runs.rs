@@ -1,6 +1,6 @@
-//! Every kind of random run: on its first seeds in the first tier, and on fresh seeds in the second.
+//! Every kind of random run. The first tier runs a seed or two of each, and the second tier a fixed range.
 //!
-//! `docs/internals/simulator.md` lists the `SIM_` variables, which choose and replay the fresh seeds.
+//! `docs/internals/simulator.md` lists the `SIM_` variables, which make the second tier's tests search fresh seeds.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,10 +11,8 @@ use dynamo::sim::{
 };
 use parking_lot::Mutex;
 
+use crate::regression_seeds::RegressionSeeds;
 use crate::{each, named, number, report, rolling_restart, safe_writes, show_logs};
-
-/// The default first seed of a search, above those of the first tier and of the injected bugs.
-const FRESH_FROM: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -88,6 +86,9 @@ impl Kind {
             if number("SIM_SEED").is_some() || !outcome.violations.is_empty() {
                 report::tell(&outcome);
             }
+            if number("SIM_KEEP").is_some() && !outcome.violations.is_empty() {
+                RegressionSeeds::committed().add(self, seed);
+            }
             // A long search would otherwise fill the memory.
             outcome.events = Vec::new();
             outcomes.push(outcome);
@@ -115,7 +116,7 @@ impl Kind {
         if let Some(seed) = number("SIM_SEED") {
             return self.check(seed..=seed, variant);
         }
-        let first = number("SIM_FROM").unwrap_or(FRESH_FROM);
+        let first = number("SIM_FROM").unwrap_or(1);
         let deadline = number("SIM_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
         let runs = number("SIM_RUNS").unwrap_or(deadline.map_or(default_runs, |_| u64::MAX));
         let workload = std::env::var("SIM_WORKLOAD")
@@ -128,49 +129,50 @@ impl Kind {
                     .as_ref()
                     .is_none_or(|name| *name == format!("{:?}", Workload::of(*seed)))
             });
-        self.check(seeds, variant);
+        let regressions = RegressionSeeds::committed().of(self);
+        self.check(seeds.chain(regressions), variant);
     }
 }
 
 #[test]
 fn mixed_commands_survive_random_faults() {
-    Kind::Mixed.check(1..=12, Variant::Correct);
+    Kind::Mixed.check(1..=2, Variant::Correct);
 }
 
 #[test]
 fn applications_survive_outages() {
-    Kind::Application.check(1..=13, Variant::Correct);
+    Kind::Application.check(1..=2, Variant::Correct);
 }
 
 #[test]
 fn strong_keys_are_linearizable() {
-    Kind::Strong.check(1..=8, Variant::Correct);
+    Kind::Strong.check(1..=2, Variant::Correct);
 }
 
 #[test]
 fn local_keys_converge() {
-    Kind::Local.check(1..=8, Variant::Correct);
+    Kind::Local.check(1..=2, Variant::Correct);
 }
 
 #[test]
 fn a_long_outage_changes_no_reply() {
-    Kind::LongOutage.check(1..=5, Variant::Correct);
+    Kind::LongOutage.check(1..=1, Variant::Correct);
 }
 
 #[test]
 fn a_rolling_restart_fails_and_delays_no_request() {
-    Kind::RollingRestart.check(1..=2, Variant::Correct);
+    Kind::RollingRestart.check(1..=1, Variant::Correct);
 }
 
 #[test]
 fn safe_writes_hide_one_failure() {
-    Kind::SafeWrites.check(1..=4, Variant::Correct);
+    Kind::SafeWrites.check(1..=2, Variant::Correct);
 }
 
 #[test]
 #[ignore = "second tier: fresh seeds"]
 fn promises_hold_on_fresh_seeds() {
-    Kind::Mixed.search(50);
+    Kind::Mixed.search(24);
 }
 
 #[test]

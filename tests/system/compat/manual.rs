@@ -33,7 +33,7 @@ use crate::common::server::{Launch, binary, free_port};
 const REDIS_PROMPT: &str = "127.0.0.1:6379> ";
 const DEMO_PROMPT: &str = "dynamo> ";
 
-/// The program is already built, and `cargo test` is what runs this.
+/// The program is already built, and the second tier is what runs this.
 const CARGO: &str = r#"
 cargo() {
     case "$*" in
@@ -42,10 +42,11 @@ cargo() {
             until redis-cli -p 7999 PING 2>/dev/null; do sleep 0.1; done
             test -d dynamo-data
             redis-cli -p 7999 SHUTDOWN ;;
-        "test" | "test -- --ignored" | "install --locked --path .") ;;
+        "test" | "install --locked --path .") ;;
         *) false ;;
     esac
 }
+tests/second-tier() { :; }
 "#;
 
 type Values = BTreeMap<String, String>;
