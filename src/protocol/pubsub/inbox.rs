@@ -305,6 +305,9 @@ impl Inbox {
         to: &mut impl Subscribers,
     ) -> Option<&mut Stream> {
         let last = self.streams.get(&from.node);
+        if last.is_some_and(|it| it.of == from && it.since_us.is_some()) {
+            return self.streams.get_mut(&from.node);
+        }
         if last.is_none_or(|it| it.of != from) {
             if last.is_some_and(|it| it.of.former == Some(from.actor)) {
                 return None;
@@ -410,12 +413,20 @@ impl Inbox {
         if is_planted(Wrong::MessagesOvertake) {
             return true;
         }
-        !entry.after.iter().any(|position| {
-            self.stream_of(position).is_some_and(|it| {
+        let is_unheard = |peer: &NodeId| {
+            let stream = self.streams.get(peer);
+            self.is_awaited(*peer)
+                && stream.is_none_or(|it| it.since_us.is_none() && !it.has_ended())
+        };
+        let is_missing = |position: &Position| match self.stream_of(position) {
+            Some(it) => {
                 it.delivered() < position.count
                     && (it.next_held().is_some() || self.is_awaited(it.of.node))
-            })
-        })
+            }
+            // An unknown incarnation may be that of a peer whose first poll is still open.
+            None => self.watches.keys().any(is_unheard),
+        };
+        !entry.after.iter().any(is_missing)
     }
 
     /// Delivers the held entries that no longer wait for any other.

@@ -54,6 +54,9 @@ impl Stream {
 
     /// The held entry that waits for no other entry of this stream.
     pub(super) fn next_held(&self) -> Option<&Arc<Entry>> {
+        if self.held.is_empty() {
+            return None;
+        }
         self.held
             .values()
             .next()

@@ -144,6 +144,16 @@ fn a_message_waits_for_those_that_its_node_knew_of() {
     assert_eq!([rig.push(&own), rig.push(&first)], ["", "a b c"]);
 }
 
+/// Regression: a node that stalled right after its first subscription ignored the order across nodes.
+#[test]
+fn a_message_waits_for_a_peer_that_has_not_answered_yet() {
+    let mut rig = Rig::idle();
+    rig.listen();
+    let first = rig.publish(2, "a");
+    let second = rig.publish_after(1, "b", &first);
+    assert_eq!([rig.push(&second), rig.push(&first)], ["", "a b"]);
+}
+
 #[test]
 fn the_first_subscriber_gets_only_later_messages() {
     let mut rig = Rig::idle();

@@ -13,6 +13,8 @@ use crate::commands::dispatch::Ended;
 use crate::commands::{Trait, resolve};
 use crate::env::task;
 use crate::node::WriteBatch;
+use crate::node::clients::message_bus::Bus;
+use crate::protocol::codec::decode;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::repair::{RepairError, writers};
 use crate::replication::ForwardedRequest;
@@ -24,9 +26,17 @@ fn words(ask: &ForwardedRequest) -> SmallVec<[&[u8]; 4]> {
     ask.words.argv().iter().collect()
 }
 
+/// Each published message is a request, so it skips the search of the catalog and the copy of its words.
+fn is_push(ask: &ForwardedRequest) -> bool {
+    ask.words.argv().get(0) == rpc::PushMessage::NAME.first().copied()
+}
+
 impl Forwarded {
     /// The declared lane of an RPC, unless it would have to wait in its batch.
     pub(super) fn lane(&self, ask: &ForwardedRequest) -> Lane {
+        if is_push(ask) {
+            return Lane::Batch;
+        }
         let (node, words) = (&self.worker.node, words(ask));
         match Lane::of(&words) {
             Lane::BatchOrTask => match Request::decode(&words) {
@@ -51,8 +61,16 @@ impl Forwarded {
     ) -> Ran {
         let entries = stage.entries;
         let mut reply = Reply::new(output, protocol_of(ask));
-        let words: Vec<Box<[u8]>> = ask.words.argv().iter().map(Box::from).collect();
-        let cold = rpc::answer(&self.worker.node, stage, ask.database, &words, &mut reply);
+        let argv = ask.words.argv();
+        let cold = if is_push(ask)
+            && let Some(Ok(push)) = argv.get(1).map(decode)
+        {
+            rpc::PushMessage::reply(&(Bus(&self.worker.node).pushed(&push) as i64), &mut reply);
+            None
+        } else {
+            let words: Vec<Box<[u8]>> = argv.iter().map(Box::from).collect();
+            rpc::answer(&self.worker.node, stage, ask.database, &words, &mut reply)
+        };
         let ended = match cold {
             Some((database, key)) => Ended::Load(database, key),
             None => Ended::Replied,

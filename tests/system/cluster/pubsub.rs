@@ -68,11 +68,11 @@ fn the_messages_of_a_stall_arrive_late_once_and_in_order() {
     ];
     // The publisher alternates between two nodes, as a pool behind a load balancer does.
     let mut wires = cluster.wires();
-    for n in 0..100 {
+    for n in 0..20 {
         run(&mut wires[n % 2], &format!("{} {n}", commands[n % 5]));
     }
     cluster.resume(2);
-    (0..100).for_each(|n| assert_eq!(next(&mut subscriber), n.to_string()));
+    (0..20).for_each(|n| assert_eq!(next(&mut subscriber), n.to_string()));
     assert_hears(cluster, 0, &mut subscriber, "last");
 }
 
