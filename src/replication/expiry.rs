@@ -140,6 +140,9 @@ impl DataPlane {
                 has_published = true;
             }
         }
+        if events.take_overflow() {
+            Bus(&node).report_loss();
+        }
         has_published
     }
 }

@@ -147,6 +147,14 @@ impl Bus<'_> {
         })
     }
 
+    /// Closes the subscribers of all nodes, because this node has dropped a message without publishing it.
+    pub(crate) fn report_loss(self) {
+        self.with(|State { backlog, inbox }, now_us, to| {
+            backlog.skip(now_us);
+            inbox.lost(&backlog.read(None, now_us), to);
+        });
+    }
+
     /// Handles a peer's new message. Returns its subscribers here, even if they get it a moment later.
     pub(crate) fn pushed(self, push: &Push) -> usize {
         self.with(|state, now_us, to| state.inbox.pushed(push, now_us, to))

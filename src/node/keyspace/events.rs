@@ -3,7 +3,7 @@
 //! Every replica expires, evicts and merges its own copy, and queues the event. Housekeeping publishes it only at the
 //! partition's seat, so a subscriber receives it once.
 
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
@@ -50,6 +50,7 @@ pub(crate) struct Events {
     classes: AtomicU16,
     /// The queued events and their size in bytes.
     queue: Mutex<(Vec<Event>, usize)>,
+    has_overflowed: AtomicBool,
 }
 
 impl Events {
@@ -76,8 +77,15 @@ impl Events {
             *bytes += size_of::<Event>() + key.len();
             if *bytes <= QUEUED_BYTES_MAX {
                 events.push(Event::new(kind, database, key));
+            } else {
+                self.has_overflowed.store(true, Relaxed);
             }
         }
+    }
+
+    /// Whether the queue has dropped an event since the last call.
+    pub(crate) fn take_overflow(&self) -> bool {
+        self.has_overflowed.swap(false, Relaxed)
     }
 
     pub(crate) fn take(&self) -> Vec<Event> {

@@ -87,6 +87,13 @@ impl Backlog {
         }
     }
 
+    /// Numbers a message that is already lost, so that every peer finds a gap.
+    pub(crate) fn skip(&mut self, now_us: u64) {
+        (self.dropped, self.dropped_us) = (self.end() + 1, now_us);
+        self.entries.clear();
+        self.bytes = 0;
+    }
+
     /// Refuses all further messages.
     pub(crate) fn seal(&mut self) {
         self.is_final = true;

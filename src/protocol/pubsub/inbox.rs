@@ -206,6 +206,18 @@ impl Inbox {
         stream.wanted().filter(|_| had_room)
     }
 
+    /// Handles a gap at the end of this node's own backlog.
+    pub(crate) fn lost(&mut self, own: &Page, to: &mut impl Subscribers) {
+        let now_us = own.uptime_us;
+        if let Some(stream) = self.meet(own.from, now_us, now_us, to) {
+            stream.known = own.end;
+            stream.reset();
+        }
+        if self.is_listening() {
+            self.close(self.me, Gap::Overflow, now_us, to);
+        }
+    }
+
     /// Records that a poll leaves. A peer has at most one open poll.
     pub(crate) fn polling(&mut self, peer: NodeId) {
         if let Some(watch) = self.watches.get_mut(&peer) {

@@ -155,6 +155,21 @@ fn a_message_waits_for_a_peer_that_has_not_answered_yet() {
 }
 
 #[test]
+fn a_message_that_its_node_has_lost_closes_subscribers_there_and_elsewhere() {
+    for node in [0, 1] {
+        let mut rig = Rig::listening();
+        rig.backlogs[node].skip(rig.now_us);
+        if node == 0 {
+            let own = rig.backlogs[0].read(None, rig.now_us);
+            rig.inbox.lost(&own, &mut rig.events);
+        }
+        assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[1, 2]), "Overflow");
+        let next = rig.publish(node, "next");
+        assert_eq!(rig.push(&next), "next");
+    }
+}
+
+#[test]
 fn the_first_subscriber_gets_only_later_messages() {
     let mut rig = Rig::idle();
     rig.append(1, "dropped", BYTES_MAX, Vec::new());
