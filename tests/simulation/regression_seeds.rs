@@ -16,13 +16,16 @@ impl RegressionSeeds {
     pub(crate) fn of(&self, kind: Kind) -> Vec<u64> {
         let (text, prefix) = (fs::read_to_string(&self.0).unwrap(), format!("{kind:?} "));
         let seeds = text.lines().filter_map(|line| line.strip_prefix(&prefix));
-        seeds.map(|seed| seed.parse().expect("a line is KIND SEED")).collect()
+        seeds
+            .map(|seed| seed.parse().expect("a line is KIND SEED"))
+            .collect()
     }
 
     pub(crate) fn add(&self, kind: Kind, seed: u64) {
         if !self.of(kind).contains(&seed) {
             let mut file = File::options().append(true).open(&self.0).unwrap();
-            file.write_all(format!("{kind:?} {seed}\n").as_bytes()).unwrap();
+            file.write_all(format!("{kind:?} {seed}\n").as_bytes())
+                .unwrap();
         }
     }
 }
@@ -31,7 +34,12 @@ impl RegressionSeeds {
 fn a_seed_is_kept_once_for_its_kind() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let seeds = RegressionSeeds(file.path().to_owned());
-    for (kind, seed) in [(Kind::Mixed, 7), (Kind::Strong, 8), (Kind::Mixed, 9), (Kind::Mixed, 7)] {
+    for (kind, seed) in [
+        (Kind::Mixed, 7),
+        (Kind::Strong, 8),
+        (Kind::Mixed, 9),
+        (Kind::Mixed, 7),
+    ] {
         seeds.add(kind, seed);
     }
     assert_eq!(seeds.of(Kind::Mixed), [7, 9]);

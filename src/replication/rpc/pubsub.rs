@@ -61,7 +61,7 @@ impl DataPlane {
         pending: &mut PendingReplies,
     ) {
         self.push_message(push, Some(writes), |to, number| {
-            Self::await_answer(to, number, pending)
+            Self::await_answer(to, number, pending);
         });
     }
 

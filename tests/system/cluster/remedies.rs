@@ -141,28 +141,28 @@ const ON_ONE_NODE: &[Case] = &[
         it.until_status(&["dynamo admin import"]);
     }),
     ("policy-misses", "W 1 TTL 9", "", |it| {
-        it.run("policy set 'a$(echo b) \"c:*' lww w 1 ttl 9")
+        it.run("policy set 'a$(echo b) \"c:*' lww w 1 ttl 9");
     }),
     ("policy-misses", "SET", "", |it| {
-        it.run(r"policy set $'it\'s `echo a`\\\n:*' siblings")
+        it.run(r"policy set $'it\'s `echo a`\\\n:*' siblings");
     }),
     ("policy-misses", "DEL", "", |it| {
-        it.run("policy set '*:lock' strong")
+        it.run("policy set '*:lock' strong");
     }),
     ("clients-near-limit", "config", "100", |it| {
-        it.run("config set maxclients 1")
+        it.run("config set maxclients 1");
     }),
 ];
 
 const ON_A_CLUSTER: &[Case] = &[
     ("policy-misses", "SET", "", |it| {
-        it.run("policy set 'job:*' lww")
+        it.run("policy set 'job:*' lww");
     }),
     ("weak-quorum", "config", "2", |it| {
-        it.run("config set cluster.r 1")
+        it.run("config set cluster.r 1");
     }),
     ("settings-differ", "config", "77", |it| {
-        it.run("config set slowlog.max_len 77")
+        it.run("config set slowlog.max_len 77");
     }),
     ("drained", "undrain", "", |it| it.run("drain n2")),
     ("owns-nothing", "join", "", |it| {
@@ -175,7 +175,7 @@ const ON_A_CLUSTER: &[Case] = &[
         it.take_locks("cache:lock:");
     }),
     ("needs-strong", "STRONG", "", |it| {
-        it.take_locks("shop$(echo a):")
+        it.take_locks("shop$(echo a):");
     }),
     ("node-silent", "replace", "n5", |it| {
         it.kill(3, 3);

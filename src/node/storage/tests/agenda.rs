@@ -23,7 +23,7 @@ impl Idle {
         cold.cache_bytes = 0;
         let time = Arc::new(AtomicU64::new(START_MS));
         let store = Store::open_at(&cold, Clock::Manual(Arc::clone(&time)), |it| {
-            it.threads = false
+            it.threads = false;
         });
         store.add("permanent", 0..2_100);
         Self {
