@@ -81,6 +81,8 @@ fn a_tombstone_is_read_again_only_when_both_floors_cover_it() {
     let Store {
         keyspace, durable, ..
     } = &idle.store;
+    // A node that is known to be alone waits for no horizon.
+    keyspace.raise_own_floor(keyspace.clock.last());
     idle.store.set("a", "v");
     assert!(idle.store.delete("a"));
     idle.flush();
