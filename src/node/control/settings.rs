@@ -246,7 +246,12 @@ impl Node {
     /// This node's settings and policies, as the initial facts of a new cluster.
     pub fn first_facts(&self) -> Vec<Said> {
         let config = self.config.load();
-        let settings = shared().map(|setting| fact_of(setting, &config));
+        // Until this is turned on, each node's own value applies, as it does in a cluster from an earlier release.
+        let is_unset =
+            |it: &Setting| it.name == "client.when_cut_off" && !config.client.closes_when_cut_off;
+        let settings = shared()
+            .filter(|it| !is_unset(it))
+            .map(|it| fact_of(it, &config));
         let settings = settings.filter(|(_, value)| !value.is_empty());
         let policies = self.keyspace.policies.load();
         let facts = policies
