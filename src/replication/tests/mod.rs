@@ -647,6 +647,7 @@ impl Peer {
         let start = output.len();
         let mut nothing = PendingReplies::default();
         let routed = pending.is_some();
+        self.session.is_reported = ask.is_some();
         let pending = pending.unwrap_or(&mut nothing);
         let mut router = match ask {
             Some(ask) => Router::forwarded(&mut self.plane, pending, ask),
