@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs real Redis clients over TLS on three nodes that use TLS between them.
 
-The output and the exit code are those of run.py. `cargo test --test system compat::tls -- --ignored` adds
+The output and the exit code are those of run.py. `cargo slow compat::tls` adds
 redis-rs, with --hold.
 """
 

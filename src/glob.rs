@@ -172,6 +172,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(4096))]
 
         #[test]
+        #[ignore = "second tier: slow"]
         fn agrees_with_the_recursive_definition(
             pattern in "[ab*?\\[\\]^\\\\-]{0,9}",
             text in "[ab\\]^\\\\-]{1,7}",

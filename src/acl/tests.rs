@@ -105,6 +105,7 @@ fn listed_rules_create_the_same_user() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_intersection_allows_nothing_that_either_side_denies() {
     for seed in 0..400 {
         let random = &mut Sampler::seeded(seed);
@@ -164,6 +165,7 @@ struct Change {
 
 /// The model keeps every change with its causal past. Versions arrive late, twice, or never.
 #[test]
+#[ignore = "second tier: slow"]
 fn replicas_converge_and_no_unseen_revocation_is_lost() {
     let mut conflicts = 0;
     for seed in 0..100 {

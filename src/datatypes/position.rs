@@ -192,6 +192,7 @@ mod tests {
     proptest! {
         /// Grows lists by pushes and insertions at random places, some of them concurrent.
         #[test]
+        #[ignore = "second tier: slow"]
         fn insertions_stay_in_their_places(steps in prop::collection::vec(
             (any::<prop::sample::Index>(), 1usize..4), 1..300)) {
             let mut list: Vec<Position> = Vec::new();

@@ -1,4 +1,4 @@
-//! Every kind of random run. The first tier runs a seed or two of each, and the second tier a fixed range.
+//! Every kind of random run. The first tier runs one seed of each, and the second tier a fixed range.
 //!
 //! `docs/internals/simulator.md` lists the `SIM_` variables, which make the second tier's tests search fresh seeds.
 
@@ -101,7 +101,7 @@ impl Kind {
         let failed: Vec<u64> = failed.map(|it| it.seed).collect();
         assert!(
             failed.is_empty(),
-            "seeds {failed:?} fail. Replay one: SIM_SEED={} cargo simulate {}",
+            "seeds {failed:?} fail. Replay one: SIM_SEED={} cargo slow {}",
             failed[0],
             self.test()
         );
@@ -136,22 +136,22 @@ impl Kind {
 
 #[test]
 fn mixed_commands_survive_random_faults() {
-    Kind::Mixed.check(1..=2, Variant::Correct);
+    Kind::Mixed.check(1..=1, Variant::Correct);
 }
 
 #[test]
 fn applications_survive_outages() {
-    Kind::Application.check(1..=2, Variant::Correct);
+    Kind::Application.check(1..=1, Variant::Correct);
 }
 
 #[test]
 fn strong_keys_are_linearizable() {
-    Kind::Strong.check(1..=2, Variant::Correct);
+    Kind::Strong.check(1..=1, Variant::Correct);
 }
 
 #[test]
 fn local_keys_converge() {
-    Kind::Local.check(1..=2, Variant::Correct);
+    Kind::Local.check(1..=1, Variant::Correct);
 }
 
 #[test]
@@ -165,60 +165,70 @@ fn a_rolling_restart_fails_and_delays_no_request() {
 }
 
 #[test]
-fn safe_writes_hide_one_failure() {
-    Kind::SafeWrites.check(1..=2, Variant::Correct);
+fn subscribers_hear_every_message_or_are_closed() {
+    Kind::PubSub.check(1..=1, Variant::Correct);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+fn a_full_cache_keeps_taking_writes() {
+    Kind::DiskLimit.check(1..=1, Variant::Correct);
+}
+
+#[test]
+fn safe_writes_hide_one_failure() {
+    Kind::SafeWrites.check(1..=1, Variant::Correct);
+}
+
+#[test]
+#[ignore = "second tier: many seeds"]
 fn promises_hold_on_fresh_seeds() {
     Kind::Mixed.search(24);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn invariants_hold_on_fresh_seeds() {
     Kind::Application.search(26);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn strong_keys_on_fresh_seeds() {
     Kind::Strong.search(12);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn local_keys_on_fresh_seeds() {
     Kind::Local.search(12);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn full_caches_on_fresh_seeds() {
     Kind::DiskLimit.search(4);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn long_outages_on_fresh_seeds() {
     Kind::LongOutage.search(8);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn rolling_restarts_on_fresh_seeds() {
     Kind::RollingRestart.search(4);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn pubsub_on_fresh_seeds() {
     Kind::PubSub.search(4);
 }
 
 #[test]
-#[ignore = "second tier: fresh seeds"]
+#[ignore = "second tier: many seeds"]
 fn safe_writes_on_fresh_seeds() {
     Kind::SafeWrites.search(8);
 }

@@ -54,6 +54,7 @@ fn after<'s>(said: &'s str, command: &str) -> &'s str {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn two_sites_count_on_while_they_are_apart() {
     let said = demo_with(&["--sites"], 4, &story("dynamo demo --sites"));
     assert!(said.contains("site east: 1,2\nsite west: 3,4"), "{said}");
@@ -68,6 +69,7 @@ fn two_sites_count_on_while_they_are_apart() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_demo_makes_its_own_certificates() {
     let script = "SET k v; \\on 3 GET k; \\workload on; \\sleep 300; \\workload off; \\doctor; CONFIG GET peer.tls";
     let said = demo_with(&["--tls"], 3, script);
@@ -81,6 +83,7 @@ fn the_demo_makes_its_own_certificates() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn both_sides_of_a_partition_write_and_hints_bring_a_killed_node_up_to_date() {
     let said = demo(5, &story("dynamo demo --nodes 5"));
     let versions = after(&said, "\\on all GETVERSIONS cart");
@@ -129,6 +132,7 @@ fn a_node_is_added_while_another_dies_and_a_third_loses_its_disk() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn three_nodes_have_no_fallback_and_keep_missed_lists() {
     let said = demo(3, &story("dynamo demo"));
     let status = after(&said, "\\status");
@@ -144,6 +148,7 @@ fn three_nodes_have_no_fallback_and_keep_missed_lists() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_cluster_grows_and_shrinks_while_it_works() {
     let said = demo(4, &story("dynamo demo --nodes 4"));
     let plan = after(&said, "RING PLAN");
@@ -168,6 +173,7 @@ fn kept(status: &str, field: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn every_other_verb_does_what_it_says() {
     let script = "\
 \\help
@@ -204,6 +210,7 @@ SET never typed";
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_workload_fails_over_and_piped_input_can_say_help_and_exit() {
     let mut child = Command::new(env!("CARGO_BIN_EXE_dynamo"))
         .args(["demo", "--memory", "-p", &free_ports(3).to_string()])
@@ -266,6 +273,7 @@ fn the_prompt_edits_recalls_and_restores_the_terminal() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_command_that_fails_fails_the_script() {
     let done = Command::new(env!("CARGO_BIN_EXE_dynamo"))
         .args([

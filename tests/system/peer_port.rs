@@ -47,6 +47,7 @@ async fn knock(address: &str, begin: &[u8]) {
 
 /// The test runs itself again in a child process, so that the memory of other tests does not count.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_thousand_garbage_connections_do_not_grow_memory() {
     const IS_CHILD: &str = "PEER_PORT_TEST_IS_CHILD";
     if std::env::var_os(IS_CHILD).is_some() {

@@ -89,6 +89,7 @@ fn digest(bench: &Bench, key: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn replies_are_the_same_in_both_forms() {
     for (seed, count) in [(1, 3), (2, 10), (3, 126), (4, 510)] {
         let (mut bench, sampler) = (Bench::new(), &mut Sampler::seeded(seed));
@@ -108,6 +109,7 @@ fn replies_are_the_same_in_both_forms() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn replicas_of_different_forms_converge() {
     for (seed, count) in [(5, 4), (6, 12), (7, 126)] {
         let (mut pair, sampler) = (Bench::apart(), &mut Sampler::seeded(seed));

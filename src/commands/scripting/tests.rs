@@ -462,6 +462,7 @@ fn a_script_that_does_not_end_is_stopped() {
 /// Lua's hook does not run in native code. Encoding 60 tables, each nested twice in the next, must still time out and
 /// release the locks.
 #[test]
+#[ignore = "second tier: slow"]
 fn encoding_lua_values_obeys_the_time_limit() {
     let mut bench = Bench::new();
     let twice = "local t = {} for i = 1, 60 do t = {t, t} end";
@@ -481,6 +482,7 @@ fn encoding_lua_values_obeys_the_time_limit() {
 
 /// Lua stores a string once, even if a table refers to it 1,000 times. The encoded table has 1,000 copies.
 #[test]
+#[ignore = "second tier: slow"]
 fn encoding_lua_values_obeys_the_memory_limit() {
     let mut bench = Bench::new();
     for made in [
@@ -498,6 +500,7 @@ fn encoding_lua_values_obeys_the_memory_limit() {
 
 /// Counting Lua instructions is not enough, since a single one can call a slow command.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_script_of_long_commands_is_stopped_between_two_of_them() {
     let mut bench = Bench::new();
     bench.check(&[("SETRANGE k 32000000 x", ":32000001")]);

@@ -160,6 +160,7 @@ fn a_message_is_a_duplicate_until_it_leaves_the_window() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_messages_of_producers_that_have_gone_are_removed() {
     let mut bench = Bench::new();
     let [early, late] = [0..200, 200..2_000].map(|producers| {

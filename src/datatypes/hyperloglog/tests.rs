@@ -104,6 +104,7 @@ proptest! {
 
     /// Replicas need these laws to converge.
     #[test]
+    #[ignore = "second tier: slow"]
     fn union_is_commutative_associative_and_idempotent(
         sets in prop::array::uniform3(prop::collection::vec(0_u16..5_000, 0..800)),
     ) {

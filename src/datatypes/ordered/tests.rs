@@ -86,6 +86,7 @@ fn apply(set: &mut Ordered<Word>, model: &mut Vec<Word>, (add, number, value): (
 
 proptest! {
     #[test]
+    #[ignore = "second tier: slow"]
     fn the_set_behaves_like_a_sorted_vector(steps in prop::collection::vec(
         (prop::bool::weighted(0.6), 0u32..900, any::<u32>()), 0..1500)) {
         let (mut set, mut model) = (Ordered::default(), Vec::new());
@@ -96,6 +97,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_range_is_a_slice(len in 0u32..3000, from in 0usize..3100, count in 0usize..3100,
         ends in prop::collection::vec(any::<bool>(), 0..40)) {
         let mut set = Ordered::default();
@@ -122,6 +124,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_set_grows_and_shrinks_from_either_end() {
     for forward in [true, false] {
         let (mut set, mut model) = (Ordered::default(), Vec::new());

@@ -233,6 +233,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn one_cluster_forms_whatever_fails() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed, Bug::None);
@@ -245,6 +246,7 @@ fn one_cluster_forms_whatever_fails() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_model_catches_each_broken_rule() {
     for bug in [
         Bug::SilentSeedsAreIgnored,

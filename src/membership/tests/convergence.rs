@@ -71,8 +71,9 @@ impl Measured {
 }
 
 /// Prints the table of docs/internals/membership.md:
-/// `cargo test --lib membership::tests::convergence::rounds -- --nocapture`
+/// `cargo quick membership::tests::convergence::rounds --nocapture`
 #[test]
+#[ignore = "second tier: slow"]
 fn rounds_to_converge_are_few_at_5_50_and_200_nodes() {
     let rounds_only = Options {
         push: false,
@@ -205,6 +206,7 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn both_sides_of_a_partition_change_things_and_end_equal() {
     for nodes in [5, 50] {
         for seed in 0..5 {

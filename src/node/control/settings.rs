@@ -447,6 +447,7 @@ mod tests {
 
     /// Gossip would silently drop the policy after the client had received OK.
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_policy_over_the_limit_is_refused_up_front() {
         let node = node();
         let policy = Policy::default();

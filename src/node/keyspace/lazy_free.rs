@@ -63,6 +63,7 @@ mod tests {
     use crate::record::Kind;
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_large_set_is_not_freed_under_the_lock() {
         let clock = Clock::System;
         let mut fixture = Fixture::new(4, false);

@@ -240,6 +240,7 @@ fn a_flushed_store_restarts_cold_and_reads_from_the_tree() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn eviction_enforces_the_cache_limit_without_losing_keys() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut small = config(directory.path());

@@ -217,6 +217,7 @@ fn a_leaf_with_a_hot_key_is_eventually_synced() {
 /// With too many differences, a comparison may repair one database of a partition and skip another.
 /// If the partition then counted as equal, the adopted floor would mark the skipped keys as dead.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_partly_compared_partition_is_not_equal_after_its_repair() {
     /// With three databases each, this makes 129 trees, one more than fit in a request.
     const MANY: u16 = 43;
@@ -343,6 +344,7 @@ fn unready_trees_are_skipped() {
 
 proptest! {
     #[test]
+    #[ignore = "second tier: slow"]
     fn every_difference_is_repaired(
         keys in 0..3_000u32,
         ours in proptest::collection::vec((0..3_000u32, any::<u64>()), 0..40),

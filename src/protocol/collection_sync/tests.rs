@@ -160,6 +160,7 @@ fn sync_while(
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn one_missing_member_of_a_million_costs_less_than_64_kb() {
     let mut a = Copy::new(0);
     for number in 0..1_000_000 {
@@ -208,6 +209,7 @@ fn an_evicted_receiver_refuses_the_rest() {
 
 /// Evicting or releasing the sender's copy during a sync must not remove elements at the receiver.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_sender_that_loses_its_copy_stops() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
     for number in 0..5_000 {
@@ -302,6 +304,7 @@ fn an_element_changed_while_queued_leaves_no_old_version() {
 
 /// Like the previous test, but with more elements than the queue holds.
 #[test]
+#[ignore = "second tier: slow"]
 fn an_element_deleted_after_truncation_leaves_no_old_version() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
     for number in 0..70_000 {
@@ -438,6 +441,7 @@ proptest! {
     /// An interrupted sync does not change the merge of the two copies. A finished sync leaves the
     /// receiver equal to that merge.
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_sync_equals_a_merge_and_can_be_interrupted_anywhere(events in events(), cut in 0usize..12) {
         let mut copies = [Copy::new(0), Copy::new(1)];
         for (at, event) in events.into_iter().enumerate() {

@@ -211,6 +211,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn the_pace_converges_under_any_load(
         alone in 200..8_000u64, each in 0..12_000u64, page in 1..60u64, requests in 50..4_000u64,
     ) {

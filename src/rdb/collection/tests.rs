@@ -198,6 +198,7 @@ fn value() -> impl Strategy<Value = Restored> {
 
 proptest! {
     #[test]
+    #[ignore = "second tier: slow"]
     fn restore_undoes_dump(value in value()) {
         prop_assert_eq!(restore(&dump(&value)), Ok(value));
     }

@@ -366,6 +366,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn three_replicas_match_the_oracle() {
     for seed in 1..2_000 {
         Run::go(seed, Rule::Right).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
@@ -414,6 +415,7 @@ fn grown(members: u64) -> (Collection, Vec<usize>) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_size_of_a_delta_does_not_grow_with_the_collection() {
     let (collection, sizes) = grown(100_000);
     assert!(

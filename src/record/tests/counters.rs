@@ -268,6 +268,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_counter_sums_the_increments_that_no_overwrite_has_seen() {
     for seed in 1..1_000 {
         Run::go(seed).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
@@ -276,6 +277,7 @@ fn a_counter_sums_the_increments_that_no_overwrite_has_seen() {
 
 /// After a concurrent DEL and INCR only the increment remains, even if garbage collection runs before they merge.
 #[test]
+#[ignore = "second tier: slow"]
 fn an_increment_does_not_resurrect_a_collected_counter() {
     for seed in 1..1_000 {
         let ended = Run::with_gc(GcPolicy::Safe, seed);

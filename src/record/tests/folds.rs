@@ -52,6 +52,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn folds_commute_with_concurrent_writes_folds_and_late_frames() {
     let mut saved = 0;
     for seed in 1..150_u64 {

@@ -290,6 +290,7 @@ fn first_failure(seeds: u64, rules: Rules) -> Option<(u64, String)> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn no_write_is_lost_or_resurrected_and_replicas_converge_without_false_siblings() {
     assert_eq!(first_failure(3_000, RIGHT), None);
 }

@@ -30,12 +30,14 @@ fn storm(coordinator: impl Fn(u64, usize) -> usize) -> (usize, usize) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_storm_of_a_thousand_rounds_ends_with_two_siblings_and_a_short_context() {
     let (early, last) = storm(|_, _| 0);
     assert!(last <= early, "{last} intervals, {early} after ten rounds");
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_storm_over_alternating_coordinators_keeps_contexts_short() {
     let (early, last) = storm(|round, writer| (round as usize + writer) % 2);
     assert!(last <= early, "{last} intervals, {early} after ten rounds");

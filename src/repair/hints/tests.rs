@@ -550,6 +550,7 @@ fn a_failed_call_has_a_reason() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_doctor_reports_a_job_that_keeps_failing_unless_its_peer_is_down() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {

@@ -316,6 +316,7 @@ fn command_frames_carry_an_estimate_of_the_peers_clock() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn forgotten_refusals_and_outages_never_count() {
     let mut link = up();
     for _ in 0..=REFUSED_KEPT {

@@ -158,6 +158,7 @@ fn a_successor_says_nothing_while_a_stranded_record_can_commit() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_aborted_record_does_not_return_with_its_seat() {
     for bug in [Wrong::RecordOutlivesTerm, Wrong::TermIsWrittenAgain] {
         needs_rule(bug, |it, [a, b, _]| {

@@ -88,6 +88,7 @@ fn check(cases: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_documented_examples_take_their_paths() {
     let lines = include_str!("../../../ARCHITECTURE.md").lines();
     let table = lines.skip_while(|line| !line.starts_with("| Path | When | Examples |"));
@@ -126,6 +127,7 @@ fn only_the_entry_node_runs_transactions() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_split_request_is_a_transaction_only_where_one_can_run() {
     check(&[
         ("InPlace", "[woken] BLPOP here 0"),

@@ -107,6 +107,7 @@ fn the_hash_covers_the_ancestry() {
 
 proptest! {
     #[test]
+    #[ignore = "second tier: slow"]
     fn layouts_round_trip(count in 1u128..40, n in 1u8..6) {
         let members: Vec<_> = (0..count)
             .map(|id| member(id * id, &"z".repeat(id as usize % 9), 1 + id as u32))

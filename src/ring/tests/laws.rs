@@ -176,6 +176,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn claims_are_legal_even_and_move_the_least(history in history()) {
         let mut n = history.n;
         let mut members: Vec<_> = history.ids.iter().map(|id| history.member(*id)).collect();
@@ -216,6 +217,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn growing_and_shrinking_one_by_one_stays_even() {
     let all = equals(64);
     let mut layout = Layout::found(all[0].clone(), 256, 3).unwrap();
@@ -268,6 +270,7 @@ fn a_join_changes_as_few_first_owners_as_it_must() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_full_size_claim_is_legal() {
     // 4096 partitions, 200 nodes, zones: the size that must take well under a second.
     let all: Vec<_> = (1..=200)

@@ -1,6 +1,6 @@
 //! Repeats the Dynamo paper's comparison of three partitioning strategies (section 6.2, figure 8).
 //! It measures the load balance of 100 nodes with equal amounts of metadata.
-//! `cargo test --lib ring::tests::strategies -- --nocapture` prints the table for
+//! `cargo quick ring::tests::strategies --nocapture` prints the table for
 //! `docs/internals/ring.md`.
 //!
 //! ```text
@@ -109,6 +109,7 @@ fn placed(layout: &Layout, place: u64) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn placed_partitions_are_the_most_even() {
     println!("| entries | load | random tokens | and equal partitions | placed partitions |");
     println!("|---|---|---|---|---|");

@@ -1,5 +1,5 @@
 //! The table of `docs/internals/ring.md`. Print it with
-//! `cargo test --lib ring::tests::table -- --nocapture`.
+//! `cargo quick ring::tests::table --nocapture`.
 
 use super::{equals, firsts, least, loads};
 use crate::ring::{Layout, claim, moves};
@@ -17,6 +17,7 @@ fn best(sum: usize, nodes: usize) -> f64 {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn equal_nodes_from_3_to_64() {
     println!(
         "| nodes | max/mean | best | first, max/mean | best | join: moved/least | leave: moved/least |"

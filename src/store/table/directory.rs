@@ -457,6 +457,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn keys_with_one_token_share_a_page() {
         let mut directory = Directory::default();
         for i in 0..1_000u64 {

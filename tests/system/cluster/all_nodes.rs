@@ -12,6 +12,7 @@ fn admin(port: u16, line: &str, code: i32) -> Value {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_command_runs_on_all_nodes_and_names_a_dead_one() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Memory);
@@ -38,6 +39,7 @@ fn a_command_runs_on_all_nodes_and_names_a_dead_one() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn top_and_status_add_up_all_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let settings = ["cluster.request_timeout_ms=10000"];

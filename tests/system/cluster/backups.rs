@@ -126,6 +126,7 @@ fn moving_jobs_are_saved_once_also_with_a_node_down() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_flush_is_undone_although_clients_have_written_since() {
     let directory = tempfile::tempdir().unwrap();
     let backup = directory.path().join("backup").display().to_string();
@@ -182,6 +183,7 @@ fn a_flush_is_undone_although_clients_have_written_since() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn increments_hold_changes_and_deletes_and_travel_through_pipes() {
     const READ: &str = "DBSIZE; MGET k1 k20 k21 gone back; SMEMBERS set";
     let directory = tempfile::tempdir().unwrap();
@@ -267,6 +269,7 @@ fn increments_hold_changes_and_deletes_and_travel_through_pipes() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn collections_larger_than_a_request_are_restored() {
     restore_large_collections("LWW");
 }
@@ -335,6 +338,7 @@ fn restore_large_collections(policy: &str) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn strong_and_local_policies_are_restored() {
     let directories = [(); 4].map(|()| tempfile::tempdir().unwrap());
     let [from, to, cache, backup] = directories.each_ref().map(tempfile::TempDir::path);
@@ -396,6 +400,7 @@ fn a_policy_gives_no_ttl_to_a_restored_key() {
 
 /// The other zone acknowledges local writes alone, although it has fewer than W nodes.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_backup_without_a_zone_that_writes_is_incomplete() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
@@ -419,6 +424,7 @@ fn a_backup_without_a_zone_that_writes_is_incomplete() {
 
 /// Regression: the slices before the one with the TTL looked live, so their elements returned under the newer TTL.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn an_expired_collection_in_slices_leaves_a_newer_key_alone() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
@@ -446,6 +452,7 @@ fn an_expired_collection_in_slices_leaves_a_newer_key_alone() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_restore_that_cannot_fit_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);

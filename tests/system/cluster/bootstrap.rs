@@ -74,6 +74,7 @@ fn identity(launch: &Launch) -> Identity {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn one_cluster_forms_and_outlives_the_disk_of_its_founder() {
     let directory = tempfile::tempdir().unwrap();
     let launches = launches(directory.path(), 4);
@@ -117,6 +118,7 @@ fn one_cluster_forms_and_outlives_the_disk_of_its_founder() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn empty_clusters_of_one_give_way_and_the_acl_file_applies() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("users.acl");
@@ -148,6 +150,7 @@ fn contradicting_arguments_are_refused() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn readyz_names_an_unreachable_seed_and_a_wrong_secret() {
     let directory = tempfile::tempdir().unwrap();
     let launch = |name: &str| {

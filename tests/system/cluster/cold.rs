@@ -21,6 +21,7 @@ fn evict(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn cold_keys_of_a_pipeline_share_commit_groups_and_new_keys_need_no_lookup() {
     let directory = tempfile::tempdir().unwrap();
     let settings = [

@@ -38,6 +38,7 @@ fn walk(wire: &mut Wire) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_repeated_key_of_another_node_is_read_once() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, Engine::Memory);
@@ -75,6 +76,7 @@ fn a_repeated_key_of_another_node_is_read_once() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn five_nodes_with_three_copies() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 5, Engine::Memory);
@@ -669,6 +671,7 @@ fn flushes(wires: &mut [Wire]) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_returning_node_applies_missed_flushes_and_settings() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Fjall);

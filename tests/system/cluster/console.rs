@@ -434,6 +434,7 @@ fn paging_shows_every_key_and_every_element_once() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn probes_are_answered_while_a_console_request_waits() {
     let (_directory, _server, mut wire, visitor) = single_node();
     add(&mut wire, b"k", &[b"a", b"b"]);
@@ -455,6 +456,7 @@ fn probes_are_answered_while_a_console_request_waits() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn any_node_shows_a_cluster_with_tls_and_users_and_names_a_silent_node() {
     let directory = tempfile::tempdir().unwrap();
     let ca = Authority::new(directory.path(), "ca");
@@ -549,6 +551,7 @@ fn any_node_shows_a_cluster_with_tls_and_users_and_names_a_silent_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_overview_has_errors_limits_and_policies() {
     let (_directory, _server, mut wire, visitor) = single_node();
     run(&mut wire, "CONFIG SET client.max_clients 77");

@@ -8,6 +8,7 @@ use crate::common::wire::Reply;
 
 /// With W = 1 no client waits for the copies. They must still be sent, even without a commit log.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn writes_with_w_1_are_replicated_at_once() {
     const KEYS: usize = 20;
     let directory = tempfile::tempdir().unwrap();

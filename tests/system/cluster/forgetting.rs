@@ -27,6 +27,7 @@ fn until_forgotten(cluster: &Cluster, keys: usize) {
 
 /// If an owner reported its cold keys as missing, its floor would make a peer delete its own copies.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn cold_keys_are_not_mistaken_for_deleted_ones() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(
@@ -60,6 +61,7 @@ fn cold_keys_are_not_mistaken_for_deleted_ones() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn gc_proceeds_while_an_owner_is_down_and_resurrects_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);

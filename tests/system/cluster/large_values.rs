@@ -33,6 +33,7 @@ fn until_held(cluster: &Cluster, n: usize) {
 
 /// Regression: the forwarding node took about 7 times the value, and the seat up to 12.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn each_node_holds_three_copies_of_a_large_value() {
     let value = noise();
     let most_copies = || {
@@ -58,6 +59,7 @@ fn each_node_holds_three_copies_of_a_large_value() {
 
 /// Regression: only the client's node checked its memory.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_node_without_memory_refuses_a_value_from_its_peer() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, Engine::Fjall);

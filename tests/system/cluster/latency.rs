@@ -16,6 +16,7 @@ fn sample(cluster: &Cluster, n: usize, name: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn each_request_counts_once_at_the_node_of_its_client() {
     for count in [1, 3] {
         let directory = tempfile::tempdir().unwrap();

@@ -30,6 +30,7 @@ fn kill(looping: &mut Wire, mut killer: Wire) {
 
 /// Each node sends the script twice. A run that was killed at once must not make the script count as quick.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_looping_script_is_killed_through_any_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
@@ -46,6 +47,7 @@ fn a_looping_script_is_killed_through_any_node() {
 /// DBSIZE visits every partition, and so does repair twice a second. If either blocked the seat's worker, the script
 /// would reach its time limit.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn all_nodes_serve_other_keys_while_a_script_loops() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);

@@ -36,6 +36,7 @@ fn replace(wire: &mut Wire, gone: &str, new: &str) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_dead_machine_is_replaced_by_a_waiting_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
@@ -76,6 +77,7 @@ fn a_dead_machine_is_replaced_by_a_waiting_node() {
 
 /// Gossip about a dead member, here triggered by other nodes' restarts, must not mark it as up.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_dead_member_stays_down_after_its_peers_restart() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
@@ -95,6 +97,7 @@ fn a_dead_member_stays_down_after_its_peers_restart() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn nodes_that_all_have_other_addresses_find_each_other_again() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -109,6 +112,7 @@ fn nodes_that_all_have_other_addresses_find_each_other_again() {
 
 /// A machine returns with the same name and address, but without its data or node ID.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_machine_that_lost_everything_comes_back_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);

@@ -6,6 +6,7 @@
 
 mod all_nodes;
 mod backups;
+mod basic_faults;
 mod bootstrap;
 mod certificates;
 mod changes;

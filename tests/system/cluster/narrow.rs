@@ -50,6 +50,7 @@ fn whole_copies(wires: &mut [Wire]) -> u64 {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn only_the_required_part_of_a_large_set_is_copied() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, Engine::Memory);

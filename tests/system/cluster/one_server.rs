@@ -12,6 +12,7 @@ use crate::common::wire::{Reply, encode};
 const SCRIPT: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_script_of_any_member_runs_on_every_node() {
     let directory = tempfile::tempdir().unwrap();
     let settings = ["cluster.partitions=64", "cluster.request_timeout_ms=20000"];
@@ -43,6 +44,7 @@ fn a_script_of_any_member_runs_on_every_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn sentinel_without_a_password_shows_only_addresses() {
     const QUERY: &str = "SENTINEL get-master-addr-by-name mymaster";
     let directory = tempfile::tempdir().unwrap();

@@ -105,6 +105,7 @@ fn has_everything(wire: &mut Wire, keys: usize) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_doctor_is_quiet_until_something_is_wrong() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
@@ -133,6 +134,7 @@ fn the_doctor_is_quiet_until_something_is_wrong() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_backup_goes_into_any_number_of_nodes_and_damage_is_refused() {
     const KEYS: usize = 3_000;
     let directory = tempfile::tempdir().unwrap();
@@ -185,6 +187,7 @@ fn a_backup_goes_into_any_number_of_nodes_and_damage_is_refused() {
 
 /// All nodes advertise the first node's address. The backup must not mistake that node for the others.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_backup_that_missed_the_owners_is_incomplete() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
@@ -314,6 +317,7 @@ fn refuses_damage(whole: &Path, copy: &Path, port: u16) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_running_cluster_takes_another_number_of_replicas() {
     const KEYS: usize = 2_000;
     let directory = tempfile::tempdir().unwrap();
@@ -357,6 +361,7 @@ fn a_running_cluster_takes_another_number_of_replicas() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_backup_under_load_has_all_that_was_acknowledged_and_no_half_of_a_transaction() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);

@@ -36,11 +36,13 @@ const FEW_PARTITIONS: &str = "cluster.partitions=64";
 const EVICTS: &str = "storage.eviction=allkeys-lru";
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn one_node_in_memory() {
     Subject::start(1, Engine::Memory, &[]).check(&[TRANSFERS]);
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn one_node_with_a_disk_limit() {
     Subject::start(1, Engine::Fjall, &["storage.max_disk=64mb"]).check(&[TRANSFERS, AT_THE_LIMIT]);
 }
@@ -52,6 +54,7 @@ fn a_cluster_in_memory() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_cluster_on_disk_in_two_zones() {
     let subject = Subject::start(3, Engine::Fjall, &[]);
     subject.admin(&["stage", "zone", "n3", "west", "now"], 0);

@@ -8,6 +8,7 @@ use crate::common::wire::Reply;
 /// With two of five nodes down, some partitions have one owner left. A write then goes to that owner and a fallback,
 /// and both must count towards a read quorum.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn writes_held_by_fallbacks_can_be_read() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 5, Engine::Memory);
@@ -36,6 +37,7 @@ fn writes_held_by_fallbacks_can_be_read() {
 
 /// DW forces fsyncs regardless of `storage.durability`. The memory engine cannot satisfy it.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn dw_counts_only_nodes_with_a_disk() {
     for (engine, set) in [
         (Engine::Fjall, "+OK"),
@@ -68,6 +70,7 @@ fn dw_counts_only_nodes_with_a_disk() {
 
 /// A write waits in the socket of a paused seat. Whatever its reply is, it must not erase the client's next write.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_write_at_a_paused_seat_does_not_erase_the_next_one() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Memory);

@@ -214,6 +214,7 @@ fn follow_the_doctor(site: &mut Site, cases: &[Case]) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn each_advised_admin_command_has_a_case() {
     // These advise only `status`, `explain`, or `lost` as for `node-silent`.
     let mut covered = vec!["data-lacking", "deletes-remembered", "intents-pending"];
@@ -224,6 +225,7 @@ fn each_advised_admin_command_has_a_case() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_remedies_for_one_node_clear_their_findings() {
     follow_the_doctor(&mut Site::start(1), ON_ONE_NODE);
 }

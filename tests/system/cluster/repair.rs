@@ -127,6 +127,7 @@ fn until_in_sync(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_node_that_lost_its_disk_rebuilds_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -157,6 +158,7 @@ fn a_node_that_lost_its_disk_rebuilds_by_itself() {
 
 /// The node starts, and gets the lost writes from the other owners. They must not treat those keys as deleted.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_node_with_a_damaged_log_rebuilds_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -197,6 +199,7 @@ fn a_node_with_a_damaged_log_rebuilds_by_itself() {
 /// A restart must repair damaged LSM blocks. Otherwise their keys stay unreadable, their partitions cannot be compared,
 /// and each compaction stops all writes.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_node_with_a_damaged_tree_rebuilds_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -240,6 +243,7 @@ fn a_node_with_a_damaged_tree_rebuilds_after_a_restart() {
 
 /// An old disk image is self-consistent, so only peers can detect that it lacks an incarnation.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn peers_detect_a_node_with_an_old_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -275,6 +279,7 @@ fn peers_detect_a_node_with_an_old_disk() {
 
 /// A returning node receives only the changes that it missed, not the entire set.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_large_set_is_repaired_member_by_member() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -304,6 +309,7 @@ fn a_large_set_is_repaired_member_by_member() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_memory_only_node_rebuilds_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);

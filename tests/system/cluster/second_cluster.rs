@@ -41,6 +41,7 @@ fn members(server: &Server) -> i64 {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_node_without_keys_joins() {
     let directory = tempfile::tempdir().unwrap();
     let first = Launch::fjall(&directory.path().join("first"), "everysec");
@@ -59,6 +60,7 @@ fn a_node_without_keys_joins() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_start_that_was_killed_while_it_moved_its_files_is_completed() {
     let directory = tempfile::tempdir().unwrap();
     let first = Launch::memory(&directory.path().join("first"));
@@ -74,6 +76,7 @@ fn a_start_that_was_killed_while_it_moved_its_files_is_completed() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_node_with_keys_keeps_them_and_both_sides_warn() {
     // The key is in the commit log alone, or in the LSM tree.
     for is_killed in [true, false] {

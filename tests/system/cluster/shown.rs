@@ -14,6 +14,7 @@ fn metric(cluster: &Cluster, n: usize, name: &str) -> usize {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn hints_are_shown_and_outlive_their_holder() {
     const AWAY: usize = 4;
     let directory = tempfile::tempdir().unwrap();

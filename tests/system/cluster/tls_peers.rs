@@ -152,6 +152,7 @@ fn members(server: &Server) -> i64 {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn only_nodes_with_a_valid_certificate_join() {
     let directory = tempfile::tempdir().unwrap();
     let [ca, other] = ["ca", "other"].map(|name| Authority::new(directory.path(), name));
@@ -195,6 +196,7 @@ fn only_nodes_with_a_valid_certificate_join() {
 
 /// The two ends do not trust each other's CA, so their direct link is broken. The middle node trusts both.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_relay_carries_a_link_with_tls_on_each_hop() {
     let directory = tempfile::tempdir().unwrap();
     let cas = ["left", "middle", "right"].map(|name| Authority::new(directory.path(), name));

@@ -42,6 +42,7 @@ fn https(port: u16, ca: &Authority, path: &str) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_connection_survives_full_sockets_and_moves_between_workers() {
     let directory = tempfile::tempdir().unwrap();
     let ca = Authority::new(directory.path(), "ca");
@@ -195,6 +196,7 @@ fn each_failed_handshake_is_logged_once_with_its_cause() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn stalled_handshakes_are_bounded_and_keep_no_client_out() {
     const LIMIT: usize = 256;
     let directory = tempfile::tempdir().unwrap();

@@ -107,6 +107,7 @@ fn check_paths(wire: &mut Wire) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn rules_hold_on_every_path_between_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
@@ -153,6 +154,7 @@ fn rules_hold_on_every_path_between_nodes() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn revocations_win_a_partition_and_users_survive_restarts_and_backups() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
@@ -242,6 +244,7 @@ fn a_restore_keeps_a_default_user_without_a_valid_password_locked() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn limits_apply_to_one_user_on_each_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_on(
@@ -286,6 +289,7 @@ fn limits_apply_to_one_user_on_each_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_tenant_learns_no_other_names_from_pubsub() {
     const CHANNELS: &str = "__keyspace@0__:other:1 __keyspace@0__:own:1 other:news own:news";
     const RULES: &str = "~own:* &own:* &__key*";
@@ -363,6 +367,7 @@ fn flattened(reply: Reply) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_starting_node_refuses_users_who_were_deleted_while_it_was_down() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("users.acl");
@@ -384,6 +389,7 @@ fn a_starting_node_refuses_users_who_were_deleted_while_it_was_down() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_doctor_names_untagged_prefixes_only_to_users_who_see_all_keys() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
@@ -407,6 +413,7 @@ fn the_doctor_names_untagged_prefixes_only_to_users_who_see_all_keys() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_doctor_names_locks_and_queues_if_both_sides_of_a_split_can_write() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 4, &SETTINGS);

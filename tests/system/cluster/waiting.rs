@@ -50,6 +50,7 @@ fn until_waiting(cluster: &Cluster, n: usize, wanted: i64) {
 
 /// Regression: the local copy was always reported as fsynced. A background write or fsync can spoil single attempts.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn waitaof_0_reports_whether_the_local_copy_is_fsynced() {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::fjall(directory.path(), "os").start();
@@ -66,6 +67,7 @@ fn waitaof_0_reports_whether_the_local_copy_is_fsynced() {
 
 /// A write waits for W copies. WAIT can require all N, which is immediate unless an owner is down.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn more_copies_than_w_are_waited_for() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Fjall);
@@ -96,6 +98,7 @@ fn more_copies_than_w_are_waited_for() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn each_element_goes_to_exactly_one_blocked_client() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Memory);

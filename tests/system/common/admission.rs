@@ -25,6 +25,7 @@ const ALONE: usize = 1_000;
 /// The first prefix that matches a test's name gives its weight. Other tests are `LIGHT`.
 const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::large_values::each_node_holds_", ALONE),
+    ("cluster::basic_faults::", TIMED),
     ("cluster::changes::", TIMED),
     ("cluster::copies::", TIMED),
     ("cluster::databases::every_", TIMED),

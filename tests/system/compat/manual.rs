@@ -298,6 +298,7 @@ fn redis_cli_sessions_give_the_replies_shown() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn demo_sessions_give_the_replies_shown() {
     let mut commands = 0;
     for page in pages() {

@@ -60,6 +60,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_failed_fsync_stops_acknowledging_and_a_restart_has_what_was_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let shim = compile_shim(directory.path(), "fsync_eio");
@@ -101,6 +102,7 @@ fn a_failed_fsync_stops_acknowledging_and_a_restart_has_what_was_acknowledged() 
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_write_with_dw_is_not_acknowledged_if_its_fsync_fails() {
     let directory = tempfile::tempdir().unwrap();
     let shim = compile_shim(directory.path(), "fsync_eio");

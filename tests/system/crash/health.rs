@@ -43,6 +43,7 @@ fn flood(port: u16) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn each_obstacle_shows_in_status_doctor_console_metrics_and_log() {
     let (fsync, merges) = (Some("fsync_eio"), Some("stall_merges"));
     let hang = Some("stall_fsync");
@@ -114,6 +115,7 @@ fn provoke(reason: &str, setting: &str, shim: Option<&str>, finding: &str) {
 
 /// Regression: the worker that hung in the fsync was also the one to log it.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_disk_that_blocks_the_worker_shows_in_metrics_and_log() {
     let directory = tempfile::tempdir().unwrap();
     let flag = directory.path().join("flag");
@@ -132,6 +134,7 @@ fn a_disk_that_blocks_the_worker_shows_in_metrics_and_log() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_doctor_warns_before_the_disk_limit_refuses_a_write() {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::fjall(directory.path(), "os")
@@ -157,6 +160,7 @@ fn the_doctor_warns_before_the_disk_limit_refuses_a_write() {
 
 /// Regression: nothing warned under a `volatile-*` policy, although it cannot evict keys without a TTL.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_alert_precedes_the_limit_under_a_volatile_policy() {
     // The limit, the finding, and a number of values that reach 90 % of the size at which writes are refused.
     let cases = [
@@ -200,6 +204,7 @@ fn the_alert_precedes_the_limit_under_a_volatile_policy() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_node_at_its_client_limit_says_so() {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::memory(directory.path())
@@ -228,6 +233,7 @@ fn a_node_at_its_client_limit_says_so() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_policy_that_misses_its_keys_is_reported_until_the_advice_is_followed() {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::fjall(directory.path(), "os").start();

@@ -18,6 +18,7 @@ fn ask(wire: &mut Wire, command: &str) -> String {
 
 /// Regression: both took five times the value.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_large_set_and_its_replay_hold_three_copies() {
     let value = vec![7; VALUE_BYTES];
     let copies = |is_replayed: bool| {
@@ -49,6 +50,7 @@ fn a_large_set_and_its_replay_hold_three_copies() {
 
 /// Regression: the node aborted.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_value_that_cannot_fit_is_refused_with_the_reason() {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::fjall(directory.path(), "os").start();

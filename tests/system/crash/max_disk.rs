@@ -30,6 +30,7 @@ fn set(wire: &mut Wire, number: u64) -> Reply {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_cache_on_disk_stays_within_its_bound_and_keeps_the_keys_in_use() {
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::fjall(directory.path(), "os")
@@ -78,6 +79,7 @@ fn a_cache_on_disk_stays_within_its_bound_and_keeps_the_keys_in_use() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn without_a_policy_deletes_make_room_again() {
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::fjall(directory.path(), "os").set("storage.max_disk=4mb");
@@ -100,6 +102,7 @@ fn without_a_policy_deletes_make_room_again() {
 
 /// An open snapshot keeps the LSM tree's replaced files. The node must neither wait for them nor exceed its limit.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_stalled_backup_of_a_cache_fails_and_writes_go_on() {
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::fjall(directory.path(), "os").set("storage.eviction=allkeys-lru");
@@ -122,6 +125,7 @@ fn a_stalled_backup_of_a_cache_fails_and_writes_go_on() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_percentage_is_of_the_disk() {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::fjall(directory.path(), "os")

@@ -30,6 +30,7 @@ fn write(server: &Server, keys: &[usize]) {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn maxmemory_moves_keys_out_of_memory_and_deletes_none() {
     let directory = tempfile::tempdir().unwrap();
     let launch =

@@ -106,6 +106,7 @@ fn unread_replies_and_a_growing_string_stay_within_the_limit() {
 
 /// Regression: the node aborted.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_reply_that_cannot_fit_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let mut launch = Launch::fjall(directory.path(), "os").set("node.workers=2");
@@ -133,6 +134,7 @@ fn a_reply_that_cannot_fit_is_an_error() {
 
 /// Regression: an idle node kept its freed memory, and refused values because of it.
 #[test]
+#[ignore = "second tier: slow or timed"]
 #[cfg(feature = "jemalloc")]
 fn freed_memory_returns_to_the_system() {
     let directory = tempfile::tempdir().unwrap();

@@ -30,6 +30,7 @@ const LIVES: usize = 10;
 const CLIENTS: u64 = 4;
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn kill_nine_under_load_loses_nothing_acknowledged_at_everysec() {
     kill_again_and_again("everysec");
 }
@@ -260,6 +261,7 @@ fn a_truncated_log_is_served_only_after_the_loss_is_accepted() {
 
 /// `dynamo check` must detect a corrupt block in the LSM tree.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_damaged_tree_is_reported_and_salvaged_when_the_loss_is_accepted() {
     const KEYS: usize = 3_000;
     let directory = tempfile::tempdir().unwrap();

@@ -32,6 +32,7 @@ fn writers(server: &Server) -> Writers {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn stalled_merges_hold_writes_at_the_bound_on_unmerged_runs() {
     let directory = tempfile::tempdir().unwrap();
     let shim = compile_shim(directory.path(), "stall_merges");

@@ -43,6 +43,7 @@ fn length(reply: &Reply) -> usize {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_repeated_value_is_measured_before_it_is_copied() {
     let (server, _directory) = open_server();
     let mut wire = server.connect();

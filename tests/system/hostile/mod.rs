@@ -68,6 +68,7 @@ fn http_verbs_end_the_connection_and_nothing_is_executed() {
 
 /// Closing while the client still sends causes a TCP reset, which can discard the error reply.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn an_oversized_request_gets_its_error_before_the_close() {
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::memory(&directory.path().join("data"));
@@ -122,6 +123,7 @@ fn eighty_kilobytes_of_nested_arrays_are_an_error() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_huge_inline_command_ends_the_connection() {
     let (server, _directory) = open_server();
     let resident = server.resident();
@@ -134,6 +136,7 @@ fn a_huge_inline_command_ends_the_connection() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn without_a_password_a_connection_lasts_ten_seconds_whatever_it_trickles() {
     let (server, _directory) = closed_server();
     let mut known = authenticated(&server);
@@ -185,6 +188,7 @@ fn trickle(server: &Server, bytes: &[u8]) -> Duration {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn hundreds_of_half_sent_commands_keep_nobody_waiting() {
     let (server, _directory) = open_server();
     let halves: Vec<TcpStream> = (0..400)
@@ -211,6 +215,7 @@ fn hundreds_of_half_sent_commands_keep_nobody_waiting() {
 
 /// A client that does not read for ten seconds must keep its connection and its pending output.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn replies_and_messages_wait_for_a_busy_client_and_take_little_room() {
     const MIB: usize = 1 << 20;
     const ASKED: usize = 500;
@@ -268,6 +273,7 @@ fn replies_and_messages_wait_for_a_busy_client_and_take_little_room() {
 
 /// Many clients send an entire pipeline before they read. That must not deadlock.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_pipeline_is_sent_whole_before_its_replies_are_read() {
     const REQUESTS: usize = 300;
     let (server, _directory) = open_server();
@@ -284,6 +290,7 @@ fn a_pipeline_is_sent_whole_before_its_replies_are_read() {
 
 /// If loading the last key evicted the first, the command would restart indefinitely.
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_command_whose_keys_do_not_fit_the_cache_is_answered() {
     const KEYS: usize = 3_000;
     let directory = tempfile::tempdir().unwrap();
@@ -311,6 +318,7 @@ fn a_command_whose_keys_do_not_fit_the_cache_is_answered() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn an_address_has_ten_tries_a_second_at_the_password() {
     const SECONDS: u64 = 4;
     let (server, _directory) = closed_server();
@@ -363,6 +371,7 @@ fn guess(port: u16, time: Duration) -> usize {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn unauthenticated_garbage_does_not_make_the_process_grow() {
     let (mut server, _directory) = closed_server();
     let mut known = authenticated(&server);

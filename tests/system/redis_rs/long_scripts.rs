@@ -35,6 +35,7 @@ fn begin(server: &Server, other: &mut Wire, script: &str, argument: &str) -> Wir
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_looping_script_leaves_other_keys_alone_and_can_be_killed() {
     let (server, _directory) = node();
     let (mut other, mut blocked) = (server.connect(), server.connect());
@@ -71,6 +72,7 @@ fn a_looping_script_leaves_other_keys_alone_and_can_be_killed() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_script_that_has_written_is_unkillable_and_stalls_no_other_key() {
     let (server, _directory) = node();
     let mut other = server.connect();
@@ -81,6 +83,7 @@ fn a_script_that_has_written_is_unkillable_and_stalls_no_other_key() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_script_that_was_quick_before_moves_when_it_turns_slow() {
     let (server, _directory) = node();
     let mut other = server.connect();
@@ -97,6 +100,7 @@ fn a_script_that_was_quick_before_moves_when_it_turns_slow() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn a_script_that_may_use_any_key_holds_all_keys() {
     let (server, _directory) = node();
     let mut other = server.connect();

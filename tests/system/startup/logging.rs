@@ -92,6 +92,7 @@ fn a_pipe_that_is_never_read_does_not_stall_start_service_or_stop() {
 }
 
 #[test]
+#[ignore = "second tier: slow or timed"]
 fn the_last_lines_wait_for_a_reader_that_is_late() {
     let data = directory();
     let path = data.path().join("pipe");

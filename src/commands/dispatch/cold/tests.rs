@@ -212,6 +212,7 @@ fn script(commands: &[String], key: &str) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn partly_loaded_collections_behave_like_full_ones() {
     for (seed, key) in [(1, "l"), (2, "z"), (3, "x")] {
         let (mut pair, whole) = Pair::filled(key);
@@ -245,6 +246,7 @@ fn partly_loaded_collections_behave_like_full_ones() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn each_member_is_popped_once() {
     let (Pair(mut cold, _), whole) = Pair::filled("s");
     let mut seen = BTreeSet::new();
@@ -269,6 +271,7 @@ fn each_member_is_popped_once() {
 
 /// Sampling must not favour elements that are in memory because they were loaded first or read by name.
 #[test]
+#[ignore = "second tier: slow"]
 fn sampling_from_disk_is_uniform() {
     let (Pair(mut cold, _), whole) = Pair::filled("s h z");
     for (draw, name) in [

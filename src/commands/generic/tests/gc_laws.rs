@@ -104,16 +104,19 @@ fn check(law: Law, history: fn(u64) -> History) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn replicas_read_the_same_with_gc_as_without() {
     check(reads_alike, any_history);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn restarts_during_an_outage_change_no_read() {
     check(reads_alike_without_restarts, outage);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_law_of_restarts_catches_a_persist_that_covers_writes() {
     plant(Some(Wrong::PersistCoversWrites));
     let mut lists = (0..9_000)
@@ -145,11 +148,13 @@ fn only_the_cluster_with_gc_folds_counters_and_trims_clocks() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn no_merge_makes_an_expiring_key_immortal() {
     check(ends, any_history);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_laws_catch_injected_bugs() {
     let bugs: [(Wrong, Law, &str); 5] = [
         (Wrong::GcIgnoresAbsentWriters, reads_alike, "GET"),

@@ -273,6 +273,7 @@ fn first_difference(seed: u64) -> Option<usize> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn nodes_that_have_seen_the_same_writes_show_what_the_model_shows() {
     for seed in 0..40 {
         assert_eq!(first_difference(seed), None, "seed {seed}");

@@ -81,6 +81,7 @@ fn calls(lua: &Lua) -> Function {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn guarded_functions_give_the_results_and_errors_of_the_c_library() {
     let (plain, guarded) = (Lua::new(), Lua::new());
     guards::install(&guarded).unwrap();

@@ -261,6 +261,7 @@ fn broken(seed: u64) -> Option<&'static str> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_rules_hold_in_whichever_order_writes_arrive() {
     for seed in 0..60 {
         assert_eq!(broken(seed), None, "seed {seed}");

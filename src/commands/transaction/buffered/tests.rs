@@ -231,6 +231,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn effects_do_what_the_commands_do_in_place(
         transactions in prop::collection::vec(prop::collection::vec(line(), 1..8), 1..10),
         is_permanent: bool,
@@ -276,6 +277,7 @@ fn a_script_that_loops_on_a_wrong_assumption_is_interrupted() {
 
 /// Regression: each run found a fixed number of keys, so a script took quadratic time.
 #[test]
+#[ignore = "second tier: slow"]
 fn each_run_of_a_large_transaction_finds_more_keys_than_the_last() {
     let bench = &mut Bench::new();
     let script = "for i = 1, 100 do redis.call('exists', ARGV[1] .. ':' .. i % 5) end";

@@ -66,6 +66,7 @@ fn a_sharply_lowered_limit_is_reached_in_steps() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_policy_keeps_the_table_under_the_bound() {
     for policy in ALL {
         let mut fixture = Fixture::with_policy(16, policy);

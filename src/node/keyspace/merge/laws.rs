@@ -246,6 +246,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn nodes_with_the_same_messages_converge(
         steps in prop::collection::vec((0..2usize, 0..2usize, 0..2usize, 0..22u8, any::<u16>()), 1..40),
         order in prop::collection::vec(any::<u16>(), 64),
@@ -275,6 +276,7 @@ fn increments_between_the_rounds_of_a_flush_count_alike() {
 
 /// A key whose value is flushed may hold the only record of a later removal.
 #[test]
+#[ignore = "second tier: slow"]
 fn what_is_removed_after_a_flush_stays_removed_in_any_order() {
     for first in [INCR, SET, PUSH, ADD] {
         let steps = [

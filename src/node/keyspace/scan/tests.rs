@@ -40,6 +40,7 @@ proptest! {
 
     /// Cursors only grow, so a walk ends however much is written meanwhile.
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_scan_returns_every_key_that_exists_throughout(
         partitions in prop::sample::select(vec![1_u16, 2, 64]),
         stable in 0_usize..900,
@@ -79,6 +80,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_scan_without_writes_returns_each_key_once() {
     let mut fixture = Fixture::new(16, false);
     for i in 0..5_000 {

@@ -130,6 +130,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn incrementally_updated_trees_equal_rebuilt_ones(
         seed in any::<u64>(),
         before in 0..150_usize,

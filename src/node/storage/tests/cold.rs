@@ -256,6 +256,7 @@ fn g6_scan_returns_a_key_that_is_loading_when_warming_ends() {
 
 /// G6: SCAN reads the memtable first and opens the tree afterwards, so it finds a key that moves between them.
 #[test]
+#[ignore = "second tier: slow"]
 fn g6_scan_returns_keys_that_move_between_memtable_and_tree() {
     const KEYS: usize = 300;
     let directory = tempfile::tempdir().expect("a directory");

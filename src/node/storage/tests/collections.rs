@@ -397,6 +397,7 @@ fn cells_are_encoded_without_the_partition_lock() {
 
 /// The log records the delete's context, but not the members that survive it.
 #[test]
+#[ignore = "second tier: slow"]
 fn members_unseen_by_a_delete_survive_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     for (unseen, drains) in [(3, false), (3, true), (3_000, true)] {

@@ -82,6 +82,7 @@ fn on_disk(directory: &Path, fill: impl FnOnce(&Store)) -> (Store, impl Sized, i
 
 /// Runs random pushes and pops on a list that is evicted as often as possible.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_partly_loaded_list_matches_a_model() {
     for seed in 1..=3u64 {
         let directory = tempfile::tempdir().expect("a directory");
@@ -193,6 +194,7 @@ fn push_and_pop_load_only_the_ends_of_a_cold_list() {
 /// Members are added and removed during an SSCAN. It returns every member that stays, and no step loads much more than
 /// it returns.
 #[test]
+#[ignore = "second tier: slow"]
 fn sscan_loads_a_cold_set_incrementally() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, hold, whole) = on_disk(directory.path(), |store| store.add("s", 0..LARGE * 3));

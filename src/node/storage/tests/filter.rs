@@ -47,6 +47,7 @@ impl Store {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn no_stored_key_is_ever_known_to_be_absent() {
     for (seed, cache_bytes) in [(1, 600), (2, 3_000)] {
         let directory = tempfile::tempdir().expect("a directory");
@@ -96,6 +97,7 @@ fn no_stored_key_is_ever_known_to_be_absent() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn new_keys_need_no_lookup_after_evictions_and_soon_after_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let lookups_for_new_keys = |store: &Store, prefix: &str| {

@@ -151,6 +151,7 @@ fn a_sibling_written_after_flushdb_survives() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_member_removed_after_flushdb_stays_removed() {
     for case in cases() {
         let later = |store: &Store| {
@@ -172,6 +173,7 @@ fn a_member_removed_after_flushdb_stays_removed() {
 
 /// Only a full load shows which cells the marker covers. The set may turn out empty, or be evicted first.
 #[test]
+#[ignore = "second tier: slow"]
 fn flushdb_of_a_partly_loaded_set_keeps_counts_and_hashes_correct() {
     for (is_removed, is_evicted) in [(true, false), (false, true)] {
         let directory = tempfile::tempdir().expect("a directory");

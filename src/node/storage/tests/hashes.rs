@@ -210,6 +210,7 @@ fn held(store: &Store, mut stretch: Stretch, items: usize) -> HeldPage {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_page_lists_exactly_the_keys_in_the_requested_leaves() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = config(directory.path());

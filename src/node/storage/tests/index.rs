@@ -42,6 +42,7 @@ impl Store {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_score_index_is_created_updated_and_deleted_with_its_set() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));

@@ -165,6 +165,7 @@ struct Lived {
 /// Workers write the same keys and commit in random order, with flushes and kills in between. Each key must recover to
 /// its last acknowledged state or a later one.
 #[test]
+#[ignore = "second tier: slow"]
 fn acknowledged_writes_survive_any_commit_order() {
     const KEYS: usize = 6;
     const WORKERS: usize = 3;

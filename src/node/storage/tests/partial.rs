@@ -176,6 +176,7 @@ fn a_batch_of_header_reads_loads_no_members() {
 
 /// Runs random operations, flushes and restarts.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_partly_loaded_set_matches_a_model() {
     for seed in 1..=4u64 {
         let directory = tempfile::tempdir().expect("a directory");

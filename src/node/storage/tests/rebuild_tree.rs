@@ -41,6 +41,7 @@ fn corrupt(directory: &Path) {
 
 /// Without a rebuild, one damaged block would permanently break reads, partition syncs and compaction.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_rebuild_keeps_the_readable_records() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();

@@ -85,6 +85,7 @@ fn a_second_release_drops_a_write_made_after_the_first() {
 
 /// Regression: after a join, one flush held the deletes of five million keys in memory.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_flush_takes_only_the_releases_that_fit_the_write_buffer() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = config(directory.path());

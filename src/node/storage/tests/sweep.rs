@@ -271,6 +271,7 @@ fn the_sweep_leaves_the_deletes_of_keys_to_a_flush() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_cells_of_several_steps_are_deleted_together() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
@@ -288,6 +289,7 @@ fn the_cells_of_several_steps_are_deleted_together() {
 
 /// At its usual pace, the sweep would fall behind keys that expire faster than 20,000 a second.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_step_goes_on_while_it_finds_expired_keys() {
     const KEYS: u64 = 15_000;
     let directory = tempfile::tempdir().expect("a directory");
@@ -334,6 +336,7 @@ fn a_write_survives_the_pending_delete_of_its_key() {
 
 /// A flush needs room for all dirty records, and only flushes free the space.
 #[test]
+#[ignore = "second tier: slow"]
 fn the_sweep_leaves_room_for_its_flush_on_a_nearly_full_disk() {
     let directory = tempfile::tempdir().expect("a directory");
     let disk = SimDisk::new();
@@ -360,6 +363,7 @@ fn the_sweep_leaves_room_for_its_flush_on_a_nearly_full_disk() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_restart_of_the_scan_deletes_the_cells_that_it_has_found() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open_with(&config(directory.path()), |storage| storage.threads = false);

@@ -703,6 +703,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn nothing_is_lost_nothing_comes_back_and_owners_agree() {
     let mut forgotten = 0;
     for seed in 0..SEEDS {
@@ -731,6 +732,7 @@ const CAUGHT: [(Bug, u64); 9] = [
 ];
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_model_catches_injected_bugs() {
     for (bug, first) in CAUGHT {
         let mut seeds = first..first + 20 * SEEDS;

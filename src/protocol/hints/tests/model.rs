@@ -331,6 +331,7 @@ fn run(ops: &[Op], faults: HintFaults) -> Result<(), String> {
 proptest! {
     #![proptest_config(Config { cases: 1_000, failure_persistence: None, ..Config::default() })]
     #[test]
+    #[ignore = "second tier: slow"]
     fn no_acknowledged_hint_disappears(ops in prop::collection::vec(op(), 1..120)) {
         prop_assert_eq!(run(&ops, HintFaults::default()), Ok(()));
     }
@@ -358,6 +359,7 @@ fn is_caught(faults: HintFaults) -> bool {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_model_catches_injected_bugs() {
     let none = HintFaults::default();
     assert!(!is_caught(none));

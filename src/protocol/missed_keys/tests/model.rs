@@ -309,6 +309,7 @@ fn run(me: NodeId, ops: &[Op], faults: MissedFaults) -> Result<(), String> {
 proptest! {
     #![proptest_config(Config { cases: 1_000, failure_persistence: None, ..Config::default() })]
     #[test]
+    #[ignore = "second tier: slow"]
     fn every_missed_write_has_a_note(ops in prop::collection::vec(op(), 1..150)) {
         for me in [A, NodeId(9)] {
             prop_assert_eq!(run(me, &ops, MissedFaults::default()), Ok(()));
@@ -384,6 +385,7 @@ fn is_caught(faults: MissedFaults) -> bool {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_model_catches_injected_bugs() {
     let none = MissedFaults::default();
     assert!(!is_caught(none));

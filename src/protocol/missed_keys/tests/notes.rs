@@ -6,6 +6,7 @@ use super::*;
 use crate::protocol::missed_keys::queue::{NoteQueue, NoteState};
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_million_notes_fit_their_accounted_size() {
     let mut queue = NoteQueue::default();
     let key = |number: u64| format!("user:{number:011}");
@@ -71,6 +72,7 @@ fn long_name(number: u16) -> Vec<u8> {
 
 proptest! {
     #[test]
+    #[ignore = "second tier: slow"]
     fn the_queue_behaves_like_a_plain_list(ops in prop::collection::vec(op(), 1..300)) {
         let (mut queue, mut plain) = (NoteQueue::default(), Plain::default());
         let (mut sequence, mut looks) = (0, Vec::new());

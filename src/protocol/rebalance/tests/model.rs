@@ -480,6 +480,7 @@ fn run(seed: u64, fault: Fault, fills_disks: bool) -> (Option<String>, u64) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn reads_see_acknowledged_writes_throughout_changes() {
     let mut changes = 0;
     for seed in 1..=12 {
@@ -492,6 +493,7 @@ fn reads_see_acknowledged_writes_throughout_changes() {
 
 /// A read-only member stalls a change only if it must store more.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_full_disk_hides_nothing_and_stops_no_change() {
     for seed in 1..=12 {
         let (wrong, _) = run(seed, Fault::None, true);
@@ -500,6 +502,7 @@ fn a_full_disk_hides_nothing_and_stops_no_change() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_model_catches_injected_bugs() {
     for fault in [
         Fault::SyncBeforeAll,

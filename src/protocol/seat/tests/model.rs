@@ -103,6 +103,7 @@ fn runs(setting: Setting, seeds: std::ops::Range<u64>) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn serialized_writes_are_ordered_with_three_nodes() {
     runs(lossy(3, 3, 2), 0..60);
 }
@@ -113,6 +114,7 @@ fn serialized_writes_are_ordered_with_three_owners_of_five_nodes() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn serialized_writes_are_ordered_with_five_owners() {
     runs(lossy(5, 5, 3), 200..230);
     runs(lossy(5, 5, 4), 230..250);
@@ -174,6 +176,7 @@ fn the_model_catches_serving_after_a_yield() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_model_catches_promises_broken_by_a_restart() {
     let fault = Fault::TrustAfterRestart;
     assert!(
@@ -189,6 +192,7 @@ fn the_model_catches_promises_broken_by_a_restart() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_model_catches_reuse_of_an_outdated_sync() {
     let fault = Fault::ReuseOutdatedSync;
     let setting = Setting {

@@ -30,6 +30,7 @@ fn traffic(sim: &mut Sim, count: usize, every: u64) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn f9_a_first_owner_that_returns_does_not_answer_from_its_old_copy() {
     let mut sim = three();
     sim.crash(0);
@@ -61,6 +62,7 @@ fn g4_the_successor_sees_the_last_write_of_a_killed_seat() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seat_that_is_cut_off_comes_back_by_handover() {
     let mut sim = three();
     sim.cut(0, 1);
@@ -102,6 +104,7 @@ fn f11_a_join_without_a_fault_coordinates_nothing_twice() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn disconnected_owners_swap_the_seat_at_most_once_a_second() {
     let mut sim = three();
     // Nodes 1 and 2 consider each other down. Node 3 reaches both.

@@ -50,6 +50,7 @@ proptest! {
 
     /// Ranks must not depend on earlier loads. Regression test: elements after a landmark were counted as before it.
     #[test]
+    #[ignore = "second tier: slow"]
     fn ranks_are_exact_once_the_required_elements_are_loaded(
         kind in prop_oneof![Just(Kind::List), Just(Kind::SortedSet)],
         len in 3_000..4_000_usize,

@@ -88,6 +88,7 @@ fn sifted(seed: u64, (seen, unseen): (usize, usize), tracks_changes: bool) -> (b
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_incremental_delete_equals_the_ordinary_merge() {
     for seed in 1..=8 {
         for (writes, is_new) in [

@@ -185,6 +185,7 @@ impl Twins {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn both_forms_agree_through_concurrent_writes_and_merges() {
     for kind in KINDS {
         let mut conversions = 0;

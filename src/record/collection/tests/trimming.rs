@@ -150,6 +150,7 @@ fn compare(seed: u64, bug: Option<Omission>) -> Result<[usize; 2], u32> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn trimming_commutes_with_increments_folds_removals_late_deltas_and_restores() {
     let (mut plain, mut trimmed) = (0, 0);
     for seed in 1..20 {

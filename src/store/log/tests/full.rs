@@ -13,6 +13,7 @@ fn recovered(disk: &SimDisk, survival: Survival) -> u64 {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_log_resumes_wherever_the_disk_fills_and_is_a_prefix_meanwhile() {
     for mut capacity in 60..700 {
         let disk = SimDisk::new();

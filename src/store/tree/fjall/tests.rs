@@ -330,6 +330,7 @@ fn a_read_beyond_the_cache_loads_three_small_blocks() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn reads_and_scans_cross_the_blocks_of_an_index() {
     let directory = tempfile::tempdir().unwrap();
     let (tree, changes) = open_beyond_cache(directory.path());

@@ -53,6 +53,7 @@ fn on_copy(seat: &mut OnDisk, line: &str, key: &[u8]) -> (String, bool) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn scripts_on_partial_copies_behave_as_on_full_ones() {
     for (seed, key) in [(4, "l"), (5, "z"), (6, "x")] {
         let (mut pair, _) = Pair::filled(key);

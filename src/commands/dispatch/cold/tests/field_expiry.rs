@@ -31,6 +31,7 @@ impl Pair {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_partly_loaded_hash_behaves_like_a_full_one() {
     let (mut pair, mut rng) = (filled(), Sampler::seeded(1));
     let (whole, mut in_part) = (pair.0.bytes(), 0);
@@ -97,6 +98,7 @@ fn the_gc_scan_finds_expired_fields_that_are_only_on_disk() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn swapdb_moves_keys_that_are_only_on_disk() {
     let mut pair = filled();
     pair.run("SET s 1 PX 500;SELECT 1;RPUSH s a b");

@@ -35,6 +35,7 @@ const NEED_LITTLE: &str = "\
     ZRANGESTORE l few 0 -1";
 
 #[test]
+#[ignore = "second tier: slow"]
 fn commands_load_only_the_elements_that_they_need() {
     let (mut pair, whole) = Pair::filled("l s h z x g");
     let context = pair.0.run("GETVERSIONS z");
@@ -53,6 +54,7 @@ fn commands_load_only_the_elements_that_they_need() {
 
 /// The collections grow at their ends while only the ends are in memory.
 #[test]
+#[ignore = "second tier: slow"]
 fn the_rank_index_grows_with_a_partly_loaded_collection() {
     let (mut pair, whole) = Pair::filled("l z");
     for round in 0..24 {
@@ -110,6 +112,7 @@ fn concurrent_partial_loads_do_not_load_everything() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_covering_context_overwrites_without_loading() {
     let (Pair(mut cold, _), whole) = Pair::filled("s h z");
     let context = |cold: &mut OnDisk, key| {
@@ -150,6 +153,7 @@ fn putctx_with_keepttl_keeps_the_unseen_elements_on_disk() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_expired_collection_is_not_loaded() {
     let (mut pair, whole) = Pair::filled("l s h z");
     for key in ["l", "s", "h", "z"] {

@@ -83,6 +83,7 @@ fn write(pair: &mut Pair, rng: &mut Sampler) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn overlapping_snapshots_keep_their_content_on_both_engines() {
     let ((mut pair, _), rng) = (Pair::filled("l h"), &mut Sampler::seeded(1));
     let nodes = [Arc::clone(&pair.0.bench.node), Arc::clone(&pair.1.node)];
@@ -117,6 +118,7 @@ fn overlapping_snapshots_keep_their_content_on_both_engines() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn slices_restore_a_collection_without_loading_it() {
     let ((mut pair, whole_bytes), rng) = (Pair::filled("h"), &mut Sampler::seeded(2));
     (0..40).for_each(|_| write(&mut pair, rng));
@@ -152,6 +154,7 @@ fn slices_restore_a_collection_without_loading_it() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_snapshot_that_is_not_read_fails_instead_of_growing() {
     let mut bench = Bench::new();
     bench.run("SET {t} v");

@@ -6,6 +6,7 @@ use crate::commands::stream::tests::{filling, random_command};
 const LENGTH: usize = 3_000;
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_partly_loaded_stream_behaves_like_a_full_one() {
     let (mut pair, mut rng) = (Pair(OnDisk::new(), Bench::new()), Sampler::seeded(1));
     filling(LENGTH).for_each(|line| pair.run(&line));

@@ -85,6 +85,7 @@ fn a_collection_that_only_survived_a_delete_keeps_its_ttl() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn commands_and_transactions_find_exactly_the_survivors() {
     for count in [2, 200] {
         let members: Vec<String> = (0..count).map(|it| format!("m{it}")).collect();

@@ -97,6 +97,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn merged_deltas_do_what_the_commands_do_in_place(
         transactions in prop::collection::vec((prop::collection::vec(line(), 1..8), 0..2_usize, 0..5_u8), 1..8),
         has_trees: bool,

@@ -11,6 +11,7 @@ fn filled(fields: usize) -> Bench {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
     for (fields, among) in [(5, 5), (2_000, 2_000), (2_000, 10)] {
         let ([mut seat, mut model], mut rng) =
@@ -37,6 +38,7 @@ fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_large_hash_is_counted_from_an_excerpt() {
     let mut seat = filled(20_000);
     seat.pass(10);

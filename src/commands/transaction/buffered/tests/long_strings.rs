@@ -37,6 +37,7 @@ fn prepare_patch(seat: &mut Bench) -> Intents {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn parts_and_patches_do_what_the_commands_do_in_place() {
     let (mut pair, mut model, mut rng) = (replicas(&[FILL]), Bench::new(), Sampler::seeded(7));
     model.run(FILL);

@@ -71,6 +71,7 @@ const COMMANDS: &str = "LPUSH l a e#|RPUSH l b c d|LPOP l %|RPOP l %|RPOPLPUSH l
     HINCRBY h e# %|HDEL h e#|HGET h e#|HLEN h";
 
 #[test]
+#[ignore = "second tier: slow"]
 fn commands_on_growing_excerpts_match_those_in_place_and_need_one_run() {
     let templates: Vec<&str> = COMMANDS.split('|').collect();
     for (size, has_replica) in [
@@ -97,6 +98,7 @@ fn commands_on_growing_excerpts_match_those_in_place_and_need_one_run() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn streams_and_field_ttls_match_those_in_place() {
     for size in [10, 1_500] {
         let filling: Vec<String> = stream::tests::filling(size).collect();

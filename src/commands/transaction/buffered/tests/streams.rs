@@ -11,6 +11,7 @@ fn filled(length: usize) -> Bench {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
     for length in [10, 1_500] {
         let ([mut seat, mut model], mut rng) =
@@ -40,6 +41,7 @@ const ON_PENDING: &str = "XACK x g #-1 %-1 %-1|XACK x h #-1 0-1|XLEN x|XPENDING 
     XTRIM x MINID ~ 60 LIMIT 3 DELREF|XADD x MINID ~ 700 LIMIT 2 ACKED * f v";
 
 #[test]
+#[ignore = "second tier: slow"]
 fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
     for is_current in [true, false] {
         let (mut pair, mut rng) = ([filled(1_500), filled(1_500)], Sampler::seeded(3));
@@ -73,6 +75,7 @@ fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
 
 /// Of 99 pending entries, one is stale: it was claimed on one node and acknowledged on the other.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_stale_entry_that_an_excerpt_lacks_stays_acknowledged() {
     let summary = "[:98, 1-1, 99-1, [[c, 98]]]";
     for line in ["XPENDING x g", "XGROUP SETID x g 5", "XSETID x 1600"] {
