@@ -18,6 +18,9 @@ use crate::protocol::pubsub::{
 use crate::resp::Argv;
 use crate::types::{Actor, NodeId};
 
+/// A load balancer does not move the clients of a node that was silent for less than this.
+const SILENT_US: u64 = 1_000_000;
+
 #[derive(Debug)]
 struct State {
     backlog: Backlog,
@@ -188,7 +191,7 @@ impl Bus<'_> {
             let peers = self.peers();
             inbox.tick(&peers, now_us, to);
             if self.0.config.load().client.closes_when_cut_off {
-                inbox.close_early(to);
+                inbox.close_for_moves(&peers, to);
             }
             Some(
                 peers
@@ -208,6 +211,8 @@ impl Bus<'_> {
             actor: self.0.pulses.announced(index),
             is_polled: known.linked && !known.gone && has_backlog(known),
             is_removed: known.gone,
+            is_silent: !known.reachable
+                && self.0.pulses.of(index).1 + SILENT_US <= self.0.mono_us(),
         };
         others.map(peer).collect()
     }

@@ -18,6 +18,9 @@ pub(super) const DOUBT_MAX_US: u64 = 5_000_000;
 /// A shorter doubt is normal: a poll or a large message may be on its way.
 const DOUBT_USUAL_US: u64 = 1_000_000;
 
+/// A peer that runs has answered a first poll after this long.
+const POLL_REPLY_US: u64 = 100_000;
+
 /// A longer time between ticks is a stall of this node, which says nothing about its peers.
 const TICK_MAX_US: u64 = 500_000;
 
@@ -48,6 +51,8 @@ pub(crate) enum Gap {
     Overflow,
     #[error("the node has sent messages in the form of an older release")]
     Unnumbered,
+    #[error("a load balancer may have moved the node's publishers")]
+    ClientsMoved,
 }
 
 /// What membership says about another node.
@@ -59,6 +64,8 @@ pub(crate) struct Peer {
     /// It is in a layout, and its release has a backlog.
     pub(crate) is_polled: bool,
     pub(crate) is_removed: bool,
+    /// It is marked down, and has sent nothing for a second.
+    pub(crate) is_silent: bool,
 }
 
 /// Since when a peer may have published messages that this node lacks. Times are those of [`Inbox::running_us`].
@@ -76,14 +83,24 @@ struct Goal {
     polled_us: u64,
 }
 
+/// Whether a peer can have served its clients, for [`Inbox::close_for_moves`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Presence {
+    /// It has not been confirmed for the present subscribers.
+    Unknown,
+    Present,
+    Away,
+    /// It was away, and has answered again.
+    Returned,
+}
+
 /// The polling of one peer.
 #[derive(Debug)]
 struct Watch {
     doubt: Doubt,
     polled_us: u64,
     goal: Option<Goal>,
-    /// The peer has been confirmed since it last stopped or caused an early close.
-    may_close_early: bool,
+    presence: Presence,
 }
 
 impl Watch {
@@ -252,7 +269,12 @@ impl Inbox {
             Doubt::Outage => self.running_us,
         };
         (watch.doubt, watch.goal) = (Doubt::Since(since_us), None);
-        watch.may_close_early |= !watch.has_doubted(DOUBT_USUAL_US, self.running_us);
+        if !stream.is_final && !watch.has_doubted(DOUBT_USUAL_US, self.running_us) {
+            watch.presence = match watch.presence {
+                Presence::Unknown | Presence::Present => Presence::Present,
+                Presence::Away | Presence::Returned => Presence::Returned,
+            };
+        }
         None
     }
 
@@ -270,7 +292,6 @@ impl Inbox {
                 it.has_ended() && [None, Some(it.of.actor), it.of.former].contains(&peer.actor)
             });
             let watch = self.watch(peer.id);
-            watch.may_close_early &= !is_stopped;
             if is_stopped || is_planted(Wrong::SilentPublisherIsTrusted) {
                 watch.doubt = Doubt::Since(running_us);
             }
@@ -286,15 +307,30 @@ impl Inbox {
         }
     }
 
-    /// Closes the subscribers once when a peer falls silent, for clusters whose publishers then move to other nodes.
-    /// Their later messages would overtake the missing ones, and a subscriber that catches up from the last message
-    /// that it has heard would skip those. The doubt continues, because the peer may still acknowledge messages.
-    pub(crate) fn close_early(&mut self, to: &mut impl Subscribers) {
-        for (peer, watch) in &mut self.watches {
-            if watch.has_doubted(DOUBT_USUAL_US, self.running_us)
-                && std::mem::take(&mut watch.may_close_early)
-            {
-                to.close(*peer, Gap::Silent);
+    /// For clusters behind a load balancer, which moves the clients of a failed peer. Their unacknowledged messages are
+    /// lost. Applications expect their subscribers to close with them, as on one server, and to catch up afterwards.
+    pub(crate) fn close_for_moves(&mut self, peers: &[Peer], to: &mut impl Subscribers) {
+        for peer in peers {
+            let Some(watch) = self.watches.get_mut(&peer.id) else {
+                continue;
+            };
+            let is_stopped = self.streams.get(&peer.id).is_some_and(Stream::has_ended);
+            let is_overdue = watch.has_doubted(DOUBT_USUAL_US, self.running_us);
+            let is_away = peer.is_silent
+                && watch.doubt != Doubt::Outage
+                && watch.has_doubted(POLL_REPLY_US, self.running_us);
+            let (next, closes) = match watch.presence {
+                was if is_stopped => (Presence::Unknown, was != Presence::Unknown),
+                // The later messages of a moved publisher must not overtake its lost ones.
+                Presence::Present if is_overdue => (Presence::Away, true),
+                Presence::Unknown if is_away => (Presence::Away, false),
+                // A new subscriber's request to catch up may have gone to the silent peer.
+                Presence::Returned => (Presence::Present, true),
+                was => (was, false),
+            };
+            watch.presence = next;
+            if closes {
+                to.close(peer.id, Gap::ClientsMoved);
             }
         }
     }
@@ -304,7 +340,7 @@ impl Inbox {
             doubt: Doubt::Since(self.running_us),
             polled_us: self.running_us,
             goal: None,
-            may_close_early: false,
+            presence: Presence::Unknown,
         })
     }
 
@@ -464,6 +500,7 @@ impl Inbox {
         self.since_us = Some(now_us);
         self.streams.values_mut().for_each(Stream::reset);
         for watch in self.watches.values_mut() {
+            watch.presence = Presence::Unknown;
             if watch.has_doubted(DOUBT_USUAL_US, self.running_us) {
                 watch.doubt = Doubt::Outage;
             }

@@ -36,6 +36,7 @@ struct Rig {
     peers: [Peer; 2],
     now_us: u64,
     events: Vec<String>,
+    has_balancer: bool,
 }
 
 impl Rig {
@@ -49,9 +50,11 @@ impl Rig {
                 actor: None,
                 is_polled: true,
                 is_removed: false,
+                is_silent: false,
             }),
             now_us: 1_000_000,
             events: Vec::new(),
+            has_balancer: false,
         }
     }
 
@@ -105,6 +108,9 @@ impl Rig {
         for _ in 0..time_us / TICK_US {
             self.now_us += TICK_US;
             self.inbox.tick(&self.peers, self.now_us, &mut self.events);
+            if self.has_balancer {
+                self.inbox.close_for_moves(&self.peers, &mut self.events);
+            }
             answering.iter().for_each(|node| self.poll(*node, None));
         }
         std::mem::take(&mut self.events).join(" ")
@@ -167,6 +173,40 @@ fn a_message_that_its_node_has_lost_closes_subscribers_there_and_elsewhere() {
         let next = rig.publish(node, "next");
         assert_eq!(rig.push(&next), "next");
     }
+}
+
+/// Regression: Synapse subscribed again during a stall, and lost its request to catch up on the stalled node.
+#[test]
+fn behind_a_balancer_a_stall_closes_subscribers_when_it_begins_and_ends() {
+    for has_paused in [false, true] {
+        let mut rig = Rig::listening();
+        rig.has_balancer = true;
+        assert_eq!(
+            rig.pass(2 * TICK_US, &[2]) + &rig.pass(TICK_US, &[1, 2]),
+            ""
+        );
+        assert_eq!(rig.pass(2_000_000, &[2]), "ClientsMoved");
+        if has_paused {
+            rig.inbox.rest();
+            rig.listen();
+        }
+        rig.peers[0].is_silent = true;
+        assert_eq!(rig.pass(2 * TICK_US, &[2]), "");
+        rig.peers[0].is_silent = false;
+        assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[1, 2]), "ClientsMoved");
+    }
+}
+
+#[test]
+fn behind_a_balancer_a_clean_restart_closes_subscribers_once() {
+    let mut rig = Rig::listening();
+    rig.has_balancer = true;
+    rig.backlogs[1].seal();
+    assert_eq!(rig.pass(4 * TICK_US, &[1, 2]), "ClientsMoved");
+    rig.peers[0].is_silent = true;
+    assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[2]), "");
+    rig.restart(1, 3);
+    assert_eq!(rig.pass(2 * DOUBT_MAX_US, &[1, 2]), "");
 }
 
 #[test]

@@ -8,6 +8,8 @@ use std::time::Duration;
 use super::Subrequests;
 use crate::commands::{Command, Trait, resolve};
 use crate::env::clock::sleep;
+use crate::env::net::has_ended;
+use crate::node::clients::isolation::{Fault, closing_fault};
 use crate::node::clients::message_bus::Bus;
 use crate::replication::PendingReplies;
 use crate::replication::rpc::decode_reply;
@@ -39,6 +41,12 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv
         .handle
         .last_command
         .store(command.number, Relaxed);
+    // After a stall, the client may have moved to another node, and published later messages there.
+    let fault = closing_fault(&sub.worker.node, &sub.session.handle);
+    if fault == Some(Fault::Own) && has_ended(&sub.socket.stream) {
+        sub.socket.is_gone = true;
+        return 0;
+    }
     let deadline = sub.deadline();
     while sub.worker.refreshed().has_congested_peer() && sub.now() < deadline {
         sleep(POLL_INTERVAL).await;
