@@ -70,6 +70,7 @@ class Synapse:
         self.main, self.worker, self.replication = range(first_port, first_port + 3)
         self.logged_out: list[str] = []
         self.refused: set[str] = set()
+        self.was_resubscribing = False
 
     def start_database(self) -> None:
         programs, data = Path(DIRECTORY, "conda/postgresql/bin"), self.processes.directory / "postgresql"
@@ -125,7 +126,16 @@ class Synapse:
         assert status in (200, 401), text
         return status == 200
 
+    def is_resubscribing(self) -> bool:
+        log = (self.processes.directory / "homeserver.log").read_bytes()
+        return log.rfind(b"Lost connection to redis") > log.rfind(b"REPLICATE successfully sent")
+
     def log_in_and_out(self) -> None:
+        # Synapse has a race of its own: an update between its SUBSCRIBE and its announcement of positions hides the
+        # earlier ones from a worker that has stayed connected. So only one logout begins during each reconnect.
+        was_resubscribing, self.was_resubscribing = self.was_resubscribing, self.is_resubscribing()
+        if was_resubscribing and self.was_resubscribing:
+            return
         token = self.post("login", {"type": "m.login.password", "user": "ann", "password": "secret"})["access_token"]
         assert self.worker_accepts(token)
         self.post("logout", {}, token)
