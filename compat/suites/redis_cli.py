@@ -65,7 +65,7 @@ class Terminal:
                 text = os.read(self.file, 65536).decode(errors="replace")
             except OSError as failure:
                 raise AssertionError(f"ended without {pattern!r}:\n{self.seen!r}") from failure
-            self.seen += re.sub(r"\x1b\[[0-9;]*[A-Za-z]", "", text)
+            self.seen = re.sub(r"\x1b\[[0-9;]*[A-Za-z]", "", self.seen + text)
 
     def close(self):
         os.kill(self.process_id, signal.SIGKILL)
