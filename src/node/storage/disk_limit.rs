@@ -141,7 +141,12 @@ impl DiskEngine {
     pub(crate) fn check_limit(&self) {
         let is_stuck = self.disk_limit.is_stuck.load(Relaxed);
         let admission = self.max_disk().map_or(Admission::All, |it| {
-            it.admission(self.stored_bytes(), is_stuck)
+            // The data of a running flush can be in both the log and the tree. That alone must not refuse a write.
+            let flushing = self.applier.ingesting.load(Relaxed);
+            let size = self.stored_bytes();
+            let is_full = self.disk_limit.is(Admission::Refuse)
+                || size.saturating_sub(flushing) >= it.admitted_bytes();
+            it.admission(size, is_stuck && is_full)
         });
         self.disk_limit.admission.store(admission as u8, Relaxed);
         if self.limit_wants_flush() {

@@ -41,7 +41,7 @@ pub(in crate::node::storage) struct Applier {
     /// Bytes appended to the log since the last ingestion began.
     pub(super) pending: AtomicU64,
     /// The log bytes that the running ingestion covers.
-    pub(super) ingesting: AtomicU64,
+    pub(in crate::node::storage) ingesting: AtomicU64,
     /// The callers that have requested a flush that has not begun yet.
     waiters: Mutex<Vec<Waiter>>,
     /// Waiters for the ingestion under way.
