@@ -114,6 +114,7 @@ fn an_unreplicated_write_is_on_all_owners_before_ok() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn siblings_and_hints_are_settled_before_ok() {
     script(5, |cluster| async move {
         cluster.wait_ms(NOTICED_MS).await;
@@ -170,6 +171,7 @@ fn states_of_interrupted_transactions() -> Vec<Vec<Vec<String>>> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_interrupted_transaction_is_resolved_before_ok() {
     let mut outcomes = states_of_interrupted_transactions();
     outcomes.sort();
@@ -189,6 +191,7 @@ fn an_interrupted_transaction_is_resolved_before_ok() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_activation_outlives_each_node() {
     script(3, |cluster| async move {
         for victim in 0..3 {
@@ -213,6 +216,7 @@ fn the_activation_outlives_each_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn no_increment_fails_or_repeats_while_the_policy_changes() {
     script(3, |cluster| async move {
         cluster.wait_ms(NOTICED_MS).await;

@@ -186,21 +186,25 @@ fn sweep(path: Path) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn plain_commands() {
     sweep(Path::Plain);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn transactions_at_an_owner() {
     sweep(Path::Transaction);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn transactions_at_another_node() {
     sweep(Path::RemoteTransaction);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn strong_keys() {
     sweep(Path::Strong);
 }

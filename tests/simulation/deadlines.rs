@@ -8,6 +8,7 @@ use super::scenarios::{NOTICED_MS, key_of};
 /// A node that missed a TTL extension must not delete the data when it returns, whether it was down or partitioned.
 /// With the injected bug, each replica expires its own copy, and all data is lost.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_missed_a_ttl_extension_deletes_nothing() {
     for (wrong, is_down) in [
         (None, true),
@@ -50,6 +51,7 @@ fn a_node_that_missed_a_ttl_extension_deletes_nothing() {
 
 /// F13: a member added concurrently with EXPIRE, across a network partition, survives the expiry.
 #[test]
+#[ignore = "second tier: slow"]
 fn f13_an_add_that_expire_has_not_seen_outlives_the_deadline() {
     script(5, |cluster| async move {
         let split = |owners: &[u8]| owners.iter().filter(|owner| **owner >= 3).count() == 1;

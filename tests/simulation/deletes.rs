@@ -6,6 +6,7 @@ use super::scenarios::{NOTICED_MS, key_of};
 
 /// Covers few and many survivors, with more elements added while the DEL propagates.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_delete_leaves_what_the_other_side_has_added() {
     for (seen, unseen) in [(3_000, 5), (3_000, 2_500), (500, 2_500)] {
         script(5, move |cluster| async move {
@@ -45,6 +46,7 @@ fn a_delete_leaves_what_the_other_side_has_added() {
 
 /// DELCTX runs through each node, alone or in a transaction. The surviving elements are not sent again.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_delete_with_a_context_leaves_what_was_added_since() {
     script(5, |cluster| async move {
         for node in 0..5 {
@@ -75,6 +77,7 @@ fn add(key: &str, name: &str, count: usize) -> String {
 
 /// Regression: only the isolated node knew that its client had lowered W, so the others collected the tombstone.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_delete_outranks_an_earlier_write_of_an_isolated_client_with_w_1() {
     script(3, |cluster| async move {
         let mut client = cluster.connect(0);

@@ -85,6 +85,7 @@ fn seats_evict_idle_keys_whole_on_all_owners_for_the_fullest_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn with_nothing_to_evict_writes_are_refused_until_keys_are_deleted() {
     for (policy, nodes) in [("noeviction", 3), ("volatile-ttl", 1)] {
         script(nodes, move |cluster| async move {
@@ -220,6 +221,7 @@ fn a_stale_owner_catches_injected_bugs() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn deletes_work_however_many_disks_are_full() {
     deployment(3, 1, |cluster| async move {
         for full in 0..3 {

@@ -91,6 +91,7 @@ fn wrong_reads(nodes: u8, bug: Option<Wrong>) -> [usize; 3] {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_evicted_key_stays_gone() {
     assert_eq!([3, 5].map(|nodes| wrong_reads(nodes, None)), [[0; 3]; 2]);
     let injected = wrong_reads(3, Some(Wrong::SeatEvictsAlone));
@@ -98,6 +99,7 @@ fn an_evicted_key_stays_gone() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_fullest_node_evicts_idle_keys_of_all_seats() {
     script_in_memory(3, |cluster| async move {
         configure(&cluster, "allkeys-lru", &[LIMIT, 9 * LIMIT, 9 * LIMIT]).await;
@@ -118,6 +120,7 @@ fn the_fullest_node_evicts_idle_keys_of_all_seats() {
 
 /// A tombstone is as large as such a key.
 #[test]
+#[ignore = "second tier: slow"]
 fn small_keys_are_not_displaced_by_their_tombstones() {
     script_in_memory(3, |cluster| async move {
         configure(&cluster, "allkeys-lru", &[LIMIT / 10; 3]).await;
@@ -145,6 +148,7 @@ fn writes_are_refused_only_while_no_key_may_be_evicted() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_limit_holds_on_both_sides_of_a_network_partition_and_afterwards() {
     script_in_memory(3, |cluster| async move {
         configure(&cluster, "allkeys-lru", &[LIMIT; 3]).await;
@@ -169,6 +173,7 @@ fn the_limit_holds_on_both_sides_of_a_network_partition_and_afterwards() {
 /// Regression: the tombstones of later evictions displaced those that the other side needed. With five nodes, both
 /// sides delete and evict.
 #[test]
+#[ignore = "second tier: slow"]
 fn deleted_keys_stay_gone_after_a_cut_that_outlasts_the_tombstones() {
     const KEYS: usize = 30;
     for (nodes, side, writers) in [(3, vec![0], vec![2]), (5, vec![0, 1], vec![0, 2])] {
@@ -217,6 +222,7 @@ fn deleted_keys_stay_gone_after_a_cut_that_outlasts_the_tombstones() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn pinned_tombstones_of_small_keys_leave_room_and_go_after_the_outage() {
     const SMALL: u64 = 20_000;
     script_in_memory(3, |cluster| async move {

@@ -101,6 +101,7 @@ async fn assert_host(cluster: &Cluster, nodes: &[u8], host: Option<u8>) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn seats_gather_at_the_clients_node_and_spread_again_without_an_error() {
     deployment(3, 1, |cluster| async move {
         cluster.wait_ms(HANDOVER_MS).await;
@@ -142,6 +143,7 @@ fn seats_gather_at_the_clients_node_and_spread_again_without_an_error() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_failure_of_the_host_is_a_failure_of_a_seat() {
     #[derive(Clone, Copy, Debug, PartialEq)]
     enum Fault {
@@ -187,6 +189,7 @@ fn the_failure_of_the_host_is_a_failure_of_a_seat() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_fourth_node_spreads_the_seats() {
     deployment(3, 1, |cluster| async move {
         let bank = Bank::default();
@@ -203,6 +206,7 @@ fn a_fourth_node_spreads_the_seats() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn seats_stay_spread_with_a_hash_tag_with_mostly_plain_writes_or_with_a_long_link() {
     for (prefix, plain, round_trip_ms) in [("s:{tag}", 0, 2), ("", 16, 2), ("", 0, 12)] {
         deployment(3, 1, move |cluster| async move {
@@ -222,6 +226,7 @@ fn seats_stay_spread_with_a_hash_tag_with_mostly_plain_writes_or_with_a_long_lin
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn long_pipelines_leave_the_seats_spread() {
     deployment(3, 1, |cluster| async move {
         cluster.wait_ms(HANDOVER_MS).await;

@@ -42,6 +42,7 @@ async fn on_all_keys(cluster: &Cluster, node: u8, name: &str, reply: &str) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_large_cluster_gossips_grows_and_survives_a_failure() {
     let size = crate::number("SIM_NODES").map_or(12, |it| u8::try_from(it).unwrap());
     crate::show_logs();

@@ -136,6 +136,7 @@ fn a_step_that_reaches_a_replaced_seat_undoes_nothing() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_successor_ranks_its_apply_below_writes_that_it_cannot_see() {
     check(4, Fault::SuccessorIsLate, OVERWRITES[4]);
 }
@@ -190,6 +191,7 @@ async fn outlast_gc(cluster: Cluster, is_killed: bool) -> (usize, usize) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn floors_wait_for_the_dots_of_an_intent_and_then_pass_them() {
     let run = |is_killed| script(3, move |cluster| outlast_gc(cluster, is_killed));
     assert_eq!([false, true].map(run), [(0, 0); 2]);
@@ -221,6 +223,7 @@ async fn fail_at_merge(cluster: &Cluster, fault: impl FnOnce()) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_intent_stays_until_its_deltas_are_replicated() {
     script(4, |cluster| async move {
         let key = fail_at_merge(&cluster, || cluster.part(&[0])).await;
@@ -235,6 +238,7 @@ fn an_intent_stays_until_its_deltas_are_replicated() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_intents_of_a_dead_executor_do_not_stop_tombstone_gc() {
     script(3, |cluster| async move {
         let cluster = Rc::new(cluster);
@@ -364,16 +368,19 @@ fn check_bases(loss: Loss, wrong: Wrong) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_patch_survives_concurrent_writes_and_restarts() {
     check_bases(Loss::Overwritten, Wrong::BaseIsNotSaved);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seat_gets_an_expired_base_from_another_owner() {
     check_bases(Loss::ExpiredAtSuccessor, Wrong::BaseIsNotSaved);
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_prepare_counts_no_owner_that_lacks_the_base() {
     check_bases(Loss::ExpiredEarly, Wrong::AnyOwnerIsAHolder);
 }

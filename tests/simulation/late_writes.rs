@@ -171,6 +171,7 @@ fn a_write_is_not_restamped_after_its_deadline() {
 
 /// The seat runs the write in time, with a timestamp that the other nodes have not seen.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_write_at_an_isolated_seat_whose_clock_is_ahead() {
     for (through, is_counting) in [(2, false), (SEAT, false), (2, true), (SEAT, true)] {
         script(3, move |cluster| async move {

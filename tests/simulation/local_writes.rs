@@ -96,6 +96,7 @@ fn a_lone_site_scans_its_local_keys() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_zone_serves_through_a_cut_and_converges() {
     for layout @ (nodes, zones) in [PAIR, TWO_BY_TWO, THREE_ZONES, WITH_NON_OWNERS] {
         sites(layout, async move |cluster| {
@@ -138,6 +139,7 @@ fn every_zone_serves_through_a_cut_and_converges() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_commands_of_sessions_and_rate_limiters_stay_in_the_zone() {
     sites(TWO_BY_TWO, async |cluster| {
         assert_eq!(
@@ -210,6 +212,7 @@ fn the_commands_of_sessions_and_rate_limiters_stay_in_the_zone() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_write_in_any_zone_wakes_a_blocked_client() {
     sites(TWO_BY_TWO, async |cluster| {
         for (reader, writer) in [(0, 2), (2, 0), (1, 3), (3, 1), (0, 1), (2, 1)] {
@@ -279,6 +282,7 @@ fn is_atomic_across_a_restart(is_cut: bool) -> bool {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_zone_has_one_coordinator_across_a_restart() {
     assert!(is_atomic_across_a_restart(false));
     assert!(is_atomic_across_a_restart(true));
@@ -311,6 +315,7 @@ fn reads_own_writes_after_a_restart() -> bool {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_restarted_node_shows_the_writes_that_it_missed() {
     assert!(reads_own_writes_after_a_restart());
     plant(Some(Wrong::LocalReadsUseAnyOwner));
@@ -320,6 +325,7 @@ fn a_restarted_node_shows_the_writes_that_it_missed() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_stalled_zone_seat_reads_before_it_writes() {
     for (wrong, wanted) in [(None, "2"), (Some(Wrong::ZoneSeatReadsNobody), "1")] {
         plant(wrong);
@@ -341,6 +347,7 @@ fn a_stalled_zone_seat_reads_before_it_writes() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn counts_stay_exact_while_a_node_joins_the_zone() {
     sites(THREE_ZONES, async |cluster| {
         let keys: Vec<String> = (0..6).map(|key| format!("l:{key}")).collect();
@@ -372,6 +379,7 @@ fn counts_stay_exact_while_a_node_joins_the_zone() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_rate_limit_that_all_zones_count_adds_up_and_expires() {
     sites(THREE_ZONES, async |cluster| {
         let client = async |node: u8| {
@@ -421,6 +429,7 @@ fn a_rate_limit_that_all_zones_count_adds_up_and_expires() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_caching_client_sees_the_writes_of_every_zone() {
     sites(TWO_BY_TWO, async |cluster| {
         for node in 0..4 {
@@ -439,6 +448,7 @@ fn a_caching_client_sees_the_writes_of_every_zone() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn local_and_ordinary_keys_of_one_partition_do_not_disturb_each_other() {
     sites(TWO_BY_TWO, async |cluster| {
         let seat = cluster.owners("{t}")[0];
@@ -511,6 +521,7 @@ fn a_silent_link_takes_a_bounded_backlog_and_blocks_no_write() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_ttl_that_one_zone_extends_during_a_cut_keeps_the_collection() {
     sites(PAIR, async |cluster| {
         assert_eq!(cluster.ask(0, "CONFIG SET cluster.w 1").await, "OK");
@@ -541,6 +552,7 @@ fn a_ttl_that_one_zone_extends_during_a_cut_keeps_the_collection() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_connection_chooses_local_writes_without_a_policy() {
     deployment(6, 3, |cluster| async move {
         separate(&cluster, (6, 3)).await;
@@ -574,6 +586,7 @@ fn a_connection_chooses_local_writes_without_a_policy() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_has_lost_its_data_serves_while_the_other_zone_is_away() {
     sites(TWO_BY_TWO, async |cluster| {
         cluster.part(&[0, 2]);
@@ -590,6 +603,7 @@ fn a_node_that_has_lost_its_data_serves_while_the_other_zone_is_away() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn strong_and_local_keys_of_one_partition_keep_their_guarantees_through_a_cut() {
     // The isolated node is the partition's seat, and then another owner.
     for rank in 0..2 {
@@ -648,6 +662,7 @@ fn strong_and_local_keys_of_one_partition_keep_their_guarantees_through_a_cut() 
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_notification_reaches_every_reachable_zone_once() {
     const CHANNEL: &str = "__keyspace@0__:l:k";
     sites(TWO_BY_TWO, async |cluster| {

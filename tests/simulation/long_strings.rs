@@ -62,6 +62,7 @@ async fn fail_in_each_step(cluster: Cluster, policy: &str, fail: fn(&Cluster, u8
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seat_loses_power() {
     for policy in ["LWW", "STRONG"] {
         script(3, move |cluster| {
@@ -71,6 +72,7 @@ fn a_seat_loses_power() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seat_is_cut_off() {
     for policy in ["LWW", "STRONG"] {
         script(3, move |cluster| {

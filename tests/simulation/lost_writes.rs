@@ -130,6 +130,7 @@ fn sweep(
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_write_that_an_owner_has_gets_its_reply_and_none_runs_twice() {
     for (nodes, fault) in [
         (3, Fault::Kill),
@@ -146,6 +147,7 @@ fn a_write_that_an_owner_has_gets_its_reply_and_none_runs_twice() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn overwrites_are_repeated_as_far_as_the_setting_allows() {
     for (fault, setting, is_repeated) in [
         (Fault::Kill, "safe", false),
@@ -206,6 +208,7 @@ fn a_write_that_has_arrived_without_its_receipt_is_not_repeated() {
 
 /// The reason why SET is not repeated by default: the delete covers the dot of the first run, but not that of a repeat.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_value_that_the_cut_off_seat_has_deleted_returns_only_if_overwrites_are_repeated() {
     // On four nodes, a fallback completes the default quorum.
     for (nodes, side, delete) in [
@@ -333,6 +336,7 @@ fn a_write_through_an_owner_takes_one_round_trip_on_long_links() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn increments_on_the_majority_do_not_notice_a_heal() {
     deployment(3, 1, |cluster| async move {
         let key = set_up(&cluster, "cluster.repeat_writes safe", &[]).await;

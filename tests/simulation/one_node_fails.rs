@@ -328,6 +328,7 @@ async fn stranded_pops(run: &Rc<Run>, (outage, round): (Outage, u64)) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seat_that_returns_with_a_stranded_pop_removes_nothing() {
     check(&[Outage::Cut, Outage::Mute], stranded_pops);
     // The revocable pop, at a timing in which it needs its revocation.
@@ -447,6 +448,7 @@ async fn stranded_moves(run: &Rc<Run>, (outage, _): (Outage, u64)) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seat_that_returns_with_a_stranded_apply_adds_nothing() {
     check(&[Outage::Kill, Outage::Pause, Outage::Mute], stranded_moves);
     plant(Some(Wrong::IntentsHoldEffects));

@@ -30,6 +30,7 @@ async fn timed(cluster: &Cluster, node: u8, commands: &[&str]) -> (String, u64) 
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn long_links_cause_no_errors() {
     for (nodes, round_trip_ms) in [(THREE, 110), (THREE, 300), (FIVE, 300)] {
         deployment(nodes.len() as u8, 1, move |cluster| async move {
@@ -126,6 +127,7 @@ fn nodes_that_are_equally_slow_keep_their_seats() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_is_short_of_cpu_gives_up_its_seats() {
     deployment(3, 1, |cluster| async move {
         let clients = load(&[0, 1], Pace::Every(20), 7_000);
@@ -240,6 +242,7 @@ fn a_node_whose_links_flap_keeps_no_seats() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn packet_loss_delays_requests_and_fails_few() {
     deployment(3, 1, |cluster| async move {
         pairs(3).for_each(|(one, other)| cluster.lose_packets(one, other, 20));
@@ -252,6 +255,7 @@ fn packet_loss_delays_requests_and_fails_few() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn failover_takes_under_half_a_second() {
     const FAULT_MS: u64 = 500;
     for (is_paused, pace) in [
@@ -281,6 +285,7 @@ fn failover_takes_under_half_a_second() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn writes_are_rerouted_around_a_full_disk() {
     deployment(3, 1, |cluster| async move {
         cluster.wait_ms(HANDOVER_MS).await;
@@ -309,6 +314,7 @@ fn writes_are_rerouted_around_a_full_disk() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn reads_on_the_small_side_fail_at_once() {
     deployment(5, 1, |cluster| async move {
         let clients = load(&[0, 1], Pace::Every(10), 5_000);
@@ -322,6 +328,7 @@ fn reads_on_the_small_side_fail_at_once() {
 
 /// The paper's shopping cart: both sides read, merge and write, and no item is lost.
 #[test]
+#[ignore = "second tier: slow"]
 fn available_reads_let_the_small_side_read_merge_and_write() {
     for owners_on_small_side in 0..3 {
         deployment(5, 1, move |cluster| async move {
@@ -379,6 +386,7 @@ fn available_reads_let_the_small_side_read_merge_and_write() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn three_zones_read_nearby_and_survive_the_loss_of_one() {
     deployment(6, 3, |cluster| async move {
         for (one, other) in pairs(6).filter(|(one, other)| one % 3 != other % 3) {

@@ -22,6 +22,7 @@ fn first_words(replies: &[String]) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn pipelines_on_all_nodes_share_commits_and_keep_their_order() {
     for nodes in [3, 5] {
         script(nodes, |cluster| async move {

@@ -234,6 +234,7 @@ fn safe_writes_on_fresh_seeds() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seed_gives_the_same_run_twice() {
     for seed in 1..4 {
         let (once, again) = (simulate(seed, None), simulate(seed, None));
@@ -245,6 +246,7 @@ fn a_seed_gives_the_same_run_twice() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seed_gives_the_same_application_run_twice() {
     for seed in 0..6 {
         let [once, again] = [(); 2].map(|()| simulate_application(seed, None).trace);
@@ -253,6 +255,7 @@ fn a_seed_gives_the_same_application_run_twice() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seed_gives_the_same_strong_run_twice() {
     let [once, again] = [(); 2].map(|()| simulate_strong(1, Variant::Correct).trace);
     assert_eq!(once, again);

@@ -22,6 +22,7 @@ async fn stale_key(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_pipeline_sees_an_acknowledged_write() {
     for (bug, shown) in [(None, "new"), (Some(Wrong::BatchIgnoresLeaves), "old")] {
         plant(bug);
@@ -36,6 +37,7 @@ fn a_pipeline_sees_an_acknowledged_write() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_read_that_falls_back_sees_no_later_write_of_its_pipeline() {
     script(3, |cluster| async move {
         let key = stale_key(&cluster).await;

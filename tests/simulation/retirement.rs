@@ -132,6 +132,7 @@ fn after_many_restarts_counters_and_traffic_are_within_twice_their_size_after_10
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_memory_engine_collects_the_tombstones_of_killed_actors() {
     script_in_memory(3, |cluster| async move {
         cluster.wait_ms(10_000).await;
@@ -143,6 +144,7 @@ fn the_memory_engine_collects_the_tombstones_of_killed_actors() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_old_disk_a_wrong_clock_and_an_old_context_change_nothing_after_retirement() {
     script(3, |cluster| async move {
         cluster.wait_ms(NOTICED_MS).await;
@@ -228,6 +230,7 @@ fn count_after_a_long_cut(bug: Option<Wrong>) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn no_actor_is_retired_while_a_member_is_unreachable() {
     assert_eq!(count_after_a_long_cut(None), "108");
     assert_eq!(

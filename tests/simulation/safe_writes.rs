@@ -248,6 +248,7 @@ pub(super) fn simulate(seed: u64, variant: Variant) -> Outcome {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn plain_writes_do_not_hide_a_cut() {
     let violations = simulate(2, Variant::WithoutPolicy).violations;
     for invariant in [ONCE, NO_ERROR] {

@@ -32,6 +32,7 @@ pub(super) const HANDOVER_MS: u64 = 2_000;
 /// F1a: a context that covers one of a coordinator's versions supersedes only that one, even at an owner that has seen
 /// none.
 #[test]
+#[ignore = "second tier: slow"]
 fn f1a_a_context_at_an_owner_that_lags() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -56,6 +57,7 @@ fn f1a_a_context_at_an_owner_that_lags() {
 /// F5: a write from a clock that is ten minutes ahead does not shadow later writes, even at an owner that missed it.
 /// Every peer frame carries a timestamp.
 #[test]
+#[ignore = "second tier: slow"]
 fn f5_a_clock_ten_minutes_ahead() {
     for wrong in [None, Some(Wrong::TimesStayAtHome)] {
         plant(wrong);
@@ -80,6 +82,7 @@ fn f5_a_clock_ten_minutes_ahead() {
 /// The replica's acknowledgement of v2 reports both a hidden write and another seat, so the coordinator holds it for a
 /// moment. The restamp must then start at once, and not wait for unrelated traffic.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_held_acknowledgement_starts_its_restamp() {
     for phase_ms in [0, 400, 900] {
         script(3, move |cluster| async move {
@@ -98,6 +101,7 @@ fn a_held_acknowledgement_starts_its_restamp() {
 
 /// F5, where the clock comes back after the others have gone on.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_clock_that_is_ahead_returns_and_hides_nothing() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -117,6 +121,7 @@ fn a_clock_that_is_ahead_returns_and_hides_nothing() {
 
 /// The new seat has missed the last write. EXEC must not check the watched key against that copy alone.
 #[test]
+#[ignore = "second tier: slow"]
 fn watch_holds_if_the_seat_dies_before_a_multi_node_exec() {
     script(3, |cluster| async move {
         let lock = key_of(&cluster, |owners| owners[0] == 0);
@@ -147,6 +152,7 @@ fn watch_holds_if_the_seat_dies_before_a_multi_node_exec() {
 
 /// F7: FLUSHALL does not delete a later write from across a network partition, even if that clock is 30 s behind.
 #[test]
+#[ignore = "second tier: slow"]
 fn f7_a_flush_and_a_slow_clock_beyond_a_partition() {
     script(5, |cluster| async move {
         let beyond = |owners: &[u8]| owners.iter().filter(|owner| **owner >= 3).count() == 2;
@@ -170,6 +176,7 @@ fn f7_a_flush_and_a_slow_clock_beyond_a_partition() {
 
 /// F8: a node with a failed log does not count towards W, so a write needs the third node.
 #[test]
+#[ignore = "second tier: slow"]
 fn f8_a_failed_log_does_not_count() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -188,6 +195,7 @@ fn f8_a_failed_log_does_not_count() {
 
 /// The keys must stay writable while two owners are healthy.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_whose_log_has_failed_gives_its_seats_away_until_it_writes_again() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -214,6 +222,7 @@ fn a_node_whose_log_has_failed_gives_its_seats_away_until_it_writes_again() {
 
 /// The node must keep replying. Otherwise its peers' queues fill up until they reject all writes.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_failed_log_does_not_block_other_nodes() {
     script(3, |cluster| async move {
         cluster.break_log(2);
@@ -229,6 +238,7 @@ fn a_failed_log_does_not_block_other_nodes() {
 
 /// A layout change that relieves the node must not require it to accept missing records first.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_read_only_member_hands_off_its_partitions() {
     script(4, |cluster| async move {
         let keys: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
@@ -263,6 +273,7 @@ fn a_read_only_member_hands_off_its_partitions() {
 
 /// A paused write must not run after its client got an error, since it could overwrite acknowledged writes.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_paused_write_times_out_and_never_runs() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -281,6 +292,7 @@ fn a_paused_write_times_out_and_never_runs() {
 /// A forwarded write waits in a socket during a network partition. Running it afterwards would overwrite acknowledged
 /// writes.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_write_that_comes_late_never_runs() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -301,6 +313,7 @@ fn a_write_that_comes_late_never_runs() {
 
 /// With R + W > N, a read at a lagging owner sees the write. The injected bug reads only locally, and misses it.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_read_at_an_owner_that_lags_sees_what_was_acknowledged() {
     for wrong in [None, Some(Wrong::ReadsAskNobody)] {
         plant(wrong);
@@ -317,6 +330,7 @@ fn a_read_at_an_owner_that_lags_sees_what_was_acknowledged() {
 
 /// G7: three nodes have no fallback. A returning node catches up from the missed lists, without read repair.
 #[test]
+#[ignore = "second tier: slow"]
 fn g7_a_returning_node_catches_up_without_reads() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -334,6 +348,7 @@ fn g7_a_returning_node_catches_up_without_reads() {
 
 /// Section 4.7 of the paper: Merkle trees find a missed write that has no hint and is never read.
 #[test]
+#[ignore = "second tier: slow"]
 fn merkle_trees_find_a_missed_write_without_a_hint() {
     plant(Some(Wrong::MissedAreForgotten));
     script(3, |cluster| async move {
@@ -351,6 +366,7 @@ fn merkle_trees_find_a_missed_write_without_a_hint() {
 
 /// A node with a wiped disk rebuilds without read repair, and reports the missing data until then.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_wiped_node_rebuilds_without_reads() {
     script(3, |cluster| async move {
         let keys: Vec<String> = (0..50).map(|number| format!("k{number}")).collect();
@@ -372,6 +388,7 @@ fn a_wiped_node_rebuilds_without_reads() {
 
 /// G8: both other owners are down, and a fallback's hint survives kill -9.
 #[test]
+#[ignore = "second tier: slow"]
 fn g8_a_hint_outlives_its_holder() {
     script(5, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -400,6 +417,7 @@ fn g8_a_hint_outlives_its_holder() {
 
 /// A coordinator that restarts from an old disk image does not supersede its own lost writes.
 #[test]
+#[ignore = "second tier: slow"]
 fn an_old_copy_of_the_coordinators_disk() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -425,6 +443,7 @@ fn an_old_copy_of_the_coordinators_disk() {
 
 /// With `always`, acknowledged writes survive a power loss.
 #[test]
+#[ignore = "second tier: slow"]
 fn an_acknowledged_write_survives_power_loss_on_all_nodes() {
     script(3, |cluster| async move {
         assert_eq!(cluster.ask(1, "SET k v").await, "OK");
@@ -464,6 +483,7 @@ fn a_join_completes_after_a_crash() {
 /// F1b and F12 for counters: owners and fallbacks on both sides of a network partition increment and set, in two
 /// rounds. Every increment that no SET has seen must count.
 #[test]
+#[ignore = "second tier: slow"]
 fn f12_both_halves_of_a_cluster_count() {
     script(5, |cluster| async move {
         let beyond = |owners: &[u8]| owners.iter().filter(|owner| **owner >= 3).count();
@@ -504,6 +524,7 @@ fn f12_both_halves_of_a_cluster_count() {
 /// A fallback that becomes an owner turns its hint into a record. One of four nodes holds a hint, and then the cluster
 /// shrinks to three.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_hint_whose_holder_becomes_an_owner_is_kept_no_longer() {
     script(4, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0 && owners.contains(&3));
@@ -524,6 +545,7 @@ fn a_hint_whose_holder_becomes_an_owner_is_kept_no_longer() {
 
 /// The lost node's connections stay open with an unacknowledged write. Layout changes must not wait for it.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_member_that_fails_during_a_write_can_be_declared_lost() {
     script(4, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0 && owners.contains(&3));
@@ -540,6 +562,7 @@ fn a_member_that_fails_during_a_write_can_be_declared_lost() {
 
 /// Writes are forwarded over a slow network to a node that is handing off its last partition. All must get a reply.
 #[test]
+#[ignore = "second tier: slow"]
 fn writes_through_a_member_that_leaves_are_answered() {
     script(4, |cluster| async move {
         let keys = (0..10_000).map(|number| format!("k{number}"));
@@ -574,6 +597,7 @@ fn writes_through_a_member_that_leaves_are_answered() {
 /// Two owners with a one-way link keep swapping the seat. A non-owner sees no claims, but must not keep asking the
 /// former seat for a second each time.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_non_owner_finds_a_seat_that_has_moved() {
     script(5, |cluster| async move {
         let both = |owners: &[u8]| [0, 4].iter().all(|node| owners.contains(node));
@@ -625,6 +649,7 @@ async fn assert_prompt_reply(cluster: &Cluster, command: &str, wanted: &str) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_watch_asks_for_all_its_keys_at_once() {
     script(3, |cluster| async move {
         let keys = sets_far_apart(&cluster).await;
@@ -633,6 +658,7 @@ fn a_watch_asks_for_all_its_keys_at_once() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn commands_on_copies_read_their_keys_together() {
     script(3, |cluster| async move {
         let keys = sets_far_apart(&cluster).await;
@@ -645,6 +671,7 @@ fn commands_on_copies_read_their_keys_together() {
 
 /// A fallback's acknowledgement counts towards W, so its hint must survive a crash. Few random runs depend on that.
 #[test]
+#[ignore = "second tier: slow"]
 fn an_acknowledged_hint_survives_a_crash_of_its_holder() {
     for (wrong, expected) in [(None, "v"), (Some(Wrong::HintCountsAtOnce), "(nil)")] {
         plant(wrong);
@@ -668,6 +695,7 @@ fn an_acknowledged_hint_survives_a_crash_of_its_holder() {
 
 /// The next owner has missed an increment, and coordinates another one before it has the seat.
 #[test]
+#[ignore = "second tier: slow"]
 fn an_unseated_owner_reads_before_it_increments() {
     for (wrong, expected) in [(None, "2"), (Some(Wrong::UnseatedReadsNobody), "1")] {
         plant(wrong);

@@ -33,6 +33,7 @@ pub(super) fn scenarios() -> Vec<(String, Scenario)> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn scenarios_are_linearizable() {
     let mut failed = Vec::new();
     for (name, scenario) in scenarios() {

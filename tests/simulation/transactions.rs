@@ -315,6 +315,7 @@ fn crashes(nodes: u8, victim: u8, returns: bool, times_ms: Vec<u64>) -> Result<[
 const PROTOCOL_MS: u64 = 30;
 
 #[test]
+#[ignore = "second tier: slow"]
 fn concurrent_transactions_are_strictly_serializable() {
     for (nodes, seed) in [(3, 1), (3, 2), (5, 3)] {
         healthy(nodes, seed).unwrap();
@@ -357,6 +358,7 @@ fn transactions_stay_serializable_while_nodes_crash() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn transactions_stay_serializable_while_the_layout_changes() {
     script(4, |cluster| async move {
         let workload = Workload::new(&Rc::new(cluster), 0);
@@ -517,6 +519,7 @@ fn transfers_keep_the_total_through_repeated_network_partitions() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_checker_catches_a_bug_in_each_step() {
     plant(Some(Wrong::CommandsIgnoreLocks));
     let found = reads_during_a_slow_commit().unwrap_err();
@@ -528,6 +531,7 @@ fn the_checker_catches_a_bug_in_each_step() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn blocked_clients_are_served_in_arrival_order() {
     script(3, |cluster| async move {
         let [queue, near, far] = [1, 0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
@@ -562,6 +566,7 @@ fn blocked_clients_are_served_in_arrival_order() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_node_of_the_client_reports_each_command_once_with_its_wait() {
     script(3, |cluster| async move {
         let keys = [0, 1, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
@@ -621,6 +626,7 @@ fn the_node_of_the_client_reports_each_command_once_with_its_wait() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn safe_writes_leave_blocking_pops_to_their_own_setting() {
     script(3, |cluster| async move {
         // The founder keeps its seats for a moment.
