@@ -29,6 +29,9 @@ const INCIDENTS: usize = 4;
 /// Publishers send without a pause for this long before and after each change.
 const BURST_MS: u64 = 60;
 
+/// A paused or powerless node cannot reply or close a connection, so its publisher abandons a request after this long.
+const FROZEN_TIMEOUT_MS: u64 = 10_000;
+
 /// What happens to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -115,7 +118,7 @@ impl Clients {
     async fn go_through(self: &Rc<Self>, incident: &Incident) {
         let (run, cluster) = (&self.run, &self.run.cluster);
         self.is_publishing.set(true);
-        let publish = |node| spawn_local(Rc::clone(self).publish(node));
+        let publish = |node| spawn_local(Rc::clone(self).publish(node, incident.freezes(node)));
         let publishers: Vec<_> = (0..cluster.count).map(publish).collect();
         self.burst().await;
         let began_ms = simulated_ms();
@@ -174,12 +177,16 @@ impl Clients {
         node.is_some_and(|it| !it.draining.load(Relaxed))
     }
 
-    async fn publish(self: Rc<Self>, node: Host) {
+    async fn publish(self: Rc<Self>, node: Host, may_freeze: bool) {
         let mut next_ms = 0;
         while self.is_publishing.get() {
             let now_ms = simulated_ms();
             if self.accepts(node) && !(self.burst_until_ms.get()..next_ms).contains(&now_ms) {
-                self.send(node).await;
+                tokio::select! {
+                    biased;
+                    () = self.send(node) => {}
+                    () = self.run.cluster.wait_ms(FROZEN_TIMEOUT_MS), if may_freeze => {}
+                }
                 next_ms = simulated_ms() + self.run.below(500) as u64;
             } else {
                 self.run.cluster.wait_ms(10).await;

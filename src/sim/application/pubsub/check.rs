@@ -108,7 +108,7 @@ impl Incident {
     }
 
     /// Whether the node can neither deliver nor close for a while.
-    fn freezes(&self, node: Host) -> bool {
+    pub(super) fn freezes(&self, node: Host) -> bool {
         self.faults()
             .iter()
             .any(|it| matches!(it, Fault::Stop(at) | Fault::PowerLoss(at, _) if *at == node))
