@@ -2,8 +2,10 @@
 
 pub(super) mod intents;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use super::Registry;
 use super::dispatch::{Dispatch, Ended};
@@ -17,6 +19,16 @@ use crate::resp::{Limits, Progress, Request, RequestReader, Value};
 use crate::session::{ClientHandle, Session};
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
 use crate::types::{ActorIndex, MAX_BULK_BYTES};
+
+thread_local! {
+    /// Extends the time limit of scripts, so that a busy machine stops none.
+    pub(super) static SCRIPT_GRACE: Cell<Duration> = const { Cell::new(Duration::from_secs(20)) };
+}
+
+/// For a test of the time limit: this thread's scripts stop after a second.
+pub(super) fn stop_scripts_on_time() {
+    SCRIPT_GRACE.set(Duration::ZERO);
+}
 
 /// A node with one connection and a manual clock.
 pub(super) struct Bench {

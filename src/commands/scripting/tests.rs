@@ -447,6 +447,7 @@ fn a_script_without_writes_restarts_to_load_a_cold_key() {
 /// A script that catches every error must not hold its locks indefinitely.
 #[test]
 fn a_script_that_does_not_end_is_stopped() {
+    crate::commands::testing::stop_scripts_on_time();
     let mut bench = Bench::new();
     let script =
         "redis.call('set', KEYS[1], 1) while true do pcall(function() while true do end end) end";
@@ -464,6 +465,7 @@ fn a_script_that_does_not_end_is_stopped() {
 #[test]
 #[ignore = "second tier: slow"]
 fn encoding_lua_values_obeys_the_time_limit() {
+    crate::commands::testing::stop_scripts_on_time();
     let mut bench = Bench::new();
     let twice = "local t = {} for i = 1, 60 do t = {t, t} end";
     let often = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t, t} end";
@@ -502,6 +504,7 @@ fn encoding_lua_values_obeys_the_memory_limit() {
 #[test]
 #[ignore = "second tier: slow"]
 fn a_script_of_long_commands_is_stopped_between_two_of_them() {
+    crate::commands::testing::stop_scripts_on_time();
     let mut bench = Bench::new();
     bench.check(&[("SETRANGE k 32000000 x", ":32000001")]);
     for script in [

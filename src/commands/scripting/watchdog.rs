@@ -167,7 +167,10 @@ impl<'a> Watchdog<'a> {
         if self.list().is_killed() {
             return Some(Stop::Killed);
         }
-        if age >= LONGEST + self.waited.get().min(LONGEST) {
+        let limit = LONGEST + self.waited.get().min(LONGEST);
+        #[cfg(test)]
+        let limit = limit + crate::commands::testing::SCRIPT_GRACE.get();
+        if age >= limit {
             return Some(Stop::Timeout);
         }
         match self.phase.get() {

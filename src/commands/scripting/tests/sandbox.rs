@@ -94,6 +94,7 @@ fn unbounded_recursion_is_an_error() {
 
 #[test]
 fn loops_inside_library_functions_stop_at_the_deadline() {
+    crate::commands::testing::stop_scripts_on_time();
     // `#sparse` is 2^29.
     let sparse = "local sparse = loadstring('return {' .. (function() local s = '' \
                   for i = 29, 0, -1 do s = s .. '[' .. 2^i .. ']=1,' end return s end)() .. '}')()";

@@ -21,7 +21,6 @@ fn commit(bench: &mut Bench, jobs: &mut [Job]) -> Vec<Executed> {
 #[test]
 fn a_stopped_script_writes_nothing_and_the_rest_of_its_exec_and_batch_commits() {
     for (end, error, is_stopped) in [
-        ("while true do end", "stopped; nothing was written", true),
         (
             "local s = 'x' while true do s = s .. s end",
             "not enough memory",
@@ -30,7 +29,11 @@ fn a_stopped_script_writes_nothing_and_the_rest_of_its_exec_and_batch_commits() 
         ("return string.rep('x', 2^27)", "not enough memory", true),
         ("error('not enough memory')", "user_script:1", false),
         ("redis.call('lpop', 'a')", "WRONGTYPE", false),
+        ("while true do end", "stopped; nothing was written", true),
     ] {
+        if error.starts_with("stopped") {
+            crate::commands::testing::stop_scripts_on_time();
+        }
         let bench = &mut Bench::new();
         let script = format!(
             "redis.call('incrby', KEYS[1], 100) redis.call('set', 'b', 1) redis.call('publish', 'c', 'm') {end}"
