@@ -57,8 +57,8 @@ fn every_release_is_recorded() {
 #[test]
 #[ignore = "second tier: earlier releases"]
 fn the_rust_api_of_each_release_is_still_offered() {
-    require!(Commit(FIRST_RELEASE));
-    run(&mut Command::new(Path::new(ROOT).join(".ci/check-api")));
+    require!(Commit(RELEASE));
+    run(Command::new(Path::new(ROOT).join(".ci/check-api")).arg(RELEASE));
 }
 
 /// The fixture directory of every release.
