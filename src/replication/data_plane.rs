@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use super::codec::Malformed;
 use super::codec::operations::{given_up, name_actors, stamps, take_ack};
@@ -117,7 +118,10 @@ impl DataPlane {
                 // This marks every link as used, because the new table may require abandoning its operations.
                 let link = self.link(to);
                 if !node.reachable {
-                    link.abandoned();
+                    // A request that was sent although the peer was marked down waits for its reply.
+                    if before.is_reachable(to) {
+                        link.abandoned();
+                    }
                     continue;
                 }
                 if !before.is_reachable(to) {
@@ -211,6 +215,14 @@ impl DataPlane {
     /// Bytes of operations that a peer has not acknowledged.
     pub fn unacknowledged_bytes(&self, to: NodeIndex) -> usize {
         self.link_of(to).map_or(0, Link::unacknowledged_bytes)
+    }
+
+    /// Whether the peer has acknowledged all writes, and has answered an awaited command within this time.
+    pub(crate) fn is_responsive(&self, to: NodeIndex, within: Duration) -> bool {
+        let is_recent = |at_us| self.node.mono_us() < at_us + within.as_micros() as u64;
+        self.link_of(to).is_some_and(|link| {
+            link.unacknowledged_bytes() == 0 && link.replied_us.is_some_and(is_recent)
+        })
     }
 
     /// The most unacknowledged bytes of any peer that is up.

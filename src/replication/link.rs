@@ -157,6 +157,8 @@ pub struct Link {
     pub(super) lags: bool,
     /// When the first request left since the last frame arrived, in microseconds.
     pub(super) silent_since_us: Option<u64>,
+    /// When the peer last answered a command that was still awaited, in microseconds.
+    pub(super) replied_us: Option<u64>,
     /// Commands are held back (see [`super::stalls`]).
     pub(super) is_stalled: bool,
     /// When more bytes of an incomplete large frame last arrived.

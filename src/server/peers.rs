@@ -122,7 +122,7 @@ pub(crate) async fn run_outgoing(
             error = wire.drain() => error.map_or_else(Broken::from, |()| Broken::Closed),
             () = until_send_cut(&worker.node, id) => Broken::Cut,
             () = needless(worker, to) => Broken::Needless,
-            () = reconnect::silent(&worker.node, to) => Broken::Silent,
+            () = reconnect::silent(worker, to) => Broken::Silent,
             next = worker.next_connection(to, (id, path)) => Broken::Replaced(Box::new(next)),
         }
     });

@@ -351,6 +351,9 @@ impl Link {
                 }
             };
             self.record_peer_clock(number, shown_us, now_us);
+            if self.commands.is_waiting(number) {
+                self.replied_us = Some(now_us);
+            }
             self.answered(number, answered);
         }
         Ok(logged)

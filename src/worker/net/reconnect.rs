@@ -11,6 +11,7 @@ use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::types::{Actor, NodeId};
+use crate::worker::Worker;
 
 /// How often the peer's state is polled during a backoff.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -38,9 +39,16 @@ fn sign(node: &Node, id: NodeId) -> Sign {
 
 /// Waits until a peer has been considered down for five seconds. The connection may never break by itself, because the
 /// kernel of a frozen process still accepts data. The unacknowledged writes then go to the missed lists.
-pub(crate) async fn silent(node: &Node, peer: NodeIndex) {
+///
+/// A link that has suddenly become slow is marked down for longer than that. It stays while it answers pub/sub's polls.
+pub(crate) async fn silent(worker: &Worker, peer: NodeIndex) {
     const POLL_INTERVAL: Duration = Duration::from_secs(1);
     const POLLS_MAX: u32 = 5;
+    let node = &worker.node;
+    let is_responsive = || {
+        let plane = worker.plane.borrow();
+        plane.is_responsive(peer, POLLS_MAX * POLL_INTERVAL)
+    };
     let mut down = 0;
     loop {
         // Subscribe before the check, so that no update is missed.
@@ -48,7 +56,7 @@ pub(crate) async fn silent(node: &Node, peer: NodeIndex) {
         if node.view.load().is_reachable(peer) {
             down = 0;
             viewed.await;
-        } else if down == POLLS_MAX {
+        } else if down >= POLLS_MAX && !is_responsive() {
             return;
         } else {
             down += 1;
