@@ -241,6 +241,18 @@ def replicated(lab: Lab) -> Iterator[Result]:
         yield from rates(f"{command[0]}, no pipeline, {lab.size}", peer, benchmark(lab, systems, command, 1), target)
 
 
+def publish(lab: Lab) -> Iterator[Result]:
+    """Every server has a subscriber. Valkey does not wait for its replicas, so there is no target against it."""
+    systems = lab.contenders("memory", replicated=True)
+    for system in systems:
+        for server in system.servers:
+            command = [lab.options.cli, "-p", str(server.port), "SUBSCRIBE", "news"]
+            lab.callback(lab.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL)).kill)
+    for depth, how in ((1, ", no pipeline"), (16, "")):
+        samples = benchmark(lab, systems, ["PUBLISH", "news", VALUE], depth)
+        yield from rates(f"PUBLISH{how}, {lab.size}", "Valkey, 2 replicas", samples)
+
+
 def scripts(lab: Lab) -> Iterator[Result]:
     setups = (("memory", "", "Valkey", 1.0), (DEFAULT_ENGINE, ", default engine", "Valkey, AOF", 0.9))
     for engine, how, peer, target in setups:
@@ -446,6 +458,7 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "streams": streams,
     "replicated": replicated,
     "scripts": scripts,
+    "publish": publish,
     "transfer": transfer,
     "strong": strong,
     "strong-set": strong_set,
