@@ -24,7 +24,7 @@ use crate::commands::unread::NO_OWNER;
 use crate::commands::{Command, ReplayRoom};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{Ledger, LedgerView, Ticket, select};
+use crate::node::transaction::{Ledger, Ticket, select};
 use crate::node::{Locked, Node, Refusal, WriteBatch};
 use crate::protocol::codec;
 use crate::protocol::seat::{Epoch, Standing};
@@ -333,7 +333,7 @@ impl Participant {
     ) -> Result<Option<Intent>, CodecError> {
         let ledger = Ledger::new(keys, self.partition).view();
         match self.step {
-            _ if matches!(ledger, LedgerView::Unreadable) => Err(CodecError::Unreadable),
+            _ if ledger.is_unreadable() => Err(CodecError::Unreadable),
             Step::Resolve {
                 verdict: Verdict::Commit,
             } if self.merged.is_none() => {

@@ -224,7 +224,7 @@ impl Node {
             {
                 let partition = keyspace.lock_unless_busy(at).map_err(|_| BUSY)?;
                 let ledger = LedgerView::of(keyspace, at, &partition);
-                if matches!(ledger, LedgerView::Unreadable) {
+                if ledger.is_unreadable() {
                     return Err("the transaction records of a partition cannot be read".to_owned());
                 }
                 if !matches!(ledger, LedgerView::Cold) {

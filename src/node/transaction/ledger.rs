@@ -85,18 +85,29 @@ impl<'p> LedgerView<'p> {
 
     /// Whether it has entries that [`Self::entries`] cannot list.
     pub(crate) fn is_unknown(self) -> bool {
-        matches!(self, Self::Cold | Self::Unreadable)
+        matches!(self, Self::Cold) || self.is_unreadable()
     }
 
-    /// The ledger's entries with their encoded values. Skips fields in a later format version.
+    /// Whether loading it has failed, or a field's name does not decode. Such a field may be any transaction's intent
+    /// or decision.
+    pub(crate) fn is_unreadable(self) -> bool {
+        matches!(self, Self::Unreadable) || self.decoded().any(|entry| entry.is_err())
+    }
+
+    /// The known entries with their encoded values. A caller that relies on the absence of an entry must rule out
+    /// [`Self::is_unknown`] first.
     pub(crate) fn entries(self) -> impl Iterator<Item = (Field, &'p [u8])> {
+        self.decoded().flatten()
+    }
+
+    fn decoded(self) -> impl Iterator<Item = Result<(Field, &'p [u8]), Malformed>> {
         let collection = match self {
             Self::Here(collection, _) => Some(collection),
             Self::Empty | Self::Cold | Self::Unreadable => None,
         };
         let all = collection.into_iter();
         let all = all.flat_map(|hash| hash.elements(Kind::Hash, 0..hash.count(Kind::Hash)));
-        all.filter_map(|one| Some((codec::decode(one.element()).ok()?, one.value().bytes())))
+        all.map(|one| Ok((codec::decode(one.element())?, one.value().bytes())))
     }
 
     /// Whether the ledger may hold an intent.
@@ -157,7 +168,8 @@ impl<'p> LedgerView<'p> {
 
     fn locks(self) -> Result<BTreeSet<LockId>, Malformed> {
         let mut locks = BTreeSet::new();
-        for (field, value) in self.entries() {
+        for entry in self.decoded() {
+            let (field, value) = entry?;
             if field.writer(value).is_some() {
                 for lock in Intent::locks(value)? {
                     locks.insert(lock?);
@@ -170,11 +182,13 @@ impl<'p> LedgerView<'p> {
     /// Whether an intent may lock a key in `scope`, which is assumed while the entries are unknown. `opened` lists
     /// the intents whose keys recovery has unlocked.
     pub(in crate::node) fn blocks(self, scope: &Scope, opened: &[TransactionId]) -> bool {
-        self.is_unknown()
-            || self.entries().any(|(field, value)| {
-                self.unapplied(field, value)
-                    .is_some_and(|id| !opened.contains(&id) && Intent::may_lock(value, scope))
-            })
+        let locks_scope = |(field, value)| {
+            self.unapplied(field, value)
+                .is_some_and(|id| !opened.contains(&id) && Intent::may_lock(value, scope))
+        };
+        // Commands call this, so it decodes the names only once.
+        matches!(self, Self::Cold | Self::Unreadable)
+            || self.decoded().any(|entry| entry.map_or(true, locks_scope))
     }
 }
 
@@ -242,10 +256,10 @@ impl<'l, 'a> Ledger<'l, 'a> {
         is_needless: impl Fn(LedgerView<'_>, Field, &[u8]) -> bool,
     ) -> Result<(), Refusal> {
         let Self { keys, partition } = self;
-        let view = Ledger::new(keys, partition).view();
-        let old = view.entries().filter(|&(field, value)| match field {
-            Field::Intent { id } => view.is_spent(id),
-            _ => is_needless(view, field, value),
+        let ledger = Ledger::new(keys, partition).view();
+        let old = ledger.entries().filter(|&(field, value)| match field {
+            Field::Intent { id } => ledger.is_spent(id),
+            _ => is_needless(ledger, field, value),
         });
         let old: SmallVec<[Field; 4]> = old.map(|(field, _)| field).collect();
         Ledger::new(keys, partition).replace(&old, field, value)?;

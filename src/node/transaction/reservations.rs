@@ -20,7 +20,7 @@ use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Field, Intent};
 use crate::protocol::transaction::one_round::CommitRecord;
 use crate::protocol::transaction::{Branch, LockId, TransactionId};
-use crate::record;
+use crate::record::{self, CodecError};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId};
 
@@ -116,17 +116,24 @@ impl<'l, 'a> ReservedDots<'l, 'a> {
     #[inline]
     pub(in crate::node) fn are_ahead_of(&self, key: &[u8]) -> bool {
         self.last()
-            .is_some_and(|last| self.last_own_dot(key) < Some(last))
+            .is_some_and(|last| match self.last_own_dot(key) {
+                Ok(own) => own < Some(last),
+                // Nothing proves that the interval is safe. The write itself reports the error.
+                Err(_) => true,
+            })
     }
 
+    /// This actor's last dot in the key. `None`: it has not written the key.
     #[cold]
-    fn last_own_dot(&self, key: &[u8]) -> Option<Hlc> {
+    fn last_own_dot(&self, key: &[u8]) -> Result<Option<Hlc>, CodecError> {
         let me = self.keys.keyspace.actor();
         if let Some(collection) = self.keys.collection_at(self.place, key) {
-            return collection.clock().top(me);
+            return Ok(collection.clock().top(me));
         }
-        let record = record::decode(self.keys.record_bytes_at(self.place, key)?).ok()?;
-        record.history().top(me)
+        let Some(bytes) = self.keys.record_bytes_at(self.place, key) else {
+            return Ok(None);
+        };
+        Ok(record::decode(bytes)?.history().top(me))
     }
 }
 
@@ -190,5 +197,49 @@ impl Node {
         }
         visit(ledger, &partition.reservations);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::keyspace::fixture::Fixture;
+    use crate::node::keyspace::write::Deadline;
+
+    #[test]
+    fn an_undecodable_record_may_hide_reserved_dots() {
+        let mut fixture = Fixture::new(4, false);
+        let keyspace = std::sync::Arc::clone(&fixture.keyspace);
+        let (place, reserved) = (keyspace.place(b"k"), keyspace.tick(fixture.now));
+        let (database, token) = (Database(0), place.token);
+        let reservation = Reservation {
+            id: TransactionId {
+                actor: Actor(7),
+                number: 1,
+            },
+            actor: keyspace.actor(),
+            prepared: Hlc(reserved.0 - 1),
+            epoch: None,
+            keys: [(LockId { database, token }, reserved)].into(),
+        };
+        keyspace
+            .lock(place.partition)
+            .reservations
+            .insert(reservation);
+        let look = |keys: &mut Locked<'_>| {
+            let dots = ReservedDots::of(keys, place);
+            let has_written = dots.last_own_dot(b"k").map(|it| it.is_some());
+            (has_written.ok(), dots.are_ahead_of(b"k"))
+        };
+        assert_eq!(fixture.run(look), (Some(false), true));
+        fixture.set("k", "v", None);
+        assert_eq!(fixture.run(look), (Some(true), false));
+        keyspace.make_unreadable("k");
+        assert_eq!(fixture.run(look), (None, true));
+        assert!(
+            fixture
+                .run(|keys| keys.set(b"k", b"w", Deadline::Never))
+                .is_err()
+        );
     }
 }

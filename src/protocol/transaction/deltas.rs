@@ -3,11 +3,12 @@
 //! Frozen by `tests/fixtures/intent_v2.hex`.
 
 use super::Key;
-use super::codec::wire_struct;
+use super::codec::{Malformed, Wire, wire_struct};
 use super::effect::Text;
 use super::message::Replies;
 use crate::record::Patch;
 use crate::types::Actor;
+use crate::version::wire::Reader;
 
 /// One replicated write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,12 +27,28 @@ impl Write {
     }
 }
 
-wire_struct!(Write {
-    key,
-    is_delta,
-    is_silent,
-    bytes
-});
+impl Wire for Write {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.key.put(out);
+        self.is_delta.put(out);
+        self.is_silent.put(out);
+        self.bytes.put(out);
+    }
+
+    /// A patch must decode too. Otherwise its owners would not know which base to keep.
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let write = Self {
+            key: Wire::take(reader)?,
+            is_delta: Wire::take(reader)?,
+            is_silent: Wire::take(reader)?,
+            bytes: Wire::take(reader)?,
+        };
+        if write.is_patch() {
+            Patch::decode(&write.bytes).map_err(|_| Malformed)?;
+        }
+        Ok(write)
+    }
+}
 
 /// All that a transaction writes in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +64,13 @@ impl Deltas {
     /// The patches among the writes, with their keys.
     pub(crate) fn patches(&self) -> impl Iterator<Item = (&Key, Patch<'_>)> {
         let all = self.writes.iter().filter(|it| it.is_patch());
-        all.filter_map(|it| Some((&it.key, Patch::decode(&it.bytes).ok()?)))
+        all.map(|it| {
+            let patch = Patch::decode(&it.bytes);
+            (
+                &it.key,
+                patch.expect("this node has encoded the patch, or `Write::take` has checked it"),
+            )
+        })
     }
 }
 
@@ -60,10 +83,32 @@ wire_struct!(Deltas {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::codec::encode;
+    use crate::protocol::codec::{decode, encode};
     use crate::protocol::transaction::TransactionId;
     use crate::protocol::transaction::ledger::Field;
-    use crate::types::{Hlc, hex};
+    use crate::types::{Database, Hlc, hex};
+
+    #[test]
+    fn deltas_with_an_undecodable_patch_do_not_decode() {
+        let round_trip = |patch: &[u8]| {
+            let write = Write {
+                key: Key::new(Database(0), b"k"),
+                is_delta: true,
+                is_silent: false,
+                bytes: patch.to_vec().into(),
+            };
+            let deltas = Deltas {
+                actors: Vec::new(),
+                writes: vec![write],
+                replies: Vec::new(),
+            };
+            decode::<Deltas>(&encode(&deltas)).map(|it| it.patches().count())
+        };
+        // The format, two dots, and an empty head, value and range.
+        let patch = [&[3][..], &[0; 24], &[0; 3]].concat();
+        assert_eq!(round_trip(&patch), Ok(1));
+        assert_eq!(round_trip(&patch[..10]), Err(Malformed));
+    }
 
     #[test]
     fn the_format_of_a_saved_base_is_frozen() {

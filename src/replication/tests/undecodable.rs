@@ -5,8 +5,10 @@ use super::*;
 use crate::node::Locked;
 use crate::node::transaction::Ledger;
 use crate::protocol::transaction::ledger::{Decision, Field};
+use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Parts, Step, Want};
 use crate::protocol::transaction::{Key, Verdict};
+use crate::record::Kind;
 
 /// A key whose seat is node 0, which has a truncated entry in that partition's ledger.
 struct Damaged {
@@ -74,6 +76,29 @@ fn an_unreadable_ledger_is_not_empty() {
     let node = &seat.world.peers[0].plane.node;
     let ledger = node.keyspace.ledger_key(seat.partition);
     node.keyspace.make_unreadable_in(Database::INTERNAL, ledger);
+    assert_eq!(node.actors_with_intents(), None);
+    assert!(matches!(seat.run(COMMIT), Answer::Refused { .. }));
+    assert!(matches!(seat.lock(), Answer::Refused { .. }));
+}
+
+/// The field may be the intent that the step looks for, or one that locks any key.
+#[test]
+fn a_field_with_an_undecodable_name_makes_its_ledger_unreadable() {
+    let mut seat = Damaged::new(Field::conclusion(ordinary_terms(2).owner.id));
+    assert_eq!(seat.run(COMMIT), Answer::DONE);
+    let node = Arc::clone(&seat.world.peers[0].node);
+    let (at, stage) = (seat.partition, &mut seat.world.peers[0].stage);
+    let mut keys = Locked::new(&node.keyspace, Database::INTERNAL, WallMs(1), stage);
+    keys.lock_at(at);
+    let locks = &node.transactions.locks;
+    let is_locked = |keys: &Locked<'_>| locks.blocks(keys, (at, &Scope::Partition), MonoMs(0));
+    assert!(!is_locked(&keys));
+    let ledger = node.keyspace.ledger_key(at);
+    keys.change(ledger, Kind::Hash)
+        .unwrap()
+        .put_field(&[1, 99], b"");
+    assert!(is_locked(&keys));
+    drop(keys);
     assert_eq!(node.actors_with_intents(), None);
     assert!(matches!(seat.run(COMMIT), Answer::Refused { .. }));
     assert!(matches!(seat.lock(), Answer::Refused { .. }));
