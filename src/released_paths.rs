@@ -61,6 +61,38 @@ pub(crate) mod routing_table {
     pub use crate::node::replication::routing_table::{NodeInfo as Known, RoutingTable as View};
 }
 
+/// An earlier method of [`crate::node::SeatEvents`].
+mod seat_events {
+    #[doc(hidden)]
+    impl crate::node::SeatEvents {
+        pub async fn some(&self) {
+            self.wait().await;
+        }
+    }
+}
+
+/// Earlier names of the methods of [`crate::record::Collection`] that convert ranks.
+mod ranks {
+    use std::ops::Range;
+
+    use crate::record::{Collection, Kind};
+
+    #[doc(hidden)]
+    impl Collection {
+        pub fn rank_here(&self, kind: Kind, rank: usize) -> usize {
+            self.loaded_rank(kind, rank)
+        }
+
+        pub fn ranks_here(&self, kind: Kind, ranks: Range<usize>) -> Range<usize> {
+            self.loaded_ranks(kind, ranks)
+        }
+
+        pub fn ranks_of_all(&self, kind: Kind, here: Range<usize>) -> Range<usize> {
+            self.overall_ranks(kind, here)
+        }
+    }
+}
+
 /// Earlier names in [`crate::node::storage`], which re-exports them.
 pub(crate) mod storage {
     pub use crate::node::storage::DiskEngine as Durable;
@@ -93,7 +125,7 @@ pub(crate) mod node {
     pub use crate::node::status::slowlog;
     pub use crate::node::status::stats;
     pub use crate::node::storage as durable;
-    pub use crate::node::{DiskEngine as Durable, WriteBatch as Stage};
+    pub use crate::node::{DiskEngine as Durable, SeatEvents as SeatNews, WriteBatch as Stage};
 }
 
 /// Earlier methods of [`crate::node::Locked`], which are now those of `SyncView`.

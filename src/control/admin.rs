@@ -185,7 +185,7 @@ impl Control {
             return Err("ERR no staged change affects the layout".to_owned());
         }
         let next = claim(&newest, &members, n).map_err(|error| format!("ERR {error}"))?;
-        self.node.check_layout(&next)?;
+        self.node.policy_rules().check_layout(&next)?;
         Ok(next)
     }
 

@@ -98,7 +98,7 @@ async fn run_rounds(
     let (mut logged, mut logged_at) = (String::new(), clock.now());
     loop {
         let request = voter.machine.borrow_mut().begin_round();
-        let (round, refusal) = match round::run(config, (&voter.me, local), &request).await {
+        let (round, refusal) = match round::run(config, &voter.me, local, &request).await {
             Polled::Admitted(admission) if voter.machine.borrow().may_join() => {
                 tracing::info!(cluster = %admission.cluster, "joining the cluster");
                 return Ok(admission);

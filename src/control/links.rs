@@ -81,7 +81,8 @@ impl Outgoing {
         );
         let run = maintain_connection(
             Arc::clone(node),
-            (member.id, member.peer_address.clone()),
+            member.id,
+            member.peer_address.clone(),
             Arc::clone(&is_connected),
             receiver,
             events,
@@ -112,7 +113,8 @@ impl Outgoing {
 /// of path (direct or relayed).
 async fn maintain_connection(
     node: Arc<Node>,
-    (to, address): (NodeId, String),
+    to: NodeId,
+    address: String,
     is_connected: Arc<AtomicBool>,
     mut frames: mpsc::Receiver<Vec<u8>>,
     events: mpsc::Sender<Event>,

@@ -290,7 +290,7 @@ impl Control {
                         return;
                     }
                 }
-                () = node.seats.some() => {}
+                () = node.seats.wait() => {}
                 () = node.facts.some() => {}
                 () = node.desk.some() => {}
                 () = sleep(wait) => {}

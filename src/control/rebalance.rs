@@ -276,7 +276,7 @@ impl Control {
         };
         // A layout that drops a lost member must not wait.
         let only_adds = newest.members().iter().all(|it| members.contains(&it.id));
-        if only_adds && let Err(reason) = self.node.check_layout(&next) {
+        if only_adds && let Err(reason) = self.node.policy_rules().check_layout(&next) {
             tracing::warn!(reason, "new nodes get no partitions");
             return;
         }

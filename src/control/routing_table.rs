@@ -94,8 +94,8 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> Routin
     let nodes = indexes.nodes.iter().map(|id| {
         let entry = sources.members.get(*id);
         let linked = live().any(|layout| layout.member(*id).is_some());
-        let belongs = (layout.member(*id).is_some(), linked);
-        let mut known = known(*id, entry, belongs, is_up(*id));
+        let is_member = layout.member(*id).is_some();
+        let mut known = known(*id, entry, is_member, linked, is_up(*id));
         // RING STAGE ZONE changes the layout, but not the node's own entry.
         let placed = live().find_map(|layout| layout.member(*id));
         if let Some(member) = placed.filter(|it| !it.zone.is_empty()) {
@@ -173,7 +173,8 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> Routin
 fn known(
     id: NodeId,
     entry: Option<&MemberEntry>,
-    (member, linked): (bool, bool),
+    member: bool,
+    linked: bool,
     reachable: bool,
 ) -> NodeInfo {
     let text = |field: fn(&MemberEntry) -> &String| entry.map(field).cloned().unwrap_or_default();

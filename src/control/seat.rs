@@ -20,7 +20,7 @@ use crate::peer::FrameKind;
 use crate::protocol::partition_sync::Purpose;
 use crate::protocol::seat::{Input, Partitions};
 use crate::ring::Layout;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Actor, Hlc, NodeId, PartitionId, Writes};
 use crate::worker::inbox::WorkerMessage;
 
@@ -159,9 +159,9 @@ impl Control {
     /// a majority, even if `cluster.w` is higher.
     pub(super) fn write_quorum(&self) -> u8 {
         let w = self.node.config.load().cluster.w;
-        if !self.node.transactions.needs_majorities(&self.node.keyspace)
-            || is_planted(Wrong::StrongClaimFollowsW)
-        {
+        let needs_majorities = self.node.transactions.needs_majorities(&self.node.keyspace);
+        inject!(Wrong::StrongClaimFollowsW, needs_majorities = false);
+        if !needs_majorities {
             return w;
         }
         // With one or two owners, a majority is all of them.

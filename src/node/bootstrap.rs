@@ -131,7 +131,7 @@ impl Node {
             cluster: identity.cluster,
             founded: identity.founded(),
             pulses: Pulses::default(),
-            seats: super::SeatNews::default(),
+            seats: super::SeatEvents::default(),
             facts: super::control::settings::Facts::default(),
             others: super::Others::default(),
             backups: super::backup::Backups::default(),

@@ -31,7 +31,7 @@ use arc_swap::ArcSwap;
 
 pub use bootstrap::{BootError, Part};
 pub use clients::auth_limiter::Guesses;
-pub use control::seat::SeatNews;
+pub use control::seat::SeatEvents;
 pub use identity::{Founded, Identity, IdentityError};
 pub use keyspace::blocked::Waiter;
 pub use keyspace::collection::views::{
@@ -113,7 +113,7 @@ pub struct Node {
     /// Notified when `view` changes.
     pub viewed: Notify,
     /// Events from workers for the seat machine.
-    pub seats: SeatNews,
+    pub seats: SeatEvents,
     /// Changes of cluster settings, queued for the control task.
     pub facts: Facts,
     /// The throttle for background work.

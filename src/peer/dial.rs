@@ -90,7 +90,8 @@ pub(crate) async fn dial_via(
     address: &str,
     target: NodeId,
     local: &Local,
-    (class, worker): (Class, u16),
+    class: Class,
+    worker: u16,
     limit: Duration,
 ) -> Result<(Stream, Established), DialError> {
     let shake = async {

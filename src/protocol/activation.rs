@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::protocol::codec::{wire_enum, wire_struct};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Actor, NodeId};
 
 /// What a member does for a round.
@@ -187,13 +187,13 @@ impl Leader {
             }
             Some(_) => return false,
         };
-        let is_over = position == STEPS.len() || is_planted(Wrong::StoredPolicyIsActive);
+        let is_over = position == STEPS.len();
         debug_assert!(
             !is_over
-                || task.is_some_and(|it| it.step == Step::Fsync) && straggler(reports).is_none()
-                || is_planted(Wrong::StoredPolicyIsActive),
+                || task.is_some_and(|it| it.step == Step::Fsync) && straggler(reports).is_none(),
             "invariant 17: a policy becomes active only after every member has fsynced"
         );
+        inject!(Wrong::StoredPolicyIsActive, is_over = true);
         self.tasks += 1;
         self.round = (!is_over).then(|| Round {
             basis: basis.clone(),

@@ -5,7 +5,7 @@
 //! answer is lost, the entry node collects a [`Report`] from each owner, and [`judge`] decides what follows. A missing
 //! receipt never proves that the write did not run. `docs/internals/failover.md` has the reasoning.
 
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Actor, Hlc};
 
 /// A longer reply is not sent to the owners, so that a few receipts cannot displace all others.
@@ -157,10 +157,12 @@ pub(crate) fn judge(reports: &[Option<&Report>]) -> Verdict {
         Some((index, usize::from(report.w)))
     });
     let copies = count(Holding::Clean);
+    inject!(
+        Wrong::OneReceiptIsEnough,
+        holder = holder.map(|(index, _)| (index, 1))
+    );
     match holder {
-        Some((index, w)) if copies >= w || is_planted(Wrong::OneReceiptIsEnough) => {
-            Verdict::Confirmed(index)
-        }
+        Some((index, w)) if copies >= w => Verdict::Confirmed(index),
         _ if count(Holding::Pending) > 0 => Verdict::Wait,
         // With the failed seat there are W copies, so every later seat reads one of them. That does not hold for a seat
         // that has restarted, which may never have logged the write.

@@ -35,7 +35,7 @@ use smallvec::SmallVec;
 
 use super::{Kind, Version};
 use crate::types::Hlc;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Mint, lww_order};
 pub(super) use fold::fold_runs;
 pub(crate) use intent_tag::{IntentId, IntentTag, IntentTags};
@@ -146,7 +146,8 @@ fn active_runs(versions: &[Version]) -> SmallVec<[ActiveRun<'_>; 2]> {
             continue;
         };
         let of_it = |dot: Dot, began: Hlc| {
-            let same = began == run.began || is_planted(Wrong::RunsGoByActor);
+            let same = began == run.began;
+            inject!(Wrong::RunsGoByActor, same = true);
             dot.actor == version.dot.actor && same
         };
         let goes_on = |other: &Version| {
@@ -332,8 +333,9 @@ impl Increment<'_> {
             .iter()
             .filter(|version| !is_own(version))
             .peekable();
-        let folds = others.peek().is_some()
-            && (others.all(|v| self.settled.covers(v.dot)) || is_planted(Wrong::AnybodyFolds));
+        let has_others = others.peek().is_some();
+        let folds = has_others && others.all(|v| self.settled.covers(v.dot));
+        inject!(Wrong::AnybodyFolds, folds = has_others);
         let zero = Number::from_bits(kind, 0);
         let read = if self.begins {
             Versions::new()
@@ -349,8 +351,10 @@ impl Increment<'_> {
             .unwrap_or(zero);
         let amount = Number::read(kind, &self.to).map_or(zero, |to| to.minus(shown));
         let is_own_run = |version: &Version| {
-            version.counts.run.is_some()
-                && (is_own(version) || is_planted(Wrong::ForeignRunsAreTakenOver))
+            if is_planted(Wrong::ForeignRunsAreTakenOver) {
+                return version.counts.run.is_some();
+            }
+            version.counts.run.is_some() && is_own(version)
         };
         let continues = |version: &Version| {
             is_own_run(version)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::codec::Malformed;
+use super::codec::framing::Marks;
 use super::codec::operations::{given_up, name_actors, stamps, take_ack};
 use super::early_replies::EarlyReplies;
 use super::link::in_flight::Standing;
@@ -229,7 +230,7 @@ impl DataPlane {
     }
 
     /// Whether none of these operations was refused, shadowed or abandoned.
-    pub(super) fn all_count(&self, to: NodeIndex, (first, last): (u64, u64)) -> bool {
+    pub(super) fn all_count(&self, to: NodeIndex, first: u64, last: u64) -> bool {
         self.link_of(to)
             .is_some_and(|link| link.all_count(first, last))
     }
@@ -336,8 +337,11 @@ impl DataPlane {
                 if !batch.receipts.is_empty() {
                     link.push_receipts(&header, batch.last, &mut batch.receipts);
                 }
-                let marks = (&stamps, wants_disk);
-                link.push_ops(&header, &actors, marks, (batch.last, count), ops);
+                let marks = Marks {
+                    stamps: &stamps,
+                    wants_disk,
+                };
+                link.push_ops(&header, &actors, marks, batch.last, count, ops);
                 link.limit_restamps(restamp_until_us);
                 link.discount(repair_bytes);
             }

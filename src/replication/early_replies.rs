@@ -46,7 +46,8 @@ impl DataPlane {
     pub(crate) fn put_logged(
         &self,
         peer: NodeId,
-        (pending, asks): (&PendingReplies, &[ForwardedRequest]),
+        pending: &PendingReplies,
+        asks: &[ForwardedRequest],
         out: &mut Vec<u8>,
     ) {
         let peer = self.view.index_of(peer);

@@ -90,11 +90,12 @@ impl DataPlane {
     /// Whether expiry need not wait for unreachable members. A single node has none. A cache may lose any key, and needs
     /// the memory.
     fn ignores_splits(&self) -> bool {
+        if is_planted(Wrong::CopiesEndThemselves) || is_planted(Wrong::StrongExpiresInPlace) {
+            return true;
+        }
         let keyspace = &self.node.keyspace;
         self.view.alone && (self.view.number > 0 || keyspace.grace_ms() == 0)
             || keyspace.eviction.is_on()
-            || is_planted(Wrong::CopiesEndThemselves)
-            || is_planted(Wrong::StrongExpiresInPlace)
     }
 
     /// The time after its expiry at which a collection is deleted. Another zone may have extended the TTL of a local
@@ -117,9 +118,10 @@ impl DataPlane {
 
     /// Whether [`Self::end`] must leave this key alone.
     pub(crate) fn expires_by_transaction(&self, key: &[u8]) -> bool {
-        !self.view.alone
-            && self.node.keyspace.policies.load().is_strong(key)
-            && !is_planted(Wrong::StrongExpiresInPlace)
+        if is_planted(Wrong::StrongExpiresInPlace) {
+            return false;
+        }
+        !self.view.alone && self.node.keyspace.policies.load().is_strong(key)
     }
 
     /// Publishes the queued keyspace notifications for key misses, and for keys whose seat is this node. Discards the
@@ -149,7 +151,10 @@ impl DataPlane {
 
 /// Whether this node's copy of the partition has every acknowledged write.
 fn coordinates(view: &RoutingTable, partition: PartitionId) -> bool {
+    if is_planted(Wrong::CopiesEndThemselves) {
+        return true;
+    }
     let is_seat = view.route(partition).seat == Some(NodeIndex::ME);
     let is_seated = matches!(view.seats.standing(partition), Standing::Seated { .. });
-    view.alone || is_seat && is_seated || is_planted(Wrong::CopiesEndThemselves)
+    view.alone || is_seat && is_seated
 }

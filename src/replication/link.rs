@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::codec;
 use super::codec::epochs::{ABSTAINS, DISKLESS, Epochs};
-use super::codec::framing::{encode_apply, operation, put_frame};
+use super::codec::framing::{Marks, encode_apply, operation, put_frame};
 use super::codec::operations::Acknowledged;
 use super::codec::watermarks::SentFloors;
 use super::quorum::p99::Latency;
@@ -26,7 +26,7 @@ use crate::node::replication::shared_entries::SharedEntries;
 use crate::node::replication::zone_lag::LinkGauge;
 use crate::peer::{FrameKind, Header, LongFrames, Parsed};
 use crate::protocol::seat::Epoch;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Actor, ActorIndex};
 use in_flight::{Answered, Requests};
 use request_age::PeerClock;
@@ -202,10 +202,20 @@ impl Link {
         self.floors = SentFloors::default();
         self.announce(header, actors);
         for group in &self.writes.retained {
-            let (first, last) = (group.first, group.last);
-            let (stamps, out) = (stamps(&group.ops.buffer), (&mut self.out, &mut self.long));
-            // Any of these writes may be waiting for an fsync.
-            encode_apply(header, (&stamps, true), (first, last), &group.ops, out);
+            let marks = Marks {
+                stamps: &stamps(&group.ops.buffer),
+                // Any of these writes may be waiting for an fsync.
+                wants_disk: true,
+            };
+            let numbers = group.first..=group.last;
+            encode_apply(
+                header,
+                marks,
+                numbers,
+                &group.ops,
+                &mut self.out,
+                &mut self.long,
+            );
         }
     }
 
@@ -258,21 +268,27 @@ impl Link {
         ack.committed <= self.writes.last && ack.synced <= ack.committed
     }
 
-    /// Sends and retains a group of operations. `marks` holds the epochs that the peer has not promised yet, and
-    /// whether a write waits for the peer's fsync.
+    /// Sends and retains a group of operations. There are `count` of them, and the last has the number `last`.
     pub(super) fn push_ops(
         &mut self,
         header: &Header,
         actors: &[Actor],
-        marks: (&Epochs, bool),
-        (last, count): (u64, u32),
+        marks: Marks<'_>,
+        last: u64,
+        count: u32,
         ops: impl Into<SharedEntries>,
     ) {
         let (first, ops) = (last + 1 - u64::from(count), ops.into());
         if self.up {
             self.announce(header, actors);
-            let out = (&mut self.out, &mut self.long);
-            encode_apply(header, marks, (first, last), &ops, out);
+            encode_apply(
+                header,
+                marks,
+                first..=last,
+                &ops,
+                &mut self.out,
+                &mut self.long,
+            );
         }
         self.writes.last = last;
         self.writes.retained_bytes += ops.bytes();
@@ -319,9 +335,8 @@ impl Link {
         } else {
             self.writes.committed
         };
-        let refused = !self.writes.refused.is_empty()
-            && self.writes.refused.contains(&number)
-            && !is_planted(Wrong::RefusedCounts);
+        let refused = !self.writes.refused.is_empty() && self.writes.refused.contains(&number);
+        inject!(Wrong::RefusedCounts, refused = false);
         number <= upto && number > self.writes.void && !refused && !self.is_given_up(number)
     }
 
@@ -342,10 +357,9 @@ impl Link {
 
     /// Whether the peer has this operation, and cannot lose it without noticing.
     pub(super) fn has_durably(&self, number: u64) -> bool {
-        self.has(
-            number,
-            !self.writes.is_diskless && !is_planted(Wrong::StrongSkipsFsync),
-        )
+        let needs_fsync = !self.writes.is_diskless;
+        inject!(Wrong::StrongSkipsFsync, needs_fsync = false);
+        self.has(number, needs_fsync)
     }
 
     /// Has everything up to this operation been acknowledged, or given up?

@@ -352,7 +352,8 @@ impl PendingReplies {
                     let is_exec = item.asked.unit.is_some();
                     sent.advance(
                         plane,
-                        (&self.order, &mut self.overtime),
+                        &self.order,
+                        &mut self.overtime,
                         is_exec,
                         last,
                         &mut is_lost,

@@ -18,7 +18,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use self::merge::{Cold, Occupied, Operation};
-use self::reads::Unread;
+use self::reads::DeferredRead;
 use super::codec::Malformed;
 use super::codec::epochs::{self, Epochs};
 use super::codec::forwarded::{ForwardedRequest, commands};
@@ -72,7 +72,7 @@ pub struct Served {
     /// How far the waiting operations have been searched for cold keys.
     searches: Searches,
     /// Reads that wait for keys to load.
-    unread: Vec<Unread>,
+    deferred_reads: Vec<DeferredRead>,
     receipts: receipts::Collector,
 }
 
@@ -198,14 +198,14 @@ impl Served {
             if self.receipts.is_open() && entry.flags & PASSED_ON == 0 {
                 self.receipts.group.add_key(named.database, named.key);
                 if is_unit {
-                    for one in Operation::all(bytes, (0, None)).skip(1) {
+                    for one in Operation::all(bytes, 0, None).skip(1) {
                         self.receipts
                             .group
                             .add_key(one.named.database, one.named.key);
                     }
                 }
             }
-            self.take(node, (first, is_unit), bytes, stage, now);
+            self.take(node, first, is_unit, bytes, stage, now);
             return Ok(());
         }
         match entry.body {
@@ -227,7 +227,7 @@ impl Served {
 
     /// Whether an operation or a read waits for a key from the disk.
     pub(crate) fn is_loading(&self) -> bool {
-        !self.cold.is_empty() || !self.unread.is_empty()
+        !self.cold.is_empty() || !self.deferred_reads.is_empty()
     }
 
     /// Is an acknowledgement due?

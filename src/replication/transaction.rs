@@ -35,7 +35,7 @@ use crate::protocol::transaction::one_round::Proposal;
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
 use crate::resp::{Argv, Protocol, Reply};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId};
 
 /// The answer of a node that is not, or not yet, the partition's seat.
@@ -203,7 +203,7 @@ impl Participant {
         router.set_deadline(self.deadline_us.filter(|_| !proposes));
         self.confirmation.is_pending = false;
         stage.fan_out(true);
-        let refusal = self.admit((&node, &view), &router, stage, terms);
+        let refusal = self.admit(&node, &view, &router, stage, terms);
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
@@ -237,7 +237,7 @@ impl Participant {
                 stats,
                 terms,
             };
-            seat.carry_out(self, (keys, &mut room), &mut router, intent)
+            seat.carry_out(self, keys, &mut room, &mut router, intent)
         });
         stage.fan_out(false);
         router.place(Span {
@@ -256,7 +256,8 @@ impl Participant {
     /// Returns the step's result if it ends or must wait before it touches its keys.
     fn admit(
         &mut self,
-        (node, view): (&Node, &RoutingTable),
+        node: &Node,
+        view: &RoutingTable,
         router: &Router<'_>,
         stage: &mut WriteBatch,
         terms: &Terms,
@@ -407,7 +408,8 @@ impl Participant {
         all: &mut [Self],
         pending: &mut PendingReplies,
         plane: &DataPlane,
-        (terms, is_logged): (&Terms, bool),
+        terms: &Terms,
+        is_logged: bool,
     ) {
         for (index, settled) in pending.take_settled() {
             let Some(one) = all.get_mut(index) else {
@@ -442,12 +444,14 @@ impl Participant {
         }
         let view = plane.node.view.load();
         for one in all.iter_mut().filter(|one| one.answer.is_some()) {
-            let has_kept = |tenure: Tenure| {
-                tenure.holds(&view, one.partition) || is_planted(Wrong::StrongIgnoresTenure)
-            };
+            let has_kept_tenure = one
+                .tenure
+                .take()
+                .is_none_or(|it| it.holds(&view, one.partition));
+            inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
             let writes = !matches!(one.step, Step::Lock { .. } | Step::Validate { .. });
             let has_written = writes && one.answer.as_ref().is_some_and(Answer::is_success);
-            if !one.tenure.take().is_none_or(has_kept) || has_written && !is_logged {
+            if !has_kept_tenure || has_written && !is_logged {
                 one.answer = Some(Answer::Unreplicated);
             }
             if let Some(apply) = one.unconfirmed.take()

@@ -73,7 +73,7 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
                     .pulses
                     .lives(to, established.actor, established.peer_hlc);
                 backoff.connected(elapsed());
-                let broken = run_outgoing(&worker, (to, id, path), stream).await;
+                let broken = run_outgoing(&worker, to, id, path, stream).await;
                 tracing::debug!(%id, %broken, "a connection to a peer broke");
                 if let Broken::Replaced(next) = broken {
                     successor = Some(next);

@@ -53,6 +53,18 @@ pub(crate) struct Forwarded {
     is_over: Cell<bool>,
 }
 
+/// One run of a forwarded request.
+#[derive(Clone, Copy)]
+struct Attempt<'a> {
+    ask: &'a ForwardedRequest,
+    /// The request's index in its batch.
+    index: usize,
+    /// The place of its key, if the lookahead has computed that.
+    foreseen: Option<Place>,
+    /// This is a retry whose reads have been compared with other owners.
+    compared: bool,
+}
+
 /// The state that consecutive commands share.
 struct Tools<'a> {
     session: &'a mut Session,
@@ -228,14 +240,14 @@ impl Forwarded {
                 continue;
             }
             let from = batch.output.len();
-            let ran = self.one(
-                (&ask, place),
-                false,
-                tools,
-                (&mut batch.pending, &mut batch.consulted),
-                &mut batch.output,
-                (from, batch.asks.len()),
-            );
+            let attempt = Attempt {
+                ask: &ask,
+                index: batch.asks.len(),
+                foreseen: place,
+                compared: false,
+            };
+            let (pending, consulted) = (&mut batch.pending, &mut batch.consulted);
+            let ran = self.one(attempt, tools, pending, consulted, &mut batch.output, from);
             match batch.ran(batch.asks.len(), ran) {
                 Ended::Replied | Ended::Close | Ended::Sent => {
                     batch.asks.push(ask);
@@ -284,17 +296,22 @@ impl Forwarded {
         done
     }
 
-    /// Runs one request, and appends its reply to `output`, where it starts at offset `from`. `place` is the request's
-    /// index in its batch. `compared`: this is a retry whose reads have been compared with other owners.
+    /// Runs one request, and appends its reply to `output`, where it starts at offset `from`.
     fn one(
         &self,
-        (ask, foreseen): (&ForwardedRequest, Option<Place>),
-        compared: bool,
+        attempt: Attempt<'_>,
         tools: &mut Tools<'_>,
-        (pending, consulted): (&mut PendingReplies, &mut Consulted),
+        pending: &mut PendingReplies,
+        consulted: &mut Consulted,
         output: &mut Vec<u8>,
-        (from, place): (usize, usize),
+        from: usize,
     ) -> Ran {
+        let Attempt {
+            ask,
+            index,
+            foreseen,
+            compared,
+        } = attempt;
         let worker = &self.worker;
         let Tools { stage, .. } = tools;
         prepare(tools.session, ask);
@@ -363,14 +380,14 @@ impl Forwarded {
         router.place(Span {
             from,
             to: output.len(),
-            asked_from: place,
-            asked_to: place,
+            asked_from: index,
+            asked_to: index,
         });
         if router.declines_repeat() {
             Reply::new(output, protocol_of(ask)).error(&tools.plane.unknown_outcome());
             ended = Ended::Replied;
         } else if let (Some(id), true, Ended::Replied) = (ask.id, wrote, &ended) {
-            pending.issue_receipt(stage, place, id, output.get(from..).unwrap_or_default());
+            pending.issue_receipt(stage, index, id, output.get(from..).unwrap_or_default());
         }
         Ran {
             ended,

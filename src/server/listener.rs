@@ -339,7 +339,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
             Ok(stream) => {
                 let repair = Rc::clone(repair);
                 task::local("peer", async move {
-                    let broken = peers::serve(&repair, stream, (peer, life)).await;
+                    let broken = peers::serve(&repair, stream, peer, life).await;
                     tracing::debug!(%peer, %broken, "a peer's connection ended");
                 });
             }

@@ -21,6 +21,32 @@ use crate::worker::rpc::Calls;
 /// For each owner that has answered, one report for each write.
 type Reports = BTreeMap<NodeIndex, Vec<Report>>;
 
+/// What an owner must do for an inquiry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    Report,
+    /// Copy the writes to the other owners, and report only if W nodes then have them.
+    Spread,
+}
+
+/// The result of the search for one write.
+struct Outcome<'w> {
+    write: &'w LostWrite,
+    finding: Finding,
+    /// The owners that must spread the write before the finding is valid.
+    spreaders: BTreeSet<NodeIndex>,
+}
+
+impl<'w> Outcome<'w> {
+    fn unknown(write: &'w LostWrite) -> Self {
+        Self {
+            write,
+            finding: Finding::Unknown,
+            spreaders: BTreeSet::new(),
+        }
+    }
+}
+
 /// Returns one finding for each write.
 pub(super) async fn find(worker: &Worker, lost: &[LostWrite], deadline: Instant) -> Vec<Finding> {
     let seats: BTreeSet<NodeIndex> = lost.iter().map(|write| write.seat).collect();
@@ -61,53 +87,71 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Polls the owners until every write has a finding or the deadline passes. Then asks them to spread the writes
-    /// that need more copies.
+    /// Returns one finding for each write.
     async fn run(&self, writes: &[&LostWrite]) -> Vec<Finding> {
         let partitions = writes.iter().flat_map(|write| &write.partitions);
         let owners: BTreeSet<NodeIndex> = partitions.flat_map(|at| self.owners(*at)).collect();
-        let judged = loop {
-            let reports = self.ask(&owners, writes, false).await;
-            let all = writes.iter().enumerate();
-            let judged: Vec<_> = all
-                .map(|(index, write)| self.judge(write, index, &reports))
-                .collect();
-            if judged.iter().all(Option::is_some) || self.worker.node.clock.now() >= self.deadline {
-                break judged;
-            }
-            sleep(RETRY).await;
-        };
-        let judged = judged
-            .into_iter()
-            .map(|it| it.unwrap_or((Finding::Unknown, BTreeSet::new())));
-        let (mut findings, holders): (Vec<_>, Vec<_>) = judged.unzip();
+        let mut outcomes = self.poll(&owners, writes).await;
         for &owner in &owners {
-            let all = writes.iter().copied().zip(&mut findings).zip(&holders);
-            let held = all.filter(|(_, holders)| holders.contains(&owner));
-            let (writes, findings): (Vec<_>, Vec<_>) = held.map(|(both, _)| both).unzip();
-            if !writes.is_empty()
-                && self
-                    .ask(&BTreeSet::from([owner]), &writes, true)
-                    .await
-                    .is_empty()
-            {
-                for finding in findings {
-                    *finding = Finding::Unknown;
-                }
-            }
+            self.spread_from(owner, &mut outcomes).await;
         }
         // A seat that restarted before the copies arrived may have served without these writes.
-        if holders.iter().any(|holders| !holders.is_empty()) {
-            let reports = self.ask(&owners, writes, false).await;
-            if reports.values().flatten().any(|it| it.has_restarted) {
-                for (finding, holders) in findings.iter_mut().zip(&holders) {
-                    if !holders.is_empty() {
-                        *finding = Finding::Unknown;
-                    }
-                }
+        let was_spread = |outcome: &Outcome<'_>| !outcome.spreaders.is_empty();
+        if outcomes.iter().any(was_spread) && self.has_seat_restarted(&owners, writes).await {
+            for outcome in outcomes.iter_mut().filter(|it| was_spread(it)) {
+                outcome.finding = Finding::Unknown;
             }
         }
-        findings
+        outcomes.into_iter().map(|it| it.finding).collect()
+    }
+
+    /// Polls the owners until every write has an outcome or the deadline passes.
+    async fn poll<'w>(
+        &self,
+        owners: &BTreeSet<NodeIndex>,
+        writes: &[&'w LostWrite],
+    ) -> Vec<Outcome<'w>> {
+        loop {
+            let reports = self.ask(owners, writes, Request::Report).await;
+            let mut outcomes = Vec::with_capacity(writes.len());
+            let mut is_complete = true;
+            for (index, write) in writes.iter().enumerate() {
+                let outcome = self.judge(write, index, &reports);
+                is_complete &= outcome.is_some();
+                outcomes.push(outcome.unwrap_or_else(|| Outcome::unknown(write)));
+            }
+            if is_complete || self.worker.node.clock.now() >= self.deadline {
+                return outcomes;
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Has `owner` spread the writes that depend on it. If it fails, their outcomes are unknown.
+    async fn spread_from(&self, owner: NodeIndex, outcomes: &mut [Outcome<'_>]) {
+        let dependent = outcomes
+            .iter_mut()
+            .filter(|it| it.spreaders.contains(&owner));
+        let dependent: Vec<_> = dependent.collect();
+        if dependent.is_empty() {
+            return;
+        }
+        let writes: Vec<&LostWrite> = dependent.iter().map(|it| it.write).collect();
+        let reports = self.ask(&[owner].into(), &writes, Request::Spread).await;
+        if reports.is_empty() {
+            for outcome in dependent {
+                outcome.finding = Finding::Unknown;
+            }
+        }
+    }
+
+    async fn has_seat_restarted(
+        &self,
+        owners: &BTreeSet<NodeIndex>,
+        writes: &[&LostWrite],
+    ) -> bool {
+        let reports = self.ask(owners, writes, Request::Report).await;
+        reports.values().flatten().any(|it| it.has_restarted)
     }
 
     /// The owners of a partition, except the failed seat.
@@ -117,29 +161,31 @@ impl Search<'_> {
         owners.filter(|owner| *owner != self.seat).collect()
     }
 
-    /// Returns the finding for the write at `index` of the reports, and the owners that must spread their copies before
-    /// that finding is valid. `None`: the caller must ask again.
-    fn judge(
+    /// Judges the write at `index` of the reports. All of its partitions must agree. `None`: the caller must ask again.
+    fn judge<'w>(
         &self,
-        write: &LostWrite,
+        write: &'w LostWrite,
         index: usize,
         reports: &Reports,
-    ) -> Option<(Finding, BTreeSet<NodeIndex>)> {
-        let (mut holders, mut reply) = (BTreeSet::new(), None);
-        let (mut held, mut untraced, mut has_crashed) = (0, 0, true);
+    ) -> Option<Outcome<'w>> {
+        let (mut spreaders, mut reply, mut has_crashed) = (BTreeSet::new(), None, true);
+        // The numbers of partitions in which an owner has the write, and in which none has a trace of it.
+        let (mut held, mut untraced) = (0, 0);
         let report_of = |owner: &NodeIndex| reports.get(owner).and_then(|all| all.get(index));
         for partition in &write.partitions {
             let owners = self.owners(*partition);
             match judge(&owners.iter().map(report_of).collect::<Vec<_>>()) {
                 verdict @ (Verdict::Confirmed(holder) | Verdict::Spread(holder)) => {
                     let holder = owners.get(holder)?;
-                    (reply, held) = (report_of(holder), held + 1);
+                    reply = report_of(holder);
+                    held += 1;
                     if matches!(verdict, Verdict::Spread(_)) {
-                        holders.insert(*holder);
+                        spreaders.insert(*holder);
                     }
                 }
                 Verdict::Untraced { has_crashed: here } => {
-                    (untraced, has_crashed) = (untraced + 1, has_crashed && here);
+                    untraced += 1;
+                    has_crashed &= here;
                 }
                 Verdict::Wait => return None,
                 Verdict::Unknown => {}
@@ -163,21 +209,25 @@ impl Search<'_> {
             },
             _ => Finding::Unknown,
         };
-        Some((finding, holders))
+        Some(Outcome {
+            write,
+            finding,
+            spreaders,
+        })
     }
 
-    /// Asks these owners at once. With `spreads`, an owner answers only if W nodes have the writes afterwards.
+    /// Asks these owners at once.
     async fn ask(
         &self,
         owners: &BTreeSet<NodeIndex>,
         writes: &[&LostWrite],
-        spreads: bool,
+        request: Request,
     ) -> Reports {
         let (worker, mut calls) = (self.worker, Calls::new());
         let inquiry = rpc::Inquiry {
             seat: self.seat_id,
             age_us: worker.node.mono_us().saturating_sub(self.sent_us),
-            spreads,
+            spreads: request == Request::Spread,
             ids: writes.iter().map(|write| write.tracer.id).collect(),
         };
         let call = rpc::Receipts::call(&inquiry);

@@ -98,7 +98,9 @@ impl Drop for Attached<'_> {
 /// Runs an outgoing connection from the end of its handshake until it breaks.
 pub(crate) async fn run_outgoing(
     worker: &Rc<Worker>,
-    (to, id, path): (NodeIndex, NodeId, Path),
+    to: NodeIndex,
+    id: NodeId,
+    path: Path,
     stream: Stream,
 ) -> Broken {
     let wire = Rc::new(Wire::new(stream));
@@ -207,7 +209,8 @@ fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(
 pub(crate) async fn serve(
     repair: &Rc<Repair>,
     stream: Stream,
-    (peer, life): (NodeId, Actor),
+    peer: NodeId,
+    life: Actor,
 ) -> Broken {
     let worker = &repair.worker;
     let connected = worker.node.keyspace.floors.retirement.connect(peer, life);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::handle::{ClientHandle, ClientKind};
 use super::kept_bytes;
 use crate::resp::{Protocol, Reply};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 
 /// Beyond this, the held invalidations become one that covers everything.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -87,8 +87,9 @@ impl Tracker {
         if self.is_starting {
             return;
         }
-        if !self.is_reading || self.redirect.is_none() || is_planted(Wrong::RedirectOvertakesReply)
-        {
+        let may_overtake_reply = self.is_reading && self.redirect.is_some();
+        inject!(Wrong::RedirectOvertakesReply, may_overtake_reply = false);
+        if !may_overtake_reply {
             return self.send(own, keys);
         }
         let sizes = keys.into_iter().flatten().map(|key| kept_bytes(key));

@@ -3,6 +3,9 @@
 //!
 //! Bugs can be injected only in unit tests or with the `simulation` feature, and affect only the injecting thread. In
 //! other builds, [`is_planted`] is the constant `false`.
+//!
+//! A bug has a statement of its own, never a term in the expression that states a rule. That is `if is_planted(..)`, or
+//! `inject!` after the rule. A reader can skip both.
 
 macro_rules! wrong {
     ($($name:ident $text:literal)*) => {
@@ -183,6 +186,18 @@ pub fn is_planted(wrong: Wrong) -> bool {
 pub const fn is_planted(_wrong: Wrong) -> bool {
     false
 }
+
+/// `inject!(Wrong::Bug, name = value)` gives the variable `name` a wrong value if that bug is injected.
+macro_rules! inject {
+    ($wrong:expr, $name:ident = $value:expr) => {
+        let $name = if $crate::types::planted::is_planted($wrong) {
+            $value
+        } else {
+            $name
+        };
+    };
+}
+pub(crate) use inject;
 
 /// Whether any bug is injected on this thread. An invariant that other components uphold may then be broken.
 pub(crate) fn has_injected_bug() -> bool {

@@ -44,7 +44,10 @@ fn check_change(context: &Context<'_>, prefix: &[u8], next: &Policies) -> Result
     if cannot_wait && next.is_strong(prefix) {
         return Err("ERR keys cannot become strong inside MULTI or a script".to_owned());
     }
-    context.node.check_policy_change(prefix, next)
+    context
+        .node
+        .policy_rules()
+        .check_policy_change(prefix, next)
 }
 
 pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -95,7 +98,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut policies = context.node.keyspace.policies.load().as_ref().clone();
     policies.set_with(prefix, policy, function.as_deref());
     let text = policies.text(prefix);
-    context.node.check_policy(&policy)?;
+    context.node.policy_rules().check_policy(&policy)?;
     check_change(context, prefix, &policies)?;
     let facts = &context.node.facts;
     if facts.activation.is_known(prefix)

@@ -20,7 +20,7 @@ pub(super) fn writes(node: &Node, args: &mut Args<'_>) -> Result<Writes, Command
     let writes = Writes::parse(args.bytes()?).ok_or(CommandError::Syntax)?;
     node.view.load().require(Capability::LocalWrites)?;
     if writes == Writes::Local {
-        node.check_own_zone()?;
+        node.policy_rules().check_own_zone()?;
     }
     Ok(writes)
 }

@@ -163,7 +163,7 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if let Some(problem) = config::problems(&config).iter().chain(&quorums).next() {
         return Err(format!("ERR CONFIG SET failed - {problem}").into());
     }
-    context.node.check_settings(&config)?;
+    context.node.policy_rules().check_settings(&config)?;
     if seen.iter().any(|name| name.starts_with("tls.")) {
         let loaded = config.load_certificates();
         loaded.map_err(|problem| format!("ERR CONFIG SET failed - {problem}"))?;

@@ -35,8 +35,10 @@ impl Intents {
             keys.lock_all();
             let run = DryRun::begin(&mut keys, at, &effects, now);
             let deltas = apply_effects(
-                (node, &bench.stats),
-                (keys, &mut room),
+                node,
+                &bench.stats,
+                keys,
+                &mut room,
                 effects.iter().map(|it| (it, Direct)),
                 now,
                 |keys, replies| run.finish(keys, id, Some(Epoch::forgotten(Hlc(1))), replies),

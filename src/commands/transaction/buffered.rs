@@ -31,7 +31,7 @@ use crate::node::transaction::{
 use crate::node::{Keyspace, Locked, Node, Refusal, WriteBatch, is_as_it_was};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply};
 use crate::session::{ClientHandle, Session, Watched};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, WallMs};
 
 /// A run takes no further command of a divisible job after this long, because it blocks its worker.
@@ -292,9 +292,10 @@ impl Workspace {
         let (mut results, mut stopped, mut has_joined_scripts) = (Vec::new(), None, false);
         self.commands_begun = 0;
         for (index, job) in jobs.enumerate() {
-            if self.has_watch_failed(&mut lock(&run.keyspace, now, &mut run.stage), job)
-                && !is_planted(Wrong::WatchIsUnchecked)
-            {
+            let has_failed =
+                self.has_watch_failed(&mut lock(&run.keyspace, now, &mut run.stage), job);
+            inject!(Wrong::WatchIsUnchecked, has_failed = false);
+            if has_failed {
                 results.push(None);
                 continue;
             }

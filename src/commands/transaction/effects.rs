@@ -22,8 +22,10 @@ pub(crate) struct ReplayRoom {
 /// Applies effects whose keys are locked and loaded. `then` is the transaction's clock reading. `finish` runs afterwards,
 /// under the same lock, and gets the replies of the replayed commands.
 pub(crate) fn apply_effects<'e, 'a, T>(
-    (node, stats): (&'a Node, &'a WorkerStats),
-    (keys, room): (Locked<'a>, &'a mut ReplayRoom),
+    node: &'a Node,
+    stats: &'a WorkerStats,
+    keys: Locked<'a>,
+    room: &'a mut ReplayRoom,
     effects: impl Iterator<Item = (&'e Effect, impl Applier)>,
     then: WallMs,
     finish: impl FnOnce(&mut Locked<'_>, Replies) -> T,

@@ -39,7 +39,8 @@ pub(super) fn with_cluster() -> Round {
 
 pub(super) async fn run(
     config: &Config,
-    (me, local): (&MemberEntry, &Local),
+    me: &MemberEntry,
+    local: &Local,
     request: &[MemberEntry],
 ) -> Polled {
     let (mut round, mut refusal) = (Round::default(), None);

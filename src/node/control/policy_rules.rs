@@ -1,6 +1,7 @@
 //! Refuses policies, settings and layouts that contradict each other. Each rule applies to whichever comes second.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::config::{Config, PolicyConfig, check_strong_count};
 use crate::node::replication::routing_table::{NodeInfo, Route, RoutingTable};
@@ -56,28 +57,41 @@ fn require_owner(view: &RoutingTable, zone: &str) -> Result<(), String> {
     }
 }
 
-/// Each error is the reply to the client.
 impl Node {
+    pub(crate) fn policy_rules(&self) -> PolicyRules {
+        PolicyRules {
+            config: self.config.load_full(),
+            view: self.view.load_full(),
+            policies: self.keyspace.policies.load_full(),
+        }
+    }
+}
+
+/// The rules, applied to a node's current settings, routing table and policies. Each error is the reply to the client.
+pub(crate) struct PolicyRules {
+    config: Arc<Config>,
+    view: Arc<RoutingTable>,
+    policies: Arc<Policies>,
+}
+
+impl PolicyRules {
     /// Checks a new policy against the settings and the layout.
     pub(crate) fn check_policy(&self, policy: &Policy) -> Result<(), String> {
-        if let Some(problem) = problem(policy, &self.config.load()) {
+        if let Some(problem) = problem(policy, &self.config) {
             return Err(format!("ERR {problem}"));
         }
         if policy.writes != Some(Writes::Local) {
             return Ok(());
         }
-        let view = self.view.load();
-        zones(&view)
+        zones(&self.view)
             .into_iter()
-            .try_for_each(|zone| require_owner(&view, zone))
+            .try_for_each(|zone| require_owner(&self.view, zone))
     }
 
     /// Checks that this node's zone can coordinate every key.
     pub(crate) fn check_own_zone(&self) -> Result<(), String> {
-        let view = self.view.load();
-        view.nodes
-            .first()
-            .map_or(Ok(()), |me| require_owner(&view, &me.zone))
+        let me = self.view.nodes.first();
+        me.map_or(Ok(()), |me| require_owner(&self.view, &me.zone))
     }
 
     /// Checks that enough members are present for the keys of `prefix` to become strong, or to become ordinary.
@@ -86,10 +100,7 @@ impl Node {
             let count = next.iter().filter(|(_, it)| it.strong).count();
             check_strong_count(count).map_err(|problem| format!("ERR {problem}"))?;
         }
-        match (
-            self.keyspace.policies.load().is_strong(prefix),
-            next.is_strong(prefix),
-        ) {
+        match (self.policies.is_strong(prefix), next.is_strong(prefix)) {
             (false, true) => self.require_all_members(),
             (true, false) => self.require_majority(),
             _ => Ok(()),
@@ -97,9 +108,8 @@ impl Node {
     }
 
     pub(crate) fn require_all_members(&self) -> Result<(), String> {
-        let view = self.view.load();
         let is_absent = |it: &&NodeInfo| !(it.gone || it.reachable && it.linked);
-        view.nodes.iter().find(is_absent).map_or(Ok(()), |it| {
+        self.view.nodes.iter().find(is_absent).map_or(Ok(()), |it| {
             let (name, state) = (
                 &it.name,
                 if it.linked {
@@ -116,8 +126,7 @@ impl Node {
 
     /// A minority must not begin ordinary writes while the majority still reports the policy as active.
     fn require_majority(&self) -> Result<(), String> {
-        let view = self.view.load();
-        let members = view.nodes.iter().filter(|it| it.member && !it.gone);
+        let members = self.view.nodes.iter().filter(|it| it.member && !it.gone);
         let (all, up) = (
             members.clone().count(),
             members.filter(|it| it.reachable).count(),
@@ -134,16 +143,16 @@ impl Node {
     /// Checks new settings against the policies. Concurrent commands can leave a contradiction, which does not block
     /// unrelated settings.
     pub(crate) fn check_settings(&self, next: &Config) -> Result<(), String> {
-        let (policies, before) = (self.keyspace.policies.load(), self.config.load());
+        let (policies, before) = (&self.policies, &self.config);
         for (prefix, policy) in policies.iter() {
-            if let (None, Some(problem)) = (problem(policy, &before), problem(policy, next)) {
+            if let (None, Some(problem)) = (problem(policy, before), problem(policy, next)) {
                 let prefix = Printable::new(prefix);
                 return Err(format!(
                     "ERR CONFIG SET failed - policy '{prefix}': {problem}"
                 ));
             }
         }
-        let (n, zones) = (next.cluster.n, zones(&self.view.load()).len());
+        let (n, zones) = (next.cluster.n, zones(&self.view).len());
         if policies.has_local() && n < before.cluster.n && usize::from(n) < zones {
             return Err(format!(
                 "ERR CONFIG SET failed - WRITES LOCAL needs an owner in each of {zones} zones, but cluster.n is {n}"
@@ -154,7 +163,7 @@ impl Node {
 
     /// Checks a planned layout against the policies.
     pub(crate) fn check_layout(&self, layout: &Layout) -> Result<(), String> {
-        if !self.keyspace.policies.load().has_local() {
+        if !self.policies.has_local() {
             return Ok(());
         }
         let zones: BTreeSet<&str> = layout.members().iter().map(|it| &*it.zone).collect();

@@ -14,7 +14,7 @@ use crate::protocol::seat::{Epoch, Input, Message, Partitions};
 use crate::types::{Hlc, NodeId, PartitionId};
 
 #[derive(Debug, Default)]
-struct News {
+struct Queue {
     /// The latest epoch that each peer has reported as its promise for a partition.
     promised: BTreeMap<(NodeId, PartitionId), Epoch>,
     /// The nodes that coordinated a write without being the seat, with the latest epoch of those writes.
@@ -22,27 +22,27 @@ struct News {
     /// The synced partitions, by claim and peer.
     exchanged: BTreeMap<(Hlc, NodeId), Partitions>,
     /// The last ticket issued.
-    given: u64,
+    last_ticket: u64,
 }
 
 /// The pending events for the seat machine.
 #[derive(Debug, Default)]
-pub struct SeatNews {
-    news: Mutex<News>,
+pub struct SeatEvents {
+    queue: Mutex<Queue>,
     /// The last ticket that the published routing table reflects.
-    taken: AtomicU64,
+    published_ticket: AtomicU64,
     wake: Notify,
     is_zone_wanted: AtomicBool,
 }
 
-impl SeatNews {
+impl SeatEvents {
     /// Adds an event with `put`, wakes the control task and returns the event's ticket.
-    fn give(&self, put: impl FnOnce(&mut News)) -> u64 {
-        let mut news = self.news.lock();
-        put(&mut news);
-        news.given += 1;
-        let ticket = news.given;
-        drop(news);
+    fn push(&self, put: impl FnOnce(&mut Queue)) -> u64 {
+        let mut queue = self.queue.lock();
+        put(&mut queue);
+        queue.last_ticket += 1;
+        let ticket = queue.last_ticket;
+        drop(queue);
         self.wake.notify_one();
         ticket
     }
@@ -50,9 +50,9 @@ impl SeatNews {
     /// Queues the promises in an acknowledgement by `from`. The acknowledgement counts only once the ticket is
     /// published.
     pub fn promised(&self, from: NodeId, notices: &[(PartitionId, Epoch)]) -> u64 {
-        self.give(|news| {
+        self.push(|queue| {
             for (partition, epoch) in notices {
-                let known = news.promised.entry((from, *partition)).or_insert(*epoch);
+                let known = queue.promised.entry((from, *partition)).or_insert(*epoch);
                 *known = (*known).max(*epoch);
             }
         })
@@ -60,9 +60,9 @@ impl SeatNews {
 
     /// Reports that this node has applied writes which `from` coordinated without being the seat.
     pub fn wrote_foreign(&self, from: NodeId, writes: &[(PartitionId, Option<Epoch>)]) -> u64 {
-        self.give(|news| {
+        self.push(|queue| {
             for (partition, epoch) in writes {
-                let known = news.foreign.entry((from, *partition)).or_insert(*epoch);
+                let known = queue.foreign.entry((from, *partition)).or_insert(*epoch);
                 *known = (*known).max(*epoch);
             }
         })
@@ -70,8 +70,8 @@ impl SeatNews {
 
     /// Reports that a partition's sync with a peer, which the seat claim `claim` needed, has finished.
     pub fn exchanged(&self, claim: Hlc, partition: PartitionId, with: NodeId) -> u64 {
-        self.give(|news| {
-            let partitions = news.exchanged.entry((claim, with)).or_default();
+        self.push(|queue| {
+            let partitions = queue.exchanged.entry((claim, with)).or_default();
             partitions.insert(partition);
         })
     }
@@ -88,52 +88,52 @@ impl SeatNews {
 
     /// Takes all events, with the ticket to pass to [`Self::published`].
     pub fn take(&self) -> (Vec<Input>, u64) {
-        let mut news = self.news.lock();
+        let mut queue = self.queue.lock();
         let mut inputs = Vec::new();
-        if self.is_published(news.given) {
-            return (inputs, news.given);
+        if self.is_published(queue.last_ticket) {
+            return (inputs, queue.last_ticket);
         }
-        let mut told: BTreeMap<NodeId, BTreeMap<Epoch, Partitions>> = BTreeMap::new();
-        for ((from, partition), epoch) in std::mem::take(&mut news.promised) {
-            let promises = told.entry(from).or_default();
+        let mut promises_by_peer: BTreeMap<NodeId, BTreeMap<Epoch, Partitions>> = BTreeMap::new();
+        for ((from, partition), epoch) in std::mem::take(&mut queue.promised) {
+            let promises = promises_by_peer.entry(from).or_default();
             promises.entry(epoch).or_default().insert(partition);
         }
-        for (from, promises) in told {
+        for (from, promises) in promises_by_peer {
             let promises = promises.into_iter().collect();
             inputs.push(Input::Received {
                 from,
                 message: Message::Promised { promises },
             });
         }
-        for ((from, partition), epoch) in std::mem::take(&mut news.foreign) {
+        for ((from, partition), epoch) in std::mem::take(&mut queue.foreign) {
             inputs.push(Input::WroteForeign {
                 partition,
                 epoch,
                 from,
             });
         }
-        for ((claim, with), partitions) in std::mem::take(&mut news.exchanged) {
+        for ((claim, with), partitions) in std::mem::take(&mut queue.exchanged) {
             inputs.push(Input::Exchanged {
                 claim,
                 partitions,
                 with,
             });
         }
-        (inputs, news.given)
+        (inputs, queue.last_ticket)
     }
 
-    /// Records that the workers' view reflects all events up to this ticket.
+    /// Records that the published routing table reflects all events up to this ticket.
     pub fn published(&self, ticket: u64) {
-        self.taken.fetch_max(ticket, Ordering::Release);
+        self.published_ticket.fetch_max(ticket, Ordering::Release);
     }
 
-    /// Whether the workers' view reflects this ticket.
+    /// Whether the published routing table reflects this ticket.
     pub fn is_published(&self, ticket: u64) -> bool {
-        self.taken.load(Ordering::Acquire) >= ticket
+        self.published_ticket.load(Ordering::Acquire) >= ticket
     }
 
     /// Waits until there is something to take.
-    pub async fn some(&self) {
+    pub(crate) async fn wait(&self) {
         self.wake.notified().await;
     }
 }
@@ -144,16 +144,16 @@ mod tests {
 
     #[test]
     fn events_are_merged_and_a_ticket_covers_earlier_ones() {
-        let news = SeatNews::default();
+        let events = SeatEvents::default();
         let (from, p) = (NodeId(2), PartitionId(3));
         let epoch = |hlc| Epoch {
             hlc: Hlc(hlc),
             node: NodeId(3),
         };
-        news.promised(from, &[(p, epoch(7))]);
-        news.promised(from, &[(p, epoch(5)), (PartitionId(4), epoch(7))]);
-        let last = news.wrote_foreign(from, &[(p, None)]);
-        let (inputs, ticket) = news.take();
+        events.promised(from, &[(p, epoch(7))]);
+        events.promised(from, &[(p, epoch(5)), (PartitionId(4), epoch(7))]);
+        let last = events.wrote_foreign(from, &[(p, None)]);
+        let (inputs, ticket) = events.take();
         assert_eq!(ticket, last);
         let partitions = [p, PartitionId(4)].into_iter().collect();
         let message = Message::Promised {
@@ -170,9 +170,9 @@ mod tests {
                 }
             ]
         );
-        assert!(!news.is_published(1));
-        news.published(ticket);
-        assert!(news.is_published(1));
-        assert_eq!(news.take().0, []);
+        assert!(!events.is_published(1));
+        events.published(ticket);
+        assert!(events.is_published(1));
+        assert_eq!(events.take().0, []);
     }
 }

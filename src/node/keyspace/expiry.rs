@@ -2,15 +2,16 @@
 //!
 //! Expired keys are *reaped*, and tombstones below the floor are dropped (*forgotten*). Neither is a write. A reaped
 //! version loses its value but keeps its dot and expiry time, so replicas still compare equal. Collections expire
-//! differently: see `collections`.
+//! differently: see `collections`. `gc_rule` decides which tombstones may go.
 
 mod collections;
 pub(in crate::node) mod fields;
+mod gc_rule;
 pub(super) mod index;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use self::gc_rule::GcPass;
 use super::Keyspace;
 use super::events::EXPIRED;
 use super::locked::Locked;
@@ -20,11 +21,11 @@ use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
 use crate::protocol::gc::outage::OutageId;
 use crate::protocol::transaction::LockId;
+use crate::protocol::transaction::locks::Scope;
 use crate::record::{self, Peek, Record};
 use crate::store::table::{Entry, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
-use crate::version::Floor;
 
 pub use collections::{Ended, Overdue};
 pub(crate) use fields::Expired;
@@ -38,89 +39,141 @@ pub fn reap_due(
     budget: usize,
     overdue: &mut Vec<Overdue>,
 ) -> usize {
-    let mut reaped = 0;
-    let before = overdue.len();
-    let partitions = keyspace.partition_count();
-    // Start at a random partition, so that busy ones do not starve the others.
-    let first = stage.sampler.below(usize::from(partitions)) as u16;
-    for id in (first..partitions).chain(0..first).map(PartitionId) {
+    let partitions = from_random_start(keyspace, stage);
+    let mut pass = ExpiryPass {
+        keyspace,
+        stage,
+        now,
+        budget,
+        reaped: 0,
+        overdue: Vec::new(),
+    };
+    for id in partitions {
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
             continue;
         };
         // A prepared transaction may extend the TTL of its keys.
         let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
         for (database, space) in partition.spaces_mut() {
-            let mut skipped = Vec::new();
-            while reaped + overdue.len() - before < budget
-                && let Some((at, token)) = space.expiring.pop_due(now)
-            {
-                if prepared.contains(&LockId { database, token }) {
-                    skipped.push((at, token));
-                    continue;
-                }
-                let mark = stage.notices.mark();
-                for key in space.table.keys_of(token) {
-                    if let Some(since) = space.overdue_since(token, &key, now) {
-                        // The collection is rechecked until the seat deletes it. Notify clients only the first time.
-                        if since == at {
-                            stage.notices.removed(database, &key);
-                            space.waiting.removed(&key, now, &mut stage.invited);
-                        }
-                        overdue.push(Overdue {
-                            partition: id,
-                            database,
-                            key,
-                            since,
-                        });
-                        continue;
+            pass.expire_keys(id, database, space, &prepared);
+            pass.expire_fields(id, database, space, &prepared);
+        }
+        if pass.budget_left() == 0 {
+            break;
+        }
+    }
+    overdue.append(&mut pass.overdue);
+    let expired = &keyspace.sums.expired_keys;
+    expired.fetch_add(pass.reaped as u64, Ordering::Relaxed);
+    pass.reaped
+}
+
+/// All partitions, starting at a random one, so that busy ones do not starve the others.
+fn from_random_start(
+    keyspace: &Keyspace,
+    stage: &mut WriteBatch,
+) -> impl Iterator<Item = PartitionId> + use<> {
+    let count = keyspace.partition_count();
+    let first = stage.sampler.below(usize::from(count)) as u16;
+    (first..count).chain(0..first).map(PartitionId)
+}
+
+/// One call of [`reap_due`].
+struct ExpiryPass<'a> {
+    keyspace: &'a Keyspace,
+    stage: &'a mut WriteBatch,
+    now: WallMs,
+    /// The most keys to reap or to list as overdue.
+    budget: usize,
+    reaped: usize,
+    overdue: Vec<Overdue>,
+}
+
+impl ExpiryPass<'_> {
+    fn budget_left(&self) -> usize {
+        self.budget.saturating_sub(self.reaped + self.overdue.len())
+    }
+
+    /// Handles the keys whose TTL has ended, except those that are `prepared`.
+    fn expire_keys(
+        &mut self,
+        id: PartitionId,
+        database: Database,
+        space: &mut Space,
+        prepared: &Scope,
+    ) {
+        let mut skipped = Vec::new();
+        while self.budget_left() > 0
+            && let Some((due, token)) = space.expiring.pop_due(self.now)
+        {
+            if prepared.contains(&LockId { database, token }) {
+                skipped.push((due, token));
+                continue;
+            }
+            let mark = self.stage.notices.mark();
+            for key in space.table.keys_of(token) {
+                if let Some(since) = space.overdue_since(token, &key, self.now) {
+                    // The collection is rechecked until the seat deletes it. Notify clients only the first time.
+                    if since == due {
+                        self.stage.notices.removed(database, &key);
+                        space
+                            .waiting
+                            .removed(&key, self.now, &mut self.stage.invited);
                     }
-                    let place = Reaped {
+                    self.overdue.push(Overdue {
+                        partition: id,
+                        database,
+                        key,
+                        since,
+                    });
+                } else {
+                    let at = ExpiredKey {
                         id,
                         database,
                         token,
                         key: &key,
                     };
-                    reaped += usize::from(reap(keyspace, space, stage, &place, now));
-                }
-                if is_left_to_seat(keyspace, stage, (id, token), at) {
-                    stage.notices.withdraw(mark);
+                    let is_gone = reap(self.keyspace, space, self.stage, &at, self.now);
+                    self.reaped += usize::from(is_gone);
                 }
             }
-            for due in skipped {
-                space.expiring.insert(due);
-            }
-            let left = budget.saturating_sub(reaped + overdue.len() - before);
-            let is_held = |token| prepared.contains(&LockId { database, token });
-            for key in space.check_fields((now, left), is_held) {
-                // This replica hides the fields from now on, even if the seat removes them later.
-                stage.notices.removed(database, &key);
-                overdue.push(Overdue {
-                    partition: id,
-                    database,
-                    key,
-                    since: now,
-                });
+            if self.is_left_to_seat(id, token, due) {
+                self.stage.notices.withdraw(mark);
             }
         }
-        if reaped + overdue.len() - before >= budget {
-            break;
+        for entry in skipped {
+            space.expiring.insert(entry);
         }
     }
-    let expired = &keyspace.sums.expired_keys;
-    expired.fetch_add(reaped as u64, Ordering::Relaxed);
-    reaped
-}
 
-/// Whether only the key's seat, which is another node, must report this expiry to tracking clients.
-fn is_left_to_seat(
-    keyspace: &Keyspace,
-    stage: &WriteBatch,
-    (id, token): (PartitionId, Token),
-    expiry: WallMs,
-) -> bool {
-    let fanout = stage.fanout.as_ref().filter(|_| keyspace.tracking.is_on());
-    let seat = fanout.and_then(|it| it.view.route(id).seat);
-    seat.is_some_and(|it| it != NodeIndex::ME) && !keyspace.tracking.may_have_shown(token, expiry)
+    /// Lists the hashes with expired fields as overdue, except those that are `prepared`.
+    fn expire_fields(
+        &mut self,
+        id: PartitionId,
+        database: Database,
+        space: &mut Space,
+        prepared: &Scope,
+    ) {
+        let is_held = |token| prepared.contains(&LockId { database, token });
+        for key in space.check_fields(self.now, self.budget_left(), is_held) {
+            // This replica hides the fields from now on, even if the seat removes them later.
+            self.stage.notices.removed(database, &key);
+            self.overdue.push(Overdue {
+                partition: id,
+                database,
+                key,
+                since: self.now,
+            });
+        }
+    }
+
+    /// Whether only the key's seat, which is another node, must report this expiry to tracking clients.
+    fn is_left_to_seat(&self, id: PartitionId, token: Token, expiry: WallMs) -> bool {
+        let tracking = &self.keyspace.tracking;
+        let fanout = self.stage.fanout.as_ref().filter(|_| tracking.is_on());
+        let seat = fanout.and_then(|it| it.view.route(id).seat);
+        seat.is_some_and(|it| it != NodeIndex::ME) && !tracking.may_have_shown(token, expiry)
+    }
 }
 
 impl Locked<'_> {
@@ -137,7 +190,7 @@ impl Locked<'_> {
             return false;
         }
         let (partition, stage) = self.partition_and_stage(id);
-        let at = Reaped {
+        let at = ExpiredKey {
             id,
             database,
             token,
@@ -150,7 +203,7 @@ impl Locked<'_> {
     }
 }
 
-struct Reaped<'k> {
+struct ExpiredKey<'k> {
     id: PartitionId,
     database: Database,
     token: Token,
@@ -162,7 +215,7 @@ fn reap(
     keyspace: &Keyspace,
     space: &mut Space,
     stage: &mut WriteBatch,
-    at: &Reaped<'_>,
+    at: &ExpiredKey<'_>,
     now: WallMs,
 ) -> bool {
     space.preserve(at.token, at.key);
@@ -251,70 +304,31 @@ pub fn count_dead(keyspace: &Keyspace) {
 /// Drops tombstones that the floor covers or, with eviction on, that all owners have. Examines up to `budget`, and
 /// returns the number examined.
 pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: usize) -> usize {
-    let until = Hlc(keyspace.floors.until.load(Ordering::Relaxed));
-    let heard = keyspace.floors.have_all_heard();
-    let everywhere = keyspace.everywhere();
-    let replay_bound = keyspace.floors.replay_bound();
-    // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the memtable.
-    let stable = if stage.logged {
-        until
-    } else {
-        keyspace.floors.stable_until(now).hlc
-    };
-    let (mut looked, mut forgotten) = (0, 0);
-    let partitions = keyspace.partition_count();
-    // Start at a random partition, so that none starves.
-    let first = stage.sampler.below(usize::from(partitions)) as u16;
-    for id in (first..partitions).chain(0..first).map(PartitionId) {
+    let pass = GcPass::new(keyspace, stage.logged, now);
+    let (mut examined, mut forgotten) = (0, 0);
+    for id in from_random_start(keyspace, stage) {
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
             continue;
         };
-        let floor = Arc::clone(everywhere.as_ref().unwrap_or(&partition.floor));
-        // After dropping records, the node has no floor for its own writes, and uses the other actors' instead.
-        let others = || floor.iter().map(|(_, hlc)| hlc).max();
-        let by_age = crate::node::sim_hooks::injected_bugs::forgets(heard)
-            .then(|| until.min(keyspace.clock.last()));
-        let known = by_age.or_else(|| floor.get(keyspace.actor()));
-        let known = known.or_else(|| partition.last_dropped.and_then(|_| others()));
-        let known = known.unwrap_or_default().min(until);
-        let known = if by_age.is_some() {
-            known
-        } else {
-            known.min(stable)
-        };
-        let again = keyspace.clock.last().max(known.next());
-        // A partition that has dropped records logs no floors, so its bound would never rise.
-        let bound = replay_bound
-            .as_ref()
-            .filter(|_| partition.last_dropped.is_none());
-        let bound = bound.map(|floors| floors.get(&id).unwrap_or(Floor::NONE));
-        let goes = |record: &Record| {
-            let covers = |floor: &Floor| record.is_forgettable(floor, heard, now);
-            let is_known = covers(&floor) && bound.is_none_or(covers);
-            if !is_known {
-                keyspace
-                    .floors
-                    .retirement
-                    .want_covered(record.history(), &floor);
-            }
-            is_known && keyspace.floors.has_ended_everywhere(record, now) || by_age.is_some()
-        };
+        let rule = pass.rule_for(id, &partition);
+        let due_until = pass.due_until(&partition);
+        // A tombstone that must stay is examined again when the floor reaches the current time.
+        let retry_at = keyspace.clock.last().max(due_until.next());
         for (_, space) in partition.spaces_mut() {
-            while looked < budget
-                && let Some(token) = space.dead.pop(known)
+            while examined < budget
+                && let Some(token) = space.dead.pop(due_until)
             {
-                looked += 1;
+                examined += 1;
                 for key in space.table.keys_of(token) {
-                    match forget_one(space, stage, token, &key, goes) {
+                    match forget_one(space, stage, token, &key, |it| rule.may_drop(it)) {
                         Fate::Forgotten => forgotten += 1,
                         Fate::Alive => {}
-                        // Check again when the floor reaches the current time.
-                        Fate::Waits => space.dead.push(again, token),
+                        Fate::Waits => space.dead.push(retry_at, token),
                     }
                 }
             }
         }
-        if looked == budget {
+        if examined == budget {
             break;
         }
     }
@@ -322,7 +336,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: 
         .sums
         .forgotten
         .fetch_add(forgotten, Ordering::Relaxed);
-    looked
+    examined
 }
 
 /// Drops a partition's oldest tombstone, even if some owner lacks it, or pins it for an `outage`. Returns false if it

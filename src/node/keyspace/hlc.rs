@@ -95,7 +95,10 @@ impl HybridClock {
     /// exceeds the lease.
     #[inline]
     pub fn observe(&self, remote: Hlc) -> bool {
-        if remote.0 > self.last.load(Ordering::Relaxed) && !is_planted(Wrong::TimesStayAtHome) {
+        if is_planted(Wrong::TimesStayAtHome) {
+            return true;
+        }
+        if remote.0 > self.last.load(Ordering::Relaxed) {
             if remote.0 > self.limit.load(Ordering::Relaxed) {
                 return false;
             }

@@ -279,11 +279,13 @@ impl Locked<'_> {
         let Some(theirs) = theirs.filter(|theirs| ours.is_none_or(|ours| *theirs > ours)) else {
             return;
         };
+        if is_planted(Wrong::ActorIsReused) {
+            return;
+        }
         let dot = Dot::new(self.keyspace.actor(), theirs);
         // Dropped, collected and flushed writes may legitimately return. A history within a floor that we have reported
         // only echoes that floor.
-        let is_expected = is_planted(Wrong::ActorIsReused)
-            || self.keyspace.floors.may_have_reported(theirs)
+        let is_expected = self.keyspace.floors.may_have_reported(theirs)
             || self.partition(place.partition).last_dropped.is_some()
             || theirs <= self.partition(place.partition).tombstones_dropped_until
             || self.floor_covers(place, dot)

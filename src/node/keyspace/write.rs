@@ -144,8 +144,11 @@ impl Locked<'_> {
         if self.keyspace.is_forgetful() {
             return false;
         }
+        if is_planted(Wrong::FallbackExtends) {
+            return true;
+        }
         let last_dropped = self.partition(partition).last_dropped;
-        if mine || last_dropped.is_none() || is_planted(Wrong::FallbackExtends) {
+        if mine || last_dropped.is_none() {
             return true;
         }
         let own_floor = self.partition(partition).floor.get(self.keyspace.actor());
@@ -233,7 +236,7 @@ impl Locked<'_> {
     /// Stores a simple record, local or received.
     #[inline]
     pub(super) fn put_simple(&mut self, place: Place, key: &[u8], simple: &Simple<'_>, mine: bool) {
-        self.keep_base((place, key), |dot| {
+        self.keep_base(place, key, |dot| {
             dot.actor == simple.dot.actor && dot.hlc <= simple.dot.hlc
         });
         let write = self.write_of(place, key, simple, mine);
@@ -352,7 +355,7 @@ impl Locked<'_> {
         hlc: Hlc,
         mine: bool,
     ) {
-        self.keep_base((place, key), |dot| record.history().covers(dot));
+        self.keep_base(place, key, |dot| record.history().covers(dot));
         let mut encoded = Vec::new();
         record::encode(record, &mut encoded);
         if Collection::is_needed_for(record) {

@@ -26,7 +26,8 @@ impl Partition {
     fn heard(
         &self,
         database: Database,
-        (place, key): (Place, &[u8]),
+        place: Place,
+        key: &[u8],
         element_key: &ElementKey,
     ) -> Option<(History, Option<Hlc>)> {
         let (mut heard, first) = match self.look(database, place.token, key) {
@@ -64,7 +65,7 @@ impl Keyspace {
     ) -> bool {
         let heard = self
             .lock(place.partition)
-            .heard(database, (place, key), self.element_key());
+            .heard(database, place, key, self.element_key());
         heard.is_none_or(|(heard, first)| {
             let is_known = |(actor, end): (ActorIndex, Hlc)| {
                 first.is_none_or(|first| end < first)
@@ -102,11 +103,7 @@ impl<'l> SyncView<'l, '_> {
     /// The causal history of a resident key, joined with the floor. Its partition must be locked.
     pub(crate) fn heard(&self, place: Place, key: &[u8]) -> History {
         let partition = self.0.partition(place.partition);
-        let heard = partition.heard(
-            self.0.database,
-            (place, key),
-            self.0.keyspace().element_key(),
-        );
+        let heard = partition.heard(self.0.database, place, key, self.0.keyspace().element_key());
         heard.unwrap_or_default().0
     }
 

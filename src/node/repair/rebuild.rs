@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::env::files;
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 /// The name of the marker file.
@@ -107,7 +107,8 @@ impl Wholeness {
     #[inline]
     pub(crate) fn may_vote(&self) -> bool {
         let has_lost = self.is_partial() || self.lacks_promises.load(Ordering::Acquire);
-        !has_lost || is_planted(Wrong::StrongCountsRebuilding)
+        inject!(Wrong::StrongCountsRebuilding, has_lost = false);
+        !has_lost
     }
 
     /// Records that the seat promises have been renewed after a rebuild.
@@ -118,7 +119,10 @@ impl Wholeness {
     /// Whether this partition lacks data.
     #[inline]
     pub fn lacks(&self, partition: PartitionId) -> bool {
-        self.is_partial() && !is_planted(Wrong::LostIsWhole) && {
+        if is_planted(Wrong::LostIsWhole) {
+            return false;
+        }
+        self.is_partial() && {
             let lost = self.lost.lock();
             lost.as_ref()
                 .is_some_and(|lost| !lost.rebuilt.contains(&partition))

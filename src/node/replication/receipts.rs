@@ -216,7 +216,8 @@ impl Receipts {
     pub(crate) fn report(
         &self,
         ids: &[RequestId],
-        (seat, sent_us): (NodeId, u64),
+        seat: NodeId,
+        sent_us: u64,
         layout: u64,
     ) -> Vec<Report> {
         // Check the connections before the receipts. If a connection is seen as ended, all its receipts are stored
@@ -318,7 +319,7 @@ mod tests {
     }
 
     fn report(receipts: &Receipts, number: u64) -> Report {
-        receipts.report(&[id(number)], (SEAT.0, 10), 0).remove(0)
+        receipts.report(&[id(number)], SEAT.0, 10, 0).remove(0)
     }
 
     #[test]
@@ -337,7 +338,7 @@ mod tests {
         inbox.lock().close(20);
         assert_eq!(holdings(), [2, 3, 3, 3]);
         assert_eq!(
-            receipts.report(&[id(1)], (SEAT.0, 10), 1)[0].holding,
+            receipts.report(&[id(1)], SEAT.0, 10, 1)[0].holding,
             Holding::Trace
         );
     }

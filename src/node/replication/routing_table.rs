@@ -348,18 +348,23 @@ impl RoutingTable {
         let ids: SmallVec<[NodeId; 6]> = nodes
             .filter_map(|index| Some(self.node(index)?.id))
             .collect();
+        if is_planted(Wrong::StrongCountsFallbacks) && ids.len() > usize::from(self.n / 2) {
+            return true;
+        }
         self.seats
             .is_majority(partition, |owner| ids.contains(&owner))
-            || is_planted(Wrong::StrongCountsFallbacks) && ids.len() > usize::from(self.n / 2)
     }
 
     /// Whether a majority of a partition's owners is reachable.
     pub(crate) fn reaches_majority(&self, partition: PartitionId) -> bool {
+        if is_planted(Wrong::StrongCountsFallbacks) {
+            return true;
+        }
         let reachable = self
             .route(partition)
             .keepers()
             .filter(|owner| self.is_reachable(*owner));
-        self.is_majority(partition, reachable) || is_planted(Wrong::StrongCountsFallbacks)
+        self.is_majority(partition, reachable)
     }
 
     /// The number of reachable owners.

@@ -46,7 +46,7 @@ struct Dependent {
 
 impl LedgerView<'_> {
     /// The patches of those intents that `is_wanted` selects by their encoding. It omits a patch if this node has no
-    /// write of the actor of its base.
+    /// write of the actor of its base. An intent that does not decode needs no base, because no seat applies it.
     fn dependents(
         self,
         keyspace: &Keyspace,
@@ -98,7 +98,8 @@ impl Locked<'_> {
     #[inline]
     pub(in crate::node) fn keep_base(
         &mut self,
-        (place, key): (Place, &[u8]),
+        place: Place,
+        key: &[u8],
         has_seen: impl Fn(Dot) -> bool,
     ) {
         if LedgerView::may_have_entries(self.partition(place.partition))
@@ -106,18 +107,21 @@ impl Locked<'_> {
                 .record_bytes_at(place, key)
                 .is_some_and(|it| it.len() >= LONG_BYTES)
         {
-            self.save_bases((place, key), &has_seen);
+            self.save_bases(place, key, &has_seen);
         }
     }
 
     #[cold]
-    fn save_bases(&mut self, (place, key): (Place, &[u8]), has_seen: &dyn Fn(Dot) -> bool) {
+    fn save_bases(&mut self, place: Place, key: &[u8], has_seen: &dyn Fn(Dot) -> bool) {
+        if is_planted(Wrong::BaseIsNotSaved) {
+            return;
+        }
         // A dry run changes only copies.
-        if self.stage.captured.is_some() || is_planted(Wrong::BaseIsNotSaved) {
+        if self.stage.captured.is_some() {
             return;
         }
         let database = self.database;
-        for one in self.dependents_of((place, key)) {
+        for one in self.dependents_of(place, key) {
             let is_merged = |made| has_seen(made) || self.floor_covers(place, made);
             if one.made.is_some_and(is_merged) || self.ledger_at(place.partition).has(one.field) {
                 continue;
@@ -131,13 +135,17 @@ impl Locked<'_> {
     }
 
     /// Whether this node is a holder of the key's current version, which must be `base`.
-    pub(in crate::node) fn holds_base(&self, of: (Place, &[u8]), base: Dot) -> bool {
-        self.dependents_of(of).iter().any(|it| it.base == base)
-            || is_planted(Wrong::AnyOwnerIsAHolder)
+    pub(in crate::node) fn holds_base(&self, place: Place, key: &[u8], base: Dot) -> bool {
+        if is_planted(Wrong::AnyOwnerIsAHolder) {
+            return true;
+        }
+        self.dependents_of(place, key)
+            .iter()
+            .any(|it| it.base == base)
     }
 
     /// The patches whose base is the only version of this key.
-    fn dependents_of(&self, (place, key): (Place, &[u8])) -> Vec<Dependent> {
+    fn dependents_of(&self, place: Place, key: &[u8]) -> Vec<Dependent> {
         let Some(current) = self.record_bytes_at(place, key).and_then(Outline::of) else {
             return Vec::new();
         };
@@ -279,7 +287,7 @@ fn save_all<'d>(keys: &mut Locked<'_>, all: &'d [Dependent]) -> Vec<&'d Key> {
             cold.push(key);
         } else {
             let place = keys.place(name);
-            keys.keep_base((place, name), |_| false);
+            keys.keep_base(place, name, |_| false);
         }
     }
     cold

@@ -133,7 +133,8 @@ impl Draft {
     #[cold]
     pub(in crate::node) fn written<'e>(
         &mut self,
-        (database, name): (Database, &[u8]),
+        database: Database,
+        name: &[u8],
         kind: Kind,
         elements: impl Iterator<Item = &'e [u8]>,
     ) {
@@ -145,8 +146,10 @@ impl Draft {
     #[cold]
     pub(in crate::node) fn incremented(
         &mut self,
-        (database, name): (Database, &[u8]),
-        (kind, element): (Kind, &[u8]),
+        database: Database,
+        name: &[u8],
+        kind: Kind,
+        element: &[u8],
         before: Option<&Value>,
     ) {
         let before = match before {
@@ -160,7 +163,7 @@ impl Draft {
 
     /// The TTL of a hash field has changed.
     #[cold]
-    pub(in crate::node) fn retimed(&mut self, (database, name): (Database, &[u8]), field: &[u8]) {
+    pub(in crate::node) fn retimed(&mut self, database: Database, name: &[u8], field: &[u8]) {
         self.marks(database, name).retimed.insert(field.into());
     }
 

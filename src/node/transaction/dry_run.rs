@@ -40,7 +40,9 @@ impl Captured {
     #[cold]
     pub(in crate::node) fn push(
         &mut self,
-        (database, token, key): (Database, Token, &[u8]),
+        database: Database,
+        token: Token,
+        key: &[u8],
         shape: Shape<'_>,
         at: Hlc,
     ) {

@@ -21,7 +21,7 @@ use crate::protocol::transaction::effect::{Operation, Text};
 use crate::record::collection::{Brief, Element, Value};
 use crate::record::counter::IntentTag;
 use crate::record::{CodecError, Kind, Version, stream};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
 use crate::version::History;
 
@@ -52,8 +52,8 @@ impl Applier for LegacyApplier {
     fn rank(&self, operation: &Operation) -> Option<Hlc> {
         let replaces = matches!(operation, Operation::Set { .. } | Operation::Delete);
         let is_ranked = replaces || !self.resolution.is_prompt;
-        (is_ranked && !is_planted(Wrong::LateApplyIsANewWrite))
-            .then(|| self.resolution.prepared.next())
+        inject!(Wrong::LateApplyIsANewWrite, is_ranked = false);
+        is_ranked.then(|| self.resolution.prepared.next())
     }
 
     fn apply(

@@ -15,7 +15,7 @@ use crate::node::{Locked, Node};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::locks::{LockTable, Scope};
 use crate::protocol::transaction::{Branch, LockId, Owner, TransactionId};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, MonoMs, PartitionId};
 
 /// Wakes the task that waits with a ticket, from any thread.
@@ -46,11 +46,8 @@ struct State {
 impl State {
     /// The intents that do not block a request. For a strong one there are none.
     fn opened_for(&self, is_strong: bool) -> &[TransactionId] {
-        if is_strong && !is_planted(Wrong::StrongKeysOpen) {
-            &[]
-        } else {
-            &self.opened
-        }
+        inject!(Wrong::StrongKeysOpen, is_strong = false);
+        if is_strong { &[] } else { &self.opened }
     }
 }
 
@@ -97,7 +94,8 @@ impl Locks {
     pub(crate) fn blocks(
         &self,
         keys: &Locked<'_>,
-        (partition, scope): (PartitionId, &Scope),
+        partition: PartitionId,
+        scope: &Scope,
         now: MonoMs,
     ) -> bool {
         let ledger = LedgerView::of(keys.keyspace(), partition, keys.partition(partition));
@@ -110,7 +108,8 @@ impl Locks {
     pub(crate) fn blocks_strong(
         &self,
         keys: &Locked<'_>,
-        (partition, lock): (PartitionId, LockId),
+        partition: PartitionId,
+        lock: LockId,
         now: MonoMs,
     ) -> bool {
         self.may_block(keys) && {
@@ -129,7 +128,8 @@ impl Locks {
                 .epoch
                 .replace(epoch)
                 .is_some_and(|before| before != epoch);
-            if has_changed && !is_planted(Wrong::StrongLocksOutliveEpoch) {
+            inject!(Wrong::StrongLocksOutliveEpoch, has_changed = false);
+            if has_changed {
                 state.table.clear();
             }
         });
@@ -231,12 +231,14 @@ impl Ticket {
                 Scope::Partition => &none,
             };
             let ledger = LedgerView::of(keys.keyspace(), *partition, keys.partition(*partition));
-            let lease = (now, MonoMs(now.0.saturating_add(lease_ms)));
+            let until = MonoMs(now.0.saturating_add(lease_ms));
             let is_granted = self.node.transactions.locks.with(*partition, |state| {
                 if ledger.blocks(scope, state.opened_for(self.is_strong)) {
                     return self.wait(state, scope, &ledger, now);
                 }
-                state.table.acquire(self.owner, wanted, &self.signal, lease)
+                state
+                    .table
+                    .acquire(self.owner, wanted, &self.signal, now, until)
             });
             self.has_waited.fetch_or(!is_granted, Ordering::Relaxed);
             is_granted

@@ -165,8 +165,10 @@ impl Replica {
     /// collection no longer has this digest, or the seat should send all of it.
     pub(super) fn items(
         &self,
-        (key, digest): (&Key, u64),
-        (mut lack, copied): (Lack, usize),
+        key: &Key,
+        digest: u64,
+        mut lack: Lack,
+        copied: usize,
         now: WallMs,
     ) -> Option<Vec<u8>> {
         self.read(key, now, |keys| {

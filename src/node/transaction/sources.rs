@@ -155,7 +155,7 @@ impl Sources {
         }
         let copied = copies.partly(name)?.len_here();
         let replica = self.replica.as_ref()?;
-        let items = replica.items((key, local.digest?), (lack, copied), copies.now)?;
+        let items = replica.items(key, local.digest?, lack, copied, copies.now)?;
         copies.extend_excerpt(name, &items).ok()
     }
 

@@ -12,7 +12,7 @@ use crate::protocol::transaction::ledger::Field;
 use crate::protocol::transaction::one_round::{CommitRecord, Opening, TermState, adoptable};
 use crate::protocol::transaction::{Owner, TransactionId};
 use crate::record::CodecError;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
 /// The attempts of this node's executors that have not ended. Seats keep their stubs.
@@ -39,11 +39,13 @@ impl Attempts {
 
 /// Whether no record of another epoch can still be adopted. `keys` holds the partition.
 pub(crate) fn is_fenced(keys: &Locked<'_>, at: PartitionId, epoch: Epoch) -> bool {
+    if is_planted(Wrong::SeatServesUnfenced) {
+        return true;
+    }
     let partition = keys.partition(at);
     let ledger = LedgerView::of(keys.keyspace(), at, partition);
     let is_foreign = |(field, _)| matches!(field, Field::Term { epoch: of } if of != epoch);
     !(partition.term.is_sealing || ledger.is_unknown() || ledger.entries().any(is_foreign))
-        || is_planted(Wrong::SeatServesUnfenced)
 }
 
 /// The term of this node's epoch, in a partition that the caller has locked and whose ledger is loaded.
@@ -87,7 +89,8 @@ impl<'a> Term<'_, 'a> {
         let own = Field::Term { epoch };
         let is_written =
             self.state().is_open(epoch) || self.view().entries().any(|(it, _)| it == own);
-        if !is_written || is_planted(Wrong::TermIsWrittenAgain) {
+        inject!(Wrong::TermIsWrittenAgain, is_written = false);
+        if !is_written {
             self.ledger().put(own, &true)?;
         }
         // This also carries the removal of a term that was closed in this epoch.
@@ -103,9 +106,10 @@ impl<'a> Term<'_, 'a> {
         has_ended: impl Fn(TransactionId) -> bool,
     ) -> Result<(), Refusal> {
         let (field, own, now) = (self.field(id), self.epoch, MonoMs(self.node.mono_ms()));
-        self.ledger().add(field, record, |view, field, value| {
+        self.ledger().add(field, record, |ledger, field, value| {
+            let is_finished = |id| ledger.is_spent(id) || CommitRecord::is_stub(value);
             matches!(field, Field::Record { id, epoch }
-                if epoch == own && has_ended(id) && (view.is_spent(id) || CommitRecord::is_stub(value)))
+                if epoch == own && has_ended(id) && is_finished(id))
         })?;
         self.state().note_record(id, now);
         Ok(())
@@ -159,10 +163,10 @@ impl<'a> Term<'_, 'a> {
         let entries: Vec<_> = self.view().entries().collect();
         let live = adoptable(&entries, |it| it == self.epoch || self.follows(it));
         let live = live.map_err(|_| CodecError::Unknown)?;
-        for (id, record) in live
-            .iter()
-            .filter(|_| !is_planted(Wrong::AdoptionIsNotStored))
-        {
+        if is_planted(Wrong::AdoptionIsNotStored) {
+            return Ok(live);
+        }
+        for (id, record) in &live {
             let field = self.field(*id);
             self.ledger().put(field, record)?;
             if record.writes.is_some() {

@@ -154,7 +154,7 @@ impl Comparer {
             Input::Shared(shared) => self.shared(at, shared),
             Input::Wanted => self.peers.values_mut().for_each(|peer| peer.next = at.now),
             Input::Looked { look, ours, theirs } if look == self.look => {
-                self.looked(at, (&ours, &theirs), effects);
+                self.looked(at, &ours, &theirs, effects);
             }
             Input::Failed { look } if look == self.look => self.end(at),
             Input::Looked { .. } | Input::Failed { .. } => {}
@@ -261,7 +261,7 @@ impl Comparer {
         self.end(at);
     }
 
-    fn looked(&mut self, at: Moment, (ours, theirs): (&[u64], &[u64]), effects: &mut Vec<Effect>) {
+    fn looked(&mut self, at: Moment, ours: &[u64], theirs: &[u64], effects: &mut Vec<Effect>) {
         let Some(round) = self.round.as_mut().filter(|round| !round.asked.is_empty()) else {
             return;
         };
@@ -276,7 +276,7 @@ impl Comparer {
             .flat_map(|row| (0..row.width()).map(|place| row.below(place)));
         for (below, (ours, theirs)) in below.zip(ours.iter().zip(theirs)) {
             let ready = *ours != UNREADY && *theirs != UNREADY;
-            round.take(below, (ours ^ theirs, ready), self.last_database);
+            round.take(below, ours ^ theirs, ready, self.last_database);
         }
         self.advance(at, effects);
     }
@@ -295,7 +295,7 @@ impl Comparer {
 
 impl Round {
     /// Handles one pair of hashes, given their XOR and whether both are ready.
-    fn take(&mut self, below: Below, (difference, ready): (u64, bool), last: Option<Database>) {
+    fn take(&mut self, below: Below, difference: u64, ready: bool, last: Option<Database>) {
         let differs = ready && difference != 0;
         let is_full = self.suspects.len() >= SUSPECTS_MAX;
         if !ready || differs && is_full && matches!(below, Below::Row(_)) {

@@ -144,7 +144,10 @@ impl Horizon {
     /// How long an expired collection must stay, because another member may have extended its TTL. Without a split,
     /// its seat has every extension.
     pub(crate) fn collection_grace_ms(&self, now: WallMs) -> u64 {
-        if matches!(self.phase, Phase::Connected) || is_planted(Wrong::ExpiryIgnoresAbsentWriters) {
+        if is_planted(Wrong::ExpiryIgnoresAbsentWriters) {
+            return 0;
+        }
+        if matches!(self.phase, Phase::Connected) {
             return 0;
         }
         now.0.saturating_sub(self.stable.wall.0).min(RETENTION_MS)
@@ -152,9 +155,10 @@ impl Horizon {
 
     /// Whether expired hash fields must stay, because they may outrank or end the writes of another member.
     pub(crate) fn keeps_fields(&self) -> bool {
-        self.is_split()
-            && self.held_ms() < RETENTION_MS
-            && !is_planted(Wrong::ExpiryIgnoresAbsentWriters)
+        if is_planted(Wrong::ExpiryIgnoresAbsentWriters) {
+            return false;
+        }
+        self.is_split() && self.held_ms() < RETENTION_MS
     }
 }
 

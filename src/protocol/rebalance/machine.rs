@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::sync::Sync;
 use super::wanted::wanted;
-use super::world::{initial_progress, is_present, live, orphans_partitions, pending_members};
+use super::world::{
+    OwnProgress, initial_progress, is_present, live, orphans_partitions, pending_members,
+};
 use super::{Effect, Input, Progress, Report, Step, World};
 use crate::ring::{Layout, LayoutId};
 use crate::types::planted::{Wrong, is_planted as is_wrong};
@@ -112,7 +114,7 @@ impl Transition {
                 partition,
                 with,
                 done,
-            } => self.exchanged(ticket, (partition, with), done),
+            } => self.exchanged(ticket, partition, with, done),
         }
         self.evaluate(world, effects);
         debug_assert!(
@@ -252,8 +254,11 @@ impl Transition {
         pending_members
     }
 
-    fn announced(&self) -> (NodeId, Option<Progress>) {
-        (self.me, self.announced)
+    fn announced(&self) -> OwnProgress {
+        OwnProgress {
+            me: self.me,
+            announced: self.announced,
+        }
     }
 
     /// Requests the partition syncs for `newest` once all members have acknowledged it, and sets `synced` when none is
@@ -266,9 +271,15 @@ impl Transition {
             return;
         }
         let acknowledged = |progress: &Progress| progress.acknowledged == newest.id();
-        let announced = (self.me, self.announced);
-        let unacknowledged = pending_members(world, announced, &self.live, acknowledged);
-        if !unacknowledged.is_empty() && !is_planted!(self, SyncBeforeAll) {
+        let announced = OwnProgress {
+            me: self.me,
+            announced: self.announced,
+        };
+        let mut unacknowledged = pending_members(world, announced, &self.live, acknowledged);
+        if is_planted!(self, SyncBeforeAll) {
+            unacknowledged.clear();
+        }
+        if !unacknowledged.is_empty() {
             // A sync that starts earlier may miss a write that reaches only old owners.
             self.sync = None;
             return;
@@ -295,12 +306,12 @@ impl Transition {
         self.sync = Some(sync);
     }
 
-    fn exchanged(&mut self, ticket: u64, what: (PartitionId, NodeId), done: bool) {
+    fn exchanged(&mut self, ticket: u64, partition: PartitionId, with: NodeId, done: bool) {
         let Some(sync) = self.sync.as_mut().filter(|sync| sync.ticket == ticket) else {
             return;
         };
-        if sync.asked.remove(&what) && done {
-            sync.done.entry(what.0).or_default().push(what.1);
+        if sync.asked.remove(&(partition, with)) && done {
+            sync.done.entry(partition).or_default().push(with);
         }
     }
 

@@ -15,18 +15,25 @@ pub(super) fn is_present(world: &World<'_>, node: NodeId) -> bool {
     !world.members.is_removed(node)
 }
 
+/// What this node has announced. Gossip may not reflect it yet.
+#[derive(Clone, Copy)]
+pub(super) struct OwnProgress {
+    pub(super) me: NodeId,
+    pub(super) announced: Option<Progress>,
+}
+
 /// The members of `layouts` whose announced progress fails the predicate, except removed ones.
 pub(super) fn pending_members(
     world: &World<'_>,
-    (me, own): (NodeId, Option<Progress>),
+    own: OwnProgress,
     layouts: &[Arc<Layout>],
     it: impl Fn(&Progress) -> bool,
 ) -> Vec<NodeId> {
     let members = layouts.iter().flat_map(|layout| layout.members());
     let asked: BTreeSet<NodeId> = members.map(|member| member.id).collect();
     let has_announced = |node: &NodeId| {
-        let announced = if *node == me {
-            own.as_ref()
+        let announced = if *node == own.me {
+            own.announced.as_ref()
         } else {
             world.progress.get(node)
         };

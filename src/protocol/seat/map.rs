@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::state::LayoutQuorum;
 use super::{Epoch, Notice};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 /// This node's role in one partition.
@@ -110,8 +110,8 @@ impl SeatMap {
     /// The epoch under which this node may serve strong keys: it is seated, and its claim has met every majority.
     pub(crate) fn strong_epoch(&self, partition: PartitionId) -> Option<Epoch> {
         let mut quorums = self.quorums(partition).iter();
-        let meets_majorities = quorums.all(|quorum| quorum.w <= quorum.n / 2 + 1)
-            || is_planted(Wrong::StrongClaimFollowsW);
+        let meets_majorities = quorums.all(|quorum| quorum.w <= quorum.n / 2 + 1);
+        inject!(Wrong::StrongClaimFollowsW, meets_majorities = true);
         match self.standing(partition) {
             Standing::Seated { epoch } if meets_majorities => Some(epoch),
             Standing::Unseated { .. } if is_planted(Wrong::StrongRunsUnseated) => {

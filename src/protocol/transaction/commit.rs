@@ -132,7 +132,8 @@ impl Commit {
         };
         let needs_intents = match plan.effects.len() {
             0 => false,
-            1 if plan.is_strong => !is_planted(Wrong::StrongCommitsInOnePhase),
+            1 if plan.is_strong && is_planted(Wrong::StrongCommitsInOnePhase) => false,
+            1 if plan.is_strong => true,
             1 if plan.always_prepares && !plan.is_sloppy => true,
             1 if is_revocable || plan.is_sloppy || is_local(home) => false,
             1 => {

@@ -115,7 +115,8 @@ impl<W: Clone> LockTable<W> {
         owner: Owner,
         keys: &BTreeSet<LockId>,
         wake: &W,
-        (now, until): (MonoMs, MonoMs),
+        now: MonoMs,
+        until: MonoMs,
     ) -> bool {
         let held = self.holder(owner.id).map(|holder| &holder.keys);
         let new: BTreeSet<LockId> = match held {

@@ -15,7 +15,7 @@ use super::ledger::{Field, Intent};
 use super::message::{Guesses, Writes};
 use super::{Key, LockId, TransactionId};
 use crate::protocol::seat::Epoch;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Actor, ColdSort as _, Hlc, MonoMs, NodeId};
 
 /// A seat closes a term that has been idle for this long. An open term gives its successor work, and the first commit
@@ -60,9 +60,9 @@ impl Proposal {
 
     /// Whether this proposal of the attempt `own` shows that the executor will never ask about `other`.
     pub(crate) fn outlives(&self, own: TransactionId, other: TransactionId) -> bool {
-        other.actor == own.actor
-            && other.number < own.number
-            && (!self.open_attempts.contains(&other.number) || is_planted(Wrong::StubGoesEarly))
+        let is_open = self.open_attempts.contains(&other.number);
+        inject!(Wrong::StubGoesEarly, is_open = false);
+        other.actor == own.actor && other.number < own.number && !is_open
     }
 }
 
@@ -112,12 +112,17 @@ pub(crate) fn adoptable(
     entries: &[(Field, &[u8])],
     is_covered: impl Fn(Epoch) -> bool,
 ) -> Result<Vec<(TransactionId, CommitRecord)>, Malformed> {
-    let has_term = |epoch| entries.iter().any(|(it, _)| *it == Field::Term { epoch });
+    let has_term = |epoch| {
+        if is_planted(Wrong::RecordOutlivesTerm) {
+            return true;
+        }
+        entries.iter().any(|(it, _)| *it == Field::Term { epoch })
+    };
     let mut live = BTreeMap::new();
     for (field, value) in entries {
         if let Field::Record { id, epoch } = *field
             && is_covered(epoch)
-            && (has_term(epoch) || is_planted(Wrong::RecordOutlivesTerm))
+            && has_term(epoch)
             && !(CommitRecord::is_stub(value) && live.contains_key(&id))
         {
             live.insert(id, codec::decode::<CommitRecord>(value)?);
@@ -264,8 +269,10 @@ impl TermState {
     }
 
     pub(crate) fn has_refused(&self, epoch: Epoch, id: TransactionId) -> bool {
+        if is_planted(Wrong::AbortedProposalIsAccepted) {
+            return false;
+        }
         self.refused.get(&(epoch, id.actor)) >= Some(&id.number)
-            && !is_planted(Wrong::AbortedProposalIsAccepted)
     }
 }
 

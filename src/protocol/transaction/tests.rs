@@ -51,7 +51,8 @@ fn acquire(table: &mut LockTable<u64>, age: u64, tokens: &[u64], now: u64) -> bo
         owner(age),
         &locks(tokens),
         &age,
-        (MonoMs(now), MonoMs(now + 400)),
+        MonoMs(now),
+        MonoMs(now + 400),
     )
 }
 

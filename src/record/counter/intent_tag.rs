@@ -136,11 +136,14 @@ pub(super) fn duplicates(
     });
     let counted: SmallVec<[&Seen; 2]> = counted.collect();
     let is_duplicate = |place: usize, tag: &Seen| {
+        if is_planted(Wrong::ReceiptsAreIgnored) {
+            return false;
+        }
         let mut repeats = entries(versions).filter(|other| other.repeats(tag));
         repeats.any(|other| !counted.iter().skip(place).any(|one| one.dot == other.dot))
     };
     let all = counted.iter().enumerate();
-    all.filter(|(place, one)| is_duplicate(*place, one) && !is_planted(Wrong::ReceiptsAreIgnored))
+    all.filter(|(place, one)| is_duplicate(*place, one))
         .map(|(_, one)| Number::from_bits(kind, one.amount))
         .collect()
 }

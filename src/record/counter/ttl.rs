@@ -14,7 +14,7 @@ use std::borrow::Cow;
 
 use super::{ActiveRun, Seen};
 use crate::record::{Kind, Version};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
 use crate::version::Dot;
 
@@ -34,7 +34,7 @@ pub(super) fn inherit(sum: &mut Version, versions: &[Version], runs: &[ActiveRun
         .filter(|it| it.expiry.is_some() || !has_values);
     // Actor indexes differ between nodes, so they must not break a tie.
     let last = values.chain(runs).max_by_key(|it| (it.dot.hlc, it.expiry));
-    let last = last.filter(|_| !is_planted(Wrong::SurvivorsLoseTtl));
+    inject!(Wrong::SurvivorsLoseTtl, last = None);
     sum.expiry = last.and_then(|it| it.expiry);
     if last.is_some_and(Version::is_reaped) {
         sum.value = None;

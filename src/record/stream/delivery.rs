@@ -8,7 +8,7 @@
 use super::spans::Span;
 use super::{Entry, EntryKey, Group, Header, Read, Stream};
 use crate::datatypes::stream::Id;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 
 /// Every read and acknowledgement rewrites the group, so the number of acknowledged spans is limited. Each range of
 /// pending entries separates two spans.
@@ -39,7 +39,10 @@ impl Group {
     }
 
     pub(crate) fn has_acknowledged(&self, key: EntryKey) -> bool {
-        self.acknowledged.around(key).is_some() && !is_planted(Wrong::ClaimOutlivesAck)
+        if is_planted(Wrong::ClaimOutlivesAck) {
+            return false;
+        }
+        self.acknowledged.around(key).is_some()
     }
 
     /// Whether the group has skipped this entry, or has delivered it and got its acknowledgement.
@@ -58,7 +61,9 @@ impl Group {
     /// The next `count` entries to deliver, in order. Those that have merged in late come first.
     pub(crate) fn undelivered(&self, stream: Stream<'_>, count: usize) -> Read<Vec<Entry>> {
         let mut entries = Vec::new();
-        if self.start < self.last_delivered && !is_planted(Wrong::LateEntriesAreSkipped) {
+        let may_have_late_entries = self.start < self.last_delivered;
+        inject!(Wrong::LateEntriesAreSkipped, may_have_late_entries = false);
+        if may_have_late_entries {
             for (run, state) in stream.runs()? {
                 let passed = Span {
                     run,

@@ -19,7 +19,7 @@ use crate::protocol::seat::Partitions;
 use crate::repair::partition_sync::RepairDriver;
 use crate::replication::rpc;
 use crate::types::ActorIndex;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::version::Floor;
 
 /// The interval between checks whether a pass is over.
@@ -132,12 +132,13 @@ impl RepairDriver {
         let (node, view) = (&self.worker.node, self.worker.node.view.load());
         let mut peers = view.nodes.iter().skip(1).chain(before.nodes.iter().skip(1));
         let are_all_there = peers.all(|known| known.gone || known.reachable);
+        inject!(Wrong::UnreachableIsDead, are_all_there = true);
         !view.alone
             && !node.keyspace.eviction.is_on()
             && (view.layout, view.written) == (before.layout, before.layout)
             && view.nodes.len() == before.nodes.len()
             && view.has_retirement()
-            && (are_all_there || is_planted(Wrong::UnreachableIsDead))
+            && are_all_there
     }
 
     /// Returns the retired actors, or `None` if the cluster has changed.
@@ -190,9 +191,11 @@ impl RepairDriver {
             Barrier(&self.worker),
             Duration::from_millis(view.request_timeout_ms),
         );
-        let is_delivered = is_planted(Wrong::UnreachableIsDead)
-            || barrier.is_everywhere(within).await
-                && barrier.all_reached(rpc::Level::Complete, within).await;
+        if is_planted(Wrong::UnreachableIsDead) {
+            return self.is_stable(view).then_some(census);
+        }
+        let is_delivered = barrier.is_everywhere(within).await
+            && barrier.all_reached(rpc::Level::Complete, within).await;
         (is_delivered && self.is_stable(view)).then_some(census)
     }
 

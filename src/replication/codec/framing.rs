@@ -2,7 +2,7 @@
 //!
 //! A group is split between operations. A single operation, command or reply that exceeds a frame is sent in chunks.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use super::epochs::{DISK, Epochs, STAMPS, put_epochs};
 use crate::node::replication::outbox::UNITED;
@@ -28,14 +28,26 @@ const FRAME_OPS_BYTES: usize = 512 << 10;
 /// An atomic batch larger than this is split across frames.
 pub(in crate::replication) const UNIT_BYTES: usize = 16 << 20;
 
-/// Encodes a group as frames. An atomic batch stays in one frame, up to `UNIT_BYTES`.
+/// What the frames of a group carry beside its operations.
+#[derive(Clone, Copy)]
+pub(in crate::replication) struct Marks<'a> {
+    /// The epochs that the peer has not promised yet.
+    pub(in crate::replication) stamps: &'a Epochs,
+    /// A write waits for the peer's fsync.
+    pub(in crate::replication) wants_disk: bool,
+}
+
+/// Encodes a group as frames. `numbers` are those of its operations.
+/// An atomic batch stays in one frame, up to `UNIT_BYTES`.
 pub(in crate::replication) fn encode_apply(
     header: &Header,
-    (stamps, wants_disk): (&Epochs, bool),
-    (first, last): (u64, u64),
+    Marks { stamps, wants_disk }: Marks<'_>,
+    numbers: RangeInclusive<u64>,
     ops: &SharedEntries,
-    (out, long): (&mut Vec<u8>, &mut LongFrames),
+    out: &mut Vec<u8>,
+    long: &mut LongFrames,
 ) {
+    let (first, last) = numbers.into_inner();
     let field = if stamps.is_empty() {
         Vec::new()
     } else {
@@ -46,7 +58,7 @@ pub(in crate::replication) fn encode_apply(
     let extensions = all
         .get(from..1 + usize::from(wants_disk))
         .unwrap_or_default();
-    let mut encode = |(first, last): (u64, u64), range: Range<usize>| {
+    let mut encode = |first: u64, last: u64, range: Range<usize>| {
         let put_numbers = |out: &mut Vec<u8>| {
             put_varint(out, first);
             put_varint(out, last + 1 - first);
@@ -65,7 +77,7 @@ pub(in crate::replication) fn encode_apply(
     };
     let end = ops.buffer.len();
     if ops.bytes() <= FRAME_OPS_BYTES {
-        return encode((first, last), 0..end);
+        return encode(first, last, 0..end);
     }
     let mut entries = Entries::new(&ops.buffer);
     let (mut from, mut number, mut start) = (0, first, first);
@@ -80,7 +92,7 @@ pub(in crate::replication) fn encode_apply(
         let more = entries.next().is_some();
         let after = end - entries.left();
         if (!more || ops.bytes_in(from..after) > room) && number > start {
-            encode((start, number - 1), from..before);
+            encode(start, number - 1, from..before);
             (from, start) = (before, number);
         }
         if !more {

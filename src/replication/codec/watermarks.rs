@@ -51,7 +51,8 @@ impl SentFloors {
     pub(in crate::replication) fn put(
         &mut self,
         out: &mut Vec<u8>,
-        (number, partition): (u64, PartitionId),
+        number: u64,
+        partition: PartitionId,
         floor: Arc<Floor>,
     ) {
         let base = self.base(partition);
@@ -163,7 +164,8 @@ mod tests {
             let mut bytes = Vec::new();
             sender.put(
                 &mut bytes,
-                (7, PartitionId(partition)),
+                7,
+                PartitionId(partition),
                 Arc::new(floor.clone()),
             );
             assert_eq!(bytes, wanted);

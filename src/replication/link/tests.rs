@@ -36,7 +36,17 @@ impl Link {
         let ops: Vec<u8> = records.iter().flat_map(|record| op(record)).collect();
         let last = self.writes.last + records.len() as u64;
         let count = records.len() as u32;
-        self.push_ops(&HEADER, &[], (&Epochs::new(), false), (last, count), ops);
+        self.push_ops(
+            &HEADER,
+            &[],
+            Marks {
+                stamps: &Epochs::new(),
+                wants_disk: false,
+            },
+            last,
+            count,
+            ops,
+        );
         last
     }
 

@@ -9,7 +9,7 @@ use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Standing};
 use crate::replication::quorum::witness::Witness;
 use crate::resp::{ErrorCode, gathered_bytes_max, too_long_error};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId};
 
 const SEAT_CHANGING: &str = "TRYAGAIN the partition is changing its seat; nothing was written";
@@ -41,7 +41,8 @@ impl Sent {
     pub(super) fn advance(
         &self,
         plane: &mut DataPlane,
-        (order, overtime): (&Order, &mut Overtime),
+        order: &Order,
+        overtime: &mut Overtime,
         is_exec: bool,
         last: bool,
         is_lost: &mut bool,
@@ -67,7 +68,8 @@ impl Sent {
         Some(match answer {
             Standing::Waiting => return None,
             Standing::Answered(Answered::Unconfirmed { reply, digest }) => {
-                if witnessed == Some(digest) || is_planted(Wrong::WitnessIsIgnored) {
+                inject!(Wrong::WitnessIsIgnored, witnessed = Some(digest));
+                if witnessed == Some(digest) {
                     Settled::Reply(reply)
                 } else {
                     Settled::Again

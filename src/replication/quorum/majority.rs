@@ -6,7 +6,7 @@ use crate::protocol::seat::Epoch;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::Settled;
 use crate::types::PartitionId;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 
 const UNMET: &str = "NOQUORUM W=majority not met; the write may still become visible";
 
@@ -28,8 +28,8 @@ impl Majority {
     pub(in crate::replication) fn advance(&self, plane: &DataPlane, last: bool) -> Option<Settled> {
         // An acknowledgement with a notice counts only once the newest routing table reflects it (see `acks`).
         let view = plane.node.view.load();
-        let is_seat = view.seats.strong_epoch(self.partition) == Some(self.epoch)
-            || is_planted(Wrong::StrongIgnoresTenure);
+        let is_seat = view.seats.strong_epoch(self.partition) == Some(self.epoch);
+        inject!(Wrong::StrongIgnoresTenure, is_seat = true);
         let own = (self.is_durable && plane.node.wholeness.may_vote()).then_some(NodeIndex::ME);
         let is_met = |counts_pending: bool| {
             let others = self.copies.sent.iter().filter(|(to, newest)| {

@@ -162,7 +162,7 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
     let locks = &plane.node.transactions.locks;
     let now = MonoMs(plane.batch_us / 1_000);
     (is_fenced(keys, place.partition, epoch)
-        && !locks.blocks_strong(keys, (place.partition, lock), now))
+        && !locks.blocks_strong(keys, place.partition, lock, now))
     .then_some(epoch)
 }
 

@@ -27,7 +27,8 @@ impl Witness {
     pub(in crate::replication) fn ask(
         plane: &mut DataPlane,
         to: NodeIndex,
-        (database, place): (Database, Place),
+        database: Database,
+        place: Place,
         key: &[u8],
     ) -> Self {
         let number = plane.link(to).compare(&ReadItem {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::node::replication::routing_table::{NodeIndex, Route, Share};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::Settled;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 
 /// What a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl Copies {
     /// Whether no operation was refused, shadowed or abandoned. If so, a node that has the last one has them all.
     fn all_count(&self, plane: &DataPlane) -> bool {
         let mut sent = self.sent.iter();
-        sent.all(|(to, last)| plane.all_count(*to, (last + 1 - u64::from(self.count), *last)))
+        sent.all(|(to, last)| plane.all_count(*to, last + 1 - u64::from(self.count), *last))
     }
 
     /// The copies of the single operation `n` before the last.
@@ -137,8 +137,8 @@ impl Copies {
                 .filter(|(to, number)| plane.has(*to, *number, synced))
                 .count() as u8
         };
-        let weight = 1 + u8::from(is_planted(Wrong::OneNodeCountsTwice));
-        let acked = u8::from(own) * weight + have(false);
+        let acked = u8::from(own) + have(false);
+        inject!(Wrong::OneNodeCountsTwice, acked = acked + u8::from(own));
         let fsynced = match wanted.dw {
             0 => 0,
             _ => u8::from(own && wanted.synced) + have(true),

@@ -47,17 +47,27 @@ pub(super) fn skip_atomic_batch(first: &EntryRef<'_>, left: &mut Entries<'_>) ->
     united
 }
 
+/// What the frame of an atomic batch says about it.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    /// The number of its first operation.
+    pub(super) first: u64,
+    /// The epoch that came with it.
+    pub(super) stamp: Option<Epoch>,
+}
+
 impl Served {
     /// Merges an atomic batch. If a key must be loaded first, merges nothing and returns that key.
     pub(super) fn merge_unit<'a>(
         &mut self,
         node: &Node,
-        (entries, loaded): (&'a [u8], Loaded),
-        origin: (u64, Option<Epoch>),
+        entries: &'a [u8],
+        loaded: Loaded,
+        origin: Origin,
         stage: &mut WriteBatch,
         now: WallMs,
     ) -> Option<(Named<'a>, Loaded)> {
-        let all = Operation::all(entries, origin);
+        let all = Operation::all(entries, origin.first, origin.stamp);
         let first = all.clone().next()?;
         let partition = first.named.partition;
         if node.may_merge(entries.len(), stage).is_err()
@@ -68,7 +78,7 @@ impl Served {
         }
         let mut locked = Locked::new(&node.keyspace, Database(0), now, stage);
         locked.lock_at(partition);
-        if let Some(cold) = first_cold(&mut locked, (entries, loaded), &self.actors) {
+        if let Some(cold) = first_cold(&mut locked, entries, loaded, &self.actors) {
             return Some(cold);
         }
         drop(locked);
@@ -92,7 +102,8 @@ impl Served {
 /// Returns the next key of the batch that must be loaded, and the progress from which to resume afterwards.
 fn first_cold<'a>(
     locked: &mut Locked<'_>,
-    (entries, mut loaded): (&'a [u8], Loaded),
+    entries: &'a [u8],
+    mut loaded: Loaded,
     actors: &[ActorIndex],
 ) -> Option<(Named<'a>, Loaded)> {
     let mut left = Entries::new(entries.get(loaded.bytes..)?);

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Served;
-use super::atomic_batch::Loaded;
+use super::atomic_batch::{Loaded, Origin};
 use crate::node::clients::tracking::Cause;
 use crate::node::replication::outbox::{EXACT, Named, PASSED_ON, ZONE_LOCAL};
 use crate::node::storage::LoadBatch;
@@ -73,7 +73,8 @@ impl<'a> Operation<'a> {
     /// Iterates over already validated entries, numbering them from `first`.
     pub(super) fn all(
         entries: &'a [u8],
-        (first, stamp): (u64, Option<Epoch>),
+        first: u64,
+        stamp: Option<Epoch>,
     ) -> impl Iterator<Item = Self> + Clone {
         let numbered = (first..).zip(Entries::new(entries).flatten());
         numbered.filter_map(move |(number, entry)| {
@@ -132,17 +133,24 @@ impl Served {
     pub(super) fn take(
         &mut self,
         node: &Node,
-        (first, is_unit): (Operation<'_>, bool),
+        first: Operation<'_>,
+        is_unit: bool,
         entries: &[u8],
         stage: &mut WriteBatch,
         now: WallMs,
     ) {
-        let (named, origin) = (first.named, (first.number, first.stamp));
+        let (named, origin) = (
+            first.named,
+            Origin {
+                first: first.number,
+                stamp: first.stamp,
+            },
+        );
         let is_behind = self.occupied.blocks(named, is_unit);
         let none = Loaded::default();
         let waits = match (is_behind, is_unit) {
             (true, _) => Some((named, none)),
-            (false, true) => self.merge_unit(node, (entries, none), origin, stage, now),
+            (false, true) => self.merge_unit(node, entries, none, origin, stage, now),
             (false, false) => (!self.merge(node, &first, stage, now)).then_some((named, none)),
         };
         if let Some((named, loaded)) = waits {
@@ -255,7 +263,7 @@ impl Served {
         self.searches.run(first, || {
             let waiting = self.cold.iter();
             let mut end = first;
-            for one in waiting.flat_map(|cold| Operation::all(&cold.entries, (cold.number, None))) {
+            for one in waiting.flat_map(|cold| Operation::all(&cold.entries, cold.number, None)) {
                 if batch.is_full() {
                     break;
                 }
@@ -276,14 +284,19 @@ impl Served {
     pub fn warmed(&mut self, node: &Node, stage: &mut WriteBatch) {
         let now = node.clock.wall();
         while let Some(mut cold) = self.cold.pop_front() {
-            let (entries, origin) = (&*cold.entries, (cold.number, cold.stamp));
+            let entries = &*cold.entries;
+            let origin = Origin {
+                first: cold.number,
+                stamp: cold.stamp,
+            };
             if let Some(loaded) = cold.unit {
-                let waits = self.merge_unit(node, (entries, loaded), origin, stage, now);
+                let waits = self.merge_unit(node, entries, loaded, origin, stage, now);
                 let Some((named, loaded)) = waits else {
                     continue;
                 };
                 (cold.key, cold.unit) = ((named.database, named.key.into()), Some(loaded));
-            } else if Operation::all(entries, origin).all(|one| self.merge(node, &one, stage, now))
+            } else if Operation::all(entries, cold.number, cold.stamp)
+                .all(|one| self.merge(node, &one, stage, now))
             {
                 continue;
             }

@@ -1,4 +1,11 @@
-//! Answers a coordinator's digest reads.
+//! Answers the read frames of a coordinator. Each item of a frame has a [`Purpose`]:
+//!
+//! | Purpose | The answer | Function |
+//! |---|---|---|
+//! | `Compare` | Whether the key's digest is equal | `Served::answer_key` |
+//! | `Witness` | The key's digest | `Served::answer_key` |
+//! | `Leaves` | Which Merkle leaves of a batch of reads are equal | `confirmed_leaves` |
+//! | `Vote`, `Promise` | An epoch, for strong keys | `votes::answer` |
 //!
 //! If a digest differs, the replica returns its full record, unless it is a large collection. A cold key is loaded
 //! before the replica answers, because "not found" together with a floor means that the key was deleted.
@@ -23,37 +30,49 @@ use crate::record::collection::delta::Delta;
 use crate::record::{self, Record};
 use crate::replication::codec::epochs;
 use crate::replication::codec::framing::put_frame;
-use crate::replication::codec::leaves;
+use crate::replication::codec::leaves::{self, Leaf};
 use crate::replication::codec::{self, DigestReply, Malformed, Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::votes;
 use crate::store::log::append_record;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, MonoMs, PartitionId, WallMs};
 use crate::version::Floor;
 use crate::version::wire::Reader;
+
+/// This node's copy of a key whose digest differs.
+struct LocalCopy<'l> {
+    reply: DigestReply,
+    record: Cow<'l, [u8]>,
+    floor: Arc<Floor>,
+}
 
 /// Builds the answer for a differing key: the full record, or only the causal history of a large collection.
 ///
 /// The answer includes the floor, which is the only evidence that a missing version was deleted. For a large collection
 /// it covers only earlier generations of the key. The rest of the floor reaches other nodes much later, and their reads
 /// would wait for it.
-fn copy_of<'l>(
-    locked: &'l Locked<'_>,
-    item: &ReadItem<'_>,
-) -> (DigestReply, Cow<'l, [u8]>, Arc<Floor>) {
+fn copy_of<'l>(locked: &'l Locked<'_>, item: &ReadItem<'_>) -> LocalCopy<'l> {
     let floor = locked.floor_at(item.place.partition);
     if SyncView(locked).is_large(item.place, item.key) {
         let ours = SyncView(locked).cells(item.place, item.key);
         let clock = Record::from_parts(ours.context(&floor), Vec::new());
         let mut bytes = Vec::new();
         record::encode(&clock, &mut bytes);
-        let former = Arc::new(ours.before(&floor));
-        return (DigestReply::Heard, Cow::Owned(bytes), former);
+        return LocalCopy {
+            reply: DigestReply::Heard,
+            record: Cow::Owned(bytes),
+            floor: Arc::new(ours.before(&floor)),
+        };
     }
-    match locked.encoded_at(item.place, item.key) {
-        Some(record) if !record.is_empty() => (DigestReply::Differs, record, floor),
-        _ => (DigestReply::Nothing, Cow::default(), floor),
+    let (reply, record) = match locked.encoded_at(item.place, item.key) {
+        Some(record) if !record.is_empty() => (DigestReply::Differs, record),
+        _ => (DigestReply::Nothing, Cow::default()),
+    };
+    LocalCopy {
+        reply,
+        record,
+        floor,
     }
 }
 
@@ -66,18 +85,11 @@ fn holds_locks(plane: &DataPlane, partition: PartitionId) -> bool {
 #[inline]
 fn is_locked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> bool {
     let (locks, Place { partition, token }) = (&plane.node.transactions.locks, place);
-    let scope = || {
-        Scope::Keys(
-            [LockId {
-                database: keys.database,
-                token,
-            }]
-            .into(),
-        )
-    };
+    let database = keys.database;
+    let scope = || Scope::Keys([LockId { database, token }].into());
     locks.may_block(keys)
         && holds_locks(plane, partition)
-        && locks.blocks(keys, (partition, &scope()), MonoMs(plane.batch_us / 1_000))
+        && locks.blocks(keys, partition, &scope(), MonoMs(plane.batch_us / 1_000))
 }
 
 /// Compares the leaves of a batch of reads. Returns a bit for each one that confirms its key.
@@ -95,18 +107,28 @@ fn confirmed_leaves(
             let next = all.clone().skip(bit).map(|it| (it.database, it.place));
             node.keyspace.glance_leaves(next);
         }
-        let partition = leaf.place.partition;
-        keys.database = leaf.database;
-        let is_confirmed = plane.view.route(partition).mine
-            && !node.wholeness.lacks(partition)
-            && keys.lock_unless_stuck(partition).is_ok()
-            && (keys.leaf_hash(leaf.place) == Some(leaf.hash)
-                || is_planted(Wrong::BatchIgnoresLeaves))
-            && (!is_locked(plane, keys, leaf.place) || is_planted(Wrong::BatchIgnoresLocks));
-        confirmed |= u64::from(is_confirmed) << bit;
+        confirmed |= u64::from(confirms_leaf(plane, keys, &leaf)) << bit;
     }
     keys.unlock();
     Ok(confirmed)
+}
+
+/// Whether this node is an authoritative owner with the same Merkle leaf, and no transaction has locked the key.
+#[inline]
+fn confirms_leaf(plane: &DataPlane, keys: &mut Locked<'_>, leaf: &Leaf) -> bool {
+    let partition = leaf.place.partition;
+    keys.database = leaf.database;
+    let is_authoritative =
+        plane.view.route(partition).mine && !plane.node.wholeness.lacks(partition);
+    if !is_authoritative || keys.lock_unless_stuck(partition).is_err() {
+        return false;
+    }
+    let is_equal = keys.leaf_hash(leaf.place) == Some(leaf.hash);
+    inject!(Wrong::BatchIgnoresLeaves, is_equal = true);
+    if is_planted(Wrong::BatchIgnoresLocks) {
+        return is_equal;
+    }
+    is_equal && !is_locked(plane, keys, leaf.place)
 }
 
 /// What a node that does not own a key knows of it.
@@ -116,7 +138,7 @@ enum HintMatch {
     /// The hint matches the digest.
     Equal,
     /// The hint is a different record or a delta. Holds a log entry with its causal history.
-    Heard(Vec<u8>),
+    History(Vec<u8>),
 }
 
 /// Compares a digest with the hints stored for unreachable owners.
@@ -128,19 +150,19 @@ fn compare_with_hints(plane: &DataPlane, item: &ReadItem<'_>) -> HintMatch {
     let Some(hint) = kept.latest_of(owners, item.database, item.key, item.place) else {
         return HintMatch::Nothing;
     };
-    let heard = if hint.is_delta {
+    let history = if hint.is_delta {
         Delta::decode(&hint.record).map(|delta| delta.history)
     } else if digest_of(&hint.record, &plane.actors) == Some(item.digest) {
         return HintMatch::Equal;
     } else {
         record::decode(&hint.record).map(|record| record.history().clone())
     };
-    let Ok(heard) = heard else {
+    let Ok(history) = history else {
         return HintMatch::Nothing;
     };
     let mut clock = Vec::new();
-    record::encode(&Record::from_parts(heard, Vec::new()), &mut clock);
-    HintMatch::Heard(entry_of(item, &clock))
+    record::encode(&Record::from_parts(history, Vec::new()), &mut clock);
+    HintMatch::History(entry_of(item, &clock))
 }
 
 /// Encodes a record as a log entry.
@@ -159,27 +181,29 @@ fn entry_of(item: &ReadItem<'_>, record: &[u8]) -> Vec<u8> {
     entry
 }
 
-fn unread(number: u64, item: &ReadItem<'_>, consulting: bool) -> Unread {
-    let mut body = Vec::new();
-    codec::put_numbers(&mut body, &[number, 1]);
-    codec::put_read(&mut body, item);
-    Unread {
-        database: item.database,
-        key: item.key.into(),
-        body,
-        consulting,
-    }
-}
-
-/// A digest whose key must be read from the disk first.
+/// A read whose key must be loaded from the disk first.
 #[derive(Debug)]
-pub(super) struct Unread {
+pub(super) struct DeferredRead {
     database: Database,
     key: Box<[u8]>,
     /// The request, encoded as the body of a frame with one item.
     body: Vec<u8>,
     /// The coordinator reads before a write, and wants this node's promised epoch.
-    consulting: bool,
+    wants_promises: bool,
+}
+
+impl DeferredRead {
+    fn new(number: u64, item: &ReadItem<'_>, wants_promises: bool) -> Self {
+        let mut body = Vec::new();
+        codec::put_numbers(&mut body, &[number, 1]);
+        codec::put_read(&mut body, item);
+        Self {
+            database: item.database,
+            key: item.key.into(),
+            body,
+            wants_promises,
+        }
+    }
 }
 
 impl Served {
@@ -190,36 +214,39 @@ impl Served {
         stage: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
-        let consulting = frame.extensions.get(epochs::PROMISES).is_some();
-        self.compare(plane, (frame.body, consulting), stage, now)
+        let wants_promises = frame.extensions.get(epochs::PROMISES).is_some();
+        self.compare(plane, frame.body, wants_promises, stage, now)
     }
 
     /// Keys that are to be loaded for reads.
     pub fn unread(&self) -> BTreeSet<(Database, Box<[u8]>)> {
-        let unread = self.unread.iter();
-        unread.map(|one| (one.database, one.key.clone())).collect()
+        let deferred = self.deferred_reads.iter();
+        deferred
+            .map(|one| (one.database, one.key.clone()))
+            .collect()
     }
 
     /// Answers the deferred reads after a load. A read whose key was evicted again keeps waiting.
     pub fn read_again(&mut self, plane: &mut DataPlane, stage: &mut WriteBatch) {
         let now = plane.node.clock.wall();
-        for one in std::mem::take(&mut self.unread) {
+        for one in std::mem::take(&mut self.deferred_reads) {
             // The request was validated on arrival.
-            let _ = self.compare(plane, (&one.body, one.consulting), stage, now);
+            let _ = self.compare(plane, &one.body, one.wants_promises, stage, now);
         }
     }
 
-    /// Answers each digest in the body of a read frame, or defers it until its key is loaded. `consulting` means that
-    /// the coordinator reads before a write, and wants this node's promised epochs.
+    /// Answers each item in the body of a read frame, or defers it until its key is loaded. A coordinator that reads
+    /// before a write `wants_promises`: this node's promised epochs.
     pub(super) fn compare(
         &mut self,
         plane: &mut DataPlane,
-        (body, consulting): (&[u8], bool),
+        body: &[u8],
+        wants_promises: bool,
         stage: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         // Read the promises before the records. Then any write from a non-seat that this answer misses gets a notice.
-        let seats = consulting.then(|| Arc::clone(&plane.node.view.load().seats));
+        let seats = wants_promises.then(|| Arc::clone(&plane.node.view.load().seats));
         let mut reader = Reader::new(body);
         let (first, count) = (reader.varint()?, reader.varint()?);
         let keyspace = &plane.node.keyspace;
@@ -240,17 +267,20 @@ impl Served {
             }
             for (number, item) in &items {
                 answers.number = *number;
-                if item.purpose == Purpose::Leaves {
-                    answers.witness(Some(confirmed_leaves(plane, &mut keys, item)?));
-                } else if matches!(item.purpose, Purpose::Vote | Purpose::Promise) {
-                    answers.promise(
-                        votes::answer(plane, item, keys.stage, now).unwrap_or(Epoch::NONE),
-                    );
-                    answers.equal();
-                } else {
-                    let promised = seats.as_ref().map(|it| it.promised(item.place.partition));
-                    self.compare_one(plane, &mut keys, (item, promised), &mut answers);
-                    keys.unlock();
+                match item.purpose {
+                    Purpose::Compare | Purpose::Witness => {
+                        let promised = seats.as_ref().map(|it| it.promised(item.place.partition));
+                        self.answer_key(plane, &mut keys, item, promised, &mut answers);
+                        keys.unlock();
+                    }
+                    Purpose::Leaves => {
+                        answers.witness(Some(confirmed_leaves(plane, &mut keys, item)?));
+                    }
+                    Purpose::Vote | Purpose::Promise => {
+                        let epoch = votes::answer(plane, item, keys.stage, now);
+                        answers.promise(epoch.unwrap_or(Epoch::NONE));
+                        answers.equal();
+                    }
                 }
             }
         }
@@ -263,17 +293,18 @@ impl Served {
         Ok(())
     }
 
-    /// Answers or defers one request. `promised` is this node's promise, if the coordinator wants it.
+    /// Answers or defers the read of one key. `promised` is this node's promise, if the coordinator wants it.
     #[inline]
-    fn compare_one(
+    fn answer_key(
         &mut self,
         plane: &DataPlane,
         keys: &mut Locked<'_>,
-        (item, promised): (&ReadItem<'_>, Option<Epoch>),
+        item: &ReadItem<'_>,
+        promised: Option<Epoch>,
         answers: &mut Answers,
     ) {
         let (node, place, partition) = (&plane.node, item.place, item.place.partition);
-        let lacks = node.wholeness.lacks(partition);
+        let has_lost_data = node.wholeness.lacks(partition);
         keys.database = item.database;
         if promised.is_some() {
             // Without a real answer, the coordinator would decide its write on a copy that may be stale.
@@ -295,15 +326,14 @@ impl Served {
             && node.may_be_cold()
             && keys.lacks_cells_at((place, item.key), [].into_iter())
         {
-            return self
-                .unread
-                .push(unread(answers.number, item, promised.is_some()));
+            let read = DeferredRead::new(answers.number, item, promised.is_some());
+            return self.deferred_reads.push(read);
         }
         // Only a key without a digest can be unreadable.
         let is_unreadable = digest.is_none() && keys.is_unreadable(place, item.key);
         if let Some(promised) = promised {
             // A replica that lacks data is not authoritative, whatever it has promised.
-            answers.promise(if lacks || is_unreadable {
+            answers.promise(if has_lost_data || is_unreadable {
                 Epoch::NONE
             } else {
                 promised
@@ -313,7 +343,7 @@ impl Served {
             // Together with the floor, "not found" would mean that the coordinator's version was deleted.
             return answers.unknown();
         }
-        let may_be_lost = lacks && is_missing;
+        let may_be_lost = has_lost_data && is_missing;
         if item.purpose == Purpose::Witness {
             return answers
                 .witness(digest.filter(|_| plane.view.route(partition).mine && !may_be_lost));
@@ -323,7 +353,7 @@ impl Served {
             return match compare_with_hints(plane, item) {
                 HintMatch::Nothing => answers.unknown(),
                 HintMatch::Equal => answers.equal(),
-                HintMatch::Heard(entry) => answers.differs(DigestReply::Heard, &entry),
+                HintMatch::History(entry) => answers.differs(DigestReply::Heard, &entry),
             };
         }
         if may_be_lost {
@@ -332,29 +362,35 @@ impl Served {
         if digest == Some(item.digest) {
             return answers.equal();
         }
-        self.answer_with_copy(plane, keys, (item, lacks), answers);
+        self.answer_with_copy(plane, keys, item, has_lost_data, answers);
     }
 
-    /// Answers a digest that differs. A replica that `lacks` data sends no floor.
+    /// Answers a digest that differs. A replica that has lost data sends no floor.
     #[cold]
     fn answer_with_copy(
         &mut self,
         plane: &DataPlane,
         keys: &Locked<'_>,
-        (item, lacks): (&ReadItem<'_>, bool),
+        item: &ReadItem<'_>,
+        has_lost_data: bool,
         answers: &mut Answers,
     ) {
-        let (said, record, floor) = copy_of(keys, item);
-        if !lacks && floor.is_long() && plane.view.supports(Capability::Retirement) {
+        let LocalCopy {
+            reply,
+            record,
+            floor,
+        } = copy_of(keys, item);
+        if !has_lost_data && floor.is_long() && plane.view.supports(Capability::Retirement) {
             self.floors.put(
                 &mut answers.floor_changes,
-                (answers.number, item.place.partition),
+                answers.number,
+                item.place.partition,
                 floor,
             );
-        } else if !lacks && !floor.is_empty() {
+        } else if !has_lost_data && !floor.is_empty() {
             answers.floors.push((answers.number, floor));
         }
-        answers.differs(said, &entry_of(item, &record));
+        answers.differs(reply, &entry_of(item, &record));
     }
 
     /// Sends the actors that the peer has not been sent yet, because the records may refer to them.

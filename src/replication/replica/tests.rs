@@ -44,7 +44,7 @@ fn a_cold_key_is_loaded_before_its_read_is_answered() {
     };
     put_read(&mut body, &item);
     let mut served = Served::of(NodeId(2));
-    let compared = served.compare(&mut plane, (&body, false), &mut stage, WallMs(0));
+    let compared = served.compare(&mut plane, &body, false, &mut stage, WallMs(0));
     assert_eq!(compared, Ok(()));
     let wanted = [(Database(0), b"k".as_slice().into())].into();
     assert!(served.out.is_empty());
@@ -74,7 +74,7 @@ fn a_key_evicted_during_a_read_is_not_reported_missing() {
         };
         put_read(&mut body, &item);
         let (mut served, mut stage) = (Served::of(NodeId(2)), WriteBatch::unlogged());
-        let compared = served.compare(&mut plane, (&body, false), &mut stage, WallMs(0));
+        let compared = served.compare(&mut plane, &body, false, &mut stage, WallMs(0));
         assert_eq!(compared, Ok(()));
         served.unread().len()
     };
@@ -117,7 +117,8 @@ fn an_unreadable_key_is_not_reported_missing() {
     let mut served = Served::of(NodeId(2));
     let compared = served.compare(
         &mut plane,
-        (&body, false),
+        &body,
+        false,
         &mut WriteBatch::unlogged(),
         WallMs(0),
     );
@@ -180,7 +181,7 @@ fn a_non_owner_does_not_report_a_key_missing() {
     for consulting in [false, true] {
         let mut served = Served::of(NodeId(2));
         let mut stage = WriteBatch::unlogged();
-        let compared = served.compare(&mut plane, (&body, consulting), &mut stage, WallMs(0));
+        let compared = served.compare(&mut plane, &body, consulting, &mut stage, WallMs(0));
         assert_eq!(compared, Ok(()));
         let mut reader = FrameReader::new(node.cluster);
         reader.room().extend_from_slice(&served.out);

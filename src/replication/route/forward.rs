@@ -66,7 +66,7 @@ impl Router<'_> {
                 if user.is_none() && writer.is_none() && !is_marked {
                     let witness = self.ask_witness(session, request, to);
                     flags |= WITNESSED * u8::from(witness.is_some());
-                    return self.send_words(session, (to, witness), flags, argv.iter());
+                    return self.send_words(session, to, witness, flags, argv.iter());
                 }
                 argv.iter().map(Box::from).collect()
             }
@@ -81,14 +81,15 @@ impl Router<'_> {
             flags |= MARKED;
             words.splice(..0, marks(id, self.attempt.repeat));
         }
-        self.send_words(session, (to, None), flags, words.iter().map(|word| &**word))
+        self.send_words(session, to, None, flags, words.iter().map(|word| &**word))
     }
 
     /// Queues a command on the link to `to`, and adds the wait for its reply.
     fn send_words<'k>(
         &mut self,
         session: &Session,
-        (to, witness): (NodeIndex, Option<Witness>),
+        to: NodeIndex,
+        witness: Option<Witness>,
         flags: u8,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
     ) -> Routed {

@@ -48,7 +48,7 @@ impl Router<'_> {
         let now = MonoMs(plane.batch_us / 1_000);
         if !wanted
             .iter()
-            .any(|(at, scope)| node.transactions.locks.blocks(keys, (*at, scope), now))
+            .any(|(at, scope)| node.transactions.locks.blocks(keys, *at, scope, now))
         {
             return Before::Run;
         }

@@ -36,6 +36,9 @@ impl Router<'_> {
     /// Lets reads be confirmed together. The caller must then call `PendingReplies::send_reads`.
     #[must_use]
     pub(crate) fn allow_batching(mut self) -> Self {
+        if is_planted(Wrong::ReadsAskNobody) {
+            return self;
+        }
         let plane = &*self.plane;
         if plane.view.supports(Capability::ReadBatches)
             // A fallback would cost more time than the batch saves.
@@ -43,7 +46,6 @@ impl Router<'_> {
             && !plane.read_batches.breaker.is_open(plane.batch_us)
             // Eviction needs each owner to see which keys are read.
             && !plane.node.keyspace.eviction.has_policy()
-            && !is_planted(Wrong::ReadsAskNobody)
         {
             self.batch.batching = Batching::SeveralKeys;
         }
@@ -84,7 +86,7 @@ impl Router<'_> {
             .reads
             .get_or_insert_with(|| plane.read_batches.take());
         for name in names {
-            let Some(leaf) = add_key(plane, batch, keys, (name, quorum)) else {
+            let Some(leaf) = add_key(plane, batch, keys, name, quorum) else {
                 batch.drop_command();
                 if let Some(empty) = pending.reads.take_if(|it| it.len() == 0) {
                     plane.read_batches.recycle(empty);
@@ -108,7 +110,8 @@ fn add_key(
     plane: &DataPlane,
     batch: &mut ReadBatch,
     keys: &mut Locked<'_>,
-    (name, quorum): (&[u8], Quorum),
+    name: &[u8],
+    quorum: Quorum,
 ) -> Option<Leaf> {
     if ReadQuorum::of(&plane.view, quorum, &plane.policies, name) != BATCH_QUORUM {
         return None;

@@ -61,9 +61,10 @@ impl Router<'_> {
     /// A quick test: may a transaction have locked a key in these partitions?
     #[inline]
     pub(super) fn may_be_locked(&self, keys: &Locked<'_>) -> bool {
-        self.hop.origin != Origin::Direct
-            && self.plane.node.transactions.locks.may_block(keys)
-            && !is_planted(Wrong::CommandsIgnoreLocks)
+        if is_planted(Wrong::CommandsIgnoreLocks) {
+            return false;
+        }
+        self.hop.origin != Origin::Direct && self.plane.node.transactions.locks.may_block(keys)
     }
 
     /// Whether a forwarded write has missed its deadline. It is then refused when it runs again.
@@ -171,6 +172,9 @@ impl Router<'_> {
 
     /// Whether this node's copy says nothing about a key: it is a fallback, or it has lost data and finds nothing.
     fn needs_owner(&self, keys: &Locked<'_>, place: Place, key: &[u8]) -> bool {
+        if is_planted(Wrong::UnreadKeyIsMissing) {
+            return false;
+        }
         let plane = &*self.plane;
         let may_be_lost = || {
             plane.node.wholeness.lacks(place.partition)
@@ -178,7 +182,6 @@ impl Router<'_> {
         };
         keys.database != Database::INTERNAL
             && (!plane.view.route(place.partition).mine || may_be_lost())
-            && !is_planted(Wrong::UnreadKeyIsMissing)
     }
 
     /// Reads the key from all reachable owners. Returns false if there is none.

@@ -15,7 +15,7 @@ use crate::replication::pipeline::Waits;
 use crate::replication::quorum::majority::Majority;
 use crate::replication::quorum::votes::Votes;
 use crate::resp::Argv;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId};
 
 const UNKNOWN_MEMBERS: CommandError =
@@ -45,9 +45,10 @@ impl DataPlane {
 
     #[inline]
     pub(super) fn names_strong(&self, command: &Command, argv: Argv<'_>) -> bool {
-        self.needs_majorities()
-            && command.keys(argv).any(|key| self.is_strong(key))
-            && !(command.write && is_planted(Wrong::StrongWriteRunsInPlace))
+        if is_planted(Wrong::StrongWriteRunsInPlace) && command.write {
+            return false;
+        }
+        self.needs_majorities() && command.keys(argv).any(|key| self.is_strong(key))
     }
 }
 
@@ -106,9 +107,10 @@ impl Chooser<'_> {
 impl Router<'_> {
     /// Whether a key of a write has become strong since the write was routed.
     pub(super) fn must_reroute(&self, named: &[(Database, &[u8])]) -> bool {
-        self.hop.origin != Origin::Direct
-            && named.iter().any(|(_, key)| self.plane.is_strong(key))
-            && !is_planted(Wrong::StrongWriteRunsInPlace)
+        if is_planted(Wrong::StrongWriteRunsInPlace) {
+            return false;
+        }
+        self.hop.origin != Origin::Direct && named.iter().any(|(_, key)| self.plane.is_strong(key))
     }
 
     /// Makes the reply of a read in place wait for its votes.
@@ -117,9 +119,10 @@ impl Router<'_> {
         keys: &mut Locked<'_>,
         read: &mut dyn Iterator<Item = &[u8]>,
     ) {
-        if let Some(key) = read.next()
-            && !is_planted(Wrong::StrongReadIsUnconfirmed)
-        {
+        if is_planted(Wrong::StrongReadIsUnconfirmed) {
+            return;
+        }
+        if let Some(key) = read.next() {
             let votes = Votes::for_key(self.plane, keys, key);
             self.push(Waits::Votes(votes));
         }
@@ -138,7 +141,7 @@ impl Router<'_> {
         epoch: Epoch,
         needs_disk: bool,
     ) -> Option<Majority> {
-        let needs_disk = needs_disk && !is_planted(Wrong::StrongSkipsFsync);
+        inject!(Wrong::StrongSkipsFsync, needs_disk = false);
         let write = keys.stage.fanout.as_ref().and_then(|fanout| {
             debug_assert!(fanout.touched.len() <= 1, "a step writes in one partition");
             Some(Majority {

@@ -58,8 +58,14 @@ impl Router<'_> {
         let token = keyspace.token_of(key);
         // The read may run again, so a later write of the key must wait.
         self.pending.order.reads(token);
-        let at = (session.database, Place { partition, token });
-        Some(Witness::ask(self.plane, witness, at, key))
+        let place = Place { partition, token };
+        Some(Witness::ask(
+            self.plane,
+            witness,
+            session.database,
+            place,
+            key,
+        ))
     }
 
     /// A read runs again if an earlier read of its partition is not confirmed by its witness. So later writes of its

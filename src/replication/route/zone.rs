@@ -22,7 +22,7 @@ use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read_before_write::ReadBeforeWrite;
 use crate::resp::Argv;
 use crate::session::Session;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId, Writes, hash_tag};
 
 const MIXED: CommandError = CommandError::text(
@@ -52,8 +52,10 @@ impl DataPlane {
 
     /// Whether this node's copy has all that the zone has written to the partition.
     fn is_current(&self, partition: PartitionId) -> bool {
+        if is_planted(Wrong::ZoneSeatReadsNobody) {
+            return true;
+        }
         self.view.is_seated_in_zone(partition) && !self.node.pulses.has_stood_still(self.batch_us)
-            || is_planted(Wrong::ZoneSeatReadsNobody)
     }
 }
 
@@ -194,10 +196,8 @@ impl Router<'_> {
         let mut consulted = std::mem::take(&mut self.attempt.consulted);
         let mut waits = is_write && self.pending.order.has_postponed(partitions);
         let is_read = consulted.covers(partition, epoch) || self.attempt.compared && !is_write;
-        if !is_read
-            && !self.plane.is_current(partition)
-            && !is_planted(Wrong::LocalReadsUseAnyOwner)
-        {
+        inject!(Wrong::LocalReadsUseAnyOwner, is_read = true);
+        if !is_read && !self.plane.is_current(partition) {
             let selected = keys.database;
             for (database, key) in named {
                 keys.database = database;

@@ -130,7 +130,8 @@ impl DataPlane {
         &mut self,
         to: NodeIndex,
         words: impl ExactSizeIterator<Item = &'k [u8]>,
-        (timeout_ms, deadline_us): (u64, Option<u64>),
+        timeout_ms: u64,
+        deadline_us: Option<u64>,
         pending: &mut PendingReplies,
     ) -> Option<Tracer> {
         let item = CommandItem {

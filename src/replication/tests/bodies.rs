@@ -6,6 +6,7 @@ use super::*;
 use crate::node::Place as KeyPlace;
 use crate::peer::{FrameKind, Header};
 use crate::replication::codec::epochs::Epochs;
+use crate::replication::codec::framing::Marks;
 use crate::replication::codec::operations::{Acknowledged, put_ack, take_ack};
 use crate::replication::codec::transaction::PLAIN;
 use crate::replication::codec::{self, CommandItem, DigestReply, Outcome, Purpose, ReadItem};
@@ -57,7 +58,17 @@ fn request_frames_match_the_fixture() {
     let mut link = Link::default();
     link.connected(&HEADER, &[], |_| Epochs::new());
     let actors = [Actor(5), Actor(u64::MAX)];
-    link.push_ops(&HEADER, &actors, (&Epochs::new(), false), (300, 1), entry());
+    link.push_ops(
+        &HEADER,
+        &actors,
+        Marks {
+            stamps: &Epochs::new(),
+            wants_disk: false,
+        },
+        300,
+        1,
+        entry(),
+    );
     let item = CommandItem {
         flags: 0,
         protocol: 3,

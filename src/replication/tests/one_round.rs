@@ -55,7 +55,8 @@ impl Cluster {
 
     /// Runs the next write of a takeover, and returns whether it is durable.
     fn advance(&mut self, at: usize, takeover: &mut Takeover) -> bool {
-        let (term, mut pending) = ((self.partition, self.epoch(at)), PendingReplies::default());
+        let (partition, epoch) = (self.partition, self.epoch(at));
+        let mut pending = PendingReplies::default();
         let peer = &mut self.world.peers[at];
         peer.plane.refresh(&mut peer.stage);
         let context = StepContext {
@@ -65,7 +66,9 @@ impl Cluster {
             pending: &mut pending,
         };
         context
-            .write_term(term, Urgency::Durable, |term| takeover.advance(term))
+            .write_term(partition, epoch, Urgency::Durable, |term| {
+                takeover.advance(term)
+            })
             .expect("the node is seated");
         for last in [false, false, true] {
             self.world.pump();

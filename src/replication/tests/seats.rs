@@ -8,6 +8,7 @@ use crate::commands::elsewhere::{Elsewhere as _, Routed};
 use crate::node::Place;
 use crate::protocol::seat::Epoch;
 use crate::replication::codec::epochs::Epochs;
+use crate::replication::codec::framing::Marks;
 use crate::replication::codec::operations::{Acknowledged, stamps};
 use crate::replication::link::in_flight::{Answered, ReplyBytes};
 use crate::replication::pipeline::Settled;
@@ -77,8 +78,12 @@ fn a_held_acknowledgement_counts_even_if_no_client_waits() {
     link.push_ops(
         &header,
         &[],
-        (&Epochs::new(), false),
-        (number, 1),
+        Marks {
+            stamps: &Epochs::new(),
+            wants_disk: false,
+        },
+        number,
+        1,
         Vec::new(),
     );
     let notices = vec![(PartitionId(0), Epoch::NONE)];

@@ -91,7 +91,8 @@ impl RunningStep {
             all,
             &mut pending,
             &world.peers[self.at].plane,
-            (&self.terms, true),
+            &self.terms,
+            true,
         );
     }
 

@@ -91,7 +91,7 @@ fn a_field_with_an_undecodable_name_makes_its_ledger_unreadable() {
     let mut keys = Locked::new(&node.keyspace, Database::INTERNAL, WallMs(1), stage);
     keys.lock_at(at);
     let locks = &node.transactions.locks;
-    let is_locked = |keys: &Locked<'_>| locks.blocks(keys, (at, &Scope::Partition), MonoMs(0));
+    let is_locked = |keys: &Locked<'_>| locks.blocks(keys, at, &Scope::Partition, MonoMs(0));
     assert!(!is_locked(&keys));
     let ledger = node.keyspace.ledger_key(at);
     keys.change(ledger, Kind::Hash)

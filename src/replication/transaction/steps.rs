@@ -27,7 +27,7 @@ use crate::protocol::transaction::message::{
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
 use crate::record::CodecError;
 use crate::replication::route::Router;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
 
 type Tried = Result<Answer, Wait>;
@@ -46,7 +46,8 @@ impl<'a> Seat<'a> {
     pub(super) fn carry_out(
         &self,
         one: &mut Participant,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
@@ -63,35 +64,36 @@ impl<'a> Seat<'a> {
         let tenure = Some(Tenure::of(self.view, partition));
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
-                return self.lock(&mut keys, (partition, &mut one.ticket), wanted);
+                return self.lock(&mut keys, partition, &mut one.ticket, wanted);
             }
             Step::Validate { reads, confirms } => {
                 one.releases = true;
                 if !self.validate(&mut keys, partition, reads, &[]) {
                     return Ok(Answer::retry(CONTENDED));
                 }
-                debug_assert!(
-                    !self.terms.is_strong
-                        || self.view.alone
-                        || one.confirmation.is_pending
-                        || is_planted(Wrong::StrongValidateIsUnconfirmed),
-                    "a strong read waits for a majority to confirm the epoch"
-                );
+                if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
+                    debug_assert!(
+                        !self.terms.is_strong || self.view.alone || one.confirmation.is_pending,
+                        "a strong read waits for a majority to confirm the epoch"
+                    );
+                }
                 if *confirms && !one.has_asked_replicas {
                     router.confirm(&mut keys, reads.iter().map(|(key, _)| key), self.terms.r);
                 }
                 return Ok(Answer::DONE);
             }
             Step::Commit { writes } => {
-                let answer = self.commit((keys, room), router, (partition, &*writes), None)?;
+                let answer = self.commit(keys, room, router, partition, &*writes, None)?;
                 one.releases = true;
                 return Ok(answer);
             }
             Step::Pop { writes, forgets } => {
                 let answer = self.commit(
-                    (keys, room),
+                    keys,
+                    room,
                     router,
-                    (partition, &*writes),
+                    partition,
+                    &*writes,
                     Some(forgets.as_slice()),
                 )?;
                 // Release the locks at once. As after a pop outside a transaction, the next command on the key does not
@@ -102,7 +104,7 @@ impl<'a> Seat<'a> {
                     .release(self.terms.branch(partition));
                 return Ok(answer);
             }
-            Step::Record { .. } => return self.record(one, (keys, room), router),
+            Step::Record { .. } => return self.record(one, keys, room, router),
             &mut Step::Inquire { epoch } => return self.inquire(one, &mut keys, router, epoch),
             Step::Revoke { effects } => {
                 let effects = effects.clone();
@@ -114,7 +116,7 @@ impl<'a> Seat<'a> {
                 return Ok(Answer::retry(UNSEATED));
             }
             Step::Prepare { .. } | Step::LockAndPrepare { .. } => {
-                return self.check_and_prepare(one, (keys, room), router);
+                return self.check_and_prepare(one, keys, room, router);
             }
             Step::Decide {
                 is_strict: true, ..
@@ -125,7 +127,7 @@ impl<'a> Seat<'a> {
             }
             Step::Resolve {
                 verdict: Verdict::Commit,
-            } => return self.apply(one, (keys, room), router, intent),
+            } => return self.apply(one, keys, room, router, intent),
             Step::Resolve {
                 verdict: Verdict::Abort,
             } => return Ok(self.abort(one, &mut keys, router)),
@@ -173,7 +175,8 @@ impl<'a> Seat<'a> {
     fn acquire<'k>(
         &self,
         keys: &Locked<'_>,
-        (partition, ticket): (PartitionId, &mut Option<Ticket>),
+        partition: PartitionId,
+        ticket: &mut Option<Ticket>,
         wanted: impl Iterator<Item = &'k Key>,
     ) -> Result<(), Wait> {
         let ticket = ticket.get_or_insert_with(|| {
@@ -189,13 +192,14 @@ impl<'a> Seat<'a> {
     fn lock(
         &self,
         keys: &mut Locked<'_>,
-        (partition, ticket): (PartitionId, &mut Option<Ticket>),
+        partition: PartitionId,
+        ticket: &mut Option<Ticket>,
         wanted: &[Want],
     ) -> Tried {
         // Only a try for the locks resets the ticket's signal, so a raised one would keep the driver from sleeping.
         self.await_fence(keys, partition)
             .inspect_err(|_| *ticket = None)?;
-        self.acquire(keys, (partition, ticket), wanted.iter().map(|it| &it.key))?;
+        self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         for want in wanted {
             match snapshot(keys, want) {
@@ -243,8 +247,10 @@ impl<'a> Seat<'a> {
             is_as_it_was(*then, now)
                 || has_only_expired(*then, now) && !self.terms.is_strong && deleted.contains(key)
         });
-        is_unchanged && self.pin(partition, reads.iter().map(|(key, _)| self.lock_id(key)))
-            || is_planted(Wrong::PrepareIsUnchecked)
+        let is_valid =
+            is_unchanged && self.pin(partition, reads.iter().map(|(key, _)| self.lock_id(key)));
+        inject!(Wrong::PrepareIsUnchecked, is_valid = true);
+        is_valid
     }
 
     /// Whether all keys are as the executor read them. If so, the transaction now has their locks.
@@ -281,7 +287,7 @@ impl<'a> Seat<'a> {
         }
         // The locked keys too, because another seat may have left an intent on them.
         Ok(self
-            .acquire(keys, (partition, &mut None), writes.keys_with(guesses))
+            .acquire(keys, partition, &mut None, writes.keys_with(guesses))
             .is_ok()
             && self.pin(partition, std::iter::empty()))
     }
@@ -289,18 +295,22 @@ impl<'a> Seat<'a> {
     /// Commits in one phase. A pop stores its decision in the same unit, so replicas merge both together.
     fn commit(
         &self,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
-        (partition, writes): (PartitionId, &Writes),
+        partition: PartitionId,
+        writes: &Writes,
         pop_forgets: Option<&[TransactionId]>,
     ) -> Tried {
         if !self.validate(&mut keys, partition, &writes.reads, &writes.effects) {
             return Ok(Answer::retry(CONTENDED));
         }
-        debug_assert!(
-            !self.terms.is_strong || self.view.alone || is_planted(Wrong::StrongCommitsInOnePhase),
-            "only decided writes enter a strong record"
-        );
+        if !is_planted(Wrong::StrongCommitsInOnePhase) {
+            debug_assert!(
+                !self.terms.is_strong || self.view.alone,
+                "only decided writes enter a strong record"
+            );
+        }
         load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
         if let Some(forgets) = pop_forgets {
             let decision = Decision::of_pop(partition, Verdict::Commit);
@@ -322,11 +332,7 @@ impl<'a> Seat<'a> {
             replies
         };
         let replies = apply_effects(
-            (self.node, self.stats),
-            (keys, room),
-            effects,
-            writes.now,
-            finish,
+            self.node, self.stats, keys, room, effects, writes.now, finish,
         );
         Ok(Answer::Done { replies })
     }
@@ -347,7 +353,7 @@ impl<'a> Seat<'a> {
         if reachable < view.w.min(view.n.saturating_sub(view.w) + 1) {
             return Ok(Answer::retry(SEAT_MOVING));
         }
-        self.acquire(keys, (partition, &mut one.ticket), popped())?;
+        self.acquire(keys, partition, &mut one.ticket, popped())?;
         if !std::mem::replace(&mut one.has_asked_replicas, true) {
             // Repair copies one key at a time. So this node may have the pop's removal, while only another owner has
             // its decision.

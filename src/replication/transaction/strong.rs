@@ -73,12 +73,16 @@ impl Seat<'_> {
                 .locks
                 .is_active(self.terms.branch(partition), MonoMs(self.node.mono_ms()));
         match one.step {
-            Step::Validate { .. } if !is_planted(Wrong::StrongValidateIsUnconfirmed) => {
+            Step::Validate { .. } if is_planted(Wrong::StrongValidateIsUnconfirmed) => {}
+            Step::Resolve {
+                verdict: Verdict::Commit,
+            } if is_planted(Wrong::StrongApplyIsUnconfirmed) => {}
+            Step::Validate { .. } => {
                 one.confirmation.ask(router, partition, epoch);
             }
             Step::Resolve {
                 verdict: Verdict::Commit,
-            } if !is_planted(Wrong::StrongApplyIsUnconfirmed) => {
+            } => {
                 if !has_intent {
                     // Only the current seat may conclude that a missing intent has been applied.
                     one.confirmation.ask(router, partition, epoch);
@@ -114,11 +118,12 @@ impl Seat<'_> {
     /// Whether the home's ledger proves that the transaction's decision has not been deleted. An ordinary transaction
     /// relies on a timer instead.
     pub(super) fn knows_verdict(&self, ledger: LedgerView<'_>) -> bool {
+        if is_planted(Wrong::StrongTrustsDeletedDecision) {
+            return true;
+        }
         let id = self.terms.owner.id;
         let is_proof = |field| field == Field::Intent { id } || field == Field::conclusion(id);
-        !self.terms.is_strong
-            || ledger.entries().any(|(field, _)| is_proof(field))
-            || is_planted(Wrong::StrongTrustsDeletedDecision)
+        !self.terms.is_strong || ledger.entries().any(|(field, _)| is_proof(field))
     }
 
     /// See [`Step::Conclude`].

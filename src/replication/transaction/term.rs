@@ -64,7 +64,8 @@ impl StepContext<'_> {
     /// Runs `write` under the partition's lock, if this node still has the epoch, and replicates its writes.
     pub(crate) fn write_term<T>(
         self,
-        (partition, epoch): (PartitionId, Epoch),
+        partition: PartitionId,
+        epoch: Epoch,
         urgency: Urgency,
         write: impl FnOnce(&mut Term<'_, '_>) -> Result<T, Halt>,
     ) -> Result<T, Halt> {

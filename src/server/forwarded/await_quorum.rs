@@ -38,7 +38,7 @@ impl Forwarded {
             worker
                 .plane
                 .borrow()
-                .put_logged(self.peer, (&batch.pending, &batch.asks), &mut frame);
+                .put_logged(self.peer, &batch.pending, &batch.asks, &mut frame);
             self.wire.send(&mut frame);
         }
         retry::settle(worker, &mut running, deadline).await;
@@ -110,13 +110,19 @@ impl Retryable for Running<'_> {
         }
         let mut consulted = how.consulted;
         let ran = forwarded.with_tools(|tools| {
+            let attempt = super::Attempt {
+                ask,
+                index: span.asked_from,
+                foreseen: None,
+                compared: how.compared,
+            };
             forwarded.one(
-                (ask, None),
-                how.compared,
+                attempt,
                 tools,
-                (&mut batch.pending, &mut consulted),
+                &mut batch.pending,
+                &mut consulted,
                 out,
-                (from, span.asked_from),
+                from,
             )
         });
         let cold = match batch.ran(span.asked_from, ran) {

@@ -126,8 +126,8 @@ impl Forwarded {
         let request = Request::decode(&words(ask))?;
         match request {
             Request::Transaction((terms, steps)) => {
-                let commit = (ask.deadline_us(timeout_ms), ask.id);
-                let answers = transaction::serve(worker, terms, steps, commit).await;
+                let deadline_us = ask.deadline_us(timeout_ms);
+                let answers = transaction::serve(worker, terms, steps, deadline_us, ask.id).await;
                 rpc::Transaction::reply(&answers, out);
             }
             Request::Snapshot((id, step)) => {

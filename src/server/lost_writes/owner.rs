@@ -18,10 +18,10 @@ impl Inquiry {
     /// Returns one report for each of `ids`, or `None` if copying the keys to the other owners failed.
     pub(super) async fn answer(&self, worker: &Worker) -> Option<Vec<Report>> {
         let node = &worker.node;
-        let sent = (self.seat, node.mono_us().saturating_sub(self.age_us));
+        let sent_us = node.mono_us().saturating_sub(self.age_us);
         let reports = node
             .receipts
-            .report(&self.ids, sent, node.view.load().written);
+            .report(&self.ids, self.seat, sent_us, node.view.load().written);
         if self.spreads {
             self.spread(worker, reports.iter().map(|it| it.w).max()?)
                 .await?;

@@ -62,7 +62,7 @@ fn name_of(worker: &Worker, id: NodeId) -> String {
 /// Checks that every member can keep strong keys. Once the policy exists, the others would be disconnected.
 async fn check_members(worker: &Worker) -> Result<(), String> {
     worker.node.view.load().require(Capability::Strong)?;
-    worker.node.require_all_members()?;
+    worker.node.policy_rules().require_all_members()?;
     let (basis, reports) = poll(worker, None).await;
     basis.members.iter().try_for_each(|id| {
         let name = name_of(worker, *id);
@@ -94,7 +94,8 @@ async fn await_active(worker: &Worker, prefix: &[u8], timeout: Duration) -> Resu
         if basis.members.iter().all(has_it) {
             return Ok(());
         }
-        if node.clock.now() - began >= timeout || node.require_all_members().is_err() {
+        if node.clock.now() - began >= timeout || node.policy_rules().require_all_members().is_err()
+        {
             let reason = obstacle(&basis, &reports).or_else(|| straggler(&reports));
             let reason = reason.map_or_else(
                 || "the activation is still running".to_owned(),

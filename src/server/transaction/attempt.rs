@@ -26,7 +26,7 @@ use crate::protocol::transaction::message::{
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
 use crate::replication::{rpc, travel_ms};
 use crate::server::retry::RETRY;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{MonoMs, PartitionId};
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
@@ -160,7 +160,7 @@ impl Attempt {
         }
         if let CommitKind::OneRound = commit {
             return self
-                .commit_in_one_round(jobs, (workspace, complete), unlocked)
+                .commit_in_one_round(jobs, workspace, complete, unlocked)
                 .await;
         }
         let Complete {
@@ -176,7 +176,7 @@ impl Attempt {
             always_prepares: self.worker.node.has_only_safe_writes(),
             ..Plan::default()
         };
-        let outcome = self.commit((workspace, unlocked), effects, plan).await;
+        let outcome = self.commit(workspace, unlocked, effects, plan).await;
         if let Outcome::Committed(replies) = &outcome {
             for (queued, mut result) in jobs.drain(..).zip(results) {
                 for executed in result.iter_mut().flatten() {
@@ -267,7 +267,7 @@ impl Attempt {
         };
         let commit = match &result {
             Some(RunResult::Complete(complete)) if guessed.is_empty() => {
-                self.commit_with_guesses(jobs, (workspace, complete), &wanted)
+                self.commit_with_guesses(jobs, workspace, complete, &wanted)
             }
             _ => None,
         };
@@ -288,11 +288,11 @@ impl Attempt {
         let holds = workspace.learn(snapshots?)
             && counted == guessed
             && (!is_first || self.is_current(workspace, ended));
-        let holds = holds || is_planted(Wrong::UndeclaredKeysAreAssumed);
+        inject!(Wrong::UndeclaredKeysAreAssumed, holds = true);
         workspace.audiences.extend(counted);
         match result.filter(|_| holds) {
             Some(RunResult::Complete(complete)) => {
-                let commit = self.commit_with_guesses(jobs, (workspace, &complete), &[]);
+                let commit = self.commit_with_guesses(jobs, workspace, &complete, &[]);
                 let commit = commit.unwrap_or(CommitKind::Stepwise);
                 return Ok(Some(Drafted {
                     complete,
@@ -359,7 +359,8 @@ impl Attempt {
 
     async fn commit(
         &mut self,
-        (mut workspace, unlocked): (Workspace, Vec<Want>),
+        mut workspace: Workspace,
+        unlocked: Vec<Want>,
         effects: Vec<Effect>,
         plan: Plan,
     ) -> Outcome {

@@ -291,7 +291,7 @@ async fn run(
                     .for_each(|queued| queued.finish(Finish::Failed(error.clone())));
             }
             Outcome::Refused(error)
-                if !is_transient_refusal(node, &error, &attempt.failed_partitions, (r, w)) =>
+                if !is_transient_refusal(node, &error, &attempt.failed_partitions, r, w) =>
             {
                 return refuse(running, jobs, &error);
             }
@@ -371,7 +371,8 @@ fn is_transient_refusal(
     node: &Node,
     error: &str,
     failed_partitions: &BTreeSet<PartitionId>,
-    (r, w): (u8, u8),
+    r: u8,
+    w: u8,
 ) -> bool {
     let needed = match ErrorCode::of(error) {
         ErrorCode::ClusterDown if error != NO_OWNER => w,

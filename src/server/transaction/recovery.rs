@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::terms::{Chores, Upkeep};
+use super::terms::{DueWork, Upkeep};
 use super::transport::send;
 use crate::env::clock::sleep;
 use crate::env::task;
@@ -19,7 +19,7 @@ use crate::protocol::transaction::message::{Answer, Step, Terms};
 use crate::protocol::transaction::one_round::CommitRecord;
 use crate::protocol::transaction::recovery::{Action, Entry, Recovery};
 use crate::protocol::transaction::{Branch, Owner, Verdict};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, Hlc, MonoMs, PartitionId};
 use crate::worker::Worker;
 
@@ -60,10 +60,10 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
             recovery.borrow_mut().degraded(now);
         }
         keep_bases(&worker, &mut bases, now);
-        let Ok((entries, chores)) = sweep(node, now) else {
+        let Ok((entries, due)) = sweep(node, now) else {
             continue;
         };
-        upkeep.start(&worker, chores);
+        upkeep.start(&worker, due);
         let actions = recovery.borrow_mut().observe(entries, now);
         let (orphans, oldest_ms) = recovery.borrow().orphans(now);
         transactions.stats.orphans.store(orphans, Relaxed);
@@ -103,10 +103,10 @@ fn keep_bases(worker: &Worker, bases: &mut BaseUpkeep, now: MonoMs) {
 
 /// Collects the orphaned intents and the decisions in the ledgers that this node coordinates, and drops abandoned
 /// locks. Fails if a long script holds a partition.
-fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
+fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, DueWork), Busy> {
     let (view, keyspace, locks) = (node.view.load(), &node.keyspace, &node.transactions.locks);
     let (mut entries, mut pending) = (Entries::new(), 0);
-    let mut chores = Chores::default();
+    let mut due = DueWork::default();
     for at in keyspace.partition_ids() {
         let mut intents = Vec::new();
         let mut partition = keyspace.lock_unless_busy(at)?;
@@ -125,15 +125,15 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
                 .entries()
                 .any(|(field, _)| field.term().is_some_and(|it| it != own))
         {
-            chores.takeovers.insert(at);
+            due.takeovers.insert(at);
         }
         for (field, value) in ledger.entries() {
             match field {
                 Field::Base { .. } => {}
-                Field::Term { .. } => chores.idle.extend(term.is_idle(now).then_some(at)),
+                Field::Term { .. } => due.idle.extend(term.is_idle(now).then_some(at)),
                 Field::Record { id, .. } if CommitRecord::is_stub(value) => {
                     if let Ok(CommitRecord { executor, .. }) = codec::decode(value) {
-                        chores.stubs.entry(executor).or_default().push(id.at(at));
+                        due.stubs.entry(executor).or_default().push(id.at(at));
                     }
                 }
                 // Copies of several epochs are one entry.
@@ -143,7 +143,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
                     if !locks.is_active(id.at(at), now) && !term.expects_finish(id, now) {
                         let is_cut_off = !view.alone && !view.reaches_majority(at);
                         entries.push((id.at(at), Entry::Record { is_cut_off }));
-                        chores.takeovers.insert(at);
+                        due.takeovers.insert(at);
                     }
                 }
                 Field::Intent { id } => {
@@ -167,7 +167,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, Chores), Busy> {
         locks.sweep(at, &intents, MonoMs(now.0.saturating_sub(ABANDONED_MS)));
     }
     node.transactions.stats.intents.store(pending, Relaxed);
-    Ok((entries, chores))
+    Ok((entries, due))
 }
 
 fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entry {
@@ -220,11 +220,7 @@ async fn act(worker: &Rc<Worker>, Branch { partition, id }: Branch, action: Acti
     let Some(verdict) = learn_verdict(worker, terms, participants).await else {
         return;
     };
-    let verdict = if is_planted(Wrong::RecoveryAborts) {
-        Verdict::Abort
-    } else {
-        verdict
-    };
+    inject!(Wrong::RecoveryAborts, verdict = Verdict::Abort);
     if !succeeds(worker, terms, &targets, Step::Resolve { verdict }).await {
         return;
     }

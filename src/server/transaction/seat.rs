@@ -108,7 +108,8 @@ pub(super) async fn carry_out(
             &mut all,
             &mut pending,
             &worker.plane.borrow(),
-            (terms, is_logged),
+            terms,
+            is_logged,
         );
         let grace = if cold.is_empty() {
             Duration::ZERO

@@ -101,7 +101,7 @@ async fn relay(
             let words = call.words().into_iter();
             // With a tracer, the other owners can report the result of a commit whose seat fails.
             let tracer = if commits || records {
-                plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pending)
+                plane.inquire_write(to, words, terms.wait_ms, deadline_us, &mut pending)
             } else {
                 plane.inquire(to, words, &mut pending);
                 None
@@ -178,7 +178,8 @@ pub(in crate::server) async fn serve(
     worker: &Rc<Worker>,
     terms: Terms,
     steps: Steps,
-    (deadline_us, id): (u64, Option<RequestId>),
+    deadline_us: u64,
+    id: Option<RequestId>,
 ) -> Answers {
     /// No client waits longer, so this only keeps the arithmetic on times in range.
     const DAY_MS: u64 = 86_400_000;

@@ -96,7 +96,7 @@ async fn dial_at(
     let local = local_of(node);
     let (stream, established) = match path {
         None => peer::dial(address, &local, class, worker, limit).await?,
-        Some(_) => dial_via(address, to, &local, (class, worker), limit).await?,
+        Some(_) => dial_via(address, to, &local, class, worker, limit).await?,
     };
     Ok(Dialled {
         stream,

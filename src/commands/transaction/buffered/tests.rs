@@ -108,8 +108,10 @@ fn apply<A: Applier>(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usi
         .enumerate()
         .map(|(at, effect)| (effect, applier(at)));
     apply_effects(
-        (&bench.node, &bench.stats),
-        (keys, &mut room),
+        &bench.node,
+        &bench.stats,
+        keys,
+        &mut room,
         effects,
         now,
         |_, _| {},

@@ -93,11 +93,14 @@ impl Tracking {
 
     /// Whether this replica may have shown a key after the seat reported its expiry.
     pub(crate) fn may_have_shown(&self, token: Token, expiry: WallMs) -> bool {
+        if is_planted(Wrong::LaggingReplicaIsSilent) {
+            return false;
+        }
         let until = self
             .shown_slot(token)
             .load(Relaxed)
             .max(self.echoes_until.load(Relaxed));
-        Hlc::from_wall(expiry).0 <= until && !is_planted(Wrong::LaggingReplicaIsSilent)
+        Hlc::from_wall(expiry).0 <= until
     }
 
     /// Sets `tracking-table-max-keys`.
@@ -276,11 +279,13 @@ impl Node {
     /// newer write already, so this node reports that write again when it arrives.
     #[inline]
     pub(crate) fn note_unconfirmed_read(&self) {
-        let tracking = &self.keyspace.tracking;
-        if !tracking.is_on() || is_planted(Wrong::LaggingReplicaIsSilent) {
+        if is_planted(Wrong::LaggingReplicaIsSilent) {
             return;
         }
-        self.extend_reports(&tracking.echoes_until);
+        let tracking = &self.keyspace.tracking;
+        if tracking.is_on() {
+            self.extend_reports(&tracking.echoes_until);
+        }
     }
 
     /// Records that this node reads a key without being its seat. The seat's clock may have passed the key's expiry

@@ -27,7 +27,7 @@ use crate::record::collection::{Brief, Element, RunRules, Stood, Value};
 use crate::record::counter::{IntentTag, IntentTags};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::version::{Dot, Floor, History, mint};
 
 const OPENED_FOR_WRITE: &str = "taken in hand by `change`, and held until the end";
@@ -192,11 +192,7 @@ impl Change<'_, '_> {
         if let Some(draft) = &mut self.locked.stage.draft {
             let collection = self.collection.as_deref().expect(OPENED_FOR_WRITE);
             let before = collection.element(self.kind, element).map(Element::value);
-            draft.incremented(
-                (self.locked.database, self.key),
-                (self.kind, element),
-                before,
-            );
+            draft.incremented(self.locked.database, self.key, self.kind, element, before);
         }
         let mint = self.mint();
         self.adds_only = false;
@@ -241,7 +237,7 @@ impl Change<'_, '_> {
         let (mint, value) = (self.mint(), Brief::from(value));
         let dot = (mint.dot.hlc.0, self.locked.name_of(mint.dot.actor));
         let end = self.collection().end_position(is_last);
-        let end = end.filter(|_| !is_planted(Wrong::PlacesGoByTime));
+        inject!(Wrong::PlacesGoByTime, end = None);
         let prefix = end.as_ref().map(|(prefix, _)| *prefix);
         let Some(next) = prefix.and_then(|prefix| position::next_to(prefix, is_last, dot)) else {
             let position = position::beside(end.as_ref().map(|(_, end)| &**end), is_last, dot);
@@ -312,7 +308,7 @@ impl Change<'_, '_> {
         let keyspace = self.locked.keyspace;
         let bytes = if let Some(draft) = &mut self.locked.stage.draft {
             let elements = self.changed.iter().map(|element| &**element);
-            draft.written((self.locked.database, self.key), self.kind, elements);
+            draft.written(self.locked.database, self.key, self.kind, elements);
             Vec::new()
         } else {
             self.delta(&collection)

@@ -67,7 +67,8 @@ impl Space {
     /// says that a prepared transaction holds it.
     pub(super) fn check_fields(
         &mut self,
-        (now, budget): (WallMs, usize),
+        now: WallMs,
+        budget: usize,
         is_held: impl Fn(Token) -> bool,
     ) -> Vec<Box<[u8]>> {
         let mut due = Vec::new();

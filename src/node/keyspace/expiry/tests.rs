@@ -1,5 +1,7 @@
 //! Tests of expiry and tombstone removal, with a manual clock.
 
+use std::sync::Arc;
+
 use super::*;
 use crate::node::keyspace::fixture::{Fixture, START};
 use crate::node::{Incoming, Refusal};

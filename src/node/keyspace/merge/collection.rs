@@ -182,7 +182,7 @@ impl Locked<'_> {
             }
             arrival.strip(marker);
         }
-        self.keep_base((place, key), |dot| arrival.history.covers(dot));
+        self.keep_base(place, key, |dot| arrival.history.covers(dot));
         let floor = self.floor_at(place.partition);
         let keyspace = self.keyspace;
         let (element_key, database, now) = (*keyspace.element_key(), self.database, self.now);

@@ -123,7 +123,7 @@ impl Locked<'_> {
         let database = self.database;
         self.stage
             .draft()
-            .incremented((database, key), (Kind::String, b""), before.as_ref());
+            .incremented(database, key, Kind::String, b"", before.as_ref());
     }
 
     #[inline]

@@ -158,7 +158,7 @@ impl Locked<'_> {
         pieces: &[Piece<'_>],
         mine: bool,
     ) {
-        self.keep_base((place, key), |dot| hollow.history.covers(dot));
+        self.keep_base(place, key, |dot| hollow.history.covers(dot));
         let mut write = self.write_of(place, key, &hollow.version, mine);
         write.hlc = write.hlc.max(hollow.history.last());
         if !hollow.is_simple() {
@@ -212,7 +212,7 @@ impl Locked<'_> {
             return Ok(Absorbed::Cold);
         }
         if patch.made == patch.changed {
-            let is_holder = self.holds_base((place, key), patch.changed);
+            let is_holder = self.holds_base(place, key, patch.changed);
             return is_holder
                 .then_some(Absorbed::Known)
                 .ok_or(NotAbsorbed::Unfounded);

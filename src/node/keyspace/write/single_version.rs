@@ -9,7 +9,7 @@ use crate::node::keyspace::large_values::AHEAD_BYTES;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed, translate};
 use crate::record::{self, Plain, Simple};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, History};
 
@@ -58,7 +58,7 @@ impl Locked<'_> {
     ) -> Result<Option<Absorbed>, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
         let theirs = record::plain(incoming.record)?;
-        let theirs = theirs.filter(|_| !is_planted(Wrong::OverwritesInsteadOfMerging));
+        inject!(Wrong::OverwritesInsteadOfMerging, theirs = None);
         let Some(theirs) = theirs else {
             return Ok(None);
         };
@@ -120,7 +120,7 @@ impl Locked<'_> {
     ) {
         /// Enough for a history of three actors and a version's header.
         const HEAD_BYTES: usize = 64;
-        self.keep_base((place, key), |dot| history.covers(dot));
+        self.keep_base(place, key, |dot| history.covers(dot));
         let last = history.last().max(version.dot.hlc);
         let history = self.trimmed(place, history);
         let (plain, shown) = (

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::dots;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::Kind;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, WallMs};
 
 impl Locked<'_> {
@@ -75,8 +75,8 @@ impl Locked<'_> {
         let Some(only) = only.filter(|version| version.is_live(now)) else {
             return Ok(false);
         };
-        let (value, stamp) = (only.value.clone(), only.stamp);
-        let stamp = Some(stamp).filter(|_| !is_planted(Wrong::ExpireIsAWrite));
+        let (value, stamp) = (only.value.clone(), Some(only.stamp));
+        inject!(Wrong::ExpireIsAWrite, stamp = None);
         let length = value.as_ref().map_or(0, Bytes::len);
         self.with_part(key, length, &[], |locked| {
             locked.overwrite(key, value.as_deref(), expiry, stamp)

@@ -15,7 +15,7 @@ use crate::membership::Capability;
 use crate::node::{Locked, Node};
 use crate::protocol::gc::retirement::Presence;
 use crate::protocol::seat::Partitions;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Actor, ActorIndex, Hlc, NodeId, PartitionId};
 use crate::version::{Floor, History};
 
@@ -141,7 +141,8 @@ impl Locked<'_> {
         let is_staying =
             |owner| view.is_reachable(owner) && view.node(owner).is_some_and(|it| !it.drained);
         let are_all_there = view.route(partition).keepers().all(is_staying);
-        let holds = (are_all_there || is_planted(Wrong::UnreachableIsDead))
+        inject!(Wrong::UnreachableIsDead, are_all_there = true);
+        let holds = are_all_there
             && retired.lost == floors.lost()
             && retired.partitions.contains(partition)
             && view.supports(Capability::Retirement);

@@ -51,6 +51,17 @@ pub(in crate::node::storage) struct Taken {
     cells: Vec<TakenCells>,
     /// The partition's release number, if the LSM tree still has records from before its release.
     given_up: Option<u64>,
+    summary: Summary,
+}
+
+/// What the flush must remember of a partition's dirty records, after it has written them.
+#[derive(Default)]
+pub(super) struct Summary {
+    /// The dropped keys, whose markers can then leave the memtable.
+    pub(super) absent: Vec<Absent>,
+    /// The expiries and floors that the records wait for.
+    pub(super) agenda: Agenda,
+    pub(super) dirty_bytes: i64,
 }
 
 /// The changes of one collection.
@@ -62,19 +73,16 @@ struct TakenCells {
 }
 
 impl DiskEngine {
-    /// Takes the dirty records of one partition for the flush `epoch`, sorted in tree order. Adds the dropped keys to
-    /// `absent` and the dirty bytes to `collected`. Adds what they wait for to `agenda`. It may wait for
-    /// large records as long as `wait_left` lasts.
-    pub(in crate::node::storage) fn collect(
+    /// Takes the dirty records of one partition for the flush `epoch`, sorted in tree order. It may wait for large
+    /// records as long as `wait_left` lasts.
+    pub(super) fn collect(
         &self,
         id: PartitionId,
         epoch: u8,
-        absent: &mut Vec<Absent>,
-        agenda: &mut Agenda,
-        collected: &mut i64,
         wait_left: &mut Duration,
-    ) -> impl Iterator<Item = ValueChange> + use<> {
-        let mut taken = self.take_dirty(id, epoch, absent, agenda, collected);
+    ) -> (impl Iterator<Item = ValueChange> + use<>, Summary) {
+        let mut taken = self.take_dirty(id, epoch);
+        let summary = std::mem::take(&mut taken.summary);
         let (given_up, large) = (taken.given_up, std::mem::take(&mut taken.shared));
         let shared = large
             .into_iter()
@@ -84,12 +92,13 @@ impl DiskEngine {
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.delete_released(id, given_up, &mut changes);
-        changes
+        let changes = changes
             .into_iter()
             .map(move |change| match shared.remove(&change.0) {
                 Some(value) => (change.0, Some(value)),
                 None => Value::wrap(change),
-            })
+            });
+        (changes, summary)
     }
 
     /// Copies a large record into a value for the tree. The memtable then gives up its own copy for that one, unless the
@@ -129,20 +138,19 @@ impl DiskEngine {
     }
 
     /// The step of [`Self::collect`] that holds the partition's lock.
-    pub(in crate::node::storage) fn take_dirty(
-        &self,
-        id: PartitionId,
-        epoch: u8,
-        absent: &mut Vec<Absent>,
-        agenda: &mut Agenda,
-        collected: &mut i64,
-    ) -> Taken {
+    pub(in crate::node::storage) fn take_dirty(&self, id: PartitionId, epoch: u8) -> Taken {
         let mut taken = Taken::default();
         let Taken {
             changes,
             shared,
             cells,
             given_up,
+            summary:
+                Summary {
+                    absent,
+                    agenda,
+                    dirty_bytes,
+                },
         } = &mut taken;
         let mut partition = self.keyspace.lock(id);
         *given_up = partition.given_up;
@@ -155,7 +163,7 @@ impl DiskEngine {
             table.collect_dirty(epoch, |token, found| {
                 let key = found.key();
                 let name = record_key((id, database, token), key, &self.name_key);
-                *collected += found.bytes() as i64;
+                *dirty_bytes += found.bytes() as i64;
                 agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
                 if found.is(entry::ABSENT) {
                     absent.push((id, database, token, key.into()));
@@ -164,7 +172,7 @@ impl DiskEngine {
                     let Some(collection) = collections.get_mut(number) else {
                         return;
                     };
-                    *collected += collection.take_dirty() as i64;
+                    *dirty_bytes += collection.take_dirty() as i64;
                     agenda.extend(collection.indexed().map(Event::CollectionExpires));
                     let fields = collection.field_deadlines();
                     agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));

@@ -98,18 +98,11 @@ impl DiskEngine {
         flush: &mut Flush,
         id: PartitionId,
     ) -> impl Iterator<Item = ValueChange> + use<> {
-        let Flush {
-            epoch,
-            absent,
-            agendas,
-            collected,
-            wait_left,
-            ..
-        } = flush;
-        let mut agenda = Agenda::default();
-        let changes = self.collect(id, *epoch, absent, &mut agenda, collected, wait_left);
-        if !agenda.is_empty() {
-            agendas.push((id, agenda));
+        let (changes, mut summary) = self.collect(id, flush.epoch, &mut flush.wait_left);
+        flush.absent.append(&mut summary.absent);
+        flush.collected += summary.dirty_bytes;
+        if !summary.agenda.is_empty() {
+            flush.agendas.push((id, summary.agenda));
         }
         changes
     }

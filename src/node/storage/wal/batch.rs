@@ -188,7 +188,7 @@ impl WriteBatch {
             key,
         };
         if let Some(captured) = &mut self.captured {
-            return captured.push((database, token, key), Shape::Record(record), at);
+            return captured.push(database, token, key, Shape::Record(record), at);
         }
         self.notices.written(database, key, at);
         if record.len() >= LONG_BYTES && self.patched(named, record, change, at) {
@@ -223,7 +223,7 @@ impl WriteBatch {
             key,
         };
         if let Some(captured) = &mut self.captured {
-            return captured.push((database, token, key), Shape::Record(record), at);
+            return captured.push(database, token, key, Shape::Record(record), at);
         }
         self.notices.written(database, key, at);
         if self.patched(named, record, change, at) {
@@ -286,7 +286,7 @@ impl WriteBatch {
             Shape::Delta(delta) => delta,
         };
         if let Some(captured) = &mut self.captured {
-            return captured.push((database, token, key), shape, at);
+            return captured.push(database, token, key, shape, at);
         }
         self.notices.written(database, key, at);
         self.writes += 1;

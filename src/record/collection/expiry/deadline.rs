@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 use crate::record::collection::Collection;
 use crate::record::collection::memory::digest::Digest;
 use crate::record::{Cell, Counts, Kind, Version};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::wire::{Reader, WireError, put_intervals};
 use crate::version::{ActorTable, Dot, Floor, History, Interval, Mint};
@@ -262,7 +262,11 @@ pub(in crate::record::collection) fn is_leftover(single: &[Cell], digest: &Diges
 /// applies to the union of their dots.
 pub(super) fn covered_dots(cells: &[Cell], actors: &ActorTable) -> Option<History> {
     let mut covered = History::default();
-    let covers = |it: &&Version| it.expiry.is_some() || is_planted(Wrong::PersistCoversWrites);
+    let covers = |it: &&Version| {
+        let has_ttl = it.expiry.is_some();
+        inject!(Wrong::PersistCoversWrites, has_ttl = true);
+        has_ttl
+    };
     for version in versions_in(cells).iter().filter(covers) {
         let value = version.value.as_deref().unwrap_or_default();
         // An empty value covers everything, and so does an unknown format from a later release.

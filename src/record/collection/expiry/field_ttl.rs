@@ -10,7 +10,7 @@ use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Element};
 use crate::record::counter::{Versions, included};
 use crate::record::{Counts, Kind, Version};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Mint};
 
@@ -79,9 +79,9 @@ impl Collection {
         let values = before.iter().filter(|version| !is_run(version));
         // A counter that was never set ranks below every value.
         let stamp = values.map(|version| version.stamp).max().unwrap_or(Hlc(0));
-        let is_a_write = is_planted(Wrong::ExpireIsAWrite);
-        let stamp = if is_a_write { mint.dot.hlc } else { stamp };
-        let created = order::created(&before).and_then(|it| order::to_expiry(it, mint.dot.hlc));
+        inject!(Wrong::ExpireIsAWrite, stamp = mint.dot.hlc);
+        let created =
+            order::created(&before).and_then(|it| order::encode_created(it, mint.dot.hlc));
         let mut versions: Versions = before.iter().filter(is_run).cloned().collect();
         versions.push(Version {
             dot: mint.dot,

@@ -256,7 +256,7 @@ impl Collection {
             *count = count.saturating_sub(1);
             rest.assignments.learn(&element);
         }
-        rest.landmarks.read(match kind {
+        rest.landmarks.note_loaded(match kind {
             Kind::SortedSet => (score_prefix(element.value().score()), marked(name)),
             _ => (prefix, &[]),
         });

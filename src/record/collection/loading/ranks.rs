@@ -9,7 +9,8 @@
 //! range at the section's start. That is exact once the caller has loaded what the `lacking_*` methods return. Other
 //! loaded elements may get a wrong rank, but neighbours still get consecutive ranks.
 //!
-//! In the names below, `here` means loaded and `unread` means not loaded.
+//! An *overall* rank counts all elements, and a *loaded* rank only those in memory. A `lacking_*` method returns the
+//! part that the caller must load next (a [`Lack`]), or `None` if it has all that it needs.
 
 use std::ops::Range;
 
@@ -50,7 +51,7 @@ impl Landmarks {
     }
 
     /// Records that the element at this position was loaded.
-    pub(in crate::record::collection) fn read(&mut self, at: (u64, &[u8])) {
+    pub(in crate::record::collection) fn note_loaded(&mut self, at: (u64, &[u8])) {
         let section = self.section_of(at);
         for before in self.before.iter_mut().skip(section) {
             *before = before.saturating_sub(1);
@@ -95,7 +96,7 @@ impl Landmarks {
 /// Access to a collection's sections by number. The section after the last one starts at [`Mark::END`].
 #[derive(Clone, Copy)]
 struct Sections<'c> {
-    of: &'c Collection,
+    collection: &'c Collection,
     kind: Kind,
     landmarks: &'c Landmarks,
 }
@@ -114,7 +115,7 @@ impl Sections<'_> {
 
     /// The number of unloaded elements before a section.
     fn unloaded_before(self, section: usize) -> usize {
-        let all = self.of.unloaded_count(self.kind);
+        let all = self.collection.unloaded_count(self.kind);
         let before = |number| self.landmarks.before.get(number).map(|n| *n as usize);
         let number = section.checked_sub(1);
         number.map_or(0, |number| before(number).unwrap_or(all).min(all))
@@ -123,9 +124,11 @@ impl Sections<'_> {
     /// The number of loaded elements before a mark.
     fn loaded_before(self, mark: &Mark) -> usize {
         match self.kind {
-            Kind::List if *mark == Mark::END => self.of.loaded_count(Kind::List),
-            Kind::List => self.of.elements_before(Kind::List, |at, _| at < mark.score),
-            _ => self.of.before_mark(mark),
+            Kind::List if *mark == Mark::END => self.collection.loaded_count(Kind::List),
+            Kind::List => self
+                .collection
+                .elements_before(Kind::List, |at, _| at < mark.score),
+            _ => self.collection.before_mark(mark),
         }
     }
 
@@ -148,13 +151,14 @@ impl Sections<'_> {
         low
     }
 
+    /// The section that holds this overall rank.
     fn of_rank(self, rank: usize) -> usize {
         self.last(|section| self.rank(section) <= rank)
     }
 
-    /// The number of loaded elements that precede the section's unloaded ones.
-    fn gap(self, section: usize) -> usize {
-        let (start, rest) = (self.start(section), self.of.rest.as_ref());
+    /// The loaded rank at which the section's block of unloaded elements belongs.
+    fn unloaded_start(self, section: usize) -> usize {
+        let (start, rest) = (self.start(section), self.collection.rest.as_ref());
         let known = rest.and_then(|rest| match self.kind {
             Kind::List => {
                 let (_, last) = rest.known.around(Kind::List, start.score)?;
@@ -165,33 +169,52 @@ impl Sections<'_> {
         self.loaded_before(&known.unwrap_or(start))
     }
 
-    /// What must be loaded to have `cells` elements after the section's start, or before it if `is_back`.
-    fn lacking(self, section: usize, is_back: bool, cells: usize) -> Option<Lack> {
+    /// What must be loaded to have `cells` elements from the section's start on.
+    fn lacking_after(self, section: usize, cells: usize) -> Option<Lack> {
         let start = self.start(section);
-        let place = match (self.kind, is_back) {
-            (Kind::List, true) if start != Mark::END => start.score.checked_sub(1)?,
-            (Kind::List, _) => start.score,
-            (_, true) => return self.by_score(Span::between(Mark::FIRST, start), true, cells),
-            (_, false) => return self.by_score(Span::between(start, Mark::END), false, cells),
-        };
-        self.of.lacking_from(Kind::List, (place, is_back), cells)
+        if self.kind == Kind::List {
+            return self
+                .collection
+                .lacking_from(Kind::List, (start.score, false), cells);
+        }
+        self.lacking_members(Span::between(start, Mark::END).limited(false, cells), cells)
     }
 
-    /// What must be loaded to have the first `cells` members of a span, or its last if `is_back`.
-    fn by_score(self, span: Span, is_back: bool, cells: usize) -> Option<Lack> {
-        let lack = self.of.lacking_scores(span.limited(is_back, cells))?;
-        let is_all = self.of.touches_all(Kind::SortedSet, cells);
+    /// What must be loaded to have the `cells` elements before the section's start.
+    fn lacking_before(self, section: usize, cells: usize) -> Option<Lack> {
+        let start = self.start(section);
+        if self.kind == Kind::List {
+            let place = if start == Mark::END {
+                start.score
+            } else {
+                start.score.checked_sub(1)?
+            };
+            return self
+                .collection
+                .lacking_from(Kind::List, (place, true), cells);
+        }
+        self.lacking_members(
+            Span::between(Mark::FIRST, start).limited(true, cells),
+            cells,
+        )
+    }
+
+    /// What must be loaded to have a span of a sorted set that is limited to `cells` members.
+    fn lacking_members(self, span: Span, cells: usize) -> Option<Lack> {
+        let lack = self.collection.lacking_scores(span)?;
+        let is_all = self.collection.touches_all(Kind::SortedSet, cells);
         Some(if is_all { Lack::All } else { lack })
     }
 
     /// A mark just before the loaded element at `rank`, or after the last one if there is no such element.
     fn mark_at(self, rank: usize) -> Option<Mark> {
         if self.kind == Kind::List {
-            let step = |rank| Some(self.of.element_at(Kind::List, rank)?.prefix() >> STEP_BITS);
+            let step =
+                |rank| Some(self.collection.element_at(Kind::List, rank)?.prefix() >> STEP_BITS);
             let step = step(rank).or_else(|| Some(step(rank.checked_sub(1)?)? + 1))?;
             return step.checked_mul(1 << STEP_BITS).map(Mark::of_score);
         }
-        let at = |rank: usize| self.of.scored(rank..rank + 1).next();
+        let at = |rank: usize| self.collection.scored(rank..rank + 1).next();
         Some(match (rank.checked_sub(1).and_then(at), at(rank)) {
             (Some(last), None) => Mark::behind(last.prefix(), last.member()),
             (Some(last), Some(next)) if last.prefix() < next.prefix() => {
@@ -204,23 +227,21 @@ impl Sections<'_> {
     /// Candidate landmarks with their ranks: the existing ones, plus one per `step` elements in fully loaded sections.
     /// If possible, the first precedes all elements and the last follows them. Elements added at either end then fall
     /// into sections that need no disk read.
-    fn known_marks(self, step: usize) -> Vec<(Mark, usize)> {
+    fn candidate_marks(self, step: usize) -> Vec<(Mark, usize)> {
         let (mut known, last) = (Vec::new(), self.landmarks.marks.len());
         for section in 0..=last {
             let (start, end) = (self.start(section), self.start(section + 1));
-            let (here, unread) = (
-                self.loaded_before(&start)..self.loaded_before(&end),
-                self.unloaded_before(section),
-            );
+            let loaded = self.loaded_before(&start)..self.loaded_before(&end);
+            let unloaded = self.unloaded_before(section);
             if section > 0 {
-                known.push((start.clone(), here.start + unread));
+                known.push((start.clone(), loaded.start + unloaded));
             }
-            if unread == self.unloaded_before(section + 1) && !here.is_empty() {
-                let behind = (section == last).then_some(here.end);
-                let marks = here.step_by(step).chain(behind);
+            if unloaded == self.unloaded_before(section + 1) && !loaded.is_empty() {
+                let after_all = (section == last).then_some(loaded.end);
+                let marks = loaded.step_by(step).chain(after_all);
                 let marks = marks.filter_map(|rank| self.mark_at(rank));
                 for mark in marks.filter(|mark| start < *mark) {
-                    let rank = self.loaded_before(&mark) + unread;
+                    let rank = self.loaded_before(&mark) + unloaded;
                     known.push((mark, rank));
                 }
             }
@@ -234,7 +255,7 @@ impl Collection {
     fn sections(&self, kind: Kind) -> Sections<'_> {
         let rest = self.rest.as_ref().filter(|rest| rest.count(kind) > 0);
         Sections {
-            of: self,
+            collection: self,
             kind,
             landmarks: rest.map_or(&NO_LANDMARKS, |rest| &rest.landmarks),
         }
@@ -247,7 +268,11 @@ impl Collection {
             return landmarks;
         };
         let step = self.count(kind).div_ceil(SECTIONS).max(SECTION_CELLS);
-        let mut known = self.sections(kind).known_marks(step).into_iter().peekable();
+        let mut known = self
+            .sections(kind)
+            .candidate_marks(step)
+            .into_iter()
+            .peekable();
         while let Some((mark, rank)) = known.next() {
             // Small sections are joined.
             let since = landmarks.before.last().map(|last| rank - *last as usize);
@@ -259,11 +284,16 @@ impl Collection {
         landmarks
     }
 
-    /// What must be loaded to have `cells` elements at the front or the back.
-    pub(super) fn lacking_end(&self, kind: Kind, is_back: bool, cells: usize) -> Option<Lack> {
+    /// What must be loaded to have the first `cells` elements.
+    pub(super) fn lacking_front(&self, kind: Kind, cells: usize) -> Option<Lack> {
+        self.sections(kind).lacking_after(0, cells)
+    }
+
+    /// What must be loaded to have the last `cells` elements.
+    pub(super) fn lacking_back(&self, kind: Kind, cells: usize) -> Option<Lack> {
         let sections = self.sections(kind);
-        let behind = sections.landmarks.marks.len() + 1;
-        sections.lacking(if is_back { behind } else { 0 }, is_back, cells)
+        let after_last = sections.landmarks.marks.len() + 1;
+        sections.lacking_before(after_last, cells)
     }
 
     /// What must be loaded to read `ranks`: those elements, and all between them and the nearest landmark.
@@ -272,28 +302,29 @@ impl Collection {
             return None;
         }
         let sections = self.sections(kind);
-        let before = sections.of_rank(ranks.start);
-        let behind = sections.of_rank(ranks.end - 1) + 1;
-        let forth = ranks.end - sections.rank(before);
-        let back = sections.rank(behind).saturating_sub(ranks.start);
-        let lacks = (
-            sections.lacking(before, false, forth)?,
-            sections.lacking(behind, true, back)?,
-        );
-        Some(if forth <= back { lacks.0 } else { lacks.1 })
+        let first = sections.of_rank(ranks.start);
+        let after_last = sections.of_rank(ranks.end - 1) + 1;
+        let cells_forward = ranks.end - sections.rank(first);
+        let cells_backward = sections.rank(after_last).saturating_sub(ranks.start);
+        // Nothing is lacking if the elements are loaded from either side.
+        let forward = sections.lacking_after(first, cells_forward)?;
+        let backward = sections.lacking_before(after_last, cells_backward)?;
+        Some(if cells_forward <= cells_backward {
+            forward
+        } else {
+            backward
+        })
     }
 
     /// What must be loaded to rank a loaded member: all members between it and the previous or next landmark.
     pub(super) fn lacking_rank_of(&self, member: Span) -> Option<Lack> {
         let sections = self.sections(Kind::SortedSet);
         let section = sections.landmarks.section_of(member.from.parts());
-        let forth = Span::between(sections.start(section), member.to);
-        let back = Span::between(member.from, sections.start(section + 1));
-        let lacks = (
-            self.lacking_scores(forth)?,
-            self.lacking_scores(back.limited(true, usize::MAX))?,
-        );
-        Some(if member.is_back { lacks.1 } else { lacks.0 })
+        let from_previous = Span::between(sections.start(section), member.to);
+        let to_next = Span::between(member.from, sections.start(section + 1));
+        let forward = self.lacking_scores(from_previous)?;
+        let backward = self.lacking_scores(to_next.limited(true, usize::MAX))?;
+        Some(if member.is_back { backward } else { forward })
     }
 
     /// What must be loaded to count a span: the members before its first landmark and after its last.
@@ -311,10 +342,10 @@ impl Collection {
     /// The number of members in a span. The members that `Reach::Count` needs must be loaded.
     pub fn count_within(&self, span: &Span) -> usize {
         let sections = self.sections(Kind::SortedSet);
-        let here = sections.loaded_before(&span.to);
-        let here = here.saturating_sub(sections.loaded_before(&span.from));
+        let loaded = sections.loaded_before(&span.to);
+        let loaded = loaded.saturating_sub(sections.loaded_before(&span.from));
         let within = self.sections_within(span).unwrap_or_default();
-        here + sections.unloaded_before(within.end) - sections.unloaded_before(within.start)
+        loaded + sections.unloaded_before(within.end) - sections.unloaded_before(within.start)
     }
 
     /// An upper bound on the number of unloaded members in a span.
@@ -335,44 +366,43 @@ impl Collection {
         (first <= last).then_some(first..last)
     }
 
-    /// Converts a loaded element's rank in the entire collection to its rank among the loaded elements. Applies to a
-    /// list, or to a sorted set in score order.
+    /// Converts a loaded element's overall rank to its loaded rank, in a list or in a sorted set in score order.
     #[inline]
-    pub fn rank_here(&self, kind: Kind, rank: usize) -> usize {
+    pub(crate) fn loaded_rank(&self, kind: Kind, rank: usize) -> usize {
         if self.unloaded_count(kind) == 0 {
             return rank;
         }
         let sections = self.sections(kind);
         let section = sections.of_rank(rank);
         match rank - sections.unloaded_before(section) {
-            here if here < sections.gap(section) => here,
+            loaded if loaded < sections.unloaded_start(section) => loaded,
             _ => rank.saturating_sub(sections.unloaded_before(section + 1)),
         }
     }
 
-    /// Like [`Self::rank_here`], for a range of ranks.
-    pub fn ranks_here(&self, kind: Kind, ranks: Range<usize>) -> Range<usize> {
+    /// Like [`Self::loaded_rank`], for a range of ranks.
+    pub(crate) fn loaded_ranks(&self, kind: Kind, ranks: Range<usize>) -> Range<usize> {
         if ranks.is_empty() {
             return 0..0;
         }
-        self.rank_here(kind, ranks.start)..self.rank_here(kind, ranks.end - 1) + 1
+        self.loaded_rank(kind, ranks.start)..self.loaded_rank(kind, ranks.end - 1) + 1
     }
 
-    /// The inverse of [`Self::ranks_here`].
-    pub fn ranks_of_all(&self, kind: Kind, here: Range<usize>) -> Range<usize> {
-        if here.is_empty() {
+    /// The inverse of [`Self::loaded_ranks`].
+    pub(crate) fn overall_ranks(&self, kind: Kind, loaded: Range<usize>) -> Range<usize> {
+        if loaded.is_empty() {
             return 0..0;
         }
         if self.unloaded_count(kind) == 0 {
-            return here;
+            return loaded;
         }
         let sections = self.sections(kind);
-        let of_all = |rank: usize| {
+        let overall = |rank: usize| {
             let section =
                 sections.last(|section| sections.loaded_before(&sections.start(section)) <= rank);
-            let is_behind = rank >= sections.gap(section);
-            rank + sections.unloaded_before(section + usize::from(is_behind))
+            let follows_unloaded = rank >= sections.unloaded_start(section);
+            rank + sections.unloaded_before(section + usize::from(follows_unloaded))
         };
-        of_all(here.start)..of_all(here.end - 1) + 1
+        overall(loaded.start)..overall(loaded.end - 1) + 1
     }
 }

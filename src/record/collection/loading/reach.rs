@@ -129,8 +129,8 @@ impl Collection {
                 (!cells.is_empty()).then_some(Lack::Cells(cells))
             }
             Reach::Ends(kind, front, back) => {
-                let front = self.lacking_end(kind, false, front);
-                front.or_else(|| self.lacking_end(kind, true, back))
+                let front = self.lacking_front(kind, front);
+                front.or_else(|| self.lacking_back(kind, back))
             }
             Reach::First(kind, cells) => self.lacking_from(kind, (0, false), cells),
             Reach::Ranks(kind, ranks) => self.lacking_ranks(kind, ranks),

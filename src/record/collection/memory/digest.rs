@@ -4,7 +4,7 @@
 use smallvec::SmallVec;
 
 use crate::record::codec::CodecError;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{Dot, Floor, History, Interval};
@@ -172,8 +172,8 @@ impl Digest {
         let mut value = 0;
         for sum in live {
             let actor = actors.get(sum.actor.0 as usize)?;
-            let lacks_cells = is_planted(Wrong::LeavesLackCells);
-            let times = if lacks_cells { sum.last.0 } else { sum.times };
+            let times = sum.times;
+            inject!(Wrong::LeavesLackCells, times = sum.last.0);
             value ^= mix(actor.0 ^ times.rotate_left(17));
         }
         Some(value | 1)

@@ -1,4 +1,10 @@
 //! One element of a collection: the value that readers see, and the versions from which it is derived.
+//!
+//! Most elements have one plain version, and store only its dot and value. `Extra` holds anything more.
+//! [`Element::from_versions`] and [`Element::versions`] convert from and to the replicated form, [`Version`].
+//!
+//! A hash field also has a creation time, which gives a small hash its order. `Version` has no field for that time, so
+//! it travels in `Version::expiry` (see `order`). In an element, creation times and TTLs are separate variants.
 
 use bytes::Bytes;
 use siphasher::sip::SipHasher13;
@@ -39,7 +45,7 @@ enum Extra {
 struct Siblings {
     /// The winner's stamp, if it is not its dot's.
     stamp: Option<Hlc>,
-    /// The winner's expiry.
+    /// The winner's `Version::expiry`, as it is: a TTL, or an encoded creation time.
     expiry: Option<WallMs>,
     /// The winner's value was dropped past its expiry.
     dropped: bool,
@@ -117,7 +123,7 @@ impl Element {
 
     #[inline]
     fn set_created(&mut self, created: Hlc) {
-        let is_earlier = order::to_expiry(created, self.dot.hlc).is_some();
+        let is_earlier = order::is_carried(created, self.dot.hlc);
         match (&mut self.extra, is_earlier) {
             (Some(extra), true) => **extra = Extra::Created(created),
             (extra, _) => *extra = is_earlier.then(|| Box::new(Extra::Created(created))),
@@ -291,25 +297,30 @@ impl Element {
         if let Some(Extra::Counted(all) | Extra::Joined(all)) = self.extra.as_deref() {
             return all.iter().cloned().collect();
         }
-        let (run, expiry, stamp) = match self.extra.as_deref() {
-            Some(Extra::Run(run)) => (Some(*run), None, None),
-            Some(Extra::Created(created)) => (None, order::to_expiry(*created, self.dot.hlc), None),
-            Some(Extra::Expiring { stamp, at }) => (None, Some(*at), Some(*stamp)),
-            Some(Extra::Siblings(siblings)) => (None, siblings.expiry, siblings.stamp),
-            _ => (None, None, None),
-        };
         let siblings = self.siblings();
-        let dropped = siblings.is_some_and(|siblings| siblings.dropped);
-        let shown = Version {
+        let is_dropped = siblings.is_some_and(|siblings| siblings.dropped);
+        let mut shown = Version {
             dot: self.dot,
-            stamp: stamp.unwrap_or(self.dot.hlc),
-            expiry,
-            value: (!dropped).then(|| self.value.with_bytes(Bytes::copy_from_slice)),
-            counts: Counts {
-                run,
-                ..Counts::default()
-            },
+            stamp: self.dot.hlc,
+            expiry: None,
+            value: (!is_dropped).then(|| self.value.with_bytes(Bytes::copy_from_slice)),
+            counts: Counts::default(),
         };
+        match self.extra.as_deref() {
+            Some(Extra::Run(run)) => shown.counts.run = Some(*run),
+            Some(Extra::Created(created)) => {
+                shown.expiry = order::encode_created(*created, self.dot.hlc);
+            }
+            Some(Extra::Expiring { stamp, at }) => {
+                shown.stamp = *stamp;
+                shown.expiry = Some(*at);
+            }
+            Some(Extra::Siblings(siblings)) => {
+                shown.stamp = siblings.stamp.unwrap_or(self.dot.hlc);
+                shown.expiry = siblings.expiry;
+            }
+            Some(Extra::Counted(_) | Extra::Joined(_)) | None => {}
+        }
         let mut versions: SmallVec<[Version; 1]> = SmallVec::from_iter([shown]);
         if let Some(siblings) = siblings {
             versions.extend(siblings.others.iter().cloned());

@@ -35,16 +35,22 @@ impl Created {
     }
 }
 
-/// Encodes a field's creation time as the `expiry` of a version written at `written`. Returns `None` if the time is not
-/// earlier than the write, or is too large to encode.
+/// Whether a version written at `written` must carry its field's creation time. It need not if its dot gives that time,
+/// and cannot if the time is too large to encode.
 #[inline]
-pub(in crate::record::collection) fn to_expiry(created: Hlc, written: Hlc) -> Option<WallMs> {
-    (created < written && created.0 < CREATED).then_some(WallMs(CREATED + created.0))
+pub(super) fn is_carried(created: Hlc, written: Hlc) -> bool {
+    created < written && created.0 < CREATED
 }
 
-/// The inverse of [`to_expiry`]. `None`: this is a real expiry time.
+/// Encodes a field's creation time as the `expiry` of a version written at `written`, if the version carries it.
 #[inline]
-pub(in crate::record::collection) fn from_expiry(
+pub(in crate::record::collection) fn encode_created(created: Hlc, written: Hlc) -> Option<WallMs> {
+    is_carried(created, written).then(|| WallMs(CREATED + created.0))
+}
+
+/// The inverse of [`encode_created`]. `None`: this is a real expiry time.
+#[inline]
+pub(in crate::record::collection) fn decode_created(
     kind: Kind,
     expiry: Option<WallMs>,
     written: Hlc,
@@ -53,7 +59,7 @@ pub(in crate::record::collection) fn from_expiry(
         return Some(written);
     };
     let created = Hlc(expiry.0.checked_sub(CREATED)?);
-    (kind == Kind::Hash && to_expiry(created, written).is_some()).then_some(created)
+    (kind == Kind::Hash && is_carried(created, written)).then_some(created)
 }
 
 /// When the field with these versions was created.
@@ -65,7 +71,7 @@ pub(in crate::record::collection) fn created(versions: &[Version]) -> Option<Hlc
         // A field with a TTL needs `expiry` for its deadline, so the stamp of its value serves as creation time.
         let written = version.dot.hlc;
         let valued = Some(version.stamp).filter(|stamp| *stamp > Hlc(0));
-        let created = from_expiry(Kind::Hash, version.expiry, written);
+        let created = decode_created(Kind::Hash, version.expiry, written);
         created.or(valued).unwrap_or(written)
     };
     versions.iter().map(of).min()
@@ -78,12 +84,12 @@ impl Version {
     pub(in crate::record::collection) fn as_put(&self, kind: Kind) -> Option<(Hlc, &[u8])> {
         let is_put = self.stamp == self.dot.hlc && self.counts.is_none();
         let value = self.value.as_deref().filter(|_| is_put)?;
-        Some((from_expiry(kind, self.expiry, self.dot.hlc)?, value))
+        Some((decode_created(kind, self.expiry, self.dot.hlc)?, value))
     }
 
     /// The real expiry time of this version in a cell of `kind`. An encoded creation time does not count.
     pub(crate) fn expires(&self, kind: Kind) -> Option<WallMs> {
-        let is_real = from_expiry(kind, self.expiry, self.dot.hlc).is_none();
+        let is_real = decode_created(kind, self.expiry, self.dot.hlc).is_none();
         self.expiry.filter(|_| is_real)
     }
 }

@@ -57,7 +57,7 @@ impl<'a> Puts<'a> {
             if of != kind || !is_sorted || !puts.history.covers(dot) {
                 return None;
             }
-            let created = order::from_expiry(kind, expiry, dot.hlc)?;
+            let created = order::decode_created(kind, expiry, dot.hlc)?;
             puts.elements.push(PutElement {
                 name,
                 dot,
@@ -83,7 +83,7 @@ impl PutElement<'_> {
     #[inline]
     pub(in crate::record::collection) fn encode(&self, kind: Kind, out: &mut Vec<u8>) {
         delta::cell_head(kind, self.name, 1, out);
-        let expiry = order::to_expiry(self.created, self.dot.hlc);
+        let expiry = order::encode_created(self.created, self.dot.hlc);
         general::encode_put_version(self.dot, expiry, self.value, out);
     }
 }
@@ -96,7 +96,10 @@ impl Collection {
     /// must drop that copy.
     #[inline]
     pub(crate) fn take_puts(&mut self, puts: &Puts<'_>) -> bool {
-        if is_planted(Wrong::ClockComesAlone) || puts.elements.len() > 1 && !self.is_packed() {
+        if is_planted(Wrong::ClockComesAlone) {
+            return false;
+        }
+        if puts.elements.len() > 1 && !self.is_packed() {
             return false;
         }
         for put in &puts.elements {

@@ -38,7 +38,7 @@ fn large(kind: Kind, len: usize, alike: usize) -> Collection {
 }
 
 fn names(of: &Collection, kind: Kind, ranks: std::ops::Range<usize>) -> Vec<&[u8]> {
-    let ranks = of.ranks_here(kind, ranks);
+    let ranks = of.loaded_ranks(kind, ranks);
     match kind {
         Kind::List => of.elements(kind, ranks).map(Element::element).collect(),
         _ => of.scored(ranks).map(Scored::member).collect(),
@@ -71,7 +71,8 @@ proptest! {
                 }
             };
             prop_assert_eq!(names(&part, kind, ranks.clone()), names(&whole, kind, ranks.clone()));
-            prop_assert_eq!(part.ranks_of_all(kind, part.ranks_here(kind, ranks.clone())), ranks);
+            let loaded = part.loaded_ranks(kind, ranks.clone());
+            prop_assert_eq!(part.overall_ranks(kind, loaded), ranks);
         }
     }
 }

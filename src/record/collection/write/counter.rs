@@ -100,7 +100,7 @@ impl Collection {
             && only.counts.run.is_some_and(|run| run.began > created)
         {
             only.counts.run = None;
-            only.expiry = order::to_expiry(created, only.dot.hlc);
+            only.expiry = order::encode_created(created, only.dot.hlc);
         }
         self.set_cell(kind, name, versions, actors);
         before.iter().map(|version| version.dot).for_each(known);

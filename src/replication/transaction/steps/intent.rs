@@ -23,7 +23,7 @@ use crate::protocol::transaction::message::{
 use crate::replication::route::Router;
 use crate::replication::transaction::term::{EntryKind, MergedEntry};
 use crate::replication::transaction::{Participant, SEAT_MOVING, Tenure, Wait};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{MonoMs, PartitionId};
 
 /// A write of a `Resolve` step that needs more work once it has W within the seat's tenure.
@@ -40,7 +40,8 @@ impl<'a> Seat<'a> {
     pub(super) fn check_and_prepare(
         &self,
         one: &mut Participant,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
     ) -> Tried {
         let at = one.partition;
@@ -72,15 +73,17 @@ impl<'a> Seat<'a> {
         }
         // The prepare counts only if this node still has this claim when the replicas have replied.
         one.tenure = Some(Tenure::of(self.view, at));
-        self.prepare((keys, room), router, (at, writes), participants)
+        self.prepare(keys, room, router, at, writes, participants)
     }
 
     /// Stores the validated writes in the ledger, as an intent.
     fn prepare(
         &self,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
-        (partition, writes): (PartitionId, &mut Writes),
+        partition: PartitionId,
+        writes: &mut Writes,
         participants: &Participants,
     ) -> Tried {
         let (id, tenure) = (self.id(), Tenure::of(self.view, partition));
@@ -114,11 +117,7 @@ impl<'a> Seat<'a> {
         };
         let effects = writes.effects.iter().map(|it| (it, Direct));
         Ok(apply_effects(
-            (self.node, self.stats),
-            (keys, room),
-            effects,
-            writes.now,
-            finish,
+            self.node, self.stats, keys, room, effects, writes.now, finish,
         ))
     }
 
@@ -129,7 +128,10 @@ impl<'a> Seat<'a> {
             Wrong::LateApplyIsANewWrite,
             Wrong::ReceiptsAreIgnored,
         ];
-        self.view.supports(Capability::DeltaIntents) && !bugs.into_iter().any(is_planted)
+        if bugs.into_iter().any(is_planted) {
+            return false;
+        }
+        self.view.supports(Capability::DeltaIntents)
     }
 
     fn store_intent(
@@ -158,7 +160,8 @@ impl<'a> Seat<'a> {
     pub(super) fn apply(
         &self,
         one: &mut Participant,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
@@ -178,7 +181,8 @@ impl<'a> Seat<'a> {
             return Ok(answer);
         }
         let has_lease = locks.is_active(branch, MonoMs(self.node.mono_ms()));
-        let may_apply = tenure.is_seated || is_planted(Wrong::LateApplyIsANewWrite);
+        let may_apply = tenure.is_seated;
+        inject!(Wrong::LateApplyIsANewWrite, may_apply = true);
         let mut intent = match intent {
             Some(intent) if may_apply || !intent.needs_seat => intent,
             // A missing intent has been applied, unless this node may have missed it or still waits for the replicas.
@@ -188,7 +192,7 @@ impl<'a> Seat<'a> {
             _ => return Ok(Answer::retry(SEAT_MOVING)),
         };
         let Some(mut deltas) = intent.deltas.take() else {
-            return self.apply_legacy(one, (keys, room), router, (&intent, has_lease));
+            return self.apply_legacy(one, keys, room, router, &intent, has_lease);
         };
         // An intent with a patch depends on its base, so it leaves at once.
         let may_stay = has_lease && !deltas.writes.iter().any(Write::is_patch);

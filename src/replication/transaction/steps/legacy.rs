@@ -16,7 +16,7 @@ use crate::protocol::transaction::message::Answer;
 use crate::record::counter::{IntentId, IntentTag};
 use crate::replication::route::Router;
 use crate::replication::transaction::{Participant, Tenure, Wait, is_seated};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, Hlc, PartitionId};
 
 /// An apply counts as *prompt* if it follows its prepare within this much hybrid time, plus three round trips. The
@@ -85,13 +85,16 @@ impl<'a> Seat<'a> {
     pub(super) fn apply_legacy(
         &self,
         one: &mut Participant,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
-        (intent, has_lease): (&Intent, bool),
+        intent: &Intent,
+        has_lease: bool,
     ) -> Tried {
         let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
-        let is_unchecked = is_planted(Wrong::LateApplyIsANewWrite);
-        if is_seated && !has_lease && !one.has_asked_replicas && !is_unchecked {
+        let must_read = is_seated && !has_lease && !one.has_asked_replicas;
+        inject!(Wrong::LateApplyIsANewWrite, must_read = false);
+        if must_read {
             one.has_asked_replicas = true;
             self.read_replicas(&mut keys, router, partition, intent);
             return Err(Wait::Replicas);
@@ -134,8 +137,10 @@ impl<'a> Seat<'a> {
         self.pin(partition, std::iter::empty());
         one.releases = true;
         let replies = apply_effects(
-            (self.node, self.stats),
-            (keys, room),
+            self.node,
+            self.stats,
+            keys,
+            room,
             effects,
             intent.now,
             |keys, replies| {

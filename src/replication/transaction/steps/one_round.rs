@@ -22,7 +22,7 @@ use crate::protocol::transaction::one_round::{CommitRecord, Opening, Proposal, R
 use crate::replication::route::Router;
 use crate::replication::transaction::term::{EntryKind, MergedEntry};
 use crate::replication::transaction::{Participant, SEAT_MOVING, Wait};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{MonoMs, PartitionId};
 
 /// What a `Record` step has written last. It runs again only if that write has become durable.
@@ -86,15 +86,15 @@ impl<'a> Seat<'a> {
     pub(super) fn record(
         &self,
         one: &mut Participant,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
     ) -> Tried {
         let (partition, Step::Record { proposal }) = (one.partition, &one.step) else {
             unreachable!("the caller has matched the step");
         };
         if let Written::Record(deltas) = &mut one.written {
-            let Some(merged) =
-                self.merge_record(&mut keys, router, (partition, proposal), deltas)?
+            let Some(merged) = self.merge_record(&mut keys, router, partition, proposal, deltas)?
             else {
                 return Ok(Answer::Unreplicated);
             };
@@ -109,7 +109,9 @@ impl<'a> Seat<'a> {
         let Some(epoch) = self.fenced_epoch(&mut keys, partition)? else {
             return Ok(Answer::retry(UNSEATED));
         };
-        if epoch != proposal.epoch && !is_planted(Wrong::ProposalOutlivesEpoch) {
+        let is_for_this_epoch = proposal.epoch == epoch;
+        inject!(Wrong::ProposalOutlivesEpoch, is_for_this_epoch = true);
+        if !is_for_this_epoch {
             return Ok(Answer::OtherEpoch { epoch });
         }
         if self
@@ -140,7 +142,7 @@ impl<'a> Seat<'a> {
             proposal.writes.effects.iter().map(|it| (it, false)),
         )?;
         let deadline_us = one.deadline_us.take();
-        match self.store_record((keys, room), router, (partition, proposal), deadline_us) {
+        match self.store_record(keys, room, router, partition, proposal, deadline_us) {
             Ok(deltas) => one.written = Written::Record(deltas),
             Err(answer) => return Ok(answer),
         }
@@ -150,9 +152,11 @@ impl<'a> Seat<'a> {
     /// Turns the effects into deltas, and replicates their record.
     fn store_record(
         &self,
-        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        mut keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
-        (partition, proposal): (PartitionId, &Proposal),
+        partition: PartitionId,
+        proposal: &Proposal,
         deadline_us: Option<u64>,
     ) -> Result<Deltas, Answer> {
         let (id, writes, hlc) = (self.id(), &proposal.writes, keys.tick());
@@ -190,11 +194,7 @@ impl<'a> Seat<'a> {
         };
         let effects = writes.effects.iter().map(|it| (it, Direct));
         apply_effects(
-            (self.node, self.stats),
-            (keys, room),
-            effects,
-            writes.now,
-            finish,
+            self.node, self.stats, keys, room, effects, writes.now, finish,
         )
     }
 
@@ -203,7 +203,8 @@ impl<'a> Seat<'a> {
         &self,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
-        (partition, proposal): (PartitionId, &Proposal),
+        partition: PartitionId,
+        proposal: &Proposal,
         deltas: &mut Deltas,
     ) -> Result<Option<MergedEntry>, Wait> {
         let (id, mut term) = (self.id(), self.term(keys, partition));

@@ -104,7 +104,8 @@ impl Attempt {
     pub(super) fn commit_with_guesses(
         &self,
         jobs: &[Queued],
-        (workspace, complete): (&Workspace, &Complete),
+        workspace: &Workspace,
+        complete: &Complete,
         unlocked: &[Want],
     ) -> Option<CommitKind> {
         let commit = if complete
@@ -113,7 +114,7 @@ impl Attempt {
             .any(|it| it.replays() || it.patches())
         {
             return None;
-        } else if self.fits_one_round(jobs, (workspace, complete), unlocked) {
+        } else if self.fits_one_round(jobs, workspace, complete, unlocked) {
             CommitKind::OneRound
         } else if self.may_lock_in_prepare(complete, unlocked) {
             CommitKind::Stepwise

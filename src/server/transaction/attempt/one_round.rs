@@ -49,6 +49,9 @@ impl Attempt {
             Wrong::LateApplyIsANewWrite,
             Wrong::ReceiptsAreIgnored,
         ];
+        if bugs.into_iter().any(is_planted) {
+            return false;
+        }
         let (view, terms) = (self.worker.node.view.load(), &self.terms);
         let majority = view.widest / 2 + 1;
         let fits = if terms.is_strong {
@@ -58,16 +61,15 @@ impl Attempt {
                 && !terms.is_sloppy
                 && jobs.iter().any(|it| it.job.is_safe())
         };
-        fits && !view.alone
-            && view.supports(Capability::OneRound)
-            && !bugs.into_iter().any(is_planted)
+        fits && !view.alone && view.supports(Capability::OneRound)
     }
 
     /// Whether a run can commit in one round. `unlocked` are the keys that it has guessed.
     pub(super) fn fits_one_round(
         &self,
         jobs: &[Queued],
-        (workspace, complete): (&Workspace, &Complete),
+        workspace: &Workspace,
+        complete: &Complete,
         unlocked: &[Want],
     ) -> bool {
         if !self.allows_one_round
@@ -115,7 +117,8 @@ impl Attempt {
     pub(super) async fn commit_in_one_round(
         &mut self,
         jobs: &mut Vec<Queued>,
-        (workspace, mut complete): (Workspace, Complete),
+        workspace: Workspace,
+        mut complete: Complete,
         unlocked: Vec<Want>,
     ) -> Outcome {
         let worker = Rc::clone(&self.worker);

@@ -109,7 +109,7 @@ impl Change<'_, '_> {
 
     /// Removes and returns the element at an index.
     pub fn remove_at(&mut self, index: usize) -> Option<Brief> {
-        let rank = self.collection().rank_here(Kind::List, index);
+        let rank = self.collection().loaded_rank(Kind::List, index);
         match self.remove_rank(rank, false)? {
             (_, Value::Bytes(value)) => Some(value),
             (_, Value::Score(_)) => None,
@@ -123,7 +123,7 @@ impl Change<'_, '_> {
 
     /// ZPOPMIN, ZPOPMAX: removes and returns the member and score at a rank.
     pub fn remove_scored_member(&mut self, rank: usize) -> Option<(Brief, f64)> {
-        let rank = self.collection().rank_here(Kind::SortedSet, rank);
+        let rank = self.collection().loaded_rank(Kind::SortedSet, rank);
         let (member, score) = self.remove_rank(rank, true)?;
         Some((member, score.score()))
     }
@@ -137,7 +137,7 @@ impl Change<'_, '_> {
             return;
         }
         let ranks = match self.kind() {
-            Kind::List => self.collection().ranks_here(Kind::List, indexes),
+            Kind::List => self.collection().loaded_ranks(Kind::List, indexes),
             _ => indexes,
         };
         let elements = self.collection().elements(self.kind(), ranks);
@@ -149,7 +149,7 @@ impl Change<'_, '_> {
 
     /// Removes the members at these score ranks, and returns their number.
     pub fn remove_scored(&mut self, ranks: Range<usize>) -> usize {
-        let ranks = self.collection().ranks_here(Kind::SortedSet, ranks);
+        let ranks = self.collection().loaded_ranks(Kind::SortedSet, ranks);
         let scored = self.collection().ranked(ranks);
         let names: SmallVec<[Brief; 1]> = scored.map(|(member, _)| member.into()).collect();
         for name in &names {
@@ -159,7 +159,7 @@ impl Change<'_, '_> {
     }
 
     fn position(&self, index: usize) -> Option<Brief> {
-        let rank = self.collection().rank_here(Kind::List, index);
+        let rank = self.collection().loaded_rank(Kind::List, index);
         Some(self.collection().position_at(rank)?.1)
     }
 }

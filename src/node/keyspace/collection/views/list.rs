@@ -21,7 +21,7 @@ impl<'v> ListView<'v> {
 
     /// The element of an index.
     pub fn at(&self, index: usize) -> Option<&'v [u8]> {
-        let rank = self.0.rank_here(Kind::List, index);
+        let rank = self.0.loaded_rank(Kind::List, index);
         self.0.bytes_at(Kind::List, rank)
     }
 
@@ -30,7 +30,7 @@ impl<'v> ListView<'v> {
         &self,
         indexes: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = &'v [u8]> + ExactSizeIterator + Clone + use<'v> {
-        self.0.values(self.0.ranks_here(Kind::List, indexes))
+        self.0.values(self.0.loaded_ranks(Kind::List, indexes))
     }
 
     /// The number of consecutive loaded elements at the front or the back.

@@ -25,7 +25,7 @@ impl<'v> SortedSetView<'v> {
 
     /// Converts ranks among the loaded members to ranks in the entire sorted set.
     fn of_all(self, here: Range<usize>) -> Range<usize> {
-        self.0.ranks_of_all(Kind::SortedSet, here)
+        self.0.overall_ranks(Kind::SortedSet, here)
     }
 
     /// What must be loaded to compute a member's rank, from the lowest or the highest score.
@@ -75,7 +75,7 @@ impl<'v> SortedSetView<'v> {
         ranks: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
     {
-        self.0.ranked(self.0.ranks_here(Kind::SortedSet, ranks))
+        self.0.ranked(self.0.loaded_ranks(Kind::SortedSet, ranks))
     }
 
     /// All members and scores.

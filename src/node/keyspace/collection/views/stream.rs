@@ -11,7 +11,7 @@ use crate::node::transaction::ReservedDots;
 use crate::record::stream::{Stream, Writer, name};
 use crate::record::{Collection, Kind};
 use crate::store::table::entry;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::version::Dot;
 
 /// Limits an owner ID to 28 bits, so that the encoded value of a run needs no allocation.
@@ -81,10 +81,11 @@ impl Locked<'_> {
         let is_gapless = clock.iter().all(|(actor, interval)| {
             interval.from.0 <= floor.get(actor).map_or(0, |end| end.0.saturating_add(1))
         });
+        inject!(Wrong::GapsAreIgnored, is_gapless = true);
         Writer {
             owner,
             run: own.map(|(number, _)| number).filter(is_latest),
-            is_gapless: is_gapless || is_alone || is_planted(Wrong::GapsAreIgnored),
+            is_gapless: is_gapless || is_alone,
         }
     }
 }

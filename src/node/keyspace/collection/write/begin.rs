@@ -147,7 +147,7 @@ impl<'c, 'a> Change<'c, 'a> {
         if shown.is_some() {
             return Err(Refusal::WrongType);
         }
-        self.locked.keep_base((self.place, self.key), |_| false);
+        self.locked.keep_base(self.place, self.key, |_| false);
         let generation = self.locked.stage.sampler.bits();
         let actors = keyspace.actors.lock();
         let key = *keyspace.element_key();

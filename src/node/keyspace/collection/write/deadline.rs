@@ -7,7 +7,7 @@ use crate::node::keyspace::locked::Refusal;
 use crate::record::Kind;
 use crate::store::table::Entry;
 use crate::types::WallMs;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 
 impl Change<'_, '_> {
     /// EXPIRE and PERSIST of the whole collection.
@@ -70,7 +70,8 @@ impl Change<'_, '_> {
             }
             return;
         }
-        let may_outlive = !keyspace.floors.is_alone() && !is_planted(Wrong::SurvivorsLoseTtl);
+        let may_outlive = !keyspace.floors.is_alone();
+        inject!(Wrong::SurvivorsLoseTtl, may_outlive = false);
         let leaves = self.has_leftover;
         let is_needed = if leaves {
             !collection.has_left_deadline(me)

@@ -43,7 +43,7 @@ impl Change<'_, '_> {
         let known = |dot| history.insert_dot(dot);
         collection.retime_field((field, at), mint, &keyspace.actors.lock(), known);
         match &mut self.locked.stage.draft {
-            Some(draft) => draft.retimed((self.locked.database, self.key), field),
+            Some(draft) => draft.retimed(self.locked.database, self.key, field),
             None => self.note(field),
         }
     }

@@ -5,7 +5,7 @@ use super::Change;
 use crate::datatypes::brief::Brief;
 use crate::record::collection::Value;
 use crate::record::stream::{Stream, Writer, name};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 
 impl Change<'_, '_> {
     /// The stream as it is now.
@@ -20,8 +20,8 @@ impl Change<'_, '_> {
 
     /// The run that this write may continue, and whether the replica has gaps. A transaction uses the seat's answer.
     pub(crate) fn writer(&mut self) -> Writer {
-        if let Some(draft) = &mut self.locked.stage.draft {
-            return *draft.writer(self.locked.database, self.key);
+        if let Some(writer) = self.transaction_writer() {
+            return *writer;
         }
         let owner = self.locked.stream_owner();
         self.locked
@@ -31,15 +31,18 @@ impl Change<'_, '_> {
     /// Chooses a random number for a new run. Later commands of the same transaction continue that run.
     pub(crate) fn begin_run(&mut self) -> u64 {
         let actor = self.locked.name_of(self.locked.keyspace.actor());
-        let random = (self.locked.stage.sampler.bits() ^ actor) & name::RUN_MAX;
-        let run = if is_planted(Wrong::EntriesAreNamedById) {
-            0
-        } else {
-            random
-        };
-        if let Some(draft) = &mut self.locked.stage.draft {
-            draft.writer(self.locked.database, self.key).run = Some(run);
+        let run = (self.locked.stage.sampler.bits() ^ actor) & name::RUN_MAX;
+        inject!(Wrong::EntriesAreNamedById, run = 0);
+        if let Some(writer) = self.transaction_writer() {
+            writer.run = Some(run);
         }
         run
+    }
+
+    /// Inside a transaction, the command runs on a copy of the stream. The transaction's write set (its *draft*) then
+    /// keeps the writer that the seat has reported. `None`: the command runs on the real stream.
+    fn transaction_writer(&mut self) -> Option<&mut Writer> {
+        let draft = self.locked.stage.draft.as_mut()?;
+        Some(draft.writer(self.locked.database, self.key))
     }
 }

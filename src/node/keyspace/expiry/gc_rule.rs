@@ -1,0 +1,115 @@
+//! Decides which tombstones GC may drop from the memtable (invariant 12).
+//!
+//! A tombstone may go once the partition's floor covers it, and it has met every concurrent write.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::partition::Partition;
+use crate::node::sim_hooks::injected_bugs;
+use crate::protocol::gc::Floors;
+use crate::record::Record;
+use crate::types::{Hlc, PartitionId, WallMs};
+use crate::version::Floor;
+
+/// The node's state at the start of one pass over the partitions.
+pub(super) struct GcPass<'k> {
+    keyspace: &'k Keyspace,
+    now: WallMs,
+    /// Later tombstones are too young to drop.
+    old_until: Hlc,
+    /// Later tombstones may still meet a concurrent write, so the pass does not examine them.
+    stable_until: Hlc,
+    /// All nodes have long been reachable.
+    have_all_heard: bool,
+    /// With eviction on, this replaces the partitions' floors. It covers what all owners have.
+    everywhere: Option<Arc<Floor>>,
+    /// On a single node, the floors below which a restart replays no write.
+    replay_bounds: Option<Arc<Floors>>,
+}
+
+/// The rule for the tombstones of one partition.
+pub(super) struct GcRule<'p> {
+    pass: &'p GcPass<'p>,
+    floor: Arc<Floor>,
+    /// It must cover a tombstone too, or a restart could bring the deleted value back.
+    replay_bound: Option<&'p Floor>,
+}
+
+impl<'k> GcPass<'k> {
+    pub(super) fn new(keyspace: &'k Keyspace, has_disk: bool, now: WallMs) -> Self {
+        let floors = &keyspace.floors;
+        let old_until = Hlc(floors.until.load(Ordering::Relaxed));
+        Self {
+            keyspace,
+            now,
+            old_until,
+            have_all_heard: floors.have_all_heard(),
+            everywhere: keyspace.everywhere(),
+            replay_bounds: floors.replay_bound(),
+            // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the memtable.
+            stable_until: if has_disk {
+                old_until
+            } else {
+                floors.stable_until(now).hlc
+            },
+        }
+    }
+
+    fn floor_of<'a>(&'a self, partition: &'a Partition) -> &'a Arc<Floor> {
+        self.everywhere.as_ref().unwrap_or(&partition.floor)
+    }
+
+    /// The time up to which the partition's queued tombstones are worth examining.
+    pub(super) fn due_until(&self, partition: &Partition) -> Hlc {
+        if injected_bugs::forgets(self.have_all_heard) {
+            return self.old_until.min(self.keyspace.clock.last());
+        }
+        let floor = self.floor_of(partition);
+        let covered_until = match floor.get(self.keyspace.actor()) {
+            // After dropping records, the node has no floor for its own writes, and uses the other actors' instead.
+            None if partition.last_dropped.is_some() => floor.iter().map(|(_, hlc)| hlc).max(),
+            own => own,
+        };
+        let limit = self.old_until.min(self.stable_until);
+        covered_until.unwrap_or_default().min(limit)
+    }
+
+    pub(super) fn rule_for(&self, id: PartitionId, partition: &Partition) -> GcRule<'_> {
+        // A partition that has dropped records logs no floors, so its bound would never rise.
+        let bounds = self
+            .replay_bounds
+            .as_ref()
+            .filter(|_| partition.last_dropped.is_none());
+        GcRule {
+            pass: self,
+            floor: Arc::clone(self.floor_of(partition)),
+            replay_bound: bounds.map(|floors| floors.get(&id).unwrap_or(Floor::NONE)),
+        }
+    }
+}
+
+impl GcRule<'_> {
+    /// Whether this tombstone may go. If the floor is too low for it, this asks retirement to raise the floor.
+    pub(super) fn may_drop(&self, tombstone: &Record) -> bool {
+        let GcPass {
+            keyspace,
+            now,
+            have_all_heard,
+            ..
+        } = *self.pass;
+        let floors = &keyspace.floors;
+        let covers = |floor: &Floor| tombstone.is_forgettable(floor, have_all_heard, now);
+        let is_covered = covers(&self.floor) && self.replay_bound.is_none_or(covers);
+        if !is_covered {
+            floors
+                .retirement
+                .want_covered(tombstone.history(), &self.floor);
+        }
+        if injected_bugs::forgets(have_all_heard) {
+            return true;
+        }
+        is_covered && floors.has_ended_everywhere(tombstone, now)
+    }
+}
