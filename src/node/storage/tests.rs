@@ -26,6 +26,7 @@ mod rebuild_tree;
 mod released;
 mod salvage;
 mod sweep;
+mod sweep_races;
 mod trimmed;
 mod unreadable;
 

@@ -8,6 +8,7 @@ use crate::membership::Capabilities;
 use crate::node::repair::anti_entropy::Hashing;
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Parts, Step, Want};
+use crate::replication::pipeline::Settled;
 use crate::types::planted::{Wrong, plant};
 
 const MGET: [&str; 3] = ["MGET", "{k}a", "{k}b"];
@@ -169,5 +170,72 @@ fn another_owner_replaces_a_silent_one() {
             world.peers[at].plane.link(index(at, silent)).reads.kept(),
             0
         );
+    }
+}
+
+/// Regression: only the first read ran again. It could then show a later state than the second.
+#[test]
+fn a_read_runs_again_if_an_earlier_read_of_its_key_does() {
+    let mut world = stored(World::of_three(), &[0, 1, 2]);
+    world.cut.insert((0, 2));
+    assert_eq!(world.run(0, &["SET", "{k}a", "new"]), "+OK\r\n");
+    let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
+    world.peers[2].execute(&MGET, Some(&mut pending), &mut output);
+    world.cut.clear();
+    world.carry(0, 2);
+    world.peers[2].execute(&MGET, Some(&mut pending), &mut output);
+    assert_eq!(output, [OLD, NEW].concat().as_bytes());
+    let has_settled = (0..ROUNDS).any(|_| {
+        world.pump();
+        pending.advance(&mut world.peers[2].plane, false)
+    });
+    assert!(has_settled);
+    let settled: Vec<_> = pending.take_settled().map(|(_, it)| it).collect();
+    assert_eq!(settled, [Settled::Again, Settled::Again]);
+}
+
+/// Regression: a batch waited for a silent seat until a short timeout was over, so no other owner was asked.
+#[test]
+fn a_read_with_a_short_timeout_joins_no_batch() {
+    for (timeout_ms, requests) in [("199", 2), ("200", 1)] {
+        let mut world = stored(World::of_three(), &[0, 1, 2]);
+        assert_eq!(world.run(2, &["QUORUM", "TIMEOUT", timeout_ms]), "+OK\r\n");
+        assert_eq!(start(&mut world, 2, &MGET).1, requests, "{timeout_ms} ms");
+    }
+}
+
+/// Regression: the second run joined a batch again, so a read of a constantly written key could go on for ever.
+#[test]
+fn a_read_that_runs_again_joins_no_batch() {
+    let mut world = stored(World::of_three(), &[0, 1, 2]);
+    world.peers[2].compared = true;
+    let (running, requests) = start(&mut world, 2, &MGET);
+    assert_eq!((requests, running.is_settled()), (0, true));
+}
+
+/// Regression: a read of two partitions passed a rerun on to the reads after it, but a write could overtake those.
+#[test]
+fn a_write_waits_for_a_read_that_follows_a_witnessed_one_indirectly() {
+    for (first, write) in [
+        (&["GET", "{a}1"][..], Ended::Again),
+        (&["MGET", "{a}1", "{a}2"], Ended::Sent),
+    ] {
+        let mut world = World::of_three();
+        let peer = &mut world.peers[0];
+        let mut view = RoutingTable::clone(&peer.plane.view);
+        let elsewhere = Route {
+            owners: [index(0, 1), index(0, 2)].into_iter().collect(),
+            seat: Some(index(0, 1)),
+            ..Route::default()
+        };
+        view.routes = vec![elsewhere; view.routes.len()].into();
+        peer.node.view.store(Arc::new(view));
+        let mut pending = PendingReplies::default();
+        let mut run = |words: &[&str]| peer.execute(words, Some(&mut pending), &mut Vec::new());
+        // Only a read of one key has a witness.
+        for read in [first, &["MGET", "{a}1", "{b}1"], &["MGET", "{b}2", "{b}3"]] {
+            assert_eq!(run(read), Ended::Sent, "{read:?}");
+        }
+        assert_eq!(run(&["SET", "{b}2", "v"]), write, "after {first:?}");
     }
 }

@@ -140,6 +140,18 @@ struct StepFindings {
 }
 
 impl StepFindings {
+    fn new(engine: &DiskEngine, dirty_max: u64) -> Self {
+        Self {
+            present: Present::of(&engine.keyspace, engine.now()),
+            kept: engine.keyspace.floors.flushed().unwrap_or_default(),
+            dirty_max,
+            records: 0,
+            bytes: 0,
+            agenda: Agenda::default(),
+            finds: 0,
+        }
+    }
+
     fn is_full(&self) -> bool {
         let records = (STEP_RECORDS + self.finds * RECORDS_PER_FIND).min(STEP_RECORDS_MAX);
         self.records >= records || self.bytes >= STEP_BYTES
@@ -177,15 +189,7 @@ impl DiskEngine {
             // A FLUSHDB may have restarted the scan in the middle of a batch.
             self.delete(&mut dead_cells);
         }
-        let mut met = StepFindings {
-            present: Present::of(&self.keyspace, self.now()),
-            kept: self.keyspace.floors.flushed().unwrap_or_default(),
-            dirty_max,
-            records: 0,
-            bytes: 0,
-            agenda: Agenda::default(),
-            finds: 0,
-        };
+        let mut met = StepFindings::new(self, dirty_max);
         while self
             .sweep_partition(number, &mut met, &mut dead_cells)
             .is_continue()
@@ -523,5 +527,15 @@ impl<'t> Heads<'t> {
             return true;
         };
         generation_of(parsed.rest).is_none_or(|of| Some(of) == generation)
+    }
+}
+
+#[cfg(test)]
+impl DiskEngine {
+    /// Continues the sweep's visit of a tree entry after its check for a FLUSHDB, so that a test can act in between.
+    pub(in crate::node::storage) fn resume_visit(&self, name: &[u8], value: &[u8]) {
+        let place = parse_record_key(name).expect("the key of a record");
+        let (key, bytes) = parse_record_value(place.name, value).expect("a record");
+        self.meet_record(&mut StepFindings::new(self, u64::MAX), (&place, key), bytes);
     }
 }
