@@ -52,6 +52,7 @@ EXPORTER_PACKAGE = "prometheus-redis-exporter"
 # HAProxy, and its shared libraries that apt itself does not need.
 HAPROXY_PACKAGES = ["haproxy", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1", "libssl3"]
 POSTGRESQL = "postgresql=17"
+SEAWEEDFS = "seaweedfs=4.18"
 SIDEKIQ_VERSION = "6.4.1"
 # Sidekiq, its gems, Ruby, and the shared libraries of Ruby that apt itself does not need.
 SIDEKIQ_PACKAGES = [
@@ -359,6 +360,11 @@ def make_synapse(root: Path) -> None:
     conda_install(root, "postgresql", [POSTGRESQL])
 
 
+def make_seaweedfs(root: Path) -> None:
+    """The S3 server of the backup tests."""
+    wrap(root, "weed", conda_install(root, "seaweedfs", [SEAWEEDFS]) / "bin" / "weed")
+
+
 def make_deploy_tools(root: Path) -> None:
     prefix = conda_install(root, "deploy", DEPLOY_TOOLS)
     for name in ["helm", "prometheus", "docker-compose"]:
@@ -469,6 +475,7 @@ def parts(root):
         Part(root, "glide", [*clients, text("python/glide.txt")], make_glide, optional=not has_wheels),
         Part(root, "current", [CURRENT_REDIS, CURRENT_VALKEY, str(root)], make_current_servers, optional=True),
         Part(root, "deploy", [str(root), *DEPLOY_TOOLS], make_deploy_tools, optional=True),
+        Part(root, "seaweedfs", [str(root), SEAWEEDFS], make_seaweedfs, optional=True),
         Part(root, "node", node, make_node),
         Part(root, "sidekiq", sidekiq, make_sidekiq, optional=not is_bookworm),
         Part(root, "dashboards", [*clients, text("python/dashboards.txt")], make_dashboards, optional=not is_bookworm),

@@ -181,18 +181,32 @@ def check_cron_job(job: Container, objects: dict, names: str) -> None:
     assert ("PersistentVolumeClaim", claim["persistentVolumeClaim"]["claimName"]) in objects
     make_pod(job, "backup", "", objects, pod | {"volumes": secrets})
     job.seal(job.volume, names)
-    assert "a complete backup" in job.run(*pod["containers"][0]["command"], *job.arguments)
-    assert len(list(job.path(job.volume).glob("dynamo-*/backup.dyn"))) == 1
+    assert "has passed its check" in job.run(*pod["containers"][0]["command"], *job.arguments)
+    assert len(list(job.path(job.volume).glob("dynamo-*/backup.dyn"))) == 1 and job.arguments[2] == "--incremental"
     restore = objects["CronJob", "shop-dynamo-restore"]["spec"]
     pod = restore["jobTemplate"]["spec"]["template"]["spec"]
     assert restore["suspend"] and pod["volumes"] == [claim, *secrets]
-    admin = ["dynamo", "admin", *job.arguments[2:]]
+    admin = ["dynamo", "admin", *job.arguments[3:]]
     job.run(*admin, "DEL", "saved")
     assert "Restored" in job.run(*pod["containers"][0]["command"], *pod["containers"][0]["args"])
     assert "value" in job.run(*admin, "GET", "saved")
     (binder,) = (it["spec"]["template"]["spec"] for (kind, _), it in objects.items() if kind == "Job")
     assert claim in binder["volumes"]
     job.run(*binder["containers"][0]["command"], *binder["containers"][0]["args"])
+
+
+def check_s3_jobs(directory: Path, tools: Path) -> None:
+    """With S3, both jobs get its URL and credentials, and nothing waits for a volume."""
+    values = "backup.enabled=true,backup.s3.url=s3://bucket/shop,backup.s3.existingSecret=aws,backup.s3.caSecret=ca"
+    objects = render(directory, tools, ["--set", values])
+    assert not any(kind in ("PersistentVolumeClaim", "Job") for kind, _ in objects)
+    for name in "shop-dynamo-backup", "shop-dynamo-restore":
+        pod = objects["CronJob", name]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+        (container,), (volume,) = pod["containers"], pod["volumes"]
+        assert container["args"][0] == "s3://bucket/shop" and container["envFrom"] == [{"secretRef": {"name": "aws"}}]
+        (mount,) = container["volumeMounts"]
+        assert {"name": "AWS_CA_BUNDLE", "value": f"{mount['mountPath']}/ca.crt"} in container["env"]
+        assert (volume["name"], volume["secret"]["secretName"]) == (mount["name"], "ca")
 
 
 def check_policy_job(job: Container, objects: dict, names: str) -> None:
@@ -253,6 +267,7 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
         backup += ",backup.user=operator,backup.passwordSecret=operator,backup.certificateSecret=certificate"
     objects = render(directory, tools, ["--set", backup, *tls]) | objects
     check_cron_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
+    check_s3_jobs(directory, tools)
     policies = f"policies={json.dumps(POLICIES)}"
     objects = render(directory, tools, ["--set", backup, "--set-json", policies, *tls]) | objects
     check_policy_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")

@@ -21,9 +21,11 @@ def check_backups(host: Host) -> None:
     old = [directory / f"dynamo-2001010{day}T030000Z" for day in (1, 2, 3)]
     for backup in old:
         backup.mkdir(parents=True)
-    assert host.attempt("env", "KEEP=2", "OPTIONS=--user nobody", "sh", "-c", command).returncode == 1
+        (backup / "backup.dyn").touch()
+    environment = ["env", *unit["Service"]["Environment"].split(), "KEEP=2"]
+    assert host.attempt(*environment, "OPTIONS=--user nobody", "sh", "-c", command).returncode == 1
     assert sorted(directory.glob("dynamo-*")) == old
-    host.run("env", "KEEP=2", "sh", "-c", command)
+    host.run(*environment, "sh", "-c", command)
     kept, new = sorted(directory.glob("dynamo-*"))
     assert kept == old[-1] and (new / "backup.dyn").exists()
 

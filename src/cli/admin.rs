@@ -9,9 +9,12 @@ mod doctor;
 mod export;
 mod functions;
 mod import;
+mod location;
 mod nodes;
 mod progress;
 mod restore;
+mod s3;
+mod series;
 mod stage;
 mod status;
 mod top;
@@ -311,8 +314,16 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Verb::Repair { what } => node.ring("REPAIR", what),
         Verb::Backup(it) => {
             let copied = backup::backup(access, address, it)?;
-            print_with_summary(args, copied.answer(&it.dir), &copied.summary())?;
+            print_with_summary(args, copied.answer(), &copied.summary())?;
             Ok(degraded(copied.is_degraded()))
+        }
+        Verb::Backups(it) => {
+            let (points, is_broken) = series::list(it)?;
+            if args.json {
+                return report(&points, is_broken);
+            }
+            print_line(&show::unwrapped(&points))?;
+            Ok(degraded(is_broken))
         }
         Verb::Restore(it) => {
             let outcome = restore::restore(access, address, it)?;

@@ -120,7 +120,7 @@ pub struct CheckArgs {
     /// The data directory of a stopped node.
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// The directory or file of a backup, or `-` for standard input.
+    /// The directory, file or `s3://` URL of a backup, or `-` for standard input.
     #[arg(long)]
     backup: Option<PathBuf>,
     /// Set damaged data aside and keep the rest.

@@ -106,8 +106,8 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 }
 
 fn filter(level: &str) -> EnvFilter {
-    // Below `warn`, the storage libraries log only their internals.
-    EnvFilter::new(format!("{level},fjall=warn,lsm_tree=warn"))
+    // Below `warn`, the storage libraries log only their internals. Any client could make rustls flood the log.
+    EnvFilter::new(format!("{level},fjall=warn,lsm_tree=warn,rustls=off"))
 }
 
 /// Standard error, through the queue once there is one. Each write is one line.

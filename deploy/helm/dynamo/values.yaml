@@ -41,12 +41,22 @@ resources:
   limits:
     memory: 1Gi
 
-# A CronJob that writes full backups to a volume of its own, and keeps the newest.
+# A CronJob that writes backups to S3 or to a volume of its own, and keeps the newest.
 backup:
   enabled: false
-  schedule: "0 3 * * *"
+  schedule: "*/15 * * * *"
+  # The first backup of each day in UTC is full, and the others are increments. If false, each is full.
+  incremental: true
+  # A number of days. Without increments, a number of backups.
   keep: 14
-  # Room for one more backup than it keeps. Degraded backups come on top.
+  s3:
+    # Such as s3://my-bucket/shop. If set, the chart creates no volume for backups.
+    url: ""
+    # A Secret of variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.
+    existingSecret: ""
+    # A Secret with the `ca.crt` of a server that the system does not trust.
+    caSecret: ""
+  # The volume needs room for one more day than it keeps, with the increments. Degraded backups come on top.
   size: 150Gi
   storageClass: ""
   resources: {}
@@ -57,7 +67,7 @@ backup:
   passwordSecret: ""
   # A Secret with a client's `tls.crt` and `tls.key`, for nodes with `tls.auth_clients`.
   certificateSecret: ""
-  # The backup that the restore job reads, and its options, such as [--replace].
+  # The name or time of the backup that the restore job reads, and its options, such as [--replace].
   restoreFrom: newest
   restoreOptions: []
 

@@ -10,9 +10,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-pub(super) use self::chain::{Chain, Keys};
+pub(super) use self::chain::{Chain, Keys, UnreadableBase};
 use self::file::Reader;
 pub(super) use self::file::{FILE_NAME, Writer};
+use super::location::{Input, Location, ReadAhead};
+use super::progress::{Progress, size};
 use crate::env::rng;
 use crate::node::backup::{Frame, Piece, Position, SavedValue};
 use crate::store::disk::RealDisk;
@@ -63,19 +65,31 @@ pub(in crate::cli) struct Found {
 enum Source {
     /// Format 1: a directory in the format of the commit log.
     Log(RealDisk),
-    File(File),
+    File(Input),
 }
 
-/// A verified backup.
+/// How much of a backup is read when it is opened.
+#[derive(Clone, Copy)]
+enum Check {
+    All,
+    /// Only the frames before the keys. Damage in the rest shows when the keys are read.
+    Header,
+}
+
+/// An open backup.
 pub(super) struct Archive {
-    path: PathBuf,
+    pub(super) location: Location,
     source: Source,
     pub(super) found: Found,
 }
 
 /// Verifies the entire backup, without its bases. The error names the damage and its position.
 pub(in crate::cli) fn verify(path: &Path) -> anyhow::Result<Found> {
-    Ok(Archive::open(path)?.found)
+    verify_at(&Location::parse(path)?)
+}
+
+pub(super) fn verify_at(location: &Location) -> anyhow::Result<Found> {
+    Ok(Archive::open(location, Check::All)?.found)
 }
 
 /// Whether the path stands for standard input or output.
@@ -83,19 +97,22 @@ pub(super) fn is_stream(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
+fn shown(location: &Location) -> String {
+    if location.is_stream() {
+        "standard input".to_owned()
+    } else {
+        location.to_string()
+    }
+}
+
 impl Archive {
-    fn open(path: &Path) -> anyhow::Result<Self> {
-        let name = if is_stream(path) {
-            Path::new("standard input")
-        } else {
-            path
-        };
+    fn open(location: &Location, check: Check) -> anyhow::Result<Self> {
         let mut found = Found::default();
-        let source = Source::open(path).and_then(|source| found.read(&source).map(|()| source));
+        let source = Source::open(location).and_then(|it| found.read(&it, check).map(|()| it));
         let source =
-            source.with_context(|| format!("cannot use the backup in {}", name.display()))?;
+            source.with_context(|| format!("cannot use the backup in {}", shown(location)))?;
         Ok(Self {
-            path: name.to_owned(),
+            location: location.clone(),
             source,
             found,
         })
@@ -103,27 +120,28 @@ impl Archive {
 }
 
 impl Source {
-    fn open(path: &Path) -> anyhow::Result<Self> {
-        if is_stream(path) {
+    fn open(location: &Location) -> anyhow::Result<Self> {
+        if location.is_stream() {
             ensure!(!io::stdin().is_terminal(), "it is a terminal");
             return Self::spool(io::stdin().lock());
         }
-        Ok(if path.join(FILE_NAME).is_file() {
-            Self::File(File::open(path.join(FILE_NAME))?)
-        } else if path.is_dir() {
-            Self::Log(RealDisk::open_directory(path)?)
-        } else if path.is_file() {
-            Self::File(File::open(path)?)
-        } else {
-            Self::spool(File::open(path)?)?
-        })
+        for file in [&location.join(FILE_NAME), location] {
+            if let Some(input) = file.open()? {
+                return Ok(Self::File(input));
+            }
+        }
+        match location.local() {
+            Some(path) if path.is_dir() => Ok(Self::Log(RealDisk::open_directory(path)?)),
+            Some(path) => Self::spool(File::open(path)?),
+            None => bail!("it does not exist"),
+        }
     }
 
     /// Copies a pipe to a nameless file, because a restore verifies all of a backup before it writes any.
     fn spool(mut pipe: impl Read) -> anyhow::Result<Self> {
         let directory = std::env::temp_dir();
         let path = directory.join(format!("dynamo-{:016x}", rng::random_u64()));
-        let mut copy = || -> io::Result<File> {
+        let mut copy = || -> io::Result<Input> {
             let mut file = File::options()
                 .read(true)
                 .write(true)
@@ -133,10 +151,10 @@ impl Source {
             fs::remove_file(&path)?;
             // The reader rejects anything else, so an endless pipe of other data fills no disk.
             io::copy(&mut pipe.by_ref().take(64), &mut file)?;
-            if Reader::new(&file).is_ok() {
+            if Reader::new(&Input::of_file(file.try_clone()?)?, ReadAhead::Near).is_ok() {
                 io::copy(&mut pipe, &mut file)?;
             }
-            Ok(file)
+            Input::of_file(file)
         };
         let failure = || {
             format!(
@@ -150,8 +168,8 @@ impl Source {
     fn for_each(&self, mut visit: impl FnMut(Frame) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let mut done = Ok(());
         match self {
-            Self::File(file) => {
-                let mut reader = Reader::new(file)?;
+            Self::File(input) => {
+                let mut reader = Reader::new(input, ReadAhead::Far)?;
                 while let Some(frame) = reader.frame()? {
                     visit(frame)?;
                 }
@@ -201,7 +219,14 @@ fn text(bytes: &[u8]) -> String {
 }
 
 impl Found {
-    fn read(&mut self, source: &Source) -> anyhow::Result<()> {
+    fn read(&mut self, source: &Source, check: Check) -> anyhow::Result<()> {
+        if let (Source::File(input), Check::Header) = (source, check) {
+            let mut reader = Reader::new(input, ReadAhead::Near)?;
+            while let Some(Frame::About { words }) = reader.frame()? {
+                self.inspect_words(&words)?;
+            }
+            return Ok(());
+        }
         if let Source::Log(disk) = source {
             let log = report(disk, &LogConfig::default())?;
             if !log.damage.is_empty() {
@@ -211,13 +236,14 @@ impl Found {
             ensure!(log.recovery.torn_bytes == 0, TRUNCATED);
             self.finished = log.recovery.last_good_time;
         }
+        let (mut progress, mut bytes) = (Progress::start(), 0);
         source.for_each(|frame| match frame {
-            Frame::About { words } => {
-                self.inspect_words(&words.iter().map(|word| &**word).collect::<Vec<_>>())
+            Frame::About { words } => self.inspect_words(&words),
+            Frame::Pieces { pieces } => {
+                bytes += pieces.iter().map(|it| it.record.len() as u64).sum::<u64>();
+                progress.show(|| format!("checking: {} records, {}", self.records, size(bytes)));
+                pieces.iter().try_for_each(|it| self.inspect_piece(it))
             }
-            Frame::Pieces { pieces } => pieces
-                .iter()
-                .try_for_each(|piece| self.inspect_piece(piece)),
         })?;
         ensure!(
             !self.of.is_empty(),
@@ -227,8 +253,9 @@ impl Found {
         Ok(())
     }
 
-    fn inspect_words(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
-        match words {
+    fn inspect_words(&mut self, words: &[Box<[u8]>]) -> anyhow::Result<()> {
+        let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+        match words.as_slice() {
             [BEGINS, b"1" | b"2", of @ ..] => self.of = of.iter().map(|word| text(word)).collect(),
             [INSTANT, id, time] => {
                 (self.id, self.instant) = (text(id), Some(WallMs(text(time).parse()?)));
@@ -296,11 +323,12 @@ mod tests {
     #[test]
     fn a_version_2_backup_is_refused_if_any_byte_is_changed_or_missing() {
         let fixture = Path::new(FIXTURES).join("backup-v2/increment");
-        assert_eq!(Chain::open(&fixture, &[]).expect("whole").bases.len(), 1);
+        let chain = Chain::open(&Location::Local(fixture.clone()), &[]);
+        assert_eq!(chain.expect("whole").bases.len(), 1);
         let bytes = fs::read(fixture).expect("the fixture");
         let is_accepted = |bytes: &[u8]| {
             Found::default()
-                .read(&Source::spool(bytes).expect("a file"))
+                .read(&Source::spool(bytes).expect("a file"), Check::All)
                 .is_ok()
         };
         assert!(is_accepted(&bytes));
@@ -308,6 +336,29 @@ mod tests {
             let mut changed = bytes.clone();
             changed[at] ^= 1;
             assert!(!is_accepted(&changed) && !is_accepted(&bytes[..at]), "{at}");
+        }
+    }
+
+    /// An increment on a damaged base would lack the deletes of the lost keys, and could never be restored.
+    #[test]
+    fn a_base_is_refused_at_the_latest_when_its_keys_are_read() {
+        let bytes = fs::read(Path::new(FIXTURES).join("backup-v2/full")).expect("the fixture");
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let read = |bytes: &[u8]| -> anyhow::Result<()> {
+            fs::write(file.path(), bytes)?;
+            let chain = Chain::open_as_base(&Location::Local(file.path().into()))?;
+            let mut keys = chain.keys()?;
+            while keys.next_if(|_| true)?.is_some() {}
+            Ok(())
+        };
+        read(&bytes).expect("whole");
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(
+                read(&changed).is_err() && read(&bytes[..at]).is_err(),
+                "{at}"
+            );
         }
     }
 

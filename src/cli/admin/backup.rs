@@ -3,37 +3,38 @@
 
 mod copied;
 mod owners;
+mod scheduled;
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
 
 pub(super) use self::copied::Copied;
 use super::archive::{
-    BEGINS, Chain, ENDS, FILE_NAME, FINISHED, INCOMPLETE, INSTANT, Keys, SINCE, Writer, is_stream,
+    BEGINS, Chain, ENDS, FILE_NAME, FINISHED, INCOMPLETE, INSTANT, Keys, SINCE, Writer,
 };
+use super::location::{Location, Output};
 use super::progress::{Progress, note, size};
+use super::series::Retention;
 use super::{Access, functions, present, users};
 use crate::cli::client::Client;
-use crate::env::directory::create_durably;
 use crate::env::{Clock, rng};
 use crate::node::backup::{Collector, Frame, NO_INSTANT, SavedKey};
 use crate::resp::{ErrorCode, Value};
 use crate::types::WallMs;
 
-/// Copy the cluster's data, as it is at one instant, to a directory on this machine or to standard output.
+/// Copy the cluster's data, as it is at one instant, to a directory on this machine, to S3 or to standard output.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin backup monday
   dynamo admin backup tuesday --since monday
+  dynamo admin backup s3://my-bucket/shop --keep 14 --incremental
   dynamo admin backup - | zstd > monday.zst
   dynamo admin backup monday-n1 --node -h n1")]
 pub(in crate::cli) struct BackupArgs {
-    /// A new or empty directory, or `-` for standard output.
+    /// A new or empty directory, `s3://BUCKET/PATH`, or `-` for standard output.
     pub(super) dir: PathBuf,
     /// Copy only the data of the node that receives the command. Also written `--node`.
     #[arg(value_name = "node", value_parser = ["node"], ignore_case = true, hide_possible_values = true)]
@@ -41,6 +42,15 @@ pub(in crate::cli) struct BackupArgs {
     /// Write only the keys that were changed or deleted after this earlier backup.
     #[arg(long, value_name = "BACKUP", conflicts_with = "node")]
     since: Option<PathBuf>,
+    /// Add a backup to the series in DIR, named by its time. Then check it, and keep only the newest COUNT full backups
+    /// with their increments.
+    #[arg(long, value_name = "COUNT", conflicts_with = "since")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+    /// Write only the changes since the last backup of the series, unless this is the first of the day in UTC. COUNT
+    /// is then a number of days.
+    #[arg(long, requires = "keep")]
+    incremental: bool,
 }
 
 /// A node failed while its part of the snapshot was being read. A new snapshot can succeed without that node.
@@ -54,57 +64,36 @@ fn word(answer: &Value, field: &str) -> String {
 
 /// Backs up the cluster of the node at `address`.
 pub(super) fn backup(access: &Access, address: &str, args: &BackupArgs) -> anyhow::Result<Copied> {
-    let (directory, shown) = (&args.dir, args.dir.display());
-    if is_stream(directory) {
+    match args.keep.map(|count| count as usize) {
+        Some(days) if args.incremental => {
+            return scheduled::add(access, address, args, Retention::Days(days));
+        }
+        Some(count) => return scheduled::add(access, address, args, Retention::Backups(count)),
+        None => {}
+    }
+    let location = Location::parse(&args.dir)?;
+    if location.is_stream() {
         ensure!(
             !io::stdout().is_terminal(),
             "a backup is binary; redirect standard output to a file or a pipe"
         );
     } else {
-        let is_new = fs::read_dir(directory).map_or(true, |mut all| all.next().is_none());
-        ensure!(is_new, "{shown} is not empty; nothing was changed");
+        let files = location.children();
+        let files = files.with_context(|| format!("cannot create {location}"))?;
+        ensure!(
+            files.is_empty(),
+            "{location} is not empty; nothing was changed"
+        );
     }
-    let base = args
-        .since
-        .as_ref()
-        .map(|it| Chain::open(it, &[]))
-        .transpose()?;
-    let mut backup = Backup {
-        access,
-        address,
-        args,
-        client: access.connect_first(address)?,
-    };
-    if is_stream(directory) {
-        return backup.write(base.as_ref(), &mut io::stdout().lock());
+    let open = |base: &PathBuf| Chain::open_as_base(&Location::parse(base)?);
+    let base = args.since.as_ref().map(open).transpose()?;
+    let mut backup = Backup::connect(access, address, args)?;
+    if location.is_stream() {
+        let begun = backup.begin(base.as_ref())?;
+        return backup.write(begun, &location, &mut io::stdout().lock());
     }
-    let path = directory.join(FILE_NAME);
-    let mut attempt = || -> anyhow::Result<Copied> {
-        let create = |()| {
-            File::options()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(&path)
-        };
-        let mut file = create_durably(directory)
-            .and_then(create)
-            .with_context(|| format!("cannot create {shown}"))?;
-        // The first error is the one to report.
-        let copied = backup
-            .write(base.as_ref(), &mut file)
-            .inspect_err(|_| drop(fs::remove_file(&path)))?;
-        file.sync_all()?;
-        File::open(directory)?.sync_all()?;
-        Ok(copied)
-    };
-    match attempt() {
-        Err(error) if error.is::<Lost>() => {
-            note(&format!("{error}; starting again"));
-            attempt()
-        }
-        done => done,
-    }
+    let ((), copied) = backup.store(base.as_ref(), |_| ((), location.clone()))?;
+    Ok(copied)
 }
 
 struct Backup<'a> {
@@ -114,27 +103,75 @@ struct Backup<'a> {
     client: Client,
 }
 
-impl Backup<'_> {
-    fn write(&mut self, base: Option<&Chain>, out: &mut dyn Write) -> anyhow::Result<Copied> {
-        let (mut progress, status) = (Progress::start(), self.client.ask(&["RING", "STATUS"])?);
-        let (cluster, base_keys) = (word(&status, "cluster"), base.map(Chain::keys).transpose()?);
+/// A backup whose snapshot is taken or refused. Nothing is written yet, because a series names a backup by its time.
+struct Begun<'a> {
+    progress: Progress,
+    status: Value,
+    map: Vec<Value>,
+    /// The words of the frames before the keys.
+    header: Vec<Vec<Vec<u8>>>,
+    /// The node, if the backup is of one node.
+    only: Option<String>,
+    cut_off: BTreeSet<String>,
+    base: Option<Keys<'a>>,
+    copied: Copied,
+}
+
+fn owned(words: &[&[u8]]) -> Vec<Vec<u8>> {
+    words.iter().map(|word| word.to_vec()).collect()
+}
+
+impl<'a> Backup<'a> {
+    fn connect(access: &'a Access, address: &'a str, args: &'a BackupArgs) -> anyhow::Result<Self> {
+        Ok(Self {
+            access,
+            address,
+            args,
+            client: access.connect_first(address)?,
+        })
+    }
+
+    /// Writes a backup into the directory that `choose` returns for its snapshot.
+    fn store<N>(
+        &mut self,
+        base: Option<&Chain>,
+        choose: impl Fn(&Copied) -> (N, Location),
+    ) -> anyhow::Result<(N, Copied)> {
+        let mut attempt = || -> anyhow::Result<(N, Copied)> {
+            let begun = self.begin(base)?;
+            let (name, directory) = choose(&begun.copied);
+            let output = Output::create(&directory.join(FILE_NAME));
+            let mut output = output.with_context(|| format!("cannot create {directory}"))?;
+            let copied = self.write(begun, &directory, output.writer())?;
+            let finished = output.finish();
+            finished.with_context(|| format!("cannot write {directory}"))?;
+            Ok((name, copied))
+        };
+        match attempt() {
+            Err(error) if error.is::<Lost>() => {
+                note(&format!("{error}; starting again"));
+                attempt()
+            }
+            done => done,
+        }
+    }
+
+    fn begin<'b>(&mut self, base: Option<&'b Chain>) -> anyhow::Result<Begun<'b>> {
+        let (progress, status) = (Progress::start(), self.client.ask(&["RING", "STATUS"])?);
+        let cluster = word(&status, "cluster");
         ensure!(
-            base.is_none_or(|it| it.newest.found.of.first() == Some(&cluster)),
+            base.is_none_or(|it| it.is_of(&cluster)),
             "the backup given with --since is of another cluster; take a full backup"
         );
+        let keys = base.map(Chain::keys).transpose()?;
         let Value::Array(map) = self.client.ask(&["RING", "MAP"])? else {
             bail!("this server does not support RING MAP");
         };
         let only = self.args.node.is_some().then(|| word(&status, "node"));
-        let out = &mut Writer::new(out)?;
-        out.about(&[
-            BEGINS,
-            b"2",
-            cluster.as_bytes(),
-            only.as_deref().unwrap_or("cluster").as_bytes(),
-        ])?;
+        let source = only.as_deref().unwrap_or("cluster").as_bytes();
+        let mut header = vec![owned(&[BEGINS, b"2", cluster.as_bytes(), source])];
         let policies = self.client.ask(&["POLICY", "LIST"])?;
-        self.definitions(out, &policies)?;
+        header.extend(self.definitions(&policies)?);
         let mut copied = self.take_snapshot()?;
         // The node may have noticed a cut only while it tried to take the snapshot.
         let cut_off = match only {
@@ -142,19 +179,12 @@ impl Backup<'_> {
             Some(_) => BTreeSet::new(),
         };
         if let Some(time) = copied.instant {
-            let id = format!("{:016x}", rng::random_u64());
-            out.about(&[INSTANT, id.as_bytes(), time.0.to_string().as_bytes()])?;
-            if let (Some(base), Some(path)) = (base, &self.args.since) {
-                let path = if is_stream(path) {
-                    path.clone()
-                } else {
-                    std::path::absolute(path)?
-                };
-                out.about(&[
-                    SINCE,
-                    base.newest.found.id.as_bytes(),
-                    path.as_os_str().as_encoded_bytes(),
-                ])?;
+            let (id, time) = (format!("{:016x}", rng::random_u64()), time.0.to_string());
+            header.push(owned(&[INSTANT, id.as_bytes(), time.as_bytes()]));
+            if let Some(Chain { newest, .. }) = base {
+                let path = newest.location.absolute()?;
+                let bytes = path.as_os_str().as_encoded_bytes();
+                header.push(owned(&[SINCE, newest.found.id.as_bytes(), bytes]));
                 copied.since = Some(path);
             }
             copied.partitions = map.len() as u64;
@@ -168,20 +198,45 @@ impl Backup<'_> {
             copied.incomplete = missed.map(|row| row.count("partition") as u64).collect();
             let problem = |name| format!("{name} is unreachable, and may have local writes");
             copied.problems = cut_off.iter().map(problem).collect();
-            self.read_snapshot(base_keys, out, &mut progress)?;
+        }
+        Ok(Begun {
+            progress,
+            status,
+            map,
+            header,
+            only,
+            cut_off,
+            base: keys,
+            copied,
+        })
+    }
+
+    fn write(
+        &mut self,
+        mut begun: Begun<'_>,
+        directory: &Location,
+        out: &mut dyn Write,
+    ) -> anyhow::Result<Copied> {
+        let (out, mut copied) = (&mut Writer::new(out)?, begun.copied);
+        for words in &begun.header {
+            out.about(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        }
+        if copied.instant.is_some() {
+            self.read_snapshot(begun.base, out, &mut begun.progress)?;
         } else {
             owners::copy(
                 (self.access, self.address),
-                (&status, map.as_slice()),
-                only.as_deref(),
-                cut_off,
+                (&begun.status, begun.map.as_slice()),
+                begun.only.as_deref(),
+                begun.cut_off,
                 out,
                 &mut copied,
             )?;
         }
         finish(out, &copied)?;
         (copied.records, copied.bytes) = (out.records, out.bytes);
-        copied.elapsed_ms = progress.elapsed_ms();
+        copied.directory = directory.to_string();
+        copied.elapsed_ms = begun.progress.elapsed_ms();
         Ok(copied)
     }
 
@@ -208,17 +263,18 @@ impl Backup<'_> {
         Ok(copied)
     }
 
-    /// Saves the libraries, policies and users as commands.
-    fn definitions(&mut self, out: &mut Writer<'_>, policy_list: &Value) -> anyhow::Result<()> {
+    /// The libraries, policies and users as commands.
+    fn definitions(&mut self, policy_list: &Value) -> anyhow::Result<Vec<Vec<Vec<u8>>>> {
+        let mut commands = Vec::new();
         for code in functions::codes(&mut self.client)? {
-            out.about(&[&functions::BEGINS[..], &[&code]].concat())?;
+            commands.push(owned(&[&functions::BEGINS[..], &[&code]].concat()));
         }
         // After the libraries, because POLICY SET checks its merge function.
-        policies(out, policy_list)?;
+        commands.extend(policies(policy_list));
         for user in users::entries(&self.client.ask(&["ACL", "LIST"])?) {
-            out.about(&user)?;
+            commands.push(owned(&user));
         }
-        Ok(())
+        Ok(commands)
     }
 
     fn read_snapshot(
@@ -312,10 +368,11 @@ fn finish(out: &mut Writer<'_>, copied: &Copied) -> anyhow::Result<()> {
     out.about(&words)
 }
 
-/// Saves the conflict policies as POLICY SET commands.
-fn policies(out: &mut Writer<'_>, list: &Value) -> anyhow::Result<()> {
+/// The conflict policies as POLICY SET commands.
+fn policies(list: &Value) -> Vec<Vec<Vec<u8>>> {
+    let mut commands = Vec::new();
     let Value::Map(policies) = list else {
-        return Ok(());
+        return commands;
     };
     for (prefix, policy) in policies {
         let (Value::Bulk(prefix), Value::Map(fields)) = (prefix, policy) else {
@@ -330,7 +387,7 @@ fn policies(out: &mut Writer<'_>, list: &Value) -> anyhow::Result<()> {
         let rest: Vec<String> = words.collect();
         let before = [&b"POLICY"[..], b"SET", prefix].into_iter();
         let all = before.chain(rest.iter().map(String::as_bytes));
-        out.about(&all.collect::<Vec<_>>())?;
+        commands.push(all.map(<[u8]>::to_vec).collect());
     }
-    Ok(())
+    commands
 }

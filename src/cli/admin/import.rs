@@ -22,7 +22,7 @@ mod source;
 mod translate;
 
 use std::fs::File;
-use std::io::{self, BufReader, Seek as _};
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -34,6 +34,7 @@ use self::load::Loader;
 use self::source::Source;
 use self::translate::Translator;
 use super::Access;
+use super::location::{Input, Location, ReadAhead, after_scheme};
 use super::progress::{Observed, Progress, note, size, summary};
 use crate::node::status::redis_files::record_import;
 use crate::rdb::check_file;
@@ -48,11 +49,12 @@ use crate::resp::Value;
 #[command(after_help = "Examples:
   dynamo admin import dump.rdb
   dynamo admin import /var/lib/redis/appendonlydir
+  dynamo admin import s3://my-bucket/dump.rdb
   dynamo admin import redis://:PASSWORD@old-host:6379
   dynamo admin import --follow --source-cacert ca.crt rediss://old-host:6380")]
 pub(in crate::cli) struct ImportArgs {
-    /// An RDB file, an AOF or its directory, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in
-    /// `SOURCE_REDISCLI_AUTH`.
+    /// An RDB file, an AOF or its directory, as a path or as `s3://BUCKET/PATH`. Or a server, as
+    /// `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in `SOURCE_REDISCLI_AUTH`.
     #[arg(value_name = "FILE|URL", required_unless_present = "finish")]
     source: Option<String>,
     /// Keep applying the server's changes. Stop its writers and press Ctrl-C to finish. Needs an empty cluster.
@@ -162,7 +164,7 @@ fn import_source(
 ) -> anyhow::Result<()> {
     match args.source.as_deref() {
         None => follow::finish_killed(cluster, &mut translator.report)?,
-        Some(url) if url.contains("://") => {
+        Some(url) if url.contains("://") && after_scheme(url).is_none() => {
             let source = Source::new(url, args, cluster)?;
             if args.follow {
                 follow::follow(source, cluster, translator, args.flush)?;
@@ -177,7 +179,8 @@ fn import_source(
             bail!("--scan and --one-shard need a running server: redis://HOST:PORT")
         }
         Some(path) => {
-            let aof = Aof::open(Path::new(path));
+            let location = Location::parse(Path::new(path))?;
+            let aof = Aof::open(&location);
             if let Some(aof) = aof.with_context(|| format!("nothing was imported from {path}"))? {
                 cluster.ensure_transactions()?;
                 if args.flush {
@@ -193,10 +196,10 @@ fn import_source(
                     Err(error) => note(&format!("`keys` counts only the snapshot: {error:#}")),
                 }
             } else {
-                import_rdb(Path::new(path), cluster, translator, args.flush)?;
+                import_rdb(&location, cluster, translator, args.flush)?;
             }
-            if let Some(id) = &cluster.id
-                && let Err(error) = record_import(Path::new(path), &id.plain())
+            if let (Some(id), Some(file)) = (&cluster.id, location.local())
+                && let Err(error) = record_import(file, &id.plain())
             {
                 note(&format!(
                     "cannot record the import ({error}); remove {path} to end the doctor's warning"
@@ -208,47 +211,44 @@ fn import_source(
 }
 
 fn import_rdb(
-    path: &Path,
+    location: &Location,
     cluster: &Cluster<'_>,
     translator: &mut Translator,
     must_flush: bool,
 ) -> anyhow::Result<()> {
-    let (file, length) = open(path)?;
+    let hint = || format!("cannot open {location} (for a server, write redis://HOST:PORT)");
+    let input = location.open().with_context(hint)?;
+    let mut file: Box<dyn BufRead> = match (&input, location.local()) {
+        (Some(input), _) => {
+            check(input).with_context(|| format!("nothing was imported from {location}"))?;
+            Box::new(input.reader(ReadAhead::Far))
+        }
+        // A pipe can be read only once, and has no length.
+        (None, Some(path)) => Box::new(BufReader::new(File::open(path).with_context(hint)?)),
+        (None, None) => bail!("{location} does not exist"),
+    };
+    let length = input.as_ref().map(Input::length);
     ensure!(
         !must_flush || length.is_some(),
         "--flush needs a regular file, because a pipe cannot be checked before the cluster is emptied"
     );
-    let (mut file, mut loader) = (
-        BufReader::new(file),
-        Loader::new(cluster, translator, must_flush),
-    );
+    let mut loader = Loader::new(cluster, translator, must_flush);
     loader.snapshot(&mut file, length)?;
     loader.finish()?;
     let extra = io::copy(&mut file, &mut io::sink())?;
     check_end(translator.report.bytes, extra).context("only the snapshot was imported")
 }
 
-/// Opens a file, and checks all of it before anything is imported. A pipe can be read only once, and has no length.
-fn open(path: &Path) -> anyhow::Result<(File, Option<u64>)> {
-    let shown = path.display();
-    let hint = || format!("cannot open {shown} (for a server, write redis://HOST:PORT)");
-    let mut file = File::open(path).with_context(hint)?;
-    let metadata = file.metadata()?;
-    if !metadata.is_file() {
-        return Ok((file, None));
-    }
-    let (mut progress, mut done, length) = (Progress::start(), 0, metadata.len());
-    let observed = Observed(&file, |part: &[u8]| {
+/// Checks all of an RDB file before anything is imported.
+fn check(input: &Input) -> anyhow::Result<()> {
+    let (mut progress, mut done, length) = (Progress::start(), 0, input.length());
+    let observed = Observed(input.reader(ReadAhead::Far), |part: &[u8]| {
         done += part.len() as u64;
         progress.show(|| format!("checking: {} of {}", size(done), size(length)));
         Ok(())
     });
-    let failed = || format!("nothing was imported from {shown}");
-    let end = check_file(BufReader::new(observed)).map_err(anyhow::Error::from_boxed);
-    let end = end.with_context(failed)?;
-    check_end(end, length.saturating_sub(end)).with_context(failed)?;
-    file.rewind()?;
-    Ok((file, Some(length)))
+    let end = check_file(BufReader::new(observed)).map_err(anyhow::Error::from_boxed)?;
+    check_end(end, length.saturating_sub(end))
 }
 
 /// Fails if data follows a snapshot that ends at the offset `end`.

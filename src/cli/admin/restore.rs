@@ -6,20 +6,22 @@ mod space;
 
 use std::path::PathBuf;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use self::outcome::Outcome;
 use self::sender::Sender;
 use super::archive::Chain;
 use super::copies::{self, Copies};
-use super::progress::{Progress, size};
+use super::location::Location;
+use super::progress::{Progress, note, size};
+use super::series::{self, Series};
 use super::{Access, functions, users};
 use crate::cli::client::Client;
 use crate::glob;
 use crate::node::backup::{Position, SavedKey};
 use crate::resp::Value;
 use crate::store::log::SavedRef;
-use crate::types::{MAX_BULK_BYTES, Printable};
+use crate::types::{MAX_BULK_BYTES, Printable, WallMs};
 
 /// Restore a backup into a running cluster.
 ///
@@ -28,15 +30,20 @@ use crate::types::{MAX_BULK_BYTES, Printable};
 #[command(after_help = "Examples:
   dynamo admin restore monday
   dynamo admin restore monday --replace --match 'cart:*' --dry-run
+  dynamo admin restore s3://my-bucket/shop --at '2026-05-04 13:30 UTC' --replace
   zstdcat monday.zst | dynamo admin restore -")]
 pub(in crate::cli) struct RestoreArgs {
-    /// The directory or file of the backup, or `-` for standard input.
+    /// The directory, file or `s3://` URL of the backup, or `-` for standard input.
     dir: PathBuf,
     /// Write only the keys that do not exist, even if they were deleted after the backup. Also written `--if-missing`
     /// or `--anew`.
     #[arg(value_name = "if-missing", value_parser = ["if-missing", "anew"])]
     #[arg(ignore_case = true, hide_possible_values = true)]
     anew: Option<String>,
+    /// DIR is a series that `backup --keep` has written. Restore its last complete backup from TIME or before. TIME is
+    /// a date and time with a zone, an age such as `20m ago`, or `newest`.
+    #[arg(long, value_name = "TIME", value_parser = series::parse_time)]
+    at: Option<WallMs>,
     /// Give each key of the backup its value from the backup, whatever was written since.
     #[arg(long, conflicts_with = "anew")]
     replace: bool,
@@ -86,7 +93,7 @@ pub(super) fn restore(
     let mut progress = Progress::start();
     // A wrong address should not wait for the verification, and a connection should not idle during it.
     access.connect_first(address)?;
-    let chain = Chain::open(&args.dir, &args.base)?;
+    let (chain, chosen) = open(args)?;
     let (client, found) = (&mut access.connect_first(address)?, &chain.newest.found);
     let bulk_bytes = check_bulk_limit(client, &chain)?;
     if args.mode() == Mode::Merge {
@@ -119,6 +126,8 @@ pub(super) fn restore(
     let mut sender = Sender::new(client, args, bulk_bytes, chain.period())?;
     send_keys(&chain, args, &mut sender, &mut progress)?;
     let mut outcome = sender.finish()?;
+    outcome.backup = chain.newest.location.to_string();
+    outcome.chosen = chosen;
     outcome.incomplete = (found.incomplete.len() + found.unread_hints.len()) as u64;
     // Otherwise after the keys, so that the activation brings them to all owners.
     let activated = activated.unwrap_or_else(|| activate(client));
@@ -129,6 +138,25 @@ pub(super) fn restore(
     }
     outcome.elapsed_ms = progress.elapsed_ms();
     Ok(outcome)
+}
+
+/// Verifies the backup with all its bases. With `--at`, it also returns the time of the one that it has chosen.
+fn open(args: &RestoreArgs) -> anyhow::Result<(Chain, Option<WallMs>)> {
+    let location = Location::parse(&args.dir)?;
+    let Some(time) = args.at else {
+        return match Chain::open(&location, &args.base) {
+            Err(_) if Series::read_existing(location.clone()).is_ok() => {
+                bail!("{location} is a series of backups; add --at TIME or --at newest")
+            }
+            opened => Ok((opened?, None)),
+        };
+    };
+    let series = Series::read_existing(location)?;
+    let name = series.choose(time)?;
+    let location = series.location_of(name);
+    note(&format!("using the backup of {}: {location}", name.time));
+    let chain = Chain::open(&location, &args.base);
+    Ok((chain.context("nothing was restored")?, Some(name.time)))
 }
 
 fn saved<'a>(position: &'a Position, record: &'a [u8]) -> SavedRef<'a> {

@@ -6,6 +6,7 @@ use super::backup::BackupArgs;
 use super::export::ExportArgs;
 use super::import::ImportArgs;
 use super::restore::RestoreArgs;
+use super::series::BackupsArgs;
 use super::top::TopArgs;
 
 /// Formats the examples in a verb's help.
@@ -121,6 +122,7 @@ pub(super) enum Verb {
         what: Vec<String>,
     },
     Backup(BackupArgs),
+    Backups(BackupsArgs),
     Restore(RestoreArgs),
     Import(ImportArgs),
     Export(ExportArgs),

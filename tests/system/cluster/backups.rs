@@ -13,7 +13,7 @@ use super::operations::{admin, says};
 use crate::common::server::{Launch, binary};
 use crate::common::wire::{Reply, Wire, encode};
 
-const FEW_PARTITIONS: &[&str] = &["cluster.partitions=64"];
+pub(super) const FEW_PARTITIONS: &[&str] = &["cluster.partitions=64"];
 
 fn flatten(reply: Reply) -> Vec<String> {
     match reply {
@@ -26,7 +26,7 @@ fn flatten(reply: Reply) -> Vec<String> {
 }
 
 /// Runs commands that `; ` separates, and joins the strings and numbers of their replies.
-fn run(wire: &mut Wire, lines: &str) -> String {
+pub(super) fn run(wire: &mut Wire, lines: &str) -> String {
     let replies = lines
         .split("; ")
         .flat_map(|line| flatten(wire.ask(line).unwrap()));
@@ -34,7 +34,7 @@ fn run(wire: &mut Wire, lines: &str) -> String {
 }
 
 /// Runs a command with each number from 1 to `times` in place of `#`.
-fn repeat(wire: &mut Wire, times: u32, line: &str) {
+pub(super) fn repeat(wire: &mut Wire, times: u32, line: &str) {
     for number in 1..=times {
         let line = line.replace('#', &number.to_string());
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
@@ -43,7 +43,7 @@ fn repeat(wire: &mut Wire, times: u32, line: &str) {
     (0..times).for_each(|_| assert!(!wire.read().unwrap().is_error()));
 }
 
-fn has(report: &str, part: &str) {
+pub(super) fn has(report: &str, part: &str) {
     assert!(report.contains(part), "{part}: {report}");
 }
 

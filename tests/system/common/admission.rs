@@ -44,6 +44,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::operations::", BUSY),
     ("cluster::pairs::", BUSY),
     ("cluster::repair::", BUSY),
+    ("cluster::series::s3_", BUSY),
     ("cluster::tls_peers::", BUSY),
     ("cluster::waiting::", BUSY),
     ("cluster::", MEDIUM),

@@ -4,10 +4,11 @@
 
 {{/*
 The pod of a job. It runs `script` with `args`, followed by the options that connect to the cluster.
-It has the backups' volume, unless `withoutVolume` is set. It lacks the nodes' labels, so that no Service
-selects it.
+It has the backups' volume, unless `withoutVolume` is set, and the credentials of `s3`. It lacks the nodes' labels, so
+that no Service selects it.
 */}}
 {{- define "dynamo.jobPod" -}}
+{{- $s3 := .s3 | default dict -}}
 {{- with .chart -}}
 restartPolicy: Never
 automountServiceAccountToken: false
@@ -47,6 +48,13 @@ containers:
       - name: REDISCLI_AUTH
         valueFrom:
           secretKeyRef: {name: {{ .Values.backup.passwordSecret | default (include "dynamo.secret" .) }}, key: password}
+      {{- if $s3.caSecret }}
+      - {name: AWS_CA_BUNDLE, value: /etc/dynamo/s3/ca.crt}
+      {{- end }}
+    {{- if $s3.url }}
+    envFrom:
+      - secretRef: {name: {{ required "backup.s3.url needs backup.s3.existingSecret" $s3.existingSecret }}}
+    {{- end }}
     resources: {{- toYaml .Values.backup.resources | nindent 6 }}
     securityContext:
       allowPrivilegeEscalation: false
@@ -61,6 +69,9 @@ containers:
       {{- end }}
       {{- if .Values.backup.certificateSecret }}
       - {name: client, mountPath: /etc/dynamo/client, readOnly: true}
+      {{- end }}
+      {{- if $s3.caSecret }}
+      - {name: s3, mountPath: /etc/dynamo/s3, readOnly: true}
       {{- end }}
 volumes:
   {{- if not $.withoutVolume }}
@@ -77,6 +88,13 @@ volumes:
   {{- with .Values.backup.certificateSecret }}
   - name: client
     secret: {secretName: {{ . }}, defaultMode: 0440}
+  {{- end }}
+  {{- with $s3.caSecret }}
+  - name: s3
+    secret:
+      secretName: {{ . }}
+      items: [{key: ca.crt, path: ca.crt}]
+      defaultMode: 0440
   {{- end }}
 {{- end }}
 {{- end }}

@@ -1,5 +1,9 @@
 {{- if .Values.backup.enabled }}
-{{- $name := include "dynamo.backup" . -}}
+{{- $name := include "dynamo.backup" . }}
+{{- $s3 := .Values.backup.s3 | default dict }}
+{{- $location := $s3.url | default "/data" }}
+{{- $job := dict "chart" . "withoutVolume" $s3.url "s3" ($s3.url | empty | ternary dict $s3) }}
+{{- if not $s3.url }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -17,6 +21,7 @@ spec:
     requests:
       storage: {{ .Values.backup.size }}
 ---
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -38,8 +43,8 @@ spec:
           - {action: FailJob, onExitCodes: {operator: In, values: [2]}}
       template:
         {{- $script := .Files.Get "files/dynamo-backup" }}
-        {{- $args := list "/data" .Values.backup.keep }}
-        spec: {{- include "dynamo.jobPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
+        {{- $args := list $location .Values.backup.keep (.Values.backup.incremental | empty | ternary "" "--incremental") | compact }}
+        spec: {{- include "dynamo.jobPod" (merge (dict "script" $script "args" $args) $job) | nindent 10 }}
 ---
 # This never runs by itself. It is the template for `kubectl create job --from`.
 apiVersion: batch/v1
@@ -56,8 +61,9 @@ spec:
       backoffLimit: 0
       template:
         {{- $script = .Files.Get "files/dynamo-restore" }}
-        {{- $args = concat (list "/data" (.Values.backup.restoreFrom | default "newest")) (.Values.backup.restoreOptions | default list) }}
-        spec: {{- include "dynamo.jobPod" (dict "chart" . "script" $script "args" $args) | nindent 10 }}
+        {{- $args = concat (list $location (.Values.backup.restoreFrom | default "newest")) (.Values.backup.restoreOptions | default list) }}
+        spec: {{- include "dynamo.jobPod" (merge (dict "script" $script "args" $args) $job) | nindent 10 }}
+{{- if not $s3.url }}
 ---
 # Some storage binds a claim only when a pod uses it, and `helm --wait` waits for that.
 {{- $pod := include "dynamo.jobPod" (dict "chart" . "script" "true" "args" list) }}
@@ -71,4 +77,5 @@ metadata:
 spec:
   template:
     spec: {{- $pod | nindent 6 }}
+{{- end }}
 {{- end }}

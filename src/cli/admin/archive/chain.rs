@@ -3,27 +3,71 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail, ensure};
 
 use super::file::Reader;
-use super::{Archive, Source};
+use super::{Archive, Check, ENDS, Source, TRUNCATED, shown};
+use crate::cli::admin::location::{Location, ReadAhead};
 use crate::node::backup::{Collector, Frame, Piece, Position, SavedKey};
-use crate::types::WallMs;
+use crate::types::{ColdSort as _, WallMs};
 
-/// A verified backup and its bases, newest first. Each backup is an increment on the next one.
+/// The context of an error that occurs while the keys of a chain are read.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use the backup in {0}")]
+pub(in crate::cli::admin) struct UnreadableBase(String);
+
+/// A backup and its bases, newest first. Each backup is an increment on the next one.
 pub(in crate::cli::admin) struct Chain {
     pub(in crate::cli::admin) newest: Archive,
     pub(in crate::cli::admin) bases: Vec<Archive>,
 }
 
+/// Looks for a base next to its increment, and then at the path that the increment has recorded. Describes each backup
+/// that it cannot open in `failures`.
+fn find_base(
+    increment: &Archive,
+    original: &Path,
+    open: impl Fn(&Location) -> anyhow::Result<Option<Archive>>,
+    failures: &mut Vec<String>,
+) -> Option<Archive> {
+    let name = original.file_name().unwrap_or_default();
+    let mut try_at = |place: anyhow::Result<Location>| {
+        let opened = place.and_then(|place| match place.local() {
+            Some(path) if !path.is_dir() && !path.is_file() => Ok(None),
+            _ => open(&place),
+        });
+        let failure = |error| failures.push(format!("; {error:#}"));
+        opened.map_err(failure).ok().flatten()
+    };
+    let beside = increment.location.parent().join(name);
+    let is_original = beside.absolute().is_ok_and(|it| it == original);
+    match try_at(Ok(beside)) {
+        None if !is_original => try_at(Location::parse(original)),
+        found => found,
+    }
+}
+
 impl Chain {
-    /// Opens a backup and its bases. Looks for each base in `given`, then next to its increment, and then at the path
-    /// that the increment has recorded.
-    pub(in crate::cli::admin) fn open(path: &Path, given: &[PathBuf]) -> anyhow::Result<Self> {
-        let newest = Archive::open(path)?;
+    /// Opens and verifies a backup and its bases. Looks for each base in `given` first.
+    pub(in crate::cli::admin) fn open(
+        location: &Location,
+        given: &[PathBuf],
+    ) -> anyhow::Result<Self> {
+        Self::open_with(location, given, Check::All)
+    }
+
+    /// Opens the base of a new increment. `keys` verifies it, so that it is read only once.
+    pub(in crate::cli::admin) fn open_as_base(location: &Location) -> anyhow::Result<Self> {
+        let chain = Self::open_with(location, &[], Check::Header)?;
+        chain.ensure_sorted()?;
+        Ok(chain)
+    }
+
+    fn open_with(location: &Location, given: &[PathBuf], check: Check) -> anyhow::Result<Self> {
+        let newest = Archive::open(location, check)?;
         let mut given = given
             .iter()
-            .map(|it| Archive::open(it))
+            .map(|it| Archive::open(&Location::parse(it)?, check))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let mut bases: Vec<Archive> = Vec::new();
         loop {
@@ -34,43 +78,34 @@ impl Chain {
             let is_base = |it: &Archive| {
                 it.found.id == *id && bases.iter().all(|known| known.found.id != *id)
             };
-            let mut base = given
-                .iter()
-                .position(is_base)
-                .map(|at| given.swap_remove(at));
-            let beside = last
-                .path
-                .with_file_name(original.file_name().unwrap_or_default());
+            let open = |place: &Location| Ok(Some(Archive::open(place, check)?).filter(is_base));
             let mut failures = Vec::new();
-            for place in [&beside, original] {
-                if base.is_none() && (place.is_dir() || place.is_file()) {
-                    match Archive::open(place) {
-                        Ok(found) => base = Some(found).filter(is_base),
-                        Err(error) => failures.push(format!("; {error:#}")),
-                    }
-                }
-            }
+            let base = match given.iter().position(is_base) {
+                Some(at) => Some(given.swap_remove(at)),
+                None => find_base(last, original, open, &mut failures),
+            };
             let Some(base) = base else {
+                let (last, original) = (shown(&last.location), original.display());
                 if let Some(wrong) = given.first() {
                     bail!(
-                        "{} is not the base of {}; that is the backup which was in {}{}",
-                        wrong.path.display(),
-                        last.path.display(),
-                        original.display(),
+                        "{} is not the base of {last}; that is the backup which was in {original}{}",
+                        shown(&wrong.location),
                         failures.concat()
                     );
                 }
                 bail!(
-                    "{} is incremental, and its base is no longer in {}; put the base beside it, or restore with \
-                     --base PATH{}",
-                    last.path.display(),
-                    original.display(),
+                    "{last} is incremental, and its base is no longer in {original}; put the base beside it, or \
+                     restore with --base PATH{}",
                     failures.concat()
                 );
             };
             bases.push(base);
         }
         Ok(Self { newest, bases })
+    }
+
+    pub(in crate::cli::admin) fn is_of(&self, cluster: &str) -> bool {
+        self.newest.found.of.first().is_some_and(|it| it == cluster)
     }
 
     pub(in crate::cli::admin) fn all(&self) -> impl Iterator<Item = &Archive> {
@@ -82,22 +117,27 @@ impl Chain {
         Some(self.bases.last()?.found.instant?..self.newest.found.instant?)
     }
 
+    /// Only the keys of a snapshot are in order.
+    fn ensure_sorted(&self) -> anyhow::Result<()> {
+        match self.all().find(|it| it.found.instant.is_none()) {
+            Some(archive) => bail!(
+                "{} is not of one instant, so it cannot be a base; take a full backup",
+                shown(&archive.location)
+            ),
+            None => Ok(()),
+        }
+    }
+
     /// The keys in order, each from the newest backup that has it.
     pub(in crate::cli::admin) fn keys(&self) -> anyhow::Result<Keys<'_>> {
+        self.ensure_sorted()?;
         let mut layers = Vec::new();
-        for archive in self.all() {
-            let (Source::File(file), Some(_)) = (&archive.source, archive.found.instant) else {
-                bail!(
-                    "{} is not of one instant, so it cannot be a base; take a full backup",
-                    archive.path.display()
-                );
-            };
-            layers.push(Layer {
-                reader: Reader::new(file)?,
-                pieces: Vec::new().into_iter(),
-                is_increment: archive.found.base.is_some(),
-            });
+        for (age, archive) in self.all().enumerate() {
+            let layer = Layer::open(archive, age);
+            layers.push(layer.with_context(|| UnreadableBase(shown(&archive.location)))?);
         }
+        layers.retain(|it| it.next().is_some());
+        layers.cold_sort_by(|one, other| one.rank().cmp(&other.rank()));
         Ok(Keys(layers))
     }
 
@@ -126,25 +166,70 @@ impl Chain {
 
 /// The read position in one backup of the chain.
 struct Layer<'a> {
+    archive: &'a Archive,
+    /// The number of newer backups in the chain.
+    age: usize,
     reader: Reader<'a>,
+    /// The rest of the current frame. It is empty only at the end of the backup.
     pieces: std::vec::IntoIter<Piece>,
-    is_increment: bool,
 }
 
-impl Layer<'_> {
-    fn peek(&mut self) -> anyhow::Result<Option<&Position>> {
-        while self.pieces.as_slice().is_empty()
-            && let Some(frame) = self.reader.frame()?
-        {
-            if let Frame::Pieces { pieces } = frame {
-                self.pieces = pieces.into_iter();
+impl<'a> Layer<'a> {
+    fn open(archive: &'a Archive, age: usize) -> anyhow::Result<Self> {
+        let Source::File(input) = &archive.source else {
+            bail!("its keys are not in order");
+        };
+        let ahead = match archive.found.base {
+            Some(_) => ReadAhead::Near,
+            None => ReadAhead::Far,
+        };
+        let mut layer = Self {
+            archive,
+            age,
+            reader: Reader::new(input, ahead)?,
+            pieces: Vec::new().into_iter(),
+        };
+        layer.fill()?;
+        Ok(layer)
+    }
+
+    fn fill(&mut self) -> anyhow::Result<()> {
+        while self.pieces.as_slice().is_empty() {
+            match self.reader.frame()?.context(TRUNCATED)? {
+                Frame::Pieces { pieces } => self.pieces = pieces.into_iter(),
+                Frame::About { words } if words.first().is_some_and(|it| **it == *ENDS) => {
+                    ensure!(self.reader.frame()?.is_none(), "data follows its end");
+                    break;
+                }
+                Frame::About { .. } => {}
             }
         }
-        Ok(self.pieces.as_slice().first().map(|piece| &piece.position))
+        Ok(())
+    }
+
+    fn next(&self) -> Option<&Position> {
+        self.pieces.as_slice().first().map(|piece| &piece.position)
+    }
+
+    fn rank(&self) -> (Option<&Position>, usize) {
+        (self.next(), self.age)
+    }
+
+    fn take_key(&mut self) -> anyhow::Result<SavedKey> {
+        let mut collector = Collector::default();
+        loop {
+            let piece = self.pieces.next().context(TRUNCATED)?;
+            self.fill()?;
+            if let Some(key) = collector.add(piece) {
+                let is_changed = self.archive.found.base.is_some();
+                return Ok(SavedKey { is_changed, ..key });
+            }
+        }
     }
 }
 
-/// Merges the sorted keys of several backups, which are ordered newest first.
+/// Merges the sorted keys of several backups. The unfinished ones are kept in the order of their rank. The full backup
+/// is mostly first, so a key costs about the same in a chain of any length.
 pub(in crate::cli::admin) struct Keys<'a>(Vec<Layer<'a>>);
 
 impl Keys<'_> {
@@ -152,25 +237,33 @@ impl Keys<'_> {
         &mut self,
         is_wanted: impl Fn(&Position) -> bool,
     ) -> anyhow::Result<Option<SavedKey>> {
-        let mut first: Option<&Position> = None;
-        for layer in &mut self.0 {
-            first = first.into_iter().chain(layer.peek()?).min();
-        }
-        let Some(first) = first.filter(|it| is_wanted(it)).cloned() else {
+        let Some(key) = self.take_first(is_wanted)? else {
             return Ok(None);
         };
-        let (mut collector, mut key) = (Collector::default(), None);
-        for layer in &mut self.0 {
-            while layer.peek()? == Some(&first) {
-                let piece = layer.pieces.next();
-                key = key.or_else(|| {
-                    Some(SavedKey {
-                        is_changed: layer.is_increment,
-                        ..collector.add(piece?)?
-                    })
-                });
-            }
+        // Older backups may have the key too.
+        while self.take_first(|it| *it == key.position)?.is_some() {}
+        Ok(Some(key))
+    }
+
+    fn take_first(
+        &mut self,
+        is_wanted: impl Fn(&Position) -> bool,
+    ) -> anyhow::Result<Option<SavedKey>> {
+        let Some((first, others)) = self.0.split_first_mut() else {
+            return Ok(None);
+        };
+        if !first.next().is_some_and(is_wanted) {
+            return Ok(None);
         }
-        Ok(key)
+        let key = first.take_key();
+        let key = key.with_context(|| UnreadableBase(shown(&first.archive.location)))?;
+        if first.next().is_none() {
+            self.0.remove(0);
+        } else {
+            let passed = others.iter().take_while(|it| it.rank() < first.rank());
+            let count = passed.count();
+            self.0.split_at_mut(count + 1).0.rotate_left(1);
+        }
+        Ok(Some(key))
     }
 }

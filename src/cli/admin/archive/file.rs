@@ -4,13 +4,12 @@
 //!   length 4 | CRC-32 of this payload and all before it 4 | payload
 //! ```
 
-use std::fs::File;
-use std::io::{BufWriter, Write};
-use std::os::unix::fs::FileExt as _;
+use std::io::{BufReader, BufWriter, Read as _, Write};
 
 use anyhow::{Context as _, ensure};
 use crc32fast::Hasher;
 
+use crate::cli::admin::location::{Cursor, Input, ReadAhead};
 use crate::node::backup::{Frame, Piece};
 
 /// The file's name in a backup directory.
@@ -90,25 +89,25 @@ impl<'a> Writer<'a> {
 }
 
 pub(super) struct Reader<'a> {
-    file: &'a File,
+    input: BufReader<Cursor<'a>>,
     offset: u64,
     length: u64,
     checksum: Hasher,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(file: &'a File) -> anyhow::Result<Self> {
-        let (length, mut magic) = (file.metadata()?.len(), [0; MAGIC.len()]);
-        let offset = MAGIC.len() as u64;
+    pub(super) fn new(input: &'a Input, ahead: ReadAhead) -> anyhow::Result<Self> {
+        let (length, mut magic) = (input.length(), [0; MAGIC.len()]);
+        let (mut input, offset) = (input.reader(ahead), MAGIC.len() as u64);
         if length >= offset {
-            file.read_exact_at(&mut magic, 0)?;
+            input.read_exact(&mut magic)?;
         }
         ensure!(
             magic == MAGIC,
             "it contains no backup that this version can read; if it is compressed, unpack it first"
         );
         Ok(Self {
-            file,
+            input,
             offset,
             length,
             checksum: Hasher::new(),
@@ -144,7 +143,7 @@ impl<'a> Reader<'a> {
             "it is truncated or damaged after byte {start}"
         );
         let mut bytes = vec![0; count as usize];
-        self.file.read_exact_at(&mut bytes, start)?;
+        self.input.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 }

@@ -1,7 +1,7 @@
 //! The result of a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::node::status::doctor::words::{counted, size};
 use crate::resp::Value;
@@ -10,6 +10,8 @@ use crate::types::WallMs;
 /// The result of a backup.
 #[derive(Debug, Default)]
 pub(in crate::cli::admin) struct Copied {
+    /// Where it is.
+    pub(super) directory: String,
     pub(super) records: u64,
     pub(super) partitions: u64,
     /// The size of the file.
@@ -29,6 +31,8 @@ pub(in crate::cli::admin) struct Copied {
     pub(super) pause_ms: u64,
     /// The base of an incremental backup.
     pub(super) since: Option<PathBuf>,
+    /// In a series: how many older backups were deleted.
+    pub(super) deleted: Option<u64>,
 }
 
 impl Copied {
@@ -54,7 +58,7 @@ impl Copied {
         } else {
             ""
         };
-        match (self.instant, &self.since) {
+        let contents = match (self.instant, &self.since) {
             (Some(time), Some(base)) => format!(
                 "{saved}: the changes since {}, as of {time}.",
                 base.display()
@@ -65,16 +69,24 @@ impl Copied {
                  meanwhile may be missing or doubled.{missing}",
                 self.why_no_instant
             ),
+        };
+        match self.deleted {
+            None => contents,
+            Some(0) => format!("{contents} It has passed its check."),
+            Some(count) => format!(
+                "{contents} It has passed its check. Deleted {}.",
+                counted(count, "older backup")
+            ),
         }
     }
 
     /// The report, to be printed as text or JSON.
-    pub(in crate::cli::admin) fn answer(&self, directory: &Path) -> Value {
+    pub(in crate::cli::admin) fn answer(&self) -> Value {
         let number = |number: u64| Value::Integer(number as i64);
         let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
         let fields: BTreeMap<&str, Value> = BTreeMap::from([
             ("bytes", number(self.bytes)),
-            ("directory", text(&directory.display().to_string())),
+            ("directory", text(&self.directory)),
             ("elapsed_ms", number(self.elapsed_ms)),
             (
                 "incomplete",

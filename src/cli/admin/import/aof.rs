@@ -7,9 +7,7 @@ mod commands;
 mod manifest;
 mod swaps;
 
-use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
-use std::path::{Path, PathBuf};
+use std::io::{BufRead as _, Read as _};
 
 use anyhow::{Context as _, ensure};
 
@@ -20,6 +18,7 @@ use super::cluster::{Cluster, Link};
 use super::journal::{Journal, Position};
 use super::load::Loader;
 use super::translate::Translator;
+use crate::cli::admin::location::{Input, Location, ReadAhead};
 use crate::cli::admin::progress::{Progress, size};
 use crate::rdb::check_file;
 use crate::rdb::file::{Item, read_file};
@@ -38,19 +37,18 @@ fn starts_with_command(bytes: &[u8]) -> bool {
 
 /// One file. It stays open, so a rewrite by a running server cannot remove it.
 struct Part {
-    path: PathBuf,
-    file: File,
+    location: Location,
+    file: Input,
     /// Where the commands start, and where the last complete command or transaction ends.
     start: u64,
     end: u64,
 }
 
 impl Part {
-    fn open(path: PathBuf) -> anyhow::Result<Self> {
-        let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
+    fn open(location: Location) -> anyhow::Result<Self> {
         Ok(Self {
-            path,
-            file,
+            file: location.open_existing()?,
+            location,
             start: 0,
             end: 0,
         })
@@ -58,8 +56,8 @@ impl Part {
 
     /// Reads the whole file. Returns the number of bytes after its last complete command or transaction.
     fn check(&mut self, swaps: &mut Swaps) -> anyhow::Result<u64> {
-        let length = self.file.metadata()?.len();
-        let mut input = BufReader::new((&self.file).take(length));
+        let length = self.file.length();
+        let mut input = self.file.reader(ReadAhead::Far);
         if length > 0 && !starts_with_command(input.fill_buf()?) {
             self.start = check_file(&mut input).map_err(anyhow::Error::from_boxed)?;
         }
@@ -94,18 +92,20 @@ pub(super) struct Aof {
 
 impl Aof {
     /// Opens a directory, a manifest or a single AOF. `None`: the path is something else.
-    pub(super) fn open(path: &Path) -> anyhow::Result<Option<Self>> {
+    pub(super) fn open(location: &Location) -> anyhow::Result<Option<Self>> {
         let mut gaps = Vec::new();
-        let paths = if let Some(paths) = manifest::files_of(path)? {
+        let paths = if let Some(paths) = manifest::files_of(location)? {
             paths
-        } else if path.is_file() && is_single(path)? {
-            if manifest::has_name_of_part(path) {
+        } else if let Some(file) = location.open()?
+            && is_single(&file)?
+        {
+            if manifest::has_name_of_part(location) {
                 gaps.push((
                     "the other files of this AOF".to_owned(),
                     "import the directory with its manifest",
                 ));
             }
-            vec![path.to_owned()]
+            vec![location.clone()]
         } else {
             return Ok(None);
         };
@@ -115,7 +115,7 @@ impl Aof {
             .collect::<anyhow::Result<Vec<_>>>()?;
         let (mut swaps, count) = (Swaps::default(), parts.len());
         for (index, part) in parts.iter_mut().enumerate() {
-            let shown = part.path.display().to_string();
+            let shown = part.location.to_string();
             let extra = part.check(&mut swaps).with_context(|| shown.clone())?;
             ensure!(
                 index == 0 || part.start == 0,
@@ -157,9 +157,8 @@ impl Aof {
             database: 0,
         });
         let mut progress = Progress::start();
-        for part in &mut self.parts {
-            part.file.rewind()?;
-            let mut input = BufReader::new((&part.file).take(part.end));
+        for part in &self.parts {
+            let mut input = part.file.reader(ReadAhead::Far).take(part.end);
             if part.start > 0 {
                 let mut loader = Loader::new(cluster, applier.translator, false);
                 read_file(&mut input, |mut item| {
@@ -197,9 +196,9 @@ impl Aof {
 }
 
 /// Whether a file starts with a command, or with the snapshot that precedes the commands before Redis 7.0.
-fn is_single(path: &Path) -> anyhow::Result<bool> {
+fn is_single(file: &Input) -> anyhow::Result<bool> {
     let mut header = Vec::new();
-    File::open(path)?
+    file.reader(ReadAhead::Near)
         .take(HEADER_BYTES)
         .read_to_end(&mut header)?;
     let mut has_preamble = false;

@@ -3,9 +3,14 @@
 use super::Mode;
 use crate::node::status::doctor::words::counted;
 use crate::resp::Value;
+use crate::types::WallMs;
 
 #[derive(Debug, Default)]
 pub(in crate::cli::admin) struct Outcome {
+    /// Where the backup is.
+    pub(super) backup: String,
+    /// The time of the backup that `--at` has chosen.
+    pub(super) chosen: Option<WallMs>,
     pub(super) mode: Mode,
     pub(super) is_dry_run: bool,
     pub(super) taken: u64,
@@ -61,7 +66,9 @@ impl Outcome {
                 "that the cluster has now; --replace overwrites existing keys",
             ),
         };
-        let mut sentences = vec![format!("{restored} {}.", counted(self.taken, noun))];
+        let (taken, time) = (counted(self.taken, noun), self.chosen);
+        let time = time.map_or_else(String::new, |it| format!(" as of {it}"));
+        let mut sentences = vec![format!("{restored} {taken}{time}.")];
         for (verb, count, what) in [
             ("That overwrites", self.overwritten, "in the cluster"),
             (
@@ -118,6 +125,7 @@ impl Outcome {
         let fields = counts.chain([
             ("too_long", names(&self.too_long)),
             ("unmerged", names(&self.unmerged)),
+            ("backup", Value::Bulk(self.backup.clone().into_bytes())),
         ]);
         let fields = fields.map(|(name, value)| (Value::Simple(name.to_owned()), value));
         Value::Map(fields.collect())

@@ -1,41 +1,46 @@
 //! Finds the files of an AOF. Since Redis 7.0 a manifest lists them, in lines such as `file NAME seq 1 type b`.
 
 use std::ffi::OsStr;
+use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 
+use crate::cli::admin::location::{Location, ReadAhead};
 use crate::config::encoding;
 use crate::resp::split_words;
 
-fn is_manifest(path: &Path) -> bool {
-    path.extension().is_some_and(|it| it == "manifest")
+/// A manifest has a line for each of a few files.
+const MAX_BYTES: u64 = 1 << 20;
+
+fn is_manifest(name: &OsStr) -> bool {
+    Path::new(name)
+        .extension()
+        .is_some_and(|it| it == "manifest")
 }
 
 /// Whether the name is one that Redis gives to a file of a multi-part AOF.
-pub(super) fn has_name_of_part(path: &Path) -> bool {
-    let kind = Path::new(path.file_stem().unwrap_or_default()).extension();
+pub(super) fn has_name_of_part(file: &Location) -> bool {
+    let stem = Path::new(file.name()).file_stem();
+    let kind = Path::new(stem.unwrap_or_default()).extension();
     kind.is_some_and(|it| it == "base" || it == "incr")
 }
 
 /// Lists the manifests in a directory. Skips one that Redis is still writing, and the hidden metadata file that macOS
 /// adds to an archive.
-fn manifests_in(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let entries = std::fs::read_dir(directory)?.flatten().filter(|entry| {
-        let name = entry.file_name();
-        !name.as_bytes().starts_with(b"temp-") && !name.as_bytes().starts_with(b".")
+fn manifests_in(directory: &Location) -> anyhow::Result<Vec<Location>> {
+    let names = directory.children()?.into_iter().filter(|name| {
+        let bytes = name.as_bytes();
+        is_manifest(name) && !bytes.starts_with(b"temp-") && !bytes.starts_with(b".")
     });
-    Ok(entries
-        .map(|entry| entry.path())
-        .filter(|path| is_manifest(path))
-        .collect())
+    Ok(names.map(|name| directory.join(name)).collect())
 }
 
-/// The files of a directory or manifest, in the order of loading. `None`: the path is a file that stands alone.
-pub(super) fn files_of(path: &Path) -> anyhow::Result<Option<Vec<PathBuf>>> {
-    if path.is_dir() {
-        return match manifests_in(path)?.as_slice() {
+/// The files of a directory or manifest, in the order of loading. `None`: the location is a file that stands alone.
+pub(super) fn files_of(location: &Location) -> anyhow::Result<Option<Vec<Location>>> {
+    if location.is_directory()? {
+        return match manifests_in(location)?.as_slice() {
             [manifest] => read(manifest).map(Some),
             [] => bail!(
                 "the directory has no AOF manifest; name an RDB file, an AOF or Redis's appendonlydir"
@@ -43,23 +48,35 @@ pub(super) fn files_of(path: &Path) -> anyhow::Result<Option<Vec<PathBuf>>> {
             _ => bail!("the directory has several AOF manifests; name one of them"),
         };
     }
-    if is_manifest(path) {
-        return read(path).map(Some);
+    if is_manifest(location.name()) {
+        return read(location).map(Some);
     }
-    let path = std::path::absolute(path)?;
-    for manifest in manifests_in(path.parent().unwrap_or(&path)).unwrap_or_default() {
+    let directory = match location {
+        Location::Local(path) => Location::Local(std::path::absolute(path)?).parent(),
+        Location::S3(..) => location.parent(),
+    };
+    for manifest in manifests_in(&directory).unwrap_or_default() {
+        let is_part = |files: Vec<Location>| files.iter().any(|it| it.name() == location.name());
         ensure!(
-            !read(&manifest).is_ok_and(|files| files.contains(&path)),
-            "it is only a part of an AOF; import {} instead",
-            manifest.display()
+            !read(&manifest).is_ok_and(is_part),
+            "it is only a part of an AOF; import {manifest} instead"
         );
     }
     Ok(None)
 }
 
-fn read(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let shown = manifest.display();
-    let text = encoding::read_bytes(manifest).with_context(|| format!("cannot read {shown}"))?;
+fn text_of(manifest: &Location) -> anyhow::Result<Vec<u8>> {
+    if let Some(path) = manifest.local() {
+        return Ok(encoding::read_bytes(path)?);
+    }
+    let (file, mut text) = (manifest.open_existing()?, Vec::new());
+    ensure!(file.length() <= MAX_BYTES, "it is too large");
+    file.reader(ReadAhead::Near).read_to_end(&mut text)?;
+    Ok(text)
+}
+
+fn read(manifest: &Location) -> anyhow::Result<Vec<Location>> {
+    let text = text_of(manifest).with_context(|| format!("cannot read {manifest}"))?;
     let (mut base, mut increments, mut last) = (None, Vec::new(), 0);
     for (index, line) in encoding::lines(&text).enumerate() {
         if matches!(line.trim_ascii(), [] | [b'#', ..]) {
@@ -74,18 +91,18 @@ fn read(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
             // The base file has replaced it.
             Some((_, _, b'h')) => {}
             _ => bail!(
-                "{shown}:{}: the line is malformed, repeated or out of order",
+                "{manifest}:{}: the line is malformed, repeated or out of order",
                 index + 1
             ),
         }
     }
-    let files: Vec<PathBuf> = base.into_iter().chain(increments).collect();
-    ensure!(!files.is_empty(), "{shown} lists no file");
+    let files: Vec<Location> = base.into_iter().chain(increments).collect();
+    ensure!(!files.is_empty(), "{manifest} lists no file");
     Ok(files)
 }
 
 /// The path, the sequence number and the type of a file.
-fn entry(line: &[u8], manifest: &Path) -> Option<(PathBuf, u64, u8)> {
+fn entry(line: &[u8], manifest: &Location) -> Option<(Location, u64, u8)> {
     let words = split_words(line)?;
     let field = |wanted: &[u8]| {
         let mut pairs = words.as_chunks::<2>().0.iter();
@@ -94,7 +111,7 @@ fn entry(line: &[u8], manifest: &Path) -> Option<(PathBuf, u64, u8)> {
     let name = field(b"file").filter(|name| !name.contains(&b'/'))?;
     let sequence = str::from_utf8(field(b"seq")?).ok()?.parse().ok()?;
     Some((
-        manifest.with_file_name(OsStr::from_bytes(name)),
+        manifest.parent().join(OsStr::from_bytes(name)),
         sequence,
         *field(b"type")?.first()?,
     ))

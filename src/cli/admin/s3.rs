@@ -1,0 +1,281 @@
+//! A client of one S3 bucket. `rusty_s3` builds and signs the requests. This file sends them, and repeats those that
+//! fail for a transient reason.
+
+mod failure;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::io::Read as _;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use md5::{Digest as _, Md5};
+use rusty_s3::actions::ListObjectsV2;
+use rusty_s3::{Credentials, S3Action};
+use ureq::http::{Request, Response, StatusCode};
+use ureq::{Agent, Body};
+
+use self::failure::Failure;
+use self::settings::Settings;
+pub(super) use self::upload::Upload;
+use super::progress::note;
+use crate::env::rng;
+
+/// Each attempt has a new signature, so this only has to cover the difference between the clocks.
+const SIGNATURE_LIFETIME: Duration = Duration::from_mins(15);
+
+/// The pause before the second attempt. It doubles up to the maximum.
+const FIRST_PAUSE_MS: u64 = 200;
+const MAX_PAUSE_MS: u64 = 20_000;
+
+/// A larger body waits for the server's consent. A server that refuses a request may close the connection in the middle
+/// of its body, which would hide the reason.
+const UNASKED_BYTES: usize = 64 << 10;
+
+pub(super) struct Bucket {
+    urls: rusty_s3::Bucket,
+    credentials: Credentials,
+    agent: Agent,
+    attempts: u32,
+}
+
+/// One version of an object.
+pub(super) struct Object {
+    bucket: Rc<Bucket>,
+    key: String,
+    etag: Option<String>,
+    pub(super) length: u64,
+}
+
+/// What a listing shows of an object, or of a common prefix.
+pub(super) struct Listed {
+    /// The key, without the prefix of the listing.
+    pub(super) name: String,
+    pub(super) bytes: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Depth {
+    /// Keys are cut at the first slash after the prefix.
+    Children,
+    All,
+}
+
+/// Refuses a key that a URL would resolve to another one.
+pub(super) fn check_key(key: &str) -> anyhow::Result<()> {
+    ensure!(
+        key.split('/').all(|it| !matches!(it, "" | "." | "..")),
+        "a part of the S3 key {key} is empty, `.` or `..`"
+    );
+    Ok(())
+}
+
+fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {
+    response.headers().get(name)?.to_str().ok()
+}
+
+/// Parses a body of XML. S3 can report an error in it after the status 200.
+fn parsed<T, E: ToString>(
+    mut response: Response<Body>,
+    parse: impl Fn(&str) -> Result<T, E>,
+) -> Result<T, Failure> {
+    let text = response.body_mut().read_to_string()?;
+    parse(text.trim_start()).map_err(|error| {
+        Failure::within(&text).unwrap_or_else(|| Failure::Malformed(error.to_string()))
+    })
+}
+
+impl Bucket {
+    /// Reads the AWS variables of the environment. It sends no request.
+    pub(super) fn named(name: &str) -> anyhow::Result<Rc<Self>> {
+        Self::with(name, &|variable| std::env::var(variable).ok())
+    }
+
+    fn with(name: &str, variables: &dyn Fn(&str) -> Option<String>) -> anyhow::Result<Rc<Self>> {
+        let settings = Settings(variables);
+        let (urls, credentials) = (settings.urls(name)?, settings.credentials()?);
+        Ok(Rc::new(Self {
+            agent: settings.agent(&urls)?,
+            attempts: settings.attempts()?,
+            urls,
+            credentials,
+        }))
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.urls.name()
+    }
+
+    /// Sends a request and reads its response, until that succeeds or another attempt cannot help.
+    fn send<'a, A: S3Action<'a>, T>(
+        &self,
+        mut action: A,
+        body: Option<&[u8]>,
+        mut read: impl FnMut(Response<Body>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        if let Some(body @ [_, ..]) = body {
+            // The signature does not cover the body.
+            let digest = BASE64_STANDARD.encode(Md5::digest(body));
+            action.headers_mut().insert("content-md5", digest);
+        }
+        let mut attempt = 1;
+        loop {
+            let url = action.sign(SIGNATURE_LIFETIME);
+            let mut request = Request::builder()
+                .method(A::METHOD.to_str())
+                .uri(url.as_str());
+            for (name, value) in action.headers_mut().iter() {
+                request = request.header(name, value);
+            }
+            match self.exchange(request, body).and_then(&mut read) {
+                Err(failure) if failure.is_transient() && attempt < self.attempts => {
+                    self.pause_after(attempt, &failure);
+                    attempt += 1;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    fn exchange(
+        &self,
+        mut request: ureq::http::request::Builder,
+        body: Option<&[u8]>,
+    ) -> Result<Response<Body>, Failure> {
+        if body.is_some_and(|it| it.len() > UNASKED_BYTES) {
+            request = request.header("expect", "100-continue");
+        }
+        let run = || match body {
+            Some(body) => self.agent.run(request.body(body)?),
+            None => self.agent.run(request.body(())?),
+        };
+        let response = run().map_err(|error| Failure::Connection {
+            server: self.urls.base_url().origin().ascii_serialization(),
+            error,
+        })?;
+        if response.status().is_success() {
+            return Ok(response);
+        }
+        Err(Failure::of(response, self.urls.region()))
+    }
+
+    fn pause_after(&self, attempt: u32, failure: &Failure) {
+        note(&format!(
+            "{failure}; attempt {} of {} follows",
+            attempt + 1,
+            self.attempts
+        ));
+        let longest_ms = (FIRST_PAUSE_MS << (attempt - 1).min(16)).min(MAX_PAUSE_MS);
+        let pause_ms = longest_ms - rng::random_u64() % (longest_ms / 2);
+        std::thread::sleep(Duration::from_millis(pause_ms));
+    }
+
+    /// Looks up an object. It requests the first byte, because the response to a HEAD request cannot name an error.
+    pub(super) fn open(self: &Rc<Self>, key: &str) -> anyhow::Result<Option<Object>> {
+        check_key(key)?;
+        let mut action = self.urls.get_object(Some(&self.credentials), key);
+        action.headers_mut().insert("range", "bytes=0-0");
+        let found = self.send(action, None, |mut response| {
+            let length = match header(&response, "content-range") {
+                Some(range) => range.rsplit_once('/').and_then(|it| it.1.parse().ok()),
+                None => response.body().content_length(),
+            };
+            // The connection is used again only after the end of the body.
+            let mut body = response.body_mut().as_reader().take(2);
+            body.read_to_end(&mut Vec::new())?;
+            let length = length.ok_or_else(|| Failure::Malformed("it has no length".into()))?;
+            Ok((length, header(&response, "etag").map(str::to_owned)))
+        });
+        let (length, etag) = match found {
+            Err(failure) if failure.has_code("NoSuchKey") => return Ok(None),
+            // An empty object has no first byte.
+            Err(failure) if failure.has_code("InvalidRange") => (0, None),
+            found => found?,
+        };
+        Ok(Some(Object {
+            bucket: Rc::clone(self),
+            key: key.to_owned(),
+            etag,
+            length,
+        }))
+    }
+
+    /// Lists the keys that start with a prefix. Any page may be short or empty, so only a missing token ends the list.
+    pub(super) fn list(&self, prefix: &str, depth: Depth) -> anyhow::Result<Vec<Listed>> {
+        let (mut all, mut token) = (Vec::new(), None::<String>);
+        loop {
+            let mut action = self.urls.list_objects_v2(Some(&self.credentials));
+            action.with_prefix(prefix);
+            if depth == Depth::Children {
+                action.with_delimiter("/");
+            }
+            if let Some(token) = &token {
+                action.with_continuation_token(token.clone());
+            }
+            let page = self.send(action, None, |it| parsed(it, ListObjectsV2::parse_response))?;
+            let objects = page.contents.iter().map(|it| (&it.key, it.size));
+            let prefixes = page.common_prefixes.iter().map(|it| (&it.prefix, None));
+            for (key, bytes) in objects.chain(prefixes) {
+                let Some(name) = key.strip_prefix(prefix) else {
+                    bail!("the S3 server lists {key}, which does not start with {prefix}");
+                };
+                // Consoles store an empty object under the name of a folder.
+                if !name.is_empty() {
+                    all.push(Listed {
+                        name: name.trim_end_matches('/').to_owned(),
+                        bytes: bytes.unwrap_or_default(),
+                    });
+                }
+            }
+            if page.next_continuation_token.is_none() {
+                return Ok(all);
+            }
+            ensure!(
+                page.next_continuation_token != token,
+                "the S3 server repeats a page of its listing"
+            );
+            token = page.next_continuation_token;
+        }
+    }
+
+    /// Deletes an object, if it exists.
+    pub(super) fn delete(&self, key: &str) -> anyhow::Result<()> {
+        check_key(key)?;
+        let action = self.urls.delete_object(Some(&self.credentials), key);
+        match self.send(action, None, |_| Ok(())) {
+            Err(failure) if failure.has_code("NoSuchKey") => Ok(()),
+            done => Ok(done?),
+        }
+    }
+}
+
+impl Object {
+    /// Fills a buffer that is not empty, with one request. Fails if the object has been replaced since it was opened.
+    pub(super) fn read_exact_at(&self, into: &mut [u8], offset: u64) -> std::io::Result<()> {
+        let bucket = &self.bucket;
+        let range = format!("{offset}-{}", offset + into.len() as u64 - 1);
+        let mut action = bucket.urls.get_object(Some(&bucket.credentials), &self.key);
+        let headers = action.headers_mut();
+        headers.insert("range", format!("bytes={range}"));
+        if let Some(etag) = &self.etag {
+            headers.insert("if-match", etag.as_str());
+        }
+        let wanted = format!("bytes {range}/{}", self.length);
+        let read = bucket.send(action, None, |mut response| {
+            let is_whole = response.status() == StatusCode::OK && offset == 0;
+            if !is_whole && header(&response, "content-range") != Some(wanted.as_str()) {
+                return Err(Failure::Malformed(format!("it is not {wanted}")));
+            }
+            let mut body = response.body_mut().as_reader();
+            body.read_exact(into)?;
+            // Reaching the end of the body frees the connection.
+            let _ = body.read(&mut [0]);
+            Ok(())
+        });
+        read.map_err(std::io::Error::other)
+    }
+}

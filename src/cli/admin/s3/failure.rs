@@ -1,0 +1,115 @@
+//! Why a request to S3 has failed, and whether another attempt can help.
+
+use std::io;
+
+use ureq::Body;
+use ureq::http::Response;
+
+use super::header;
+use crate::types::Printable;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("no response from the S3 server {server}: {error}")]
+    Connection { server: String, error: ureq::Error },
+    #[error("the S3 server's response broke off: {0}")]
+    Interrupted(io::Error),
+    #[error("the S3 server's response is malformed: {0}")]
+    Malformed(String),
+    #[error("the S3 server replied {status} {code}{explanation}")]
+    Refused {
+        status: u16,
+        code: String,
+        explanation: String,
+    },
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Interrupted(error)
+    }
+}
+
+impl From<ureq::Error> for Failure {
+    fn from(error: ureq::Error) -> Self {
+        Self::Interrupted(error.into_io())
+    }
+}
+
+/// The text of an element. Only the code and the message are shown, because the others can repeat the credentials.
+fn element(xml: &str, name: &str) -> Option<String> {
+    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
+    let (text, _) = rest.split_once(&format!("</{name}>"))?;
+    Some(Printable::new(text.as_bytes()).to_string())
+}
+
+fn advice(code: &str) -> Option<&'static str> {
+    Some(match code {
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
+            "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+        }
+        "ExpiredToken" | "InvalidToken" => "renew AWS_SESSION_TOKEN",
+        "AuthorizationQueryParametersError" | "PermanentRedirect" => "check AWS_REGION",
+        "RequestTimeTooSkewed" => "check the clock of this machine",
+        "PreconditionFailed" => "the object was replaced while it was being read",
+        _ => return None,
+    })
+}
+
+impl Failure {
+    /// Reads a response whose status is not a success. `region` is the one that the request was signed for.
+    pub(super) fn of(mut response: Response<Body>, region: &str) -> Self {
+        // The status is enough to report, if the body is lost.
+        let xml = response.body_mut().read_to_string().unwrap_or_default();
+        let status = response.status();
+        let reason = || status.canonical_reason().unwrap_or_default().to_owned();
+        let code = element(&xml, "Code").unwrap_or_else(reason);
+        let actual = header(&response, "x-amz-bucket-region").filter(|it| *it != region);
+        let actual = actual.map(|it| format!("set AWS_REGION={it}"));
+        Self::refused(status.as_u16(), code, &xml, actual.as_deref())
+    }
+
+    /// The error in the body of a response with the status 200, if there is one.
+    pub(super) fn within(xml: &str) -> Option<Self> {
+        Some(Self::refused(200, element(xml, "Code")?, xml, None))
+    }
+
+    fn refused(status: u16, code: String, xml: &str, remedy: Option<&str>) -> Self {
+        let message = element(xml, "Message").map(|it| format!(": {}", it.trim_end_matches('.')));
+        let remedy = remedy.or(advice(&code)).map(|it| format!("; {it}"));
+        Self::Refused {
+            status,
+            code,
+            explanation: message.into_iter().chain(remedy).collect(),
+        }
+    }
+
+    pub(super) fn has_code(&self, wanted: &str) -> bool {
+        matches!(self, Self::Refused { code, .. } if code == wanted)
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        match self {
+            Self::Connection { error, .. } => match error {
+                // rustls reports a certificate that it rejects as invalid data.
+                ureq::Error::Io(error) => error.kind() != io::ErrorKind::InvalidData,
+                ureq::Error::Rustls(_) | ureq::Error::Http(_) | ureq::Error::BadUri(_) => false,
+                _ => true,
+            },
+            Self::Interrupted(_) | Self::Malformed(_) => true,
+            Self::Refused { status, code, .. } => {
+                matches!(status, 408 | 429 | 500 | 502..=504)
+                    || matches!(
+                        code.as_str(),
+                        "BadDigest"
+                            | "IncompleteBody"
+                            | "InternalError"
+                            | "OperationAborted"
+                            | "RequestTimeout"
+                            | "ServiceUnavailable"
+                            | "SlowDown"
+                    )
+            }
+        }
+    }
+}

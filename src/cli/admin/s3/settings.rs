@@ -1,0 +1,180 @@
+//! The AWS variables of the environment. They are the only source of credentials: no file and no metadata service is
+//! read.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use rusty_s3::{Credentials, UrlStyle};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::{Agent, Proxy};
+
+use crate::tls::provider;
+
+/// With their pauses, these outlast an outage of 20 to 45 seconds.
+const ATTEMPTS: u32 = 9;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest wait for one read or write. A slow link may take any time for a whole request.
+const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Looks up a variable.
+pub(super) struct Settings<'a>(pub(super) &'a dyn Fn(&str) -> Option<String>);
+
+impl Settings<'_> {
+    /// The first of these variables that is not blank. A Secret that was made from a file often ends with a line break.
+    fn get(&self, names: &[&str]) -> Option<String> {
+        let values = names.iter().filter_map(|name| self.0(name));
+        values
+            .map(|it| it.trim().to_owned())
+            .find(|it| !it.is_empty())
+    }
+
+    pub(super) fn credentials(&self) -> anyhow::Result<Credentials> {
+        let (Some(key), Some(secret)) = (
+            self.get(&["AWS_ACCESS_KEY_ID"]),
+            self.get(&["AWS_SECRET_ACCESS_KEY"]),
+        ) else {
+            bail!("S3 needs the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+        };
+        Ok(match self.get(&["AWS_SESSION_TOKEN"]) {
+            Some(token) => Credentials::new_with_token(key, secret, token),
+            None => Credentials::new(key, secret),
+        })
+    }
+
+    pub(super) fn urls(&self, bucket: &str) -> anyhow::Result<rusty_s3::Bucket> {
+        let is_plain = |text: &str, others: &str| {
+            text.starts_with(|it: char| it.is_ascii_alphanumeric())
+                && text
+                    .chars()
+                    .all(|it| it.is_ascii_alphanumeric() || others.contains(it))
+        };
+        ensure!(
+            is_plain(bucket, "-._"),
+            "the bucket's name is missing or invalid; write s3://BUCKET/PATH"
+        );
+        let region = self.get(&["AWS_REGION", "AWS_DEFAULT_REGION"]);
+        let region = region.unwrap_or_else(|| "us-east-1".to_owned());
+        ensure!(is_plain(&region, "-_"), "AWS_REGION is not a region's name");
+        let endpoint = self.get(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
+        // Amazon's certificates cover one label before the endpoint.
+        let is_in_label = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '-');
+        let is_in_path = match self.get(&["AWS_S3_FORCE_PATH_STYLE"]) {
+            Some(value) => (value.to_ascii_lowercase().parse())
+                .context("AWS_S3_FORCE_PATH_STYLE must be true or false")?,
+            None => endpoint.is_some() || !bucket.chars().all(is_in_label),
+        };
+        let style = if is_in_path {
+            UrlStyle::Path
+        } else {
+            UrlStyle::VirtualHost
+        };
+        let country = if region.starts_with("cn-") { ".cn" } else { "" };
+        let endpoint =
+            endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com{country}"));
+        let invalid = "AWS_ENDPOINT_URL must be http[s]://HOST[:PORT]";
+        let endpoint = endpoint.parse().context(invalid)?;
+        rusty_s3::Bucket::new(endpoint, style, bucket.to_owned(), region).context(invalid)
+    }
+
+    pub(super) fn attempts(&self) -> anyhow::Result<u32> {
+        self.get(&["AWS_MAX_ATTEMPTS"]).map_or(Ok(ATTEMPTS), |it| {
+            let attempts = it.parse().ok().filter(|count| *count > 0);
+            attempts.context("AWS_MAX_ATTEMPTS must be 1 or more")
+        })
+    }
+
+    pub(super) fn agent(&self, urls: &rusty_s3::Bucket) -> anyhow::Result<Agent> {
+        let url = urls.base_url();
+        let uses_tls = url.scheme() == "https";
+        // For a proxy, these names mean another machine.
+        let is_local = matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
+        let roots = if uses_tls { self.roots()? } else { Vec::new() };
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(provider())
+            .root_certs(RootCerts::new_with_certs(&roots));
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .proxy(Proxy::try_from_env().filter(|_| !is_local))
+            .user_agent(concat!("dynamo/", env!("CARGO_PKG_VERSION")))
+            .http_status_as_error(false)
+            // A signature is valid for one host.
+            .max_redirects(0)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_per_read(Some(SILENCE_TIMEOUT))
+            .timeout_per_write(Some(SILENCE_TIMEOUT));
+        Ok(config.build().new_agent())
+    }
+
+    fn roots(&self) -> anyhow::Result<Vec<Certificate<'static>>> {
+        let bundle = self.get(&["AWS_CA_BUNDLE"]);
+        let found = match &bundle {
+            Some(file) => rustls_native_certs::load_certs_from_paths(Some(Path::new(file)), None),
+            None => rustls_native_certs::load_native_certs(),
+        };
+        ensure!(
+            !found.certs.is_empty(),
+            "found no CA certificate in {}; check AWS_CA_BUNDLE",
+            bundle.as_deref().unwrap_or("the system")
+        );
+        let roots = found.certs.iter();
+        Ok(roots
+            .map(|it| Certificate::from_der(it).to_owned())
+            .collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn url(bucket: &str, variables: &str) -> String {
+        let lookup = |name: &str| {
+            let mut all = variables.split(' ').filter_map(|it| it.split_once('='));
+            all.find(|it| it.0 == name).map(|it| it.1.to_owned())
+        };
+        match Settings(&lookup).urls(bucket) {
+            Ok(urls) => urls.base_url().to_string(),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn the_variables_select_the_url() {
+        for (bucket, variables, wanted) in [
+            ("b", "", "https://b.s3.us-east-1.amazonaws.com/"),
+            ("a.b", "", "https://s3.us-east-1.amazonaws.com/a.b/"),
+            (
+                "b",
+                "AWS_REGION=eu-west-1 AWS_DEFAULT_REGION=other",
+                "https://b.s3.eu-west-1.amazonaws.com/",
+            ),
+            (
+                "b",
+                "AWS_REGION= AWS_DEFAULT_REGION=cn-north-1",
+                "https://b.s3.cn-north-1.amazonaws.com.cn/",
+            ),
+            (
+                "b",
+                "AWS_ENDPOINT_URL=http://all AWS_ENDPOINT_URL_S3=http://own:9000\n",
+                "http://own:9000/b/",
+            ),
+            (
+                "b",
+                "AWS_ENDPOINT_URL=https://own AWS_S3_FORCE_PATH_STYLE=false",
+                "https://b.own/",
+            ),
+            ("b", "AWS_ENDPOINT_URL=own:9000", "AWS_ENDPOINT_URL must be"),
+            ("b", "AWS_REGION=other.host/", "AWS_REGION is not"),
+            ("b", "AWS_S3_FORCE_PATH_STYLE=2", "AWS_S3_FORCE_PATH_STYLE"),
+            ("", "", "the bucket's name is"),
+            ("..", "", "the bucket's name is"),
+            ("key:secret@b", "", "the bucket's name is"),
+        ] {
+            let url = url(bucket, variables);
+            assert!(url.starts_with(wanted), "{variables}: {url}");
+        }
+    }
+}

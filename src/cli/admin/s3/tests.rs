@@ -1,0 +1,223 @@
+//! Tests the client against a scripted server on loopback, for what S3 documents and a real server rarely does.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, sync_channel};
+
+use super::upload::{MAX_PARTS, part_bytes};
+use super::*;
+use crate::env::task;
+
+const NAMESPACE: &str = r#"xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
+
+fn response(status: u16, headers: &str, body: &str) -> String {
+    let length = body.len();
+    format!(
+        "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
+    )
+}
+
+fn error(status: u16, code: &str) -> String {
+    let body =
+        format!("<Error><Code>{code}</Code><Message>Why.</Message><Token>hidden</Token></Error>");
+    response(status, "", &body)
+}
+
+/// Reads a request, and returns its head in lower case.
+fn receive(stream: &mut TcpStream) -> String {
+    let (mut reader, mut head) = (BufReader::new(stream.try_clone().unwrap()), String::new());
+    while reader.read_line(&mut head).unwrap() > 2 {}
+    head.make_ascii_lowercase();
+    if head.contains("expect: 100-continue") {
+        stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
+    }
+    let mut lengths = head
+        .lines()
+        .filter_map(|it| it.strip_prefix("content-length: "));
+    let length = lengths.next().map_or(0, |it| it.parse().unwrap());
+    reader.read_exact(&mut vec![0; length]).unwrap();
+    head
+}
+
+/// Answers each connection with the next response. Returns a client that makes three attempts, and its requests.
+fn serve(responses: Vec<String>) -> (Rc<Bucket>, Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, requests) = sync_channel(responses.len());
+    let server = move || {
+        for response in responses {
+            let (mut stream, _) = listener.accept().unwrap();
+            let _ = sender.send(receive(&mut stream));
+            stream.write_all(response.as_bytes()).unwrap();
+        }
+    };
+    task::thread("s3", server).unwrap();
+    let variables = |name: &str| match name {
+        "AWS_ENDPOINT_URL" => Some(endpoint.clone()),
+        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("test".to_owned()),
+        "AWS_SESSION_TOKEN" => Some("session".to_owned()),
+        "AWS_MAX_ATTEMPTS" => Some("3".to_owned()),
+        _ => None,
+    };
+    (Bucket::with("b", &variables).unwrap(), requests)
+}
+
+/// Checks that exactly these requests have arrived. Each is given as words that it must contain.
+fn assert_sent(requests: &Receiver<String>, wanted: &[&str]) {
+    let sent: Vec<String> = requests.try_iter().collect();
+    assert_eq!(sent.len(), wanted.len(), "{sent:?}");
+    for (request, words) in sent.iter().zip(wanted) {
+        assert!(
+            words.split(' ').all(|it| request.contains(it)),
+            "{words}: {request}"
+        );
+    }
+}
+
+#[test]
+fn the_parts_are_within_the_limits_of_s3() {
+    let sizes = || (0..MAX_PARTS).map(|sent| part_bytes(sent) as u64);
+    assert!(sizes().all(|bytes| (5 << 20..=5 << 30).contains(&bytes)));
+    assert!(sizes().sum::<u64>() >= 1 << 40);
+}
+
+#[test]
+fn a_listing_continues_after_an_empty_page_and_a_failure() {
+    let page = |contents: &str, token: &str| {
+        let more = !token.is_empty();
+        let body = format!(
+            "<ListBucketResult {NAMESPACE}><EncodingType>url</EncodingType><IsTruncated>{more}</IsTruncated>\
+             <NextContinuationToken>{token}</NextContinuationToken>{contents}</ListBucketResult>"
+        );
+        response(200, "", &body)
+    };
+    let object = |key: &str| format!("<Contents><Key>{key}</Key><Size>7</Size></Contents>");
+    let (bucket, requests) = serve(vec![
+        page(&(object("p/") + &object("p/a+%2B")), "1/="),
+        page("", "2"),
+        error(503, "SlowDown"),
+        response(200, "", "<ListBucketRes"),
+        page(&object("p/z"), ""),
+    ]);
+    let listed = bucket.list("p/", Depth::All).unwrap();
+    let names: Vec<_> = listed.iter().map(|it| (&*it.name, it.bytes)).collect();
+    assert_eq!(names, [("a +", 7), ("z", 7)]);
+    let (first, last) = ("x-amz-security-token=session", "continuation-token=2");
+    assert_sent(
+        &requests,
+        &[first, "continuation-token=1%2f%3d", last, last, last],
+    );
+}
+
+#[test]
+fn only_transient_errors_are_retried_and_none_means_absent() {
+    let moved = response(
+        301,
+        "x-amz-bucket-region: eu-west-1\r\nlocation: /b/other\r\n",
+        "",
+    );
+    for (reply, attempts, wanted) in [
+        (error(403, "AccessDenied"), 1, "403 AccessDenied: Why"),
+        (error(404, "NoSuchBucket"), 1, "404 NoSuchBucket: Why"),
+        (
+            error(400, "ExpiredToken"),
+            1,
+            "Why; renew AWS_SESSION_TOKEN",
+        ),
+        (moved, 1, "301 Moved Permanently; set AWS_REGION=eu-west-1"),
+        (error(400, "RequestTimeout"), 3, "400 RequestTimeout: Why"),
+        (response(502, "", "<html>"), 3, "502 Bad Gateway"),
+    ] {
+        let (bucket, requests) = serve(vec![reply; attempts]);
+        let text = bucket.open("k").map(|_| ()).unwrap_err().to_string();
+        assert!(text.ends_with(wanted), "{text}");
+        assert_eq!(requests.try_iter().count(), attempts);
+    }
+    let (bucket, _) = serve(vec![error(404, "NoSuchKey"), error(416, "InvalidRange")]);
+    assert!(bucket.open("k").unwrap().is_none());
+    assert_eq!(bucket.open("k").unwrap().unwrap().length, 0);
+    assert!(
+        bucket
+            .delete("a/../..")
+            .unwrap_err()
+            .to_string()
+            .contains("`..`")
+    );
+}
+
+#[test]
+fn a_read_gets_its_range_of_the_version_that_was_opened() {
+    let range = |range: &str, body: &str| {
+        let headers = format!("etag: \"v1\"\r\ncontent-range: bytes {range}/6\r\n");
+        response(206, &headers, body)
+    };
+    let (bucket, requests) = serve(vec![
+        range("0-0", "a"),
+        range("2-4", "cde").replace("cde", "c"),
+        response(200, "", "abcdef"),
+        range("2-4", "cde"),
+        error(412, "PreconditionFailed"),
+    ]);
+    let (object, mut bytes) = (bucket.open("k").unwrap().unwrap(), [0; 3]);
+    object.read_exact_at(&mut bytes, 2).unwrap();
+    assert_eq!(&bytes, b"cde");
+    let replaced = object.read_exact_at(&mut bytes, 2).unwrap_err();
+    assert!(replaced.to_string().contains("was replaced"));
+    let read = "bytes=2-4 if-match: \"v1\"";
+    assert_sent(&requests, &["bytes=0-0", read, read, read, read]);
+}
+
+/// Uploads one byte more than a part. `rest` are the responses after that to the first part.
+fn upload(rest: &[String], wanted: &[&str]) -> anyhow::Result<()> {
+    let created = format!(
+        "<InitiateMultipartUploadResult {NAMESPACE}><UploadId>u</UploadId></InitiateMultipartUploadResult>"
+    );
+    let start = [response(200, "", &created), stored()];
+    let (bucket, requests) = serve([&start, rest].concat());
+    let mut upload = Upload::new(&bucket, "k").unwrap();
+    upload.write_all(&vec![0; part_bytes(0) + 1]).unwrap();
+    let finished = upload.finish();
+    let start = ["post uploads=", "put partnumber=1 content-length: 16777216"];
+    assert_sent(&requests, &[&start, wanted].concat());
+    finished
+}
+
+fn stored() -> String {
+    response(200, "etag: \"e\"\r\n", "")
+}
+
+/// The digest is that of one zero byte.
+const LAST_PART: &str = "put partnumber=2 content-md5: k7ifrf4noinn9jsqt9wfcq==";
+const COMPLETE: &str = "post uploadid=u";
+
+#[test]
+fn an_error_after_the_status_200_aborts_the_upload() {
+    let rest = [
+        error(400, "BadDigest"),
+        stored(),
+        error(200, "InternalError"),
+        error(200, "InvalidPart"),
+        response(204, "", ""),
+    ];
+    let wanted = [
+        LAST_PART,
+        LAST_PART,
+        COMPLETE,
+        COMPLETE,
+        "delete uploadid=u",
+    ];
+    let error = upload(&rest, &wanted).unwrap_err().to_string();
+    assert!(error.contains("InvalidPart"), "{error}");
+}
+
+#[test]
+fn an_upload_is_complete_although_the_response_was_lost() {
+    let length = format!("content-range: bytes 0-0/{}\r\n", part_bytes(0) + 1);
+    let rest = [
+        stored(),
+        String::new(),
+        error(404, "NoSuchUpload"),
+        response(206, &length, "0"),
+    ];
+    upload(&rest, &[LAST_PART, COMPLETE, COMPLETE, "get"]).unwrap();
+}
