@@ -123,6 +123,23 @@ mod tests {
     }
 
     #[test]
+    fn findings_on_prefixes_are_told_apart_by_their_text() {
+        let mut diagnosis = Diagnosis::default();
+        for node in ["a", "b"] {
+            let finding = |what: &str| Finding {
+                finding: "policy-misses".to_owned(),
+                about: node.to_owned(),
+                what: what.to_owned(),
+                ..Finding::default()
+            };
+            diagnosis.add(node.to_owned(), vec![finding("x"), finding("y")]);
+        }
+        let text = diagnosis.text();
+        assert_eq!(text.matches("(a; reported by a, b)").count(), 2, "{text}");
+        assert_eq!(diagnosis.findings.len(), 2);
+    }
+
+    #[test]
     fn a_finding_of_several_nodes_is_reported_once() {
         let mut diagnosis = Diagnosis::default();
         diagnosis.take("a".to_owned(), &Value::Array(vec![]));

@@ -31,21 +31,9 @@ pub(crate) struct PolicyAdvice {
     logged: Mutex<Vec<String>>,
 }
 
-/// A problem of one prefix. Nodes that report the same prefix share a finding.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Advice {
-    /// The prefix, quoted.
-    pub(super) prefix: String,
-    /// The problem and its remedy.
-    pub(super) text: String,
-}
-
-impl Advice {
-    fn new(prefix: &[u8], problem: &str, remedy: &str) -> Self {
-        let prefix = format!("{:#}", ShellWord::new(prefix));
-        let text = format!("{prefix} {problem}. {remedy}.");
-        Self { prefix, text }
-    }
+/// Describes a problem of one prefix. The text names no node, so that the reports of all nodes become one finding.
+fn describe(prefix: &[u8], problem: &str, remedy: &str) -> String {
+    format!("{:#} {problem}. {remedy}.", ShellWord::new(prefix))
 }
 
 /// The sentence that tells an operator to run a subcommand of POLICY.
@@ -99,7 +87,7 @@ impl Node {
             .claimed
             .remove_if(|prefix| policies.is_strong(prefix));
         let (mistakes, mut logged) = (self.policy_mistakes(), advice.logged.lock());
-        for Advice { text: mistake, .. } in mistakes {
+        for mistake in mistakes {
             if logged.len() < LOGGED_MAX && !logged.contains(&mistake) {
                 tracing::warn!("{mistake}");
                 logged.push(mistake);
@@ -141,53 +129,45 @@ impl Node {
     }
 
     /// Describes each policy that misses its keys, with the remedy.
-    pub(super) fn policy_mistakes(&self) -> Vec<Advice> {
+    pub(super) fn policy_mistakes(&self) -> Vec<String> {
         const LITERAL: &str = "has a policy that takes its * literally";
         let (policies, mut found) = (self.keyspace.policies.load(), Vec::new());
         for (prefix, policy) in policies.iter().filter(|(it, _)| it.contains(&b'*')) {
             let meant = prefix.strip_suffix(b"*").unwrap_or(prefix);
             if meant.contains(&b'*') {
                 let remedy = remedy("DEL", prefix, "") + ", and set it on the start of the keys";
-                found.push(Advice::new(prefix, LITERAL, &remedy));
+                found.push(describe(prefix, LITERAL, &remedy));
             } else if policies
                 .get(meant)
                 .is_none_or(|it| policy.strong && !it.strong)
             {
                 let options = options(policy, policies.function(prefix));
-                found.push(Advice::new(
-                    prefix,
-                    LITERAL,
-                    &remedy("SET", meant, &options),
-                ));
+                found.push(describe(prefix, LITERAL, &remedy("SET", meant, &options)));
             }
         }
         for (_, prefix) in self.stats.policy_advice.missed.at_least(1, self.mono_ms()) {
             if !policies.is_strong(&prefix) && policies.get(&prefix).is_none() {
                 let problem = "has a hash tag that makes a strong policy miss";
-                found.push(Advice::new(
-                    &prefix,
-                    problem,
-                    &make_strong(&policies, &prefix),
-                ));
+                found.push(describe(&prefix, problem, &make_strong(&policies, &prefix)));
             }
         }
         found
     }
 
     /// Describes each prefix whose locks or jobs a network partition could hand out twice, with the remedy.
-    pub(super) fn unprotected_claims(&self) -> Vec<Advice> {
+    pub(super) fn unprotected_claims(&self) -> Vec<String> {
         let (advice, policies) = (&self.stats.policy_advice, self.keyspace.policies.load());
         let mut found = advice.claimed.at_least(CLAIMS_MIN, self.mono_ms());
         found.retain(|(_, prefix)| self.needs_strong() && !policies.is_strong(prefix));
-        let describe = |(_, common): &(u64, Box<[u8]>)| {
+        let advise = |(_, common): &(u64, Box<[u8]>)| {
             let colon = common.iter().rposition(|it| *it == b':');
             let prefix = colon.and_then(|at| common.get(..=at)).unwrap_or(common);
-            Advice::new(
+            describe(
                 prefix,
                 "holds locks or queues",
                 &make_strong(&policies, prefix),
             )
         };
-        found.iter().map(describe).collect()
+        found.iter().map(advise).collect()
     }
 }

@@ -236,7 +236,8 @@ fn a_node_at_its_client_limit_says_so() {
 #[ignore = "second tier: slow or timed"]
 fn a_policy_that_misses_its_keys_is_reported_until_the_advice_is_followed() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Launch::fjall(directory.path(), "os").start();
+    let launch = Launch::fjall(directory.path(), "os");
+    let server = launch.set("node.name=n1").start();
     let wire = &mut server.connect();
     for (wrong, key, right) in [
         ("job:*", "job:1", "job:"),
@@ -250,6 +251,11 @@ fn a_policy_that_misses_its_keys_is_reported_until_the_advice_is_followed() {
             ask(wire, "RING DOCTOR").contains(&advice)
         });
         server.expect_output(&advice);
+        let report = says(server.port, &["doctor"], 2);
+        assert!(
+            report.contains(r#""finding":"policy-misses","about":"n1""#),
+            "{report}"
+        );
         ask(wire, &advice.replace('\'', ""));
         assert!(!ask(wire, "RING DOCTOR").contains("policy-misses"));
     }

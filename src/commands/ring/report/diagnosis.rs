@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::{Finding, Unanswered};
-use crate::node::status::doctor::SETTINGS_DIFFER;
+use crate::node::status::doctor::{NEEDS_STRONG, POLICY_MISSES, SETTINGS_DIFFER};
 use crate::types::{ColdSort as _, Printable};
 
 /// RING SETTINGS: names and values.
@@ -33,7 +33,7 @@ impl Diagnosis {
     pub(crate) fn add(&mut self, node: String, findings: Vec<Finding>) {
         for new in findings {
             let is_same = |it: &&mut Reported| {
-                it.finding.finding == new.finding && it.finding.about == new.about
+                it.finding.finding == new.finding && subject(&it.finding) == subject(&new)
             };
             if let Some(known) = self.findings.iter_mut().find(is_same) {
                 known.told_by.push(node.clone());
@@ -87,6 +87,15 @@ impl Diagnosis {
     pub(crate) fn is_critical(&self) -> bool {
         let worst = self.findings.first();
         worst.is_some_and(|it| rank(&it.finding.severity) == 0)
+    }
+}
+
+/// What tells two findings of one kind apart. A finding on a prefix has the reporting node in `about`.
+fn subject(finding: &Finding) -> &str {
+    if [POLICY_MISSES.name, NEEDS_STRONG.name].contains(&&*finding.finding) {
+        &finding.what
+    } else {
+        &finding.about
     }
 }
 

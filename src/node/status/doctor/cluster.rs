@@ -3,7 +3,6 @@
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
-use crate::node::status::policy_advice::Advice;
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::rebalance::Step;
 use crate::types::ShellWord;
@@ -316,14 +315,12 @@ pub(super) fn intents(facts: &Facts, found: &mut Findings) {
 
 /// Strong policies whose guarantee does not hold.
 pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
-    for (ailment, all) in [
-        (catalog::POLICY_MISSES, &facts.policy_mistakes),
-        (catalog::NEEDS_STRONG, &facts.unprotected_claims),
-    ] {
-        for Advice { prefix, text } in all {
-            found.add(ailment, prefix, text.clone());
-        }
-    }
+    found.add_all(catalog::POLICY_MISSES, &facts.node, &facts.policy_mistakes);
+    found.add_all(
+        catalog::NEEDS_STRONG,
+        &facts.node,
+        &facts.unprotected_claims,
+    );
     for prefix in &facts.pending_strong {
         let prefix = ShellWord::new(prefix);
         let what = format!(

@@ -15,7 +15,6 @@ use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::jobs::JobReport;
 use crate::node::status::obstacles::{Effect, StorageUse};
-use crate::node::status::policy_advice::Advice;
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -55,9 +54,9 @@ pub struct Facts {
     pub(crate) obstacles: Vec<(Effect, &'static str)>,
     pub(crate) storage_use: Option<StorageUse>,
     /// Policies that miss their keys, one description each.
-    pub(crate) policy_mistakes: Vec<Advice>,
+    pub(crate) policy_mistakes: Vec<String>,
     /// Ordinary prefixes of locks and queues, one description each.
-    pub(crate) unprotected_claims: Vec<Advice>,
+    pub(crate) unprotected_claims: Vec<String>,
     /// Describes a file of Redis that waits for an import.
     pub(crate) not_imported: Option<String>,
     /// Background jobs that keep failing, one description each.

@@ -15,7 +15,7 @@ pub(crate) mod words;
 
 use crate::types::ShellWord;
 pub use catalog::{AILMENTS, Ailment};
-pub(crate) use catalog::{SECOND_CLUSTER, SETTINGS_DIFFER};
+pub(crate) use catalog::{NEEDS_STRONG, POLICY_MISSES, SECOND_CLUSTER, SETTINGS_DIFFER};
 pub use facts::{Change, Facts, Machine, Other, Replicas, Ring, Storage};
 
 /// How bad it is.
@@ -45,7 +45,7 @@ impl Severity {
 pub struct Finding {
     /// The kind of problem.
     pub ailment: Ailment,
-    /// The affected node or prefix, or `cluster`.
+    /// The affected node, or `cluster`.
     pub about: String,
     /// A description of the problem.
     pub what: String,
