@@ -18,7 +18,7 @@ pub(crate) use history::{History, Version};
 pub(crate) use passwords::Passwords;
 pub(crate) use patterns::Access;
 pub(crate) use selector::Selector;
-pub(crate) use user::{DEFAULT, Editor, User, check_name};
+pub(crate) use user::{DEFAULT, Editor, User, check_name, is_password_rule};
 
 /// Why a rule is invalid, in Redis's words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

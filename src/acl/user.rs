@@ -261,6 +261,11 @@ impl User {
     }
 }
 
+/// Whether a rule adds or removes a password or a hash.
+pub(crate) fn is_password_rule(rule: &[u8]) -> bool {
+    matches!(rule, [b'>' | b'<' | b'#' | b'!', ..])
+}
+
 /// 0 removes a limit.
 fn limit(digits: &[u8]) -> Result<Option<NonZeroU32>, RuleError> {
     let number = std::str::from_utf8(digits).ok();

@@ -36,7 +36,7 @@ use super::registry::Command;
 use super::spec::{KeySpec, Trait};
 use super::transaction;
 use super::unread::{NO_OWNER, must_refuse};
-use super::{blocking, cluster, notifications, scripting, sort};
+use super::{audit, blocking, cluster, notifications, scripting, sort};
 use crate::membership::Capability;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, WriteBatch};
@@ -146,7 +146,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     ) -> Result<&'static Command, Ended> {
         let command = match lookup::look_up(argv) {
             Ok(command) => command,
-            Err(error) => return Err(self.refuse(session, None, &error, out)),
+            Err(error) => return Err(self.refuse(session, (None, argv), &error, out)),
         };
         if let Err(mut error) = lookup::check(session, command, argv)
             && !lookup::admit_anonymous(self.node, session, command, argv)
@@ -154,20 +154,22 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             if transaction::is_exec(command) {
                 error = transaction::abort(session, &error);
             }
-            return Err(self.refuse(session, Some(command), &error, out));
+            return Err(self.refuse(session, (Some(command), argv), &error, out));
         }
         if (session.handle.is_cluster_client || self.node.isolation.disconnects(&session.handle))
             && let Some(diversion) = cluster::redirect(self.node, session, (command, argv))
         {
             return Err(match diversion {
                 cluster::Diversion::Wait => Ended::Hold,
-                cluster::Diversion::Refuse(why) => self.refuse(session, Some(command), &why, out),
+                cluster::Diversion::Refuse(why) => {
+                    self.refuse(session, (Some(command), argv), &why, out)
+                }
             });
         }
-        if command.is(Trait::NeedsRedis8)
-            && let Err(error) = self.node.view.load().require(Capability::Redis8Commands)
+        if (command.is(Trait::NeedsRedis8) || command.is(Trait::AuditedInBulk))
+            && let Err(error) = admit_rare(self.node, session, command, argv)
         {
-            return Err(self.refuse(session, Some(command), &error.into(), out));
+            return Err(self.refuse(session, (Some(command), argv), &error, out));
         }
         if self.elsewhere.is_some()
             && !scripting::missing_scripts(&self.node.scripts, command, argv).is_empty()
@@ -187,7 +189,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 transaction::check_seats(self.node, command)
             };
             if let Err(error) = admitted.and_then(|()| transaction::queue(session, command, argv)) {
-                return Err(self.refuse(session, Some(command), &error, out));
+                return Err(self.refuse(session, (Some(command), argv), &error, out));
             }
             Reply::new(out, session.protocol).simple("QUEUED");
             return Err(Ended::Replied);
@@ -242,7 +244,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                     if transaction::is_exec(command) {
                         transaction::forget(session);
                     }
-                    return self.refuse(session, Some(command), &error, out);
+                    return self.refuse(session, (Some(command), argv), &error, out);
                 }
             }
         }
@@ -255,7 +257,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             return ended;
         }
         if let Err(error) = self.may_write(command, argv.span()) {
-            return self.refuse(session, Some(command), &error, out);
+            return self.refuse(session, (Some(command), argv), &error, out);
         }
         if command.write {
             copy_ahead(self.stage, argv);
@@ -283,7 +285,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         if let Err(busy) = locking::lock(self.node, keys, command, (argv, place)) {
             drop(context);
             return match busy_error(self.node, session, busy) {
-                Some(error) => self.refuse(session, Some(command), &error, out),
+                Some(error) => self.refuse(session, (Some(command), argv), &error, out),
                 None => Ended::Hold,
             };
         }
@@ -316,7 +318,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 elsewhere.unread(),
             ) {
                 drop(context);
-                return self.refuse(session, Some(command), &CommandError::text(NO_OWNER), out);
+                return self.refuse(
+                    session,
+                    (Some(command), argv),
+                    &CommandError::text(NO_OWNER),
+                    out,
+                );
             }
         }
         let waits = self.elsewhere.is_some();
@@ -367,6 +374,23 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
+/// The steps of admission that few commands need. The others skip both with one test of their traits.
+#[inline(never)]
+fn admit_rare(
+    node: &Node,
+    session: &mut Session,
+    command: &Command,
+    argv: Argv<'_>,
+) -> Result<(), CommandError> {
+    if command.is(Trait::NeedsRedis8) {
+        node.view.load().require(Capability::Redis8Commands)?;
+    }
+    if command.is(Trait::AuditedInBulk) {
+        audit::begin_bulk(node, session, command, argv);
+    }
+    Ok(())
+}
+
 /// Copies a write's large arguments before its partitions are locked, so that the copy blocks no other command.
 #[inline]
 pub(super) fn copy_ahead(stage: &mut WriteBatch, argv: Argv<'_>) {
@@ -413,7 +437,7 @@ fn run_timed(
     let mut outcome: Outcome = if context.node.keyspace.events.is_on() {
         notifications::run(command, context, argv)
     } else {
-        (command.spec.run)(context, argv)
+        (command.run)(context, argv)
     };
     if let Some(mark) = unseen_from {
         context.keys.stage.notices.withdraw(mark);

@@ -15,6 +15,7 @@ pub mod scratch;
 pub mod spec;
 
 pub(crate) mod acl;
+pub(crate) mod audit;
 mod bitmap;
 mod causal;
 mod cluster;

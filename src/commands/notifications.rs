@@ -78,7 +78,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
         || spec.has(Flag::Readonly) && context.node.keyspace.events.wants('m'))
         && (spec.group != Group::Dynamo || command.is(Trait::WritesVersions));
     if !is_data || is_script(command) {
-        return (spec.run)(context, argv);
+        return (command.run)(context, argv);
     }
     let named = named(context.node, command, argv, context.keys.database);
     let mut keys: Vec<Key<'_>> = named
@@ -86,7 +86,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
         .collect();
     let writes = context.keys.stage.writes;
     context.keys.stage.events = Some(Vec::new());
-    let outcome = (spec.run)(context, argv);
+    let outcome = (command.run)(context, argv);
     let emitted = context.keys.stage.events.take().unwrap_or_default();
     match outcome {
         Ok(Flow::Done) => note_misses(context, command, &keys),

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 pub use self::keys::Keys;
 use self::name::Head;
 use super::FAMILIES;
-use super::spec::{CommandSpec, Flag, KeySpec, Trait};
+use super::spec::{CommandSpec, Flag, KeySpec, Run, Trait};
 
 /// A registered command: its spec, and precomputed properties that dispatch needs on every call.
 pub struct Command {
@@ -48,6 +48,8 @@ pub struct Command {
     pub secrets: bool,
     /// Numbers of the subcommands.
     pub subcommands: Vec<u16>,
+    /// The handler that dispatch calls. For an audited command, it wraps that of the spec.
+    pub(super) run: Run,
     /// One bit for each trait, inherited ones included.
     traits: u64,
     /// One bit for each flag.
@@ -129,6 +131,11 @@ impl Registry {
         self.commands.push(Command {
             spec,
             number,
+            run: if is(Trait::Audited) {
+                super::audit::run
+            } else {
+                spec.run
+            },
             traits: traits.iter().fold(0, |all, it| all | (1 << *it as u8)),
             flags: spec.flags.iter().fold(0, |all, it| all | (1 << *it as u8)),
             is_cluster: super::cluster::COMMANDS

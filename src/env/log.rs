@@ -23,6 +23,9 @@ use queue::Queue;
 /// The longest that a start or an exit waits for an output that is not being read.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The target of the audit log.
+pub(crate) const AUDIT_TARGET: &str = "dynamo::audit";
+
 /// Sets another level.
 type Change = Box<dyn Fn(&str) + Send + Sync>;
 
@@ -106,8 +109,11 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 }
 
 fn filter(level: &str) -> EnvFilter {
-    // Below `warn`, the storage libraries log only their internals.
-    EnvFilter::new(format!("{level},fjall=warn,lsm_tree=warn"))
+    // Below `warn`, the storage libraries log only their internals. A client can change the level, but
+    // must not silence the audit log.
+    EnvFilter::new(format!(
+        "{level},{AUDIT_TARGET}=info,fjall=warn,lsm_tree=warn"
+    ))
 }
 
 /// Standard error, through the queue once there is one. Each write is one line.

@@ -253,6 +253,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         node.clients.follow_lines();
         node.watch_isolation();
         node.watch_policies();
+        node.stats.audit.report_omitted(node.mono_ms());
         announce_sentinel_clients(&worker);
         let now = node.clock.wall();
         let seconds = node.mono_ms() / 1_000;

@@ -64,6 +64,7 @@ fn welcome(node: &Node, handle: Arc<ClientHandle>) -> Session {
 
 /// Unregisters a connection that has ended. Yields in between, because it may have a million subscriptions.
 async fn unregister_connection(node: &Node, session: &mut Session) {
+    crate::commands::audit::disconnected(node, session);
     node.stop_tracking(session);
     while unsubscribe_some(node, session) {
         tokio::task::yield_now().await;

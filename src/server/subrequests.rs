@@ -135,6 +135,8 @@ impl<'a> Subrequests<'a> {
         pipeline.is_local = self.parent.is_local;
         // The command keeps its pinned cache and its turn in a wait queue while its parts run.
         pipeline.held = std::mem::take(&mut self.parent.held);
+        // These may be the parts of a retry, while a later command of the client waits for its result.
+        let audited = session.audit.waiting.take();
         while !socket.is_gone {
             let mut step = pipeline.run(session);
             while matches!(step, Step::Read) && next(session, &mut pipeline.input) {
@@ -160,6 +162,7 @@ impl<'a> Subrequests<'a> {
             }
         }
         self.parent.held = pipeline.held;
+        session.audit.waiting = session.audit.waiting.take().or(audited);
         pipeline.output
     }
 

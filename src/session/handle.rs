@@ -151,12 +151,6 @@ impl ClientHandle {
         self.account.lock().clone()
     }
 
-    /// Logs that this client has asked for FLUSHALL or FLUSHDB, so that an operator can trace a loss of keys.
-    pub(crate) fn log_flush(&self, is_all: bool) {
-        let command = if is_all { "FLUSHALL" } else { "FLUSHDB" };
-        tracing::info!(user = self.user_name(), client = %self.peer, "{command} requested");
-    }
-
     pub(crate) fn user_name(&self) -> String {
         let account = self.account.lock();
         account.as_ref().map_or(DEFAULT, |it| &it.name).to_owned()

@@ -1,6 +1,7 @@
 //! The state of connections between commands: private state ([`Session`]), shared state ([`ClientHandle`]) and
 //! subscriptions ([`PubSub`]).
 
+mod audit;
 mod handle;
 mod login;
 mod mailbox;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub(crate) use audit::{AuditEntry, BulkEntry};
 pub use handle::{ClientHandle, ClientKind};
 pub(crate) use login::{Account, Denials, Login};
 pub use mailbox::{Mailbox, PUSH_BYTES_MAX};
@@ -185,6 +187,7 @@ pub struct Session {
     pub(crate) unanswered: Unanswered,
     /// A script fails with the error of a command that it called, which INFO has counted already.
     pub(crate) is_error_counted: bool,
+    pub(crate) audit: audit::AuditState,
     /// Close after the replies so far are written.
     pub closing: bool,
 }
@@ -225,6 +228,7 @@ impl Session {
             timing: None,
             unanswered: Unanswered::default(),
             is_error_counted: false,
+            audit: audit::AuditState::default(),
             closing: false,
         }
     }

@@ -7,7 +7,7 @@ use super::catalog;
 use super::check::Origin;
 use super::report::record;
 use crate::acl::{Access, DEFAULT, Reason, User};
-use crate::commands::{CommandError, Context, Registry};
+use crate::commands::{CommandError, Context, Registry, audit};
 use crate::node::Node;
 use crate::session::{Login, Session};
 
@@ -21,6 +21,15 @@ const TOO_MANY: CommandError = CommandError::text(
 /// Checks the credentials of AUTH or HELLO, whose name is `command`. An address gets ten different guesses a second.
 /// After a failure the connection keeps its user.
 pub(in crate::commands) fn authenticate(
+    context: &mut Context<'_>,
+    command: &[u8],
+    (name, password): (&[u8], &[u8]),
+) -> Result<(), CommandError> {
+    log_in(context, command, (name, password))
+        .inspect_err(|error| audit::failed_login(context.node, context.session, name, error))
+}
+
+fn log_in(
     context: &mut Context<'_>,
     command: &[u8],
     (name, password): (&[u8], &[u8]),

@@ -24,7 +24,7 @@ pub(super) use self::manage::set_default_password;
 pub(super) use self::table::COMMANDS;
 use super::server::categories;
 use super::{Acl, Registry};
-use crate::acl::{Catalog, Editor, Listed};
+use crate::acl::{Catalog, Editor, Listed, User, is_password_rule, words};
 use crate::config::Config;
 
 /// The command table, as rules see it.
@@ -61,6 +61,22 @@ pub(crate) fn check_disabled_commands(config: &Config) -> Result<(), String> {
         )),
         None => Ok(()),
     }
+}
+
+/// Whether an argument of ACL SETUSER consists of valid rules, none of which is a password or a hash.
+pub(super) fn is_plain_rule(argument: &[u8]) -> bool {
+    let editor = Editor {
+        catalog: catalog(),
+        configured_password: "",
+        allows_all_channels: false,
+        keeps_unknown_names: false,
+    };
+    // A selector may be spread over several arguments.
+    let rules = argument.strip_prefix(b"(").unwrap_or(argument);
+    words(rules.strip_suffix(b")").unwrap_or(rules)).all(|rule| {
+        let user = || User::locked("").with_rules(&editor, std::iter::once(rule));
+        !is_password_rule(rule) && user().is_ok()
+    })
 }
 
 fn editor(config: &Config) -> Editor<'_> {

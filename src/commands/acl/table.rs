@@ -60,6 +60,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             semantics: Semantics::NodeWide,
             plan: Plan::ClusterSetting,
             secrets: Some(|_, index| index > 1),
+            traits: &[Trait::Audited, Trait::CarriesRules],
             run: manage::setuser,
             ..ADMIN
         },
@@ -70,6 +71,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             args: &[USERNAME.many()],
             semantics: Semantics::NodeWide,
             plan: Plan::ClusterSetting,
+            traits: &[Trait::Audited],
             run: manage::deluser,
             ..ADMIN
         },
@@ -123,6 +125,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             semantics: Semantics::NodeWide,
             divergence: Some("A file without the default user leaves that user unchanged."),
             plan: Plan::ClusterSetting,
+            traits: &[Trait::Audited, Trait::CarriesRules],
             run: file::load,
             ..ADMIN
         },
@@ -130,6 +133,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             name: "save",
             summary: "Writes all users to this node's ACL file.",
             complexity: "O(N), N users",
+            traits: &[Trait::Audited],
             run: file::save,
             ..ADMIN
         },

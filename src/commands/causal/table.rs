@@ -213,6 +213,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 ],
                 semantics: Semantics::NodeWide,
                 plan: Plan::ClusterSetting,
+                traits: &[Trait::Audited],
                 run: policy::set,
                 ..LOCAL
             },
@@ -232,6 +233,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 args: &[Arg::string("prefix")],
                 semantics: Semantics::NodeWide,
                 plan: Plan::ClusterSetting,
+                traits: &[Trait::Audited],
                 run: policy::del,
                 ..LOCAL
             },

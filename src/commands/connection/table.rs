@@ -235,6 +235,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 complexity: "O(N), N open connections",
                 args: &[Arg::one_of("filter", &[Arg::string("ip:port"), FILTERS])],
                 divergence: Some(NO_CAPA),
+                traits: &[Trait::Audited],
                 run: kill::client_kill,
                 ..CommandSpec::new(Group::Connection, "2.4.0")
             },
@@ -268,6 +269,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     .maybe()
                     .since("6.2.0"),
                 ],
+                traits: &[Trait::Audited],
                 run: kill::client_pause,
                 ..CommandSpec::new(Group::Connection, "2.9.50")
             },
@@ -277,6 +279,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Ends a pause at once.",
                 complexity: "O(N), N paused connections",
+                traits: &[Trait::Audited],
                 run: kill::client_unpause,
                 ..CommandSpec::new(Group::Connection, "6.2.0")
             },

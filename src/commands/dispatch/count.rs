@@ -13,7 +13,7 @@ use crate::commands::error::CommandError;
 use crate::commands::redact::redacted;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::Flag;
-use crate::commands::{Group, Trait, latency_totals, transaction};
+use crate::commands::{Group, Trait, audit, latency_totals, transaction};
 use crate::metrics::Histogram;
 use crate::node::Node;
 use crate::node::status::stats::WorkerStats;
@@ -26,7 +26,7 @@ impl<E> Dispatch<'_, E> {
     pub(super) fn refuse(
         &self,
         session: &mut Session,
-        command: Option<&Command>,
+        (command, argv): (Option<&Command>, Argv<'_>),
         error: &CommandError,
         out: &mut Vec<u8>,
     ) -> Ended {
@@ -38,7 +38,9 @@ impl<E> Dispatch<'_, E> {
         if let Some(stats) = stats.filter(|_| !session.is_reported) {
             stats.rejected.add(1);
         }
-        self.node.stats.error(&error.to_string());
+        let text = error.to_string();
+        self.node.stats.error(&text);
+        audit::refused(self.node, session, argv, &text);
         error.write(&mut Reply::new(out, session.protocol));
         Ended::Replied
     }
@@ -56,7 +58,7 @@ impl<E> Dispatch<'_, E> {
         if self.elsewhere.is_some() {
             session.timing = Some(Timing::new(command.number, 0, error.is_some()));
         } else {
-            time_call(self.stats, command.number, 0, error.is_some());
+            time_call((self.stats, session), command.number, 0, error.is_some());
             latency_totals::defer(&mut session.unanswered, command);
         }
     }
@@ -130,7 +132,7 @@ pub(super) fn count(
         session.timing = Some(Timing::new(command.number, nanos, failed));
         return;
     }
-    time_call(stats, command.number, nanos, failed);
+    time_call((stats, session), command.number, nanos, failed);
     if session.script_since_us.is_none() {
         session.unanswered.nanos += nanos;
         if !session.in_exec {
@@ -162,7 +164,12 @@ pub(crate) fn report_end<'a>(
     timing: &Timing,
     request: impl FnOnce() -> Option<Argv<'a>>,
 ) {
-    time_call(stats, timing.command, timing.nanos, timing.failed);
+    time_call(
+        (stats, session),
+        timing.command,
+        timing.nanos,
+        timing.failed,
+    );
     if let Some(command) = Registry::get().by_number(timing.command) {
         latency_totals::record(stats, command, timing.nanos);
     }
@@ -205,10 +212,16 @@ pub(crate) fn report_calls(
             count_run(stats, command);
         }
         if !call.is_from_script {
+            audit::log_refusals(node, &call.refusals);
             continue;
         }
         count_call(stats, call.command);
-        time_call(stats, call.command, call.nanos, call.error.is_some());
+        time_call(
+            (stats, session),
+            call.command,
+            call.nanos,
+            call.error.is_some(),
+        );
         if let Some(words) = &call.words {
             let database = std::mem::replace(&mut session.database, call.database);
             session.script_since_us = Some(0);
@@ -247,7 +260,7 @@ fn count_call(stats: &WorkerStats, number: u16) {
 }
 
 #[inline]
-fn time_call(stats: &WorkerStats, number: u16, nanos: u64, failed: bool) {
+fn time_call((stats, session): (&WorkerStats, &Session), number: u16, nanos: u64, failed: bool) {
     if let Some(of) = stats.commands.get(usize::from(number)) {
         of.nanos.add(nanos);
         if let Some(bucket) = of.buckets.get(Histogram::bucket_of(nanos)) {
@@ -255,6 +268,7 @@ fn time_call(stats: &WorkerStats, number: u16, nanos: u64, failed: bool) {
         }
         if failed {
             of.failed.add(1);
+            audit::count_error(session, number);
         }
     }
 }

@@ -9,7 +9,7 @@ use super::{Dispatch, Ended, lookup};
 use crate::acl::Reason;
 use crate::commands::acl::{self, Origin};
 use crate::commands::elsewhere::Elsewhere;
-use crate::commands::{Acl, Command, CommandError, Trait, transaction};
+use crate::commands::{Acl, Command, CommandError, Trait, audit, transaction};
 use crate::node::{Node, Place};
 use crate::resp::Argv;
 use crate::session::{Login, Session};
@@ -42,6 +42,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             && let Err(mut error) = admit(self.node, session, (command, argv), is_within_rate)
         {
             if transaction::is_exec(command) {
+                for (_, queued) in transaction::queued(session) {
+                    audit::refused(self.node, session, queued, &error.to_string());
+                }
                 error = transaction::abort(session, &error);
             }
             Some((Some(command), error))
@@ -50,7 +53,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         };
         if let Some((command, error)) = refusal {
             let start = out.len();
-            let ended = self.refuse(session, command, &error, out);
+            let ended = self.refuse(session, (command, argv), &error, out);
             session.settle_reply(start, out);
             super::end_caching(session, argv);
             return ended;

@@ -32,6 +32,21 @@ pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Wait(Wait::Backup(ask)))
 }
 
+/// If this request can be the first of a backup or a restore, returns what follows the command's name in the audit
+/// log. A further page and a dry run begin none.
+pub(in crate::commands) fn opens_bulk(command: &Command, argv: Argv<'_>) -> Option<&'static str> {
+    let last = argv.iter().next_back()?;
+    let is = |word: &str| last.eq_ignore_ascii_case(word.as_bytes());
+    match (command.is(Trait::Restores), argv.len()) {
+        (false, _) if is("PAGE") || is("NEXT") => None,
+        (false, _) if is("SNAPSHOT") => Some(" SNAPSHOT"),
+        (true, 5) if is("DRYRUN") => None,
+        (true, 5..) if is("REPLACE") => Some(" REPLACE"),
+        (true, 5..) if is("ANEW") => Some(" ANEW"),
+        _ => Some(""),
+    }
+}
+
 /// Writes a backup page as the reply.
 pub fn write_page(reply: &mut Reply<'_>, page: &Page) {
     reply.map(6);

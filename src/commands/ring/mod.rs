@@ -13,8 +13,8 @@ pub(crate) mod report;
 mod status;
 mod table;
 
-pub(in crate::commands) use backup::merged_key;
 pub use backup::write_page;
+pub(in crate::commands) use backup::{merged_key, opens_bulk};
 pub(crate) use others::check_report;
 pub use plan::write_plan;
 pub(super) use table::COMMANDS;

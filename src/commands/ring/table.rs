@@ -160,6 +160,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                 ),
                 Arg::new("now", ArgKind::PureToken).with("NOW").maybe(),
             ],
+            traits: &[Trait::Audited],
             run: plan::stage,
             ..RING
         },
@@ -178,6 +179,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Commits the plan with this hash.",
             complexity: "O(P * N), P partitions, N nodes",
             args: &[Arg::string("hash")],
+            traits: &[Trait::Audited],
             run: plan::commit,
             ..RING
         },
@@ -186,6 +188,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 2,
             flags: CHANGES,
             summary: "Discards all staged changes.",
+            traits: &[Trait::Audited],
             run: plan::clear,
             ..RING
         },
@@ -204,6 +207,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             flags: CHANGES,
             summary: "Moves all seats off a node, by default this one.",
             args: &[Arg::string("node").maybe()],
+            traits: &[Trait::Audited],
             run: plan::drain,
             ..RING
         },
@@ -213,6 +217,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             flags: CHANGES,
             summary: "Lets a drained node, by default this one, hold seats again.",
             args: &[Arg::string("node").maybe()],
+            traits: &[Trait::Audited],
             run: plan::undrain,
             ..RING
         },
@@ -223,6 +228,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Removes a dead node permanently, giving up data that only it had.",
             complexity: "O(P * N), P partitions, N nodes",
             args: &[Arg::string("node"), Arg::word("anyway", "ANYWAY").maybe()],
+            traits: &[Trait::Audited],
             run: plan::lost,
             ..RING
         },
@@ -286,6 +292,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                     Arg::word("page", "PAGE"),
                 ],
             )],
+            traits: &[Trait::AuditedInBulk],
             run: backup::backup,
             ..RING
         },
@@ -310,7 +317,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                 )
                 .maybe(),
             ],
-            traits: &[Trait::Restores],
+            traits: &[Trait::Restores, Trait::AuditedInBulk],
             cells: Cells::Own(backup::cold_key),
             run: backup::restore,
             ..RING
@@ -326,6 +333,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                 Arg::block("one-way", &[Arg::string("node").with("TO").many()]).maybe(),
             ],
             divergence: Some("Rejected unless the node was started with --allow-faults."),
+            traits: &[Trait::Audited],
             run: cut::cut,
             ..RING
         },

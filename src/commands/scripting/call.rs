@@ -15,6 +15,7 @@ use super::library::{line_of, raised};
 use super::values;
 use super::watchdog::{Stop, Watchdog, stopped};
 use crate::commands::acl::{self, Origin};
+use crate::commands::audit::ScriptRefusals;
 use crate::commands::dispatch::{self, Ended};
 use crate::commands::registry::Command;
 use crate::commands::scratch::keys_of;
@@ -51,6 +52,7 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) protocol: Protocol,
     /// The error of the last command that failed. INFO has counted it.
     pub(super) last_error: Option<String>,
+    pub(super) refusals: ScriptRefusals,
 }
 
 const NOT_HERE: CommandError =
@@ -203,6 +205,7 @@ impl Calls<'_, '_> {
             Ok(from) => from,
             Err(error) => {
                 let text = error.to_string();
+                self.note_refusal(texts.argv(), &text);
                 self.count_error(&text);
                 return Ok(Err(self.last_error.insert(text).clone()));
             }
@@ -213,7 +216,27 @@ impl Calls<'_, '_> {
             _ => Ok(values::read(lua, reply)?),
         };
         self.context.reply.truncate(from);
+        // A transaction runs no audited command, but answers with an error in its place.
+        if let Err(text) = &value
+            && self.context.keys.stage.draft.is_some()
+        {
+            self.note_refusal(texts.argv(), text);
+        }
         Ok(value)
+    }
+
+    /// Keeps the error of an audited command. A seat does not know the client of a forwarded script, so it hands the
+    /// script back if it still can.
+    fn note_refusal(&mut self, argv: Argv<'_>, error: &str) {
+        let Context { session, keys, .. } = &*self.context;
+        if self.refusals.note(session, argv, error)
+            && session.login.is_forwarded
+            && !keys.stage.has_local_keys()
+            && self.cold.is_none()
+            && self.may_restart()
+        {
+            self.stray(NOT_HERE);
+        }
     }
 
     /// Runs a command, and returns the offset of its reply.

@@ -44,6 +44,7 @@ pub(super) use self::table::COMMANDS;
 pub(crate) use self::watchdog::begin_worker;
 use self::watchdog::{Stop, Watchdog};
 use super::args::integer;
+use super::audit::ScriptRefusals;
 use super::{Broadcast, Command, CommandError, Context, Flow, Outcome, Plan, Registry, Trait};
 use crate::node::Node;
 use crate::node::clients::functions::Callable;
@@ -288,6 +289,7 @@ fn run(
         has_strayed: false,
         protocol: Protocol::Resp2,
         last_error: None,
+        refusals: ScriptRefusals::default(),
         context,
     });
     let run = |engine: &mut Engine| execute(engine, &calls, program, argv.from(3));
@@ -307,9 +309,12 @@ fn run(
         engine::discard();
     }
     session.is_error_counted &= verdict.is_none() && calls.cold.is_none();
+    if calls.cold.is_none() && !matches!(verdict, Some((Stop::Move | Stop::Relock, _))) {
+        calls.refusals.finish(calls.context);
+    }
     let error = match (verdict, calls.cold) {
         (Some((stop @ (Stop::Move | Stop::Relock), _)), _) => {
-            session.script_move.is_wanted = stop == Stop::Move;
+            calls.context.session.script_move.is_wanted = stop == Stop::Move;
             return Ok(Flow::Hold);
         }
         (Some((Stop::Killed, line)), _) => program.located(&Stop::Killed.text(), line),

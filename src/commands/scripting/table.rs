@@ -115,6 +115,7 @@ const fn changes_functions(
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         semantics: Semantics::NodeWide,
         plan: Plan::ClusterSetting,
+        traits: &[Trait::Audited],
         ..of_functions(name, arity, summary, run)
     }
 }
@@ -124,6 +125,7 @@ const ADDS: &[Flag] = &[Flag::Write, Flag::Denyoom, Flag::Noscript];
 const FUNCTION: &[CommandSpec] = &[
     CommandSpec {
         flags: ADDS,
+        traits: &[Trait::Audited, Trait::CarriesCode],
         args: &[
             Arg::word("replace", "REPLACE").maybe(),
             Arg::string("function-code"),
@@ -146,6 +148,7 @@ const FUNCTION: &[CommandSpec] = &[
     },
     CommandSpec {
         flags: ADDS,
+        traits: &[Trait::Audited, Trait::CarriesCode],
         args: &[
             Arg::string("serialized-value"),
             Arg::one_of(
@@ -265,6 +268,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 tips: EVERYWHERE,
                 semantics: Semantics::NodeWide,
                 plan: Plan::Broadcast(Broadcast::FlushScripts),
+                traits: &[Trait::Audited],
                 ..about("flush", -2, "Empties the script cache.", flush)
             },
             CommandSpec {

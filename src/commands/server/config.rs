@@ -20,6 +20,12 @@ const CONSTANTS: &[(&str, &str)] = &[
     ("min-slaves-to-write", "0"),
 ];
 
+/// Whether this is one of the names of [`fixed`].
+pub(in crate::commands) fn is_fixed_setting(name: &str) -> bool {
+    let mut names = CONSTANTS.iter().map(|it| it.0).chain(["appendonly"]);
+    names.any(|it| it.eq_ignore_ascii_case(name))
+}
+
 /// The constants, and `appendonly`, which depends on the engine.
 fn fixed(
     context: &Context<'_>,

@@ -14,6 +14,7 @@ mod swapdb;
 mod table_about;
 mod table_admin;
 
+pub(super) use config::is_fixed_setting;
 pub(super) use introspect::categories;
 pub(super) use keys::usage_of;
 pub(super) use swapdb::COMMANDS as SWAPDB;

@@ -108,7 +108,6 @@ fn flush(context: &mut Context<'_>, argv: Argv<'_>, database: Option<Database>) 
     if !(args.is_done() || args.take("SYNC") || args.take("ASYNC")) || !args.is_done() {
         return Err(CommandError::Syntax);
     }
-    context.session.handle.log_flush(database.is_none());
     context
         .node
         .flush(&mut context.keys, database)

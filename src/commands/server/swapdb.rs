@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::commands::args::integer;
 use crate::commands::{
     Acl, Arg, CommandError, CommandSpec, Context, Flag, Flow, Group, KeySpec, Outcome, Plan,
-    Semantics,
+    Semantics, Trait,
 };
 use crate::node::keyspace::collection::views::Whole;
 use crate::node::{Deadline, Locked, Node, Refusal};
@@ -44,6 +44,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
          and refuses more than 1 GiB. As with RENAME, only the visible version of a key moves.",
     ),
     plan: Plan::SwapDb,
+    traits: &[Trait::Audited],
     run: swapdb,
     ..CommandSpec::new(Group::Server, "4.0.0")
 }];

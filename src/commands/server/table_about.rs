@@ -55,6 +55,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 semantics: Semantics::NodeWide,
                 plan: Plan::ClusterSetting,
                 secrets: Some(redact::is_secret_value),
+                traits: &[Trait::Audited, Trait::CarriesSettings],
                 run: config::config_set,
                 ..CommandSpec::new(Group::Server, "2.0.0")
             },
@@ -73,6 +74,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 summary: "Saves the current live settings to the configuration file.",
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+                traits: &[Trait::Audited, Trait::UsesSession],
                 run: config::config_rewrite,
                 ..CommandSpec::new(Group::Server, "2.8.0")
             },

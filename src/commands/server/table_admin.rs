@@ -76,6 +76,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "No changes follow, so it refuses replicas. The user must be allowed to read all keys.",
         ),
+        traits: &[Trait::Audited],
         run: snapshot::sync,
         ..CommandSpec::new(Group::Server, "1.0.0")
     },
@@ -121,6 +122,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "An unreachable member is flushed only up to its last contact. Its later writes survive.",
         ),
         plan: Plan::Broadcast(Broadcast::FlushDb),
+        traits: &[Trait::Audited],
         run: node::flushdb,
         ..CommandSpec::new(Group::Server, "1.0.0")
     },
@@ -139,6 +141,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "An unreachable member is flushed only up to its last contact. Its later writes survive.",
         ),
         plan: Plan::Broadcast(Broadcast::FlushAll),
+        traits: &[Trait::Audited],
         run: node::flushall,
         ..CommandSpec::new(Group::Server, "1.0.0")
     },
@@ -372,6 +375,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("abort", "ABORT").maybe().since("7.0.0"),
         ],
         divergence: Some("NOW and FORCE have no effect. Valkey's SAFE and FAILOVER are absent."),
+        traits: &[Trait::Audited],
         run: node::shutdown,
         ..CommandSpec::new(Group::Server, "1.0.0")
     },

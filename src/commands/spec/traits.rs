@@ -88,4 +88,14 @@ pub enum Trait {
     NamesScripts,
     /// Clients send it to a sentinel, so `client.sentinel_without_password` allows it before AUTH.
     ForSentinel,
+    /// Changes or exports the state of the cluster or the node, so each call goes to the audit log.
+    Audited,
+    /// Is sent for each page of a backup or each key of a restore. The audit log shows only the start and the end.
+    AuditedInBulk,
+    /// Its arguments or its errors hold ACL rules. The audit log shows those that are no password.
+    CarriesRules,
+    /// Its arguments are settings and their values. The audit log shows those that are known and not secret.
+    CarriesSettings,
+    /// An argument holds the code of libraries, which the audit log leaves out.
+    CarriesCode,
 }

@@ -9,6 +9,8 @@ use tokio::net::UnixStream;
 
 use super::failure::Failure;
 use super::guard::Credentials;
+use crate::acl::DEFAULT;
+use crate::commands::acl::may_run;
 use crate::commands::ring::name;
 use crate::commands::ring::report::{Field, Replies};
 use crate::node::Node;
@@ -24,6 +26,8 @@ pub(super) struct Client {
     pub(super) node: Arc<Node>,
     /// The node's name.
     pub(super) name: String,
+    /// The visitor's user.
+    user: Vec<u8>,
     /// `None` once a reply was left unread.
     stream: Option<UnixStream>,
 }
@@ -40,14 +44,22 @@ impl Client {
         let mut client = Self {
             node,
             name: own.unwrap_or_default(),
+            user: DEFAULT.into(),
             stream: Some(stream.map_err(|error| Failure::of_reply(&error))?),
         };
         if let Some(Credentials { user, password }) = credentials {
             client.call("AUTH", &[&user, &password]).await?;
+            client.user = user;
         } else if !client.node.is_open() {
             return Err(Failure::of_reply("NOAUTH Authentication required."));
         }
         Ok(client)
+    }
+
+    /// Whether the visitor may run a command. Trying it would leave a denial in ACL LOG.
+    pub(super) fn may_run(&self, words: &str) -> bool {
+        let account = self.node.users.account(&self.user);
+        account.is_some_and(|it| may_run(&it.user(), words))
     }
 
     /// Runs a command, whose first words are in `command`, and returns its reply.

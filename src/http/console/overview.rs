@@ -14,6 +14,7 @@ use crate::commands::ring::report::{
     Diagnosis, Finding, Settings, Status, Unanswered, add_unanswered,
 };
 use crate::resp::Value;
+use crate::types::ColdSort as _;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Overview {
@@ -75,7 +76,13 @@ pub(super) async fn report(
         Verdict::Healthy
     };
     // Events tell no more than repeated calls of RING STATUS, which this user may run.
-    let events = client.node.stats.events.lock().list(client.node.mono_ms());
+    let (stats, now_ms) = (&client.node.stats, client.node.mono_ms());
+    let mut events = stats.events.lock().list(now_ms);
+    // The audit log names users, addresses and prefixes, as ACL LOG does.
+    if client.may_run("ACL LOG") {
+        events.extend(stats.audit.recent(now_ms));
+        events.cold_sort_by_key(|(age_ms, _)| *age_ms);
+    }
     let events: Vec<Event> = events
         .into_iter()
         .map(|(age_ms, what)| Event { age_ms, what })

@@ -1,6 +1,7 @@
 //! What the node reports about itself.
 //!
 //! - `stats`, `cluster_stats`, `durations`, `memory`, `peers`: figures for INFO and /metrics.
+//! - `audit_log`: who has changed what.
 //! - `doctor`: RING DOCTOR.
 //! - `events`: recent joins and failovers.
 //! - `history`, `hot_keys`: RING TRAFFIC and RING HOTKEYS.
@@ -11,6 +12,7 @@
 //! - `readiness`, `freshness`: `/readyz`.
 //! - `redis_files`: data of Redis that waits for an import.
 
+pub(crate) mod audit_log;
 pub mod cluster_stats;
 pub mod doctor;
 pub(crate) mod durations;

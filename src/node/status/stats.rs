@@ -160,6 +160,7 @@ pub struct Stats {
     pub(super) policy_advice: super::policy_advice::PolicyAdvice,
     pub(crate) hot_keys: super::hot_keys::HotKeys,
     pub(crate) events: Mutex<super::events::Events>,
+    pub(crate) audit: super::audit_log::AuditLog,
     pub(crate) history: Mutex<super::history::Readings>,
     /// Connections accepted.
     pub connections: AtomicU64,

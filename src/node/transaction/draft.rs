@@ -35,6 +35,8 @@ pub(crate) struct Call {
     pub(crate) is_from_script: bool,
     pub(crate) nanos: u64,
     pub(crate) error: Option<String>,
+    /// For the audit log: the commands that this script was refused, with their errors.
+    pub(crate) refusals: Vec<(crate::session::AuditEntry, String)>,
 }
 
 /// A command about the whole keyspace or all nodes, which the connection runs for its transaction.

@@ -71,7 +71,6 @@ async fn flush(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) -> Value {
     if argv.len() > 2 || mode.is_some_and(|mode| mode != b"sync" && mode != b"async") {
         return error("ERR syntax error");
     }
-    sub.session.handle.log_flush(all);
     let mut sub = sub.with_default_timeout(FLUSH_TIMEOUT_MS);
     let nodes = sub.worker.plane.borrow().members().up;
     let calls = rpc::PrepareFlush::call(&()).to_each(&nodes);

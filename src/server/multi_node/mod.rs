@@ -24,8 +24,8 @@ use std::rc::Rc;
 use self::listing::Listing;
 use super::subrequests::{Subrequests, With, unexpected};
 use crate::commands::{
-    Group, Plan, SWAPDB_ON_CLUSTER, Scan, end_caching, report_end, report_start, resolve, show,
-    track_request,
+    Group, Plan, SWAPDB_ON_CLUSTER, Scan, audit, end_caching, report_end, report_start, resolve,
+    show, track_request,
 };
 use crate::membership::Capability;
 use crate::replication::Split;
@@ -46,7 +46,9 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, split: Split, is_new: bo
     }
     let (worker, argv, began) = (Rc::clone(&sub.worker), request.argv(), sub.now());
     let (node, stats) = (&worker.node, &worker.stats);
-    let command = resolve(argv).filter(|_| is_new && !sub.session.is_reported);
+    let command = resolve(argv);
+    let audited = command.and_then(|command| audit::cover(sub.session, command, argv));
+    let command = command.filter(|_| is_new && !sub.session.is_reported);
     let timing = command.map(|command| report_start(stats, sub.session, command));
     // Dispatch has counted a command that blocks on a single node, and has left its report to the end.
     let timing = timing.or_else(|| sub.session.timing.take());
@@ -60,6 +62,9 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, split: Split, is_new: bo
     let once = sub.session.quorum_once.take().map(With::Quorum);
     let mode = std::mem::take(&mut sub.session.reply_mode);
     let reply = run(&mut sub.with(once), split, argv).await;
+    if let Some(entry) = audited {
+        audit::uncover(node, sub.session, *entry, &reply);
+    }
     end_caching(sub.session, argv);
     if let Some(mut timing) = timing {
         if let Some(command) = command.filter(|_| is_exec) {

@@ -44,8 +44,8 @@ struct Snapshot {
     batch: usize,
 }
 
-/// Sends the file. The connection ends with it, as in Redis.
-pub(crate) async fn send(sub: &mut Subrequests<'_>) {
+/// Sends the file. The connection ends with it, as in Redis. Returns the result for the audit log.
+pub(crate) async fn send(sub: &mut Subrequests<'_>) -> Result<(), String> {
     sub.session.handle.blocked.store(true, Ordering::Relaxed);
     let mut sub = sub.with_default_timeout(TIMEOUT_MS);
     let sub = &mut sub.with([With::Reported(true), With::ReplyMode(ReplyMode::On)]);
@@ -56,7 +56,8 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) {
         && !sub.session.snapshot.takes_scan
     {
         let reply = sub.reply(|reply| reply.error(error));
-        return sub.parent.output.extend(reply);
+        sub.parent.output.extend(reply);
+        return Err(error.clone());
     }
     let mark = hex(&[(); END_MARK_BYTES / 2].map(|()| rng::random_u64() as u8));
     sub.parent.output.extend(format!("$EOF:{mark}\r\n").bytes());
@@ -70,7 +71,7 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) {
         sub.session.handle.id,
     );
     let (mut file, keys_with_siblings) = (snapshot.file, snapshot.keys_with_siblings);
-    match written {
+    match &written {
         Ok(()) => {
             tracing::info!(client, keys_with_siblings, "exported a snapshot");
             file.aux(SIBLINGS_FIELD, keys_with_siblings.to_string().as_bytes());
@@ -84,8 +85,9 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) {
         }
     }
     // The connection ends either way.
-    let _ = sub.socket.flush(sub.session, &mut sub.parent.output).await;
+    let sent = sub.socket.flush(sub.session, &mut sub.parent.output).await;
     sub.socket.is_gone = true;
+    written.and(sent.map_err(|error| error.to_string()))
 }
 
 /// Takes a snapshot of the cluster and returns its time, unless the client wants no keys.

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Pipeline;
-use crate::commands::Wait;
 use crate::commands::dispatch::Ended;
+use crate::commands::{Wait, audit};
 use crate::env::clock::sleep;
 use crate::env::net::has_ended;
 use crate::replication::Split;
@@ -15,7 +15,7 @@ use crate::server::multi_node::{self, script_search, snapshot, wait_command};
 use crate::server::socket::Socket;
 use crate::server::subrequests::Subrequests;
 use crate::server::suspend;
-use crate::session::{ScriptSearch, Session};
+use crate::session::{AuditEntry, ScriptSearch, Session};
 
 /// How long a client waits for a blocked client that it has woken, which may be stalled.
 const TURN_MAX: Duration = Duration::from_secs(1);
@@ -26,6 +26,7 @@ impl Pipeline {
     pub(crate) async fn wait(&mut self, session: &mut Session, socket: &mut Socket, ended: Ended) {
         let handle = Arc::clone(&session.handle);
         let blocked = handle.blocked.load(Ordering::Relaxed);
+        let audited = session.audit.waiting.take();
         match ended {
             Ended::Load(database, key) => self.load(session, database, &key).await,
             Ended::Hold if session.script_search == ScriptSearch::Wanted => {
@@ -50,7 +51,12 @@ impl Pipeline {
                 Box::pin(multi_node::run_next(sub, split, ended == Ended::Split)).await;
             }
             Ended::Wait(Wait::Snapshot) => {
-                Box::pin(snapshot::send(&mut Subrequests::new(self, session, socket))).await;
+                let sent =
+                    Box::pin(snapshot::send(&mut Subrequests::new(self, session, socket))).await;
+                let reply = sent
+                    .err()
+                    .map_or_else(String::new, |error| format!("-{error}"));
+                audit::answered(&self.worker.node, session, audited, reply.as_bytes());
             }
             Ended::Wait(Wait::ClusterBackup { begins }) => {
                 self.read_at = None;
@@ -58,7 +64,7 @@ impl Pipeline {
                 let reply = crate::server::snapshot::reply(&self.worker, handle.id, begins);
                 let (reply, start) = (Box::pin(reply).await, self.output.len());
                 reply.write(&mut Reply::new(&mut self.output, session.protocol));
-                session.settle_reply(start, &mut self.output);
+                self.end_wait(session, audited, start);
             }
             Ended::Wait(wait) => {
                 handle.unblock.store(0, Ordering::Relaxed);
@@ -70,12 +76,19 @@ impl Pipeline {
                 let (node, client) = (&self.worker.node, (&*session, &socket.stream));
                 suspend::wait(node, client, (wait, copies), &mut reply).await;
                 drop(reply);
-                session.settle_reply(start, &mut self.output);
+                self.end_wait(session, audited, start);
             }
             // `settle` has already waited for the other nodes.
             Ended::Again | Ended::Replied | Ended::Close | Ended::Sent => {}
         }
         handle.blocked.store(blocked, Ordering::Relaxed);
+    }
+
+    /// Reports the reply that begins at `start`, and applies CLIENT REPLY to it.
+    fn end_wait(&mut self, session: &mut Session, audited: Option<Box<AuditEntry>>, start: usize) {
+        let reply = self.output.get(start..).unwrap_or_default();
+        audit::answered(&self.worker.node, session, audited, reply);
+        session.settle_reply(start, &mut self.output);
     }
 
     /// Pauses a held command. A client that has left meanwhile may have written on a new connection. So CLIENT PAUSE

@@ -579,6 +579,37 @@ fn the_overview_has_errors_limits_and_policies() {
 }
 
 #[test]
+fn administrators_see_changes_and_failed_logins_among_the_events() {
+    let (_directory, server, mut wire, visitor) = single_node();
+    run(&mut wire, "ACL SETUSER watcher on >hush ~* +@all -acl");
+    run(&mut wire, "POLICY SET <b> LWW");
+    let refused = visitor.as_user("watcher:guess").get("/");
+    assert_eq!(refused.status, 401);
+    server.expect_output(&format!(
+        r#"login failed user="watcher" client="{}""#,
+        refused.from
+    ));
+    let events = visitor.data("overview")["events"].to_string();
+    let client = wire.stream().local_addr().unwrap();
+    for event in [
+        format!("AUTH by watcher at {}: WRONGPASS", refused.from),
+        format!("POLICY SET '<b>' LWW by default at {client}: OK"),
+        "ACL SETUSER watcher on (redacted) ".to_owned(),
+    ] {
+        assert!(events.contains(&event), "{event}: {events}");
+    }
+    let page = visitor.get("/").body;
+    assert!(
+        page.contains("POLICY SET '&lt;b&gt;'") && !page.contains("hush"),
+        "{page}"
+    );
+    assert_eq!(
+        visitor.as_user("watcher:hush").data("overview")["events"],
+        json!([])
+    );
+}
+
+#[test]
 fn keys_form_a_tree_and_a_partial_page_says_so() {
     let (_directory, _server, mut wire, visitor) = single_node();
     run(&mut wire, "MSET a*:x:1 v a*:x:2 v a*:y v ab:x:1 v top v");
@@ -590,9 +621,16 @@ fn keys_form_a_tree_and_a_partial_page_says_so() {
     let are_partial =
         || ["/keys", "/keys?prefix="].map(|it| visitor.get(it).body.contains("partial"));
     assert_eq!(are_partial(), [false; 2]);
-    let script = b"for i = 1, 15000 do redis.call('SET', 'many:' .. i, 'v') end";
-    assert!(!wire.call(&[b"EVAL", script, b"0"]).unwrap().is_error());
+    let heading = || visitor.get("/keys?prefix=").body;
+    assert!(heading().contains("<small>5 keys in database 0"));
+    // One script for all keys could exceed its time limit on a busy machine.
+    let script = b"for i = 1, 500 do redis.call('SET', 'many:' .. ARGV[1] .. '-' .. i, 'v') end";
+    for batch in 0..30 {
+        let reply = wire.call(&[b"EVAL", script, b"0", batch.to_string().as_bytes()]);
+        assert!(!reply.unwrap().is_error());
+    }
     assert_eq!(are_partial(), [true; 2]);
+    assert!(heading().contains("<small>at least 1"));
     let many = visitor.data("keys?prefix=many:");
     assert_eq!(many["counted"], many["omitted"].as_u64().unwrap() + 50);
 }
@@ -615,6 +653,13 @@ fn json_is_indented_and_a_stream_shows_its_groups() {
         json!([{"name": "mail", "consumers": 1, "pending": 1, "lag": 2}])
     );
     assert_eq!(contents["rows"][0]["values"][1]["text"], "[1,2]");
+    // The group and the stream's metadata are stored as elements too.
+    let page = visitor.get("/key?key=jobs").body;
+    assert!(
+        page.contains("3 items") && page.contains("the stream</td>"),
+        "{page}"
+    );
+    assert!(!page.contains(" elements"), "{page}");
     for path in ["/key?key=jobs", "/key?key=text"] {
         assert!(visitor.get(path).body.contains("[\n  1,\n  2\n]"), "{path}");
     }

@@ -5,6 +5,7 @@
 //! `DYNAMO_FAULT_SECONDS=10` sets the duration of every fault.
 
 mod all_nodes;
+mod audit;
 mod backups;
 mod basic_faults;
 mod bootstrap;

@@ -274,6 +274,10 @@ impl Cluster {
         server.map_or_else(String::new, Server::output)
     }
 
+    pub(crate) fn log(&self, n: usize) -> String {
+        self.nodes[n].server.as_ref().unwrap().log()
+    }
+
     pub(crate) fn peak_resident(&self, n: usize) -> u64 {
         self.nodes[n].server.as_ref().unwrap().peak_resident()
     }

@@ -102,9 +102,7 @@ fn secrets_come_from_files_and_are_never_shown() {
         shown.push(printed);
     }
 
-    let log = server.output();
-    assert!(log.len() < 8_000, "the start of the log is cut off");
-    shown.extend([log, fs::read_to_string(config).unwrap()]);
+    shown.extend([server.log(), fs::read_to_string(config).unwrap()]);
     for text in shown {
         assert!(!text.contains("hunter2"), "{text}");
     }

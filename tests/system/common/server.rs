@@ -215,6 +215,11 @@ impl Server {
         String::from_utf8_lossy(&text[from..]).into_owned()
     }
 
+    /// All of that output.
+    pub(crate) fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.log.path()).unwrap()).into_owned()
+    }
+
     /// Waits for this text in the output. A separate thread writes the log, so a line can follow its effect.
     pub(crate) fn expect_output(&self, text: &str) {
         let deadline = Instant::now() + START;

@@ -47,6 +47,21 @@ fn options_go_anywhere_and_redis_commands_keep_their_words() {
 }
 
 #[test]
+fn status_lists_the_capabilities_only_for_programs() {
+    let data = directory();
+    let server = Launch::memory(data.path()).start();
+    let lists = |option: &str| {
+        let (_, status, _) = run(
+            data.path(),
+            &format!("admin -p {} status{option}", server.port),
+        );
+        assert!(status.contains("members"), "{status}");
+        status.contains("capabilities")
+    };
+    assert_eq!([lists(""), lists(" --json")], [false, true]);
+}
+
+#[test]
 fn help_and_usage_errors_write_no_backup() {
     let (data, empty) = (directory(), directory());
     let server = Launch::memory(data.path()).start();

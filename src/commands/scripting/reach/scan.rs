@@ -158,7 +158,9 @@ impl<'t> Script<'_, 't> {
         };
         match (command.spec.keys, command.only_key) {
             _ if command.crosses_databases || !command.subcommands.is_empty() => false,
-            (KeySpec::None, _) => !command.is(Trait::SelectsDatabase),
+            (KeySpec::None, _) => {
+                !command.is(Trait::SelectsDatabase) && !command.is(Trait::Audited)
+            }
             // `redis.call('del', unpack(KEYS))`
             (KeySpec::Range { .. }, _)
                 if close == open + 7 && self.is_passed_to(b"unpack", open + 5) =>

@@ -54,6 +54,7 @@ pub(in crate::commands) fn call(
         is_from_script,
         nanos: 0,
         error: None,
+        refusals: Vec::new(),
     });
     let replayed = replayed_key(context, (command, argv), is_from_script);
     if let Some(key) = &replayed {

@@ -200,7 +200,7 @@ fn gauge(Limited { used, limit }: Limited, format: fn(u64) -> String) -> Markup 
 
 fn events(all: &[Event]) -> Markup {
     if all.is_empty() {
-        return html! { p.muted { "No member has joined, left or failed since this node started." } };
+        return html! { p.muted { "Nothing to show since this node started." } };
     }
     let rows =
         html! { @for it in all { tr { td.num { (millis(it.age_ms)) } td.wide { (it.what) } } } };
