@@ -2,14 +2,17 @@
 
 use std::fs;
 use std::process::{Command, Output};
-use std::thread::sleep;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use dynamo::node::status::doctor::AILMENTS;
 use tempfile::TempDir;
 
+use super::nodes::{figure, versions};
 use super::operations::admin;
-use crate::common::server::{Launch, Server, binary};
+use crate::common::server::{Launch, Server, binary, page};
+use crate::common::wire::{Wire, encode};
 use crate::common::writers::until;
 
 /// Each poll starts a process.
@@ -18,6 +21,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(150);
 /// Nodes with configuration files. Commands go to the first.
 struct Site {
     nodes: Vec<Option<Server>>,
+    launches: Vec<Launch>,
     directory: TempDir,
 }
 
@@ -30,6 +34,7 @@ impl Site {
         fs::write(data.join("dump.rdb"), b"REDIS0004\x00\x01k\x01v\xff").unwrap();
         let mut site = Self {
             nodes: Vec::new(),
+            launches: Vec::new(),
             directory,
         };
         for number in 1..=count {
@@ -52,6 +57,7 @@ impl Site {
             launch = launch.flag(format!("--seed=127.0.0.1:{}", self.first().port + 10_000));
         }
         self.nodes.push(Some(launch.start()));
+        self.launches.push(launch);
         self.until_status(&[name]);
     }
 
@@ -109,6 +115,23 @@ impl Site {
             .split("\n\n")
             .filter(|it| it.contains(&format!(": {name} (")));
         named.map(str::to_owned).collect()
+    }
+
+    /// Waits for a finding, and returns its commands.
+    fn advice(&self, finding: &str) -> Vec<String> {
+        let mut found = Vec::new();
+        until(finding, || {
+            found = self.findings(finding);
+            // A busy machine can make other nodes look silent for a moment.
+            found.len() == 1
+        });
+        commands(&found[0]).map(str::to_owned).collect()
+    }
+
+    fn until_cleared(&self, finding: &str) {
+        until(&format!("{finding} clears"), || {
+            self.findings(finding).is_empty()
+        });
     }
 
     /// Takes locks until the doctor has noticed them.
@@ -196,28 +219,26 @@ const ON_A_CLUSTER: &[Case] = &[
 fn follow_the_doctor(site: &mut Site, cases: &[Case]) {
     for (finding, selector, value, provoke) in cases {
         provoke(site);
-        let mut found = Vec::new();
-        until(finding, || {
-            found = site.findings(finding);
-            // A busy machine can make other nodes look silent for a moment.
-            found.len() == 1
-        });
-        let chosen: Vec<_> = commands(&found[0])
-            .filter(|it| it.contains(selector))
-            .collect();
-        assert!(!chosen.is_empty(), "{selector}: {found:?}");
+        let mut chosen = site.advice(finding);
+        chosen.retain(|it| it.contains(selector));
+        assert!(
+            !chosen.is_empty(),
+            "{selector}: {:?}",
+            site.findings(finding)
+        );
         for command in chosen {
             site.paste(&command.replace("VALUE", value).replace("NEWNODE", value));
         }
-        until(&found[0], || site.findings(finding).is_empty());
+        site.until_cleared(finding);
     }
 }
 
 #[test]
 #[ignore = "second tier: slow or timed"]
 fn each_advised_admin_command_has_a_case() {
-    // These advise only `status`, `explain`, or `lost` as for `node-silent`.
-    let mut covered = vec!["data-lacking", "deletes-remembered", "intents-pending"];
+    // The first needs 100,000 tombstones and a minute, and advises `lost` as `node-silent` does. The second has its
+    // own test.
+    let mut covered = vec!["deletes-remembered", "intents-pending"];
     covered.extend(ON_ONE_NODE.iter().chain(ON_A_CLUSTER).map(|it| it.0));
     for ailment in AILMENTS.iter().filter(|it| !covered.contains(&it.name)) {
         assert_eq!(commands(ailment.advice).next(), None, "{}", ailment.name);
@@ -236,15 +257,130 @@ fn the_remedies_for_a_cluster_clear_their_findings() {
     follow_the_doctor(&mut Site::start(3), ON_A_CLUSTER);
 }
 
+/// Runs transactions over several partitions until the connection ends.
+fn transact(mut wire: Wire, client: usize, committed: &AtomicUsize) {
+    let write = |n| encode(&[b"INCR", format!("{client}:{n}").as_bytes()]);
+    let writes = (0..8).flat_map(write).collect();
+    let request = [encode(&[b"MULTI"]), writes, encode(&[b"EXEC"])].concat();
+    while wire.send(&request).is_ok() && (0..10).all(|_| wire.read().is_ok()) {
+        committed.fetch_add(1, Relaxed);
+    }
+}
+
+#[test]
+#[ignore = "second tier: the finding takes ten seconds"]
+fn the_remedy_for_pending_intents_clears_them() {
+    let site = &mut Site::start(3);
+    let (wire, committed) = (&mut site.first().connect(), &AtomicUsize::new(0));
+    until("two nodes die between the phases of a commit", || {
+        for n in [1, 2] {
+            site.nodes[n].get_or_insert_with(|| site.launches[n].start());
+        }
+        site.until_stable(3);
+        scope(|scope| {
+            for client in 0..8 {
+                let wire = site.nodes[1 + client % 2].as_ref().unwrap().connect();
+                scope.spawn(move || transact(wire, client, committed));
+            }
+            let enough = committed.load(Relaxed) + 16;
+            until("transactions run", || committed.load(Relaxed) >= enough);
+            site.nodes[1..].fill_with(|| None);
+        });
+        // The first node now has all seats, and looks at their intents every second.
+        site.until_status(&["\"reachable\":1"]);
+        sleep(Duration::from_secs(3));
+        let is_reported = || !site.findings("intents-pending").is_empty();
+        until("the intents are reported, if there are any", || {
+            sleep(Duration::from_secs(1));
+            figure(wire, "transaction_intents") == 0 || is_reported()
+        });
+        is_reported()
+    });
+    let [lost] = &site.advice("intents-pending")[..] else {
+        panic!("one command is advised");
+    };
+    for name in ["n2", "n3"] {
+        site.paste(&lost.replace("NODE", name));
+    }
+    site.until_cleared("intents-pending");
+}
+
+/// A section of the page on deployment, with its subsections.
+fn procedure(heading: &str) -> &'static str {
+    let mut sections = include_str!("../../../docs/deployment.md").split("\n## ");
+    sections.find(|it| it.starts_with(heading)).unwrap()
+}
+
+/// The commands of that section.
+fn section(site: &Site, heading: &str) -> Vec<String> {
+    let all = commands(procedure(heading));
+    all.map(|it| it.replace("dynamo admin", &site.prefix()))
+        .collect()
+}
+
+#[test]
+#[ignore = "second tier: many changes of members"]
+fn the_disk_procedures_run_as_written() {
+    let site = &mut Site::start(3);
+    site.run("set kept 1");
+    let launch = site.launches[2].clone().set("http.enabled=true");
+    let until_ready_with_data = |site: &Site| {
+        site.until_stable(3);
+        until("/readyz", || page(launch.port + 2_000, "/readyz").0 == 200);
+        let copy = site.nodes[2]
+            .as_ref()
+            .unwrap()
+            .connect()
+            .ask("GETVERSIONS kept LOCAL");
+        assert_eq!(versions(copy.unwrap()).unwrap().1, ["1"]);
+    };
+
+    // Rebuild a node. While another owner is down, the doctor reports it.
+    let (_, rebuild) = procedure("Replace a disk")
+        .split_once("Rebuild a node")
+        .unwrap();
+    assert!(site.nodes[2].take().unwrap().terminate().0.success());
+    for entry in fs::read_dir(&launch.data).unwrap().map(Result::unwrap) {
+        if !rebuild.contains(&format!("`{}`", entry.file_name().display())) {
+            let path = entry.path();
+            fs::remove_dir_all(&path)
+                .or_else(|_| fs::remove_file(&path))
+                .unwrap();
+        }
+    }
+    site.kill(1, 1);
+    site.nodes[2] = Some(launch.start());
+    site.advice("data-lacking");
+    site.nodes[1] = Some(site.launches[1].start());
+    site.until_cleared("data-lacking");
+    until_ready_with_data(site);
+
+    // Replace a disk, first automatically, and then with the override.
+    for is_automatic in [true, false] {
+        site.run(&format!("config set cluster.auto_join {is_automatic}"));
+        site.kill(2, 2);
+        fs::remove_dir_all(&launch.data).unwrap();
+        let node = launch.spawn();
+        if !is_automatic {
+            let steps = section(site, "Replace a disk");
+            node.expect_output("is taken");
+            // A member that has just answered cannot be declared lost.
+            until(&steps[0], || {
+                sleep(POLL_PAUSE);
+                site.shell(&steps[0].replace("NODE", "n3")).status.success()
+            });
+            site.until_stable(2);
+            site.until_status(&["owns nothing, reachable"]);
+            site.paste(&steps[1].replace("NODE", "n3"));
+        }
+        site.nodes[2] = Some(node);
+        until_ready_with_data(site);
+    }
+}
+
 #[test]
 #[ignore = "second tier: many changes of members"]
 fn the_deployment_procedures_run_as_written() {
-    let section = |site: &Site, heading: &str| -> Vec<String> {
-        let mut sections = include_str!("../../../docs/deployment.md").split("\n## ");
-        let all = commands(sections.find(|it| it.starts_with(heading)).unwrap());
-        all.map(|it| it.replace("dynamo admin", &site.prefix()))
-            .collect()
-    };
     let site = &mut Site::start(4);
     site.run("set kept 1");
     for command in section(site, "Change a setting") {

@@ -67,7 +67,8 @@ catalog! {
         admin backup), stop it, empty its data directory, start it with --seed, and restore the backup. A single \
         node without keys only needs a restart. To keep them apart, remove the seed.";
     INTENTS: Warning "intents-pending", "Start the nodes that are down, or repair the network. The transactions then \
-        finish by themselves. If a node will never return, run `dynamo admin lost NODE`.";
+        finish by themselves. If the nodes will never return, run `dynamo admin lost NODE anyway` for each, which \
+        gives up the data that only they hold.";
     STRONG_PENDING: Warning "strong-pending", "Repeat POLICY SET: it waits, or names the member that holds up the \
         activation. Start the nodes that are down, or declare them lost.";
     STRONG_IGNORED: Warning "strong-ignored", "Run POLICY SET PREFIX STRONG, or remove the section from the file of \
@@ -86,8 +87,8 @@ catalog! {
         can then replace it. The old layout keeps serving.";
     LAYOUTS_DIFFER: Warning "layouts-differ", "Gossip is not reaching {}. Check that the peer port is reachable \
         in both directions.";
-    DATA_LACKING: Warning "data-lacking", "Keep the other owners running; the node rebuilds automatically. \
-        `dynamo admin status` shows the progress.";
+    DATA_LACKING: Warning "data-lacking", "Keep the other owners running. The node rebuilds automatically, and \
+        this finding counts the partitions that are left.";
     ZONE_LAG: Warning "zone-lag", "Check the link from {}, and the nodes of that zone. Until it catches up, losing \
         the first zone can lose these writes.";
     HINTS_NEAR_BOUND: Warning "hints-near-bound", "Bring back the owners that the hints are for, or declare them \
