@@ -251,11 +251,11 @@ def scripts(lab: Lab) -> Iterator[Result]:
 
 def gather_seats(lab: Lab, system: System, load: Sequence[object]) -> None:
     """Seats gather after 5 s of transactions across partitions, and a turn is shorter. A row measures the steady
-    state, so this runs an endless load, untimed, until they have. Valkey and older builds have nothing to wait for."""
+    state, so this runs an endless load, untimed, until they have. Valkey, older builds and one partition need none."""
 
     def is_spread() -> bool:
-        host: str | None = field(system.call("INFO"), "seats_gathered_on")
-        return host == ""
+        info = system.call("INFO")
+        return bool(field(info, "seats_gathered_on") == "" and field(info, "partitions") != "1")
 
     if lab.options.nodes == 3 and is_spread():
         with subprocess.Popen(list(map(str, load)), stdout=subprocess.DEVNULL) as driver:

@@ -48,7 +48,7 @@ def balanced_cluster(binary: str, mode: str, port: int) -> Iterator[list[Server]
         for number in 1, 2, 3:
             command = [binary, "server", "--port", "{port}", "--data-dir", "{dir}/data", "--allow-faults"]
             command += ["--seed", f"127.0.0.1:{nodes[0].port + 10000}"] if nodes else ["--found"]
-            node = Server(f"n{number}", [*command, f"--set=node.name=n{number}"])
+            node = Server(f"n{number}", [*command, f"--set=node.name=n{number}", "--set=cluster.partitions=1"])
             stack.callback(node.close)
             node.start()
             nodes.append(node)

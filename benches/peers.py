@@ -204,9 +204,9 @@ class Lab(contextlib.ExitStack):
         baseline = [start(engine, *settings, binary=self.options.baseline)] if self.options.baseline else []
         return [start(engine, *settings), self.valkey(*flags, replicas=2 if replicated else 0), *baseline]
 
-    def strong_contenders(self) -> list[System]:
+    def strong_contenders(self, *settings: str) -> list[System]:
         """All keys are strong, and Valkey fsyncs before each reply."""
-        ours, valkey, *baseline = self.contenders(DEFAULT_ENGINE, replicated=True, fsync="always")
+        ours, valkey, *baseline = self.contenders(DEFAULT_ENGINE, *settings, replicated=True, fsync="always")
         for cluster in ours, *baseline:
             cluster.call("POLICY", "SET", "", "STRONG")
         return [ours, valkey, *baseline]

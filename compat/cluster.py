@@ -60,7 +60,7 @@ class Member(Node):
         first_owners = {row["owners"].items[0].text for row in rows}
         gathered = re.search(rb"^seats_gathered_on:(\S+)", self.call("INFO", "dynamo").text, re.MULTILINE)
         seats = [gathered[1] if gathered else row["owners"].items[0].text for row in rows]
-        return len(first_owners) == size and seats == [row["seat"].text for row in rows]
+        return len(first_owners) == min(size, len(rows)) and seats == [row["seat"].text for row in rows]
 
 
 def fields(reply):

@@ -150,9 +150,12 @@ def no_waiting_job_is_lost() -> None:
 
 
 if __name__ == "__main__":
+    cluster = Cluster(BINARY, 3)
+    for member in cluster.nodes:
+        member.settings = Page("replace-redis").settings()
     with (
         tempfile.TemporaryDirectory(prefix="dynamo-one-address-") as directory,
-        Cluster(BINARY, 3) as cluster,
+        cluster,
         contextlib.closing(Processes(Path(directory))) as processes,
     ):
         address = free_port()

@@ -148,7 +148,7 @@ impl Scratch {
             token_key: *real.element_key(),
             context_key: real.context_key,
             actor: real.actor(),
-            actors: real.actors.lock().clone(),
+            actors: real.actors.read().clone(),
             clock_from: real.clock.last(),
             ceiling: crate::types::Hlc(u64::MAX >> 1),
             leased: crate::types::Hlc(0),

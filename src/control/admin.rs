@@ -225,6 +225,13 @@ impl Control {
             .into_iter()
             .map(|warning| warning.told(|node| self.name(node)));
         let mut warnings: Vec<String> = warnings.collect();
+        let copies = usize::from(next.partitions()) * next.replicas();
+        if next.members().len() > copies {
+            warnings.push(format!(
+                "cluster.partitions is {}, so only {copies} members get data",
+                next.partitions()
+            ));
+        }
         warnings.extend(self.commit_refusal());
         let (r, w) = {
             let config = self.node.config.load();

@@ -11,13 +11,14 @@ use super::{Control, gossip_bytes, links, state_file};
 use crate::membership::{
     Capabilities, Capability, Change, DRAINED_PREFIX, DetectorEffect, DetectorInput,
     Effect as GossipEffect, Input as GossipInput, JoinAnswer, LifecycleEffect, LifecycleInput,
-    Message, Namespace, REFUSES_PREFIX, Status, View as LifecycleView, drained, held_up,
+    Message, Namespace, REFUSES_PREFIX, Refusal, Status, View as LifecycleView, drained, held_up,
 };
 use crate::node::control::rebalance::Held;
 use crate::node::status::jobs::Job;
 use crate::peer::FrameKind;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::protocol::seat::Input as SeatInput;
+use crate::ring::CLASSIC_PARTITIONS_MIN;
 use crate::types::{Database, Hlc, MonoMs, NodeId, hex};
 
 /// The interval between attempts to save the state after a failure.
@@ -233,10 +234,16 @@ impl Control {
             return;
         }
         let asking = entry.id;
-        let input = LifecycleInput::JoinAsked {
-            entry: Box::new(entry),
+        let is_too_old = self.node.keyspace.partition_count() < CLASSIC_PARTITIONS_MIN
+            && !Capabilities::of(&entry).contains(Capability::FewPartitions);
+        let effects = if is_too_old {
+            let answer = JoinAnswer::Refused(Refusal::too_few_partitions());
+            vec![LifecycleEffect::Answer { to: asking, answer }]
+        } else {
+            let entry = Box::new(entry);
+            self.decide(LifecycleInput::JoinAsked { entry })
         };
-        for effect in self.decide(input) {
+        for effect in effects {
             let answer = match effect {
                 LifecycleEffect::Admit { entry } => {
                     tracing::info!(node = %asking, name = entry.name, "admitting a node");

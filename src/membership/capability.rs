@@ -70,6 +70,8 @@ pub(crate) enum Capability {
     LocalWrites = 33,
     /// More than 16 databases.
     Databases = 51,
+    /// Fewer than 64 partitions, and Merkle trees with subleaves.
+    FewPartitions = 46,
     /// Transactions that copy parts of long strings and of pending lists, and write patches.
     PartialCopies = 47,
     /// The commit in one round: its steps, and terms and commit records in ledgers.
@@ -112,6 +114,7 @@ impl Capability {
         Self::Strong,
         Self::LocalWrites,
         Self::Databases,
+        Self::FewPartitions,
         Self::PartialCopies,
         Self::OneRound,
         Self::Witnesses,
@@ -148,6 +151,7 @@ impl Capability {
             Self::Strong => "strong",
             Self::LocalWrites => "local-writes",
             Self::Databases => "databases",
+            Self::FewPartitions => "few-partitions",
             Self::PartialCopies => "partial-copies",
             Self::OneRound => "one-round",
             Self::Witnesses => "witnesses",

@@ -91,6 +91,15 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// The node could not decode the layout. Its release does not know this code either, and shows the text.
+    pub(crate) fn too_few_partitions() -> Self {
+        let text = "the cluster has fewer than 64 partitions, which needs release 0.5.0; upgrade this node";
+        Self::Other {
+            code: 6,
+            text: text.to_owned(),
+        }
+    }
+
     /// The message for operators.
     pub fn text(&self) -> String {
         match self {

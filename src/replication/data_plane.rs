@@ -148,7 +148,7 @@ impl DataPlane {
     pub(super) fn refresh_actors(&mut self) {
         let keyspace = &self.node.keyspace;
         if keyspace.actors_met() > self.actors.len() {
-            let actors = keyspace.actors.lock();
+            let actors = keyspace.actors.read();
             let new = actors.entries().get(self.actors.len()..);
             self.actors.extend_from_slice(new.unwrap_or_default());
         }

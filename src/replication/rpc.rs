@@ -115,6 +115,12 @@ fn serve(
             let bytes = bulk(out.written_from(0)).map_or(0, <[u8]>::len);
             node.repairs.compared_bytes.fetch_add(bytes as u64, Relaxed);
         }
+        Request::Subleaves((partition, leaves)) => {
+            let hashes = HashList(node.subleaf_hashes(partition, &leaves));
+            let bytes = size_of_val(hashes.0.as_slice());
+            node.repairs.compared_bytes.fetch_add(bytes as u64, Relaxed);
+            Subleaves::reply(&hashes, out);
+        }
         Request::SyncCells(Raw(body)) => return collection_sync::answer(node, locked, &body, out),
         Request::Enter(request) => match request.enter(node, locked) {
             Ok(ready) => Enter::reply(&ready, out),

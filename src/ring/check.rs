@@ -13,7 +13,7 @@ use crate::types::{NodeId, PartitionId};
 /// A rule that a layout breaks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// The number of partitions is not a power of two from 64 to 4096, or n is 0.
+    /// The number of partitions is not a power of two from 1 to 4096, or n is 0.
     Shape,
     /// The member list is empty, too long, not sorted by ID, or has duplicates.
     Members,

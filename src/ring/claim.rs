@@ -55,7 +55,7 @@ pub enum ClaimError {
     #[error("n must be at least 1")]
     NoReplicas,
     /// The number of partitions is out of range, or not a power of two.
-    #[error("{partitions} partitions: must be a power of two from 64 to 4096")]
+    #[error("{partitions} partitions: must be a power of two from 1 to 4096")]
     Partitions {
         /// The requested number.
         partitions: u16,

@@ -9,8 +9,11 @@ pub const MEMBERS_MAX: usize = 4096;
 /// The maximum length of a zone's name, which the encoding stores in one byte.
 pub const ZONE_BYTES_MAX: usize = 255;
 
-/// The fewest partitions: fewer than this cannot be spread evenly over a dozen nodes.
-pub const PARTITIONS_MIN: u16 = 64;
+/// The fewest partitions. With one, N nodes store everything and further nodes nothing.
+pub const PARTITIONS_MIN: u16 = 1;
+
+/// The fewest partitions that releases up to 0.4.0 accept.
+pub(crate) const CLASSIC_PARTITIONS_MIN: u16 = 64;
 
 /// The maximum number of partitions, with four slots each. More would only enlarge Merkle trees and
 /// layouts.

@@ -34,6 +34,7 @@ pub use check::{Violation, Warning};
 pub use claim::{ClaimError, claim};
 pub use codec::{BadLayout, decode, encode};
 pub use layout::{Layout, LayoutId};
+pub(crate) use member::CLASSIC_PARTITIONS_MIN;
 pub use member::{
     CAPACITY_MAX, Capacity, MEMBERS_MAX, Member, PARTITIONS_MAX, PARTITIONS_MIN, ZONE_BYTES_MAX,
 };

@@ -17,6 +17,7 @@ const STALL_MAX_MS: u64 = 10;
 
 thread_local! {
     static HAS_TWO_WORKERS: Cell<bool> = const { Cell::new(false) };
+    static HAS_ONE_PARTITION: Cell<bool> = const { Cell::new(false) };
     static HAS_SAFE_WRITES: Cell<bool> = const { Cell::new(false) };
     /// The number of zones of the running deployment. `None`: the run is no deployment.
     static ZONES: Cell<Option<u8>> = const { Cell::new(None) };
@@ -48,6 +49,14 @@ where
     OVERRIDE.set(Some(|config| config.storage.engine = Engine::Memory));
     let outcome = script(nodes, body);
     OVERRIDE.set(None);
+    outcome
+}
+
+/// Gives one partition to the clusters that `run` simulates.
+pub fn with_one_partition<T>(run: impl FnOnce() -> T) -> T {
+    HAS_ONE_PARTITION.set(true);
+    let outcome = run();
+    HAS_ONE_PARTITION.set(false);
     outcome
 }
 
@@ -88,6 +97,9 @@ pub(super) fn configure(host: Host, config: &mut Config) {
     config.peer.relay = RELAYS.get();
     if HAS_TWO_WORKERS.get() {
         config.node.workers = 2;
+    }
+    if HAS_ONE_PARTITION.get() {
+        config.cluster.partitions = 1;
     }
     if HAS_SAFE_WRITES.get() {
         config.client.safe_writes = SafeWrites::All;

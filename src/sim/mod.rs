@@ -45,7 +45,7 @@ pub use application::{
     simulate_long_outage, simulate_pubsub, simulate_sites, simulate_strong,
 };
 pub use cache::{Cache, Subscription};
-pub use conditions::{deployment, override_settings, script_in_memory};
+pub use conditions::{deployment, override_settings, script_in_memory, with_one_partition};
 pub use direct::{Outcome, simulate};
 pub use load::{Pace, Samples, load};
 pub use oracle::Violation;

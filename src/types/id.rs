@@ -114,7 +114,7 @@ impl fmt::Display for ClusterId {
 impl Slot {
     /// The partition that holds this slot when the ring is cut into `partitions` equal parts.
     ///
-    /// `partitions` is a power of two from 64 to 4096, as the configuration checks.
+    /// `partitions` is a power of two from 1 to 4096, as the configuration checks.
     pub fn partition(self, partitions: u16) -> PartitionId {
         PartitionId(self.0 / (super::SLOTS / partitions))
     }

@@ -30,6 +30,7 @@ mod long_transactions;
 mod lost_writes;
 mod merges;
 mod one_node_fails;
+mod one_partition;
 mod oracle;
 mod partial_failures;
 mod pipeline_order;

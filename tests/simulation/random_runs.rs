@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dynamo::sim::{
     Outcome, Variant, Workload, simulate, simulate_application, simulate_disk_limit,
-    simulate_long_outage, simulate_pubsub, simulate_sites, simulate_strong,
+    simulate_long_outage, simulate_pubsub, simulate_sites, simulate_strong, with_one_partition,
 };
 use parking_lot::Mutex;
 
@@ -19,6 +19,7 @@ pub(crate) enum Kind {
     Mixed,
     Application,
     Strong,
+    OnePartition,
     Local,
     LongOutage,
     DiskLimit,
@@ -33,6 +34,15 @@ impl Kind {
             Self::Mixed => simulate(seed, variant.bug()),
             Self::Application => simulate_application(seed, variant.bug()),
             Self::Strong => simulate_strong(seed, variant),
+            Self::OnePartition => {
+                let kind = if seed.is_multiple_of(2) {
+                    Self::Strong
+                } else {
+                    Self::Application
+                };
+                let outcome = with_one_partition(|| kind.simulate(seed.div_ceil(2), variant));
+                Outcome { seed, ..outcome }
+            }
             Self::DiskLimit => simulate_disk_limit(seed, variant),
             Self::Local => simulate_sites(seed, variant),
             Self::LongOutage => {
@@ -51,6 +61,7 @@ impl Kind {
             Self::Mixed => "promises_hold_on_fresh_seeds",
             Self::Application => "invariants_hold_on_fresh_seeds",
             Self::Strong => "strong_keys_on_fresh_seeds",
+            Self::OnePartition => "one_partition_on_fresh_seeds",
             Self::DiskLimit => "full_caches_on_fresh_seeds",
             Self::Local => "local_keys_on_fresh_seeds",
             Self::LongOutage => "long_outages_on_fresh_seeds",
@@ -69,7 +80,9 @@ impl Kind {
                     && it.faults.values().sum::<u64>() >= 10
                     && it.simulated_ms >= 100_000
             }),
-            Self::Application | Self::DiskLimit => all.all(|it| it.acknowledged >= 30),
+            Self::Application | Self::DiskLimit | Self::OnePartition => {
+                all.all(|it| it.acknowledged >= 30)
+            }
             Self::Strong | Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
             }
@@ -150,6 +163,11 @@ fn strong_keys_are_linearizable() {
 }
 
 #[test]
+fn one_partition_survives_outages() {
+    Kind::OnePartition.check(3..=3, Variant::Correct);
+}
+
+#[test]
 fn local_keys_converge() {
     Kind::Local.check(1..=1, Variant::Correct);
 }
@@ -195,6 +213,12 @@ fn invariants_hold_on_fresh_seeds() {
 #[ignore = "second tier: many seeds"]
 fn strong_keys_on_fresh_seeds() {
     Kind::Strong.search(12);
+}
+
+#[test]
+#[ignore = "second tier: many seeds"]
+fn one_partition_on_fresh_seeds() {
+    Kind::OnePartition.search(12);
 }
 
 #[test]

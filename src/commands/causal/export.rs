@@ -55,6 +55,6 @@ pub(crate) fn export_key(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Exp
 /// Concurrent increments and `HyperLogLog`s are merged into one value, so they do not count.
 fn has_sibling_strings(keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal> {
     let mut record = keys.record(key)?.into_read();
-    record.unite_hyperloglogs(keys.now, &keys.keyspace().actors.lock());
+    record.unite_hyperloglogs(keys.now, &keys.keyspace().actors.read());
     Ok(record.live_siblings(keys.now).count() > 1)
 }

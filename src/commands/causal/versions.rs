@@ -20,7 +20,7 @@ use crate::version::{ContextKey, History, decode_context, encode_context, lww_or
 /// Encodes a history of this key as a context token.
 fn token(context: &Context<'_>, key: &[u8], history: &History) -> String {
     let keyspace = context.keys.keyspace();
-    let actors = keyspace.actors.lock();
+    let actors = keyspace.actors.read();
     let secret = ContextKey(keyspace.context_key);
     encode_context(history, context.keys.database, key, &actors, &secret)
 }
@@ -33,7 +33,7 @@ fn seen(context: &Context<'_>, key: &[u8], token: &[u8]) -> Result<History, Comm
     let intern = |actor| {
         let kept = (!context.is_on_copies()).then(|| context.node.intern_actor(actor).ok());
         kept.flatten()
-            .unwrap_or_else(|| keyspace.actors.lock().intern(actor).0)
+            .unwrap_or_else(|| keyspace.actors.intern(actor))
     };
     decode_context(token, context.keys.database, key, &secret, intern).map_err(|error| {
         context
@@ -48,7 +48,7 @@ fn seen(context: &Context<'_>, key: &[u8], token: &[u8]) -> Result<History, Comm
 
 /// The live versions, starting with the one that GET returns.
 fn shown(context: &Context<'_>, record: &Record) -> Vec<Version> {
-    let actors = context.keys.keyspace().actors.lock();
+    let actors = context.keys.keyspace().actors.read();
     let mut versions: Vec<Version> = record.live_siblings(context.keys.now).cloned().collect();
     versions.sort_by(|a, b| lww_order((b.stamp, b.dot), (a.stamp, a.dot), &actors));
     versions
@@ -127,7 +127,7 @@ fn write_version(
         .keys
         .keyspace()
         .actors
-        .lock()
+        .read()
         .actor(version.dot.actor);
     let actor = actor.map_or_else(String::new, |actor| actor.to_string());
     let live = version.is_live(now);
@@ -230,7 +230,7 @@ pub(super) fn first_cold<'a>(
         options.any(|word| word.eq_ignore_ascii_case(option))
     };
     let reach = |collection: &Collection| {
-        let mut actors = keyspace.actors.lock().clone();
+        let mut actors = keyspace.actors.read().clone();
         let (secret, intern) = (ContextKey(keyspace.context_key), |actor| {
             actors.intern(actor).0
         });

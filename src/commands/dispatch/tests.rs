@@ -153,3 +153,23 @@ fn look_ups_are_counted_as_redis_counts_them() {
         assert_eq!(looked_up(line), found, "{line}");
     }
 }
+
+/// A command that took the lock would never return.
+#[test]
+fn commands_run_while_the_actor_table_is_locked() {
+    let mut bench = Bench::new();
+    let node = Arc::clone(&bench.node);
+    let _locked = node.keyspace.actors.lock();
+    bench.check(&[
+        ("HINCRBY h f 2", ":2"),
+        ("HINCRBY h f 3", ":5"),
+        ("EXPIRE h 100", ":1"),
+        ("HSET h g 1", ":1"),
+        ("HGET h f", "5"),
+        ("INCR n", ":1"),
+        ("EXPIRE n 100", ":1"),
+        ("INCR n", ":2"),
+        ("GET n", "2"),
+        ("DEL h n", ":2"),
+    ]);
+}

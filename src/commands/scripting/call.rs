@@ -12,6 +12,7 @@ use self::words::{collect, looked_up};
 use super::engine::Failure;
 use super::header::Flags;
 use super::library::{line_of, raised};
+use super::reach::is_one_tag;
 use super::values;
 use super::watchdog::{Stop, Watchdog, stopped};
 use crate::commands::acl::{self, Origin};
@@ -320,7 +321,9 @@ impl Calls<'_, '_> {
                 return Err(NOT_COPIED);
             }
         }
-        if command.spec.keys == KeySpec::All || sort::names_others(command, argv) {
+        // The patterns of SORT can name any key.
+        let has_all = || !is_copy && is_one_tag(node) && is_coordinated_here(node, keys, b"");
+        if command.spec.keys == KeySpec::All || sort::names_others(command, argv) && !has_all() {
             return Err(NOT_HERE);
         }
         let mut others = command

@@ -148,19 +148,29 @@ pub(crate) fn end_trials(node: &Node, session: &mut Session) {
     }
 }
 
+/// Whether all keys act as if they had one hash tag. A script that runs in place could not use an undeclared strong or
+/// local key, and would fail halfway.
+pub(super) fn is_one_tag(node: &Node) -> bool {
+    node.keyspace.partition_count() == 1 && {
+        let policies = node.keyspace.policies.load();
+        !policies.has_strong() && !policies.has_local()
+    }
+}
+
 /// Where this call of a script runs.
 pub(crate) fn placement(node: &Node, command: &Command, argv: Argv<'_>) -> Placement {
-    let reach = traits(node, command, argv).map(|(_, traits)| traits.reach);
-    let mut keys = command.keys(argv);
-    let tag = keys
-        .next()
-        .and_then(|key| Some(hash_tag(key)).filter(|tag| tag.len() < key.len()));
-    let is_tagged = tag.is_some_and(|tag| keys.all(|key| hash_tag(key) == tag));
-    match reach {
+    let is_tagged = || {
+        let mut keys = command.keys(argv);
+        keys.next().is_some_and(|first| {
+            let tag = hash_tag(first);
+            tag.len() < first.len() && keys.all(|key| hash_tag(key) == tag) || is_one_tag(node)
+        })
+    };
+    match traits(node, command, argv).map(|(_, traits)| traits.reach) {
         // The seat may know a script that this node does not. Otherwise it replies NOSCRIPT.
         None | Some(ScriptReach::Declared) => Placement::Declared,
         Some(ScriptReach::Open { from })
-            if is_tagged && (from.0 == 0 || from.0 <= node.mono_ms()) =>
+            if is_tagged() && (from.0 == 0 || from.0 <= node.mono_ms()) =>
         {
             Placement::Partition
         }

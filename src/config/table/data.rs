@@ -37,12 +37,12 @@ pub(super) const ROWS: &[Setting] = &[
     Setting {
         name: "cluster.partitions",
         default: "256",
-        allowed: "a power of two from 64 to 4096",
+        allowed: "a power of two from 1 to 4096",
         unit: "partitions",
-        doc: "Number of partitions. Fixed when the cluster is created.",
+        doc: "Number of partitions. Fixed when the cluster is created. With 1, the cluster is not sharded.",
         get: |c| c.cluster.partitions.to_string(),
         put: |c, text| {
-            let partitions = number::<u16>(text, 64..=4096).filter(|n| n.is_power_of_two());
+            let partitions = number::<u16>(text, 1..=4096).filter(|n| n.is_power_of_two());
             partitions.map(|n| c.cluster.partitions = n)
         },
         ..PLAIN

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::elements::Elements;
 use super::portable;
@@ -200,6 +200,8 @@ impl FrozenSpace {
         {
             let mut partition = keyspace.lock(id);
             let (images, tree, has_more) = shared.lock().take(partition.space_mut(self.database));
+            // Otherwise the next step could take the lock again before a waiting worker wakes up.
+            MutexGuard::unlock_fair(partition);
             self.images = images;
             self.preimages = has_more.then_some(shared);
             if let Some(tree) = tree {

@@ -2,7 +2,8 @@
 //!
 //! Every change of a key calls [`Space::preserve`] first. On the memory engine, that saves an image unless the backup's
 //! reader has passed the key. On the disk engine, it saves images until the reader or the next flush *seals* the space.
-//! Sealing copies the unflushed records, and opens a snapshot of the LSM tree for the rest.
+//! Sealing copies the unflushed records, a few pages under each hold of the lock. It then opens a snapshot of the LSM
+//! tree for the rest. No flush collects from the space before that, so the tree has no write from after the freeze.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 
 use crate::node::DiskEngine;
 use crate::node::keyspace::collection::slab::Collections;
+use crate::node::keyspace::lazy_free::free;
 use crate::node::keyspace::partition::Space;
 use crate::protocol::snapshot::Position;
 use crate::record::{self, Collection, Peek};
@@ -28,6 +30,9 @@ const IMAGE_BYTES: usize = 128;
 
 /// The reader copies about this much under one lock.
 const STEP_BYTES: usize = 1 << 20;
+
+/// Sealing visits this many pages of the memtable under one lock.
+const SEAL_PAGES: usize = 4;
 
 /// The content of a key at the instant of the snapshot.
 pub(super) enum Image {
@@ -98,10 +103,17 @@ impl Space {
         }
     }
 
-    /// Makes the open snapshots independent of the memtable. Call this before flushing the space to the LSM tree, and
-    /// before removing all its keys.
+    /// Makes the open snapshots independent of the memtable at once. Call this before removing all keys.
     pub(in crate::node) fn seal_snapshots(&mut self) {
-        self.for_each_snapshot(Preimages::seal);
+        self.for_each_snapshot(|it, space| it.seal(space, usize::MAX));
+    }
+
+    /// One step of [`Self::seal_snapshots`]. Returns true once all are sealed, so that the space may be flushed.
+    pub(in crate::node) fn continue_sealing(&mut self) -> bool {
+        if !self.snapshots.0.is_empty() {
+            self.for_each_snapshot(|it, space| it.seal(space, SEAL_PAGES));
+        }
+        self.snapshots.0.is_empty()
     }
 
     #[cold]
@@ -151,7 +163,8 @@ impl Preimages {
 
     fn preserve(&mut self, space: &mut Space, token: Token, key: &[u8]) {
         if self.budget.is_exceeded() {
-            (self.next, self.images) = (None, Images::new());
+            self.next = None;
+            free(std::mem::take(&mut self.images));
         }
         if self.next.is_none_or(|next| token < next) {
             return;
@@ -179,26 +192,38 @@ impl Preimages {
             .or_insert_with(|| (image_of(found, collections), 0));
     }
 
-    /// Copies the unread records that only the memtable has, and opens a snapshot of the LSM tree.
-    fn seal(&mut self, space: &mut Space) {
-        let Some(from) = self.next.take() else {
-            return;
-        };
+    /// Copies the records that only the memtable has, from the next unread pages. After the last page, opens a snapshot
+    /// of the LSM tree.
+    fn seal(&mut self, space: &mut Space, pages: usize) {
         // Read the flush epoch before opening the tree, because a running flush may end in between.
         let is_stored = self.durable.as_ref().map(|durable| durable.has());
-        for slot in space.table.iter().filter(|slot| slot.token >= from) {
-            if !is_stored.as_ref().is_some_and(|is| is(&slot.entry)) {
-                self.copy(slot.token, &slot.entry, &mut space.collections);
+        for _ in 0..pages {
+            let Some(from) = self.next else {
+                return;
+            };
+            for slot in space.table.page(from) {
+                if !is_stored.as_ref().is_some_and(|is| is(&slot.entry)) {
+                    self.copy(slot.token, &slot.entry, &mut space.collections);
+                }
+            }
+            self.next = space.table.page_end(from);
+            if self.next.is_none() {
+                let all = token_range(self.partition, self.database, Token(0), Token(u64::MAX));
+                self.tree = self
+                    .durable
+                    .as_ref()
+                    .map(|it| it.tree().pairs(&all.0, &all.1));
             }
         }
-        let (from, to) = token_range(self.partition, self.database, from, Token(u64::MAX));
-        self.tree = self.durable.as_ref().map(|it| it.tree().pairs(&from, &to));
     }
 
     /// Gives the reader the next images and the LSM tree, and says whether more images follow.
     pub(super) fn take(&mut self, space: &mut Space) -> (Images, Option<Pairs>, bool) {
         if self.durable.is_some() {
-            self.seal(space);
+            self.seal(space, SEAL_PAGES);
+            if self.next.is_some() {
+                return (Images::new(), None, true);
+            }
         }
         if let Some(from) = self.next {
             let (slots, next) = space.table.page_sorted(from);
@@ -234,4 +259,36 @@ fn image_of(found: &Entry, collections: &mut Collections) -> Image {
     }
     let shared = found.shared().cloned();
     Image::Record(shared.unwrap_or_else(|| Bytes::copy_from_slice(found.record())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::keyspace::fixture::Fixture;
+
+    #[test]
+    fn sealing_takes_bounded_steps_and_keeps_the_old_values_between_them() {
+        const KEYS: usize = 12_000;
+        let mut fixture = Fixture::new(1, false);
+        (0..KEYS).for_each(|n| fixture.set(&format!("k{n}"), "old", None));
+        let keyspace = Arc::clone(&fixture.keyspace);
+        let place @ (id, database) = (PartitionId(0), Database(0));
+        let budget = Arc::new(Budget::new(i64::MAX));
+        let frozen = Preimages::attach(keyspace.lock(id).space_mut(database), place, None, budget);
+        for step in 0.. {
+            let before = frozen.lock().images.len();
+            let is_sealed = keyspace.lock(id).space_mut(database).continue_sealing();
+            let copied = frozen.lock().images.len() - before;
+            assert!(copied <= SEAL_PAGES * 448, "step {step} copies {copied}");
+            if is_sealed {
+                break;
+            }
+            for n in (step..KEYS).step_by(50) {
+                fixture.set(&format!("k{n}"), "new", None);
+            }
+        }
+        let images = std::mem::take(&mut frozen.lock().images);
+        let is_old = |it: &Image| matches!(it, Image::Record(bytes) if bytes.ends_with(b"old"));
+        assert_eq!(images.values().filter(|it| is_old(&it.0)).count(), KEYS);
+    }
 }

@@ -18,8 +18,8 @@ const SCRIPTS_MAX: usize = 10_000;
 pub(crate) enum ScriptReach {
     /// It touches only the keys that its caller declares.
     Declared,
-    /// It may touch undeclared keys. It runs in place only if its declared keys share a hash tag, and not before
-    /// `from`.
+    /// It may touch undeclared keys. It runs in place only if its declared keys share a hash tag or the cluster has
+    /// one partition, and not before `from`.
     Open { from: MonoMs },
     /// It publishes or looks at the whole keyspace, or an earlier run has touched a key outside its hash tag.
     Wide,

@@ -6,7 +6,7 @@
 //!
 //! Invariants: a marker only grows. It never changes whether a dot above it is live or removed.
 
-pub(super) mod reclaim;
+pub(in crate::node) mod reclaim;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

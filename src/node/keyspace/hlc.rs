@@ -21,10 +21,15 @@ const SKEW_MAX_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The latest hybrid time assigned or seen, and its limit.
 #[derive(Debug)]
 pub struct HybridClock {
-    last: AtomicU64,
+    last: OwnCacheLine,
     /// The durable ceiling, less the room below it.
     limit: AtomicU64,
 }
+
+/// Every write changes the clock. On a shared line, that would evict its neighbours from the caches of other cores.
+#[derive(Debug)]
+#[repr(align(64))]
+struct OwnCacheLine(AtomicU64);
 
 /// How long the timestamps of a pinned command keep following the clock.
 const PINNED_MS: u64 = 5;
@@ -65,7 +70,7 @@ impl HybridClock {
     /// A clock that starts above `floor` and may run up to `ceiling`.
     pub fn new(floor: Hlc, ceiling: Hlc) -> Self {
         let clock = Self {
-            last: AtomicU64::new(floor.0),
+            last: OwnCacheLine(AtomicU64::new(floor.0)),
             limit: AtomicU64::new(0),
         };
         clock.granted(ceiling);
@@ -76,10 +81,10 @@ impl HybridClock {
     #[inline]
     pub fn tick(&self, wall: WallMs) -> Hlc {
         let limit = Hlc(self.limit.load(Ordering::Relaxed));
-        let mut last = self.last.load(Ordering::Relaxed);
+        let mut last = self.last.0.load(Ordering::Relaxed);
         loop {
             let next = next_hlc(Hlc(last), wall, limit);
-            match self.last.compare_exchange_weak(
+            match self.last.0.compare_exchange_weak(
                 last,
                 next.0,
                 Ordering::Relaxed,
@@ -95,18 +100,18 @@ impl HybridClock {
     /// exceeds the lease.
     #[inline]
     pub fn observe(&self, remote: Hlc) -> bool {
-        if remote.0 > self.last.load(Ordering::Relaxed) && !is_planted(Wrong::TimesStayAtHome) {
+        if remote.0 > self.last.0.load(Ordering::Relaxed) && !is_planted(Wrong::TimesStayAtHome) {
             if remote.0 > self.limit.load(Ordering::Relaxed) {
                 return false;
             }
-            self.last.fetch_max(remote.0, Ordering::Relaxed);
+            self.last.0.fetch_max(remote.0, Ordering::Relaxed);
         }
         true
     }
 
     /// The latest timestamp assigned or received.
     pub fn last(&self) -> Hlc {
-        Hlc(self.last.load(Ordering::Relaxed))
+        Hlc(self.last.0.load(Ordering::Relaxed))
     }
 
     /// The next ceiling to lease, if the clock is near the current one.

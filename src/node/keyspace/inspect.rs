@@ -58,11 +58,11 @@ impl Locked<'_> {
             Err(Refusal::WrongType) => {
                 let place = self.place(key);
                 if let Some(collection) = self.collection_at(place, key) {
-                    let actors = || self.keyspace.actors.lock().clone();
+                    let actors = || self.keyspace.actors.read().clone();
                     return Ok(collection.shown_kind(self.now, actors));
                 }
                 let record = self.record(key)?;
-                Ok(record.shown_kind(self.now, &self.keyspace.actors.lock()))
+                Ok(record.shown_kind(self.now, &self.keyspace.actors.read()))
             }
             Err(refusal) => Err(refusal),
         }
@@ -97,7 +97,7 @@ impl Locked<'_> {
             Err(Refusal::WrongType) => {
                 let place = self.place(key);
                 let found = self.collection_at(place, key);
-                let actors = || self.keyspace.actors.lock().clone();
+                let actors = || self.keyspace.actors.read().clone();
                 Ok(Some(found.and_then(|collection| {
                     collection.shown_deadline(self.now, actors)
                 })))
@@ -117,7 +117,7 @@ impl Locked<'_> {
         if let Ok(Peek::Collection(_) | Peek::Packed) = record::peek(bytes) {
             return self.fingerprint_of(key);
         }
-        let actors = keyspace.actors.lock();
+        let actors = keyspace.actors.read();
         let mut hasher = siphasher::sip::SipHasher13::new();
         // Hash the actor's ID, because its index differs between nodes.
         let mut note = |version: &Dot| {
@@ -159,7 +159,7 @@ impl Locked<'_> {
         let Some(collection) = self.collection_at(place, key) else {
             return MISSING;
         };
-        let actors = self.keyspace.actors.lock();
+        let actors = self.keyspace.actors.read();
         let mut hasher = siphasher::sip::SipHasher13::new();
         for (index, interval) in collection.clock().iter() {
             hasher.write_u64(actors.actor(index).map_or(0, |actor| actor.0));

@@ -219,7 +219,7 @@ impl<'a> Locked<'a> {
         match self.stage.minted_by {
             Some((known, name)) if known == actor => name,
             _ => {
-                let name = self.keyspace.actors.lock().actor(actor);
+                let name = self.keyspace.actors.read().actor(actor);
                 let name = name.map_or(0, |actor| actor.0);
                 self.stage.minted_by = Some((actor, name));
                 name

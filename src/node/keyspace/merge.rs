@@ -173,7 +173,7 @@ impl Locked<'_> {
         }
         let mut spelled = Vec::new();
         record::encode(&theirs, &mut spelled);
-        let actors = self.keyspace.actors.lock().len() as u32;
+        let actors = self.keyspace.actors.read().len() as u32;
         let actors: Vec<ActorIndex> = (0..actors).map(ActorIndex).collect();
         self.absorb(&Incoming {
             record: &spelled,

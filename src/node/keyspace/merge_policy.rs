@@ -73,7 +73,7 @@ impl Keyspace {
         };
         let mut versions: Vec<&Version> = read.unexpired_siblings(now).collect();
         {
-            let actors = self.actors.lock();
+            let actors = self.actors.read();
             versions.sort_by(|a, b| lww_order((b.stamp, b.dot), (a.stamp, a.dot), &actors));
         }
         let Some(&newest) = versions.first() else {
@@ -127,12 +127,12 @@ impl Keyspace {
         now: WallMs,
     ) -> Result<Option<Kind>, Refusal> {
         if self.merge_function(key, record, now).is_none() {
-            return Ok(record.shown_kind(now, &self.actors.lock()));
+            return Ok(record.shown_kind(now, &self.actors.read()));
         }
         let mut read = record.clone().into_read();
-        read.unite_hyperloglogs(now, &self.actors.lock());
+        read.unite_hyperloglogs(now, &self.actors.read());
         self.merge_siblings(key, &mut read, now)?;
-        Ok(read.shown_kind(now, &self.actors.lock()))
+        Ok(read.shown_kind(now, &self.actors.read()))
     }
 }
 

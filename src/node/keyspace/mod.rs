@@ -9,9 +9,10 @@
 //! - `expiry`, `eviction`, `flushdb`, `lazy_free`: removal of keys.
 //! - `scan`, `inspect`, `rewrites`, `blocked`: iteration, metadata, WATCH and wait queues.
 //! - `events`: keyspace notifications.
-//! - `hlc`, `policy`, `merge_policy`: the clock, conflict policies and their merge functions.
+//! - `actors`, `hlc`, `policy`, `merge_policy`: actors, the clock, conflict policies and their merge functions.
 //! - `prefetch`, `large_values`: optimisations.
 
+pub(super) mod actors;
 pub(super) mod blocked;
 pub(super) mod cold_filter;
 pub mod collection;
@@ -39,7 +40,7 @@ mod sums;
 pub(super) mod write;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -53,6 +54,7 @@ use super::storage::wal::barrier::Staged;
 use super::transaction::{LedgerKeys, Unconfirmed};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
+use actors::SharedActors;
 use collection::incremental_delete::IncrementalDeletes;
 use events::Events;
 use eviction::victims::{Eviction, Use};
@@ -115,9 +117,7 @@ pub struct Keyspace {
     /// A rollback was detected, and there is no new actor yet. Writes must not claim earlier dots.
     forgetful: AtomicBool,
     /// All known actors, by index.
-    pub actors: Arc<Mutex<ActorTable>>,
-    /// The length of `actors`.
-    pub(super) actors_met: AtomicUsize,
+    pub actors: Arc<SharedActors>,
     /// Assigns the timestamps of writes.
     pub clock: HybridClock,
     /// The state of tombstone GC.
@@ -174,8 +174,7 @@ impl Keyspace {
             context_key: founding.context_key,
             actor: AtomicU32::new(founding.actor.0),
             forgetful: AtomicBool::new(false),
-            actors_met: AtomicUsize::new(founding.actors.len()),
-            actors: Arc::new(Mutex::new(founding.actors)),
+            actors: Arc::new(SharedActors::new(founding.actors)),
             clock: HybridClock::new(founding.clock_from, founding.ceiling),
             floors,
             staged: Staged::default(),
@@ -204,11 +203,10 @@ impl Keyspace {
         ActorIndex(self.actor.load(Ordering::Relaxed))
     }
 
-    /// The number of known actors. Workers use it to validate their copy of the actor table without contending for its
-    /// lock.
+    /// The number of known actors. Workers use it to validate their copy of the actor table.
     #[inline]
     pub fn actors_met(&self) -> usize {
-        self.actors_met.load(Ordering::Acquire)
+        self.actors.count()
     }
 
     /// Whether the node has detected a rollback, and needs a new actor before it may extend an interval.

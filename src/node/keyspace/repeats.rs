@@ -25,7 +25,7 @@ impl Locked<'_> {
         };
         let floor = self.floor_at(place.partition);
         let dropped = self.partition(place.partition).last_dropped;
-        let actors = keyspace.actors.lock();
+        let actors = keyspace.actors.read();
         let is_seat = |actor| actors.actor(actor) == Some(repeat.seat);
         let has_relayed = node.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;
         let may_have_run = |actor| actor != keyspace.actor() || is_seat(actor) || has_relayed;

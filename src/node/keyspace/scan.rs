@@ -332,7 +332,7 @@ impl Locked<'_> {
         }
         let keyspace = self.keyspace();
         if marks {
-            let (last, actors) = (keyspace.clock.last(), keyspace.actors.lock().len());
+            let (last, actors) = (keyspace.clock.last(), keyspace.actors.read().len());
             let mut flushed = keyspace.flushed.load().as_ref().clone();
             for database in databases {
                 let index = usize::from(database.0);

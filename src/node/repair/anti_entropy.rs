@@ -14,22 +14,29 @@ pub mod status;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 pub use build::Hashing;
 
+use crate::node::keyspace::actors::SharedActors;
 use crate::node::keyspace::merge::{digest_in, digest_of};
 use crate::node::keyspace::partition::{Known, Partition, Space};
 use crate::node::{Locked, Place};
 use crate::protocol::anti_entropy::{DATABASES, HashTree, Row, UNREADY, contribution};
+use crate::protocol::partition_sync::{LEAVES, LeafId, SUBLEAVES, subleaves_of};
 use crate::record::{self, Collection, Peek};
 use crate::store::table::entry;
 use crate::types::{Actor, Database, PartitionId, Token, fetch};
-use crate::version::ActorTable;
 
 /// The digest of an undecodable record, so that it differs from an intact copy.
 const UNREADABLE: u64 = 1;
+
+/// With at most this many partitions, trees have subleaves. They then take up to 4 MiB for each database, which is
+/// twice as much as the leaves of 256 partitions. All members must agree on this number.
+const SUBLEAF_PARTITIONS_MAX: u16 = 8;
+
+/// The most leaves whose subleaves one request can ask for. The reply has 16 KiB, like a page of digests.
+pub(crate) const NARROWED_LEAVES_MAX: usize = 32;
 
 /// The Merkle tree of one database in one partition, if it has one.
 #[derive(Debug, Default)]
@@ -45,7 +52,7 @@ struct Kept {
     upto: Option<Token>,
     /// A cached prefix of the actor table.
     actors: SmallVec<[Actor; 8]>,
-    table: Arc<Mutex<ActorTable>>,
+    table: Arc<SharedActors>,
     tree: HashTree,
 }
 
@@ -129,10 +136,10 @@ impl Hashes {
 }
 
 impl Kept {
-    fn new(database: Database, table: &Arc<Mutex<ActorTable>>) -> Self {
+    fn new(database: Database, tree: HashTree, table: &Arc<SharedActors>) -> Self {
         Self {
             database,
-            tree: HashTree::default(),
+            tree,
             upto: Some(Token(0)),
             actors: SmallVec::new(),
             table: Arc::clone(table),
@@ -152,7 +159,7 @@ impl Kept {
     /// Copies the actor table's new entries into the cache.
     #[cold]
     fn meet(&mut self) {
-        let table = self.table.lock();
+        let table = self.table.read();
         let new = table.entries().get(self.actors.len()..);
         self.actors.extend_from_slice(new.unwrap_or_default());
     }
@@ -216,12 +223,12 @@ impl Partition {
     pub(in crate::node) fn restore_hashes(
         &mut self,
         trees: Vec<(Database, HashTree)>,
-        actors: &Arc<Mutex<ActorTable>>,
+        actors: &Arc<SharedActors>,
     ) {
         self.hashed = true;
         for (database, tree) in trees {
-            let mut kept = Kept::new(database, actors);
-            (kept.tree, kept.upto) = (tree, None);
+            let mut kept = Kept::new(database, tree, actors);
+            kept.upto = None;
             let Space {
                 table,
                 collections,
@@ -244,7 +251,7 @@ impl Partition {
         Some(&kept.tree)
     }
 
-    /// The hash of the leaf that covers this token, once the tree is complete.
+    /// The hash of the leaf or subleaf that covers this token, once the tree is complete.
     #[inline]
     fn leaf_hash(&self, database: Database, token: Token) -> Option<u64> {
         let Some(space) = self.space(database) else {
@@ -294,6 +301,27 @@ impl Locked<'_> {
 }
 
 impl crate::node::Keyspace {
+    /// Whether the Merkle trees have subleaves.
+    pub(crate) fn has_subleaves(&self) -> bool {
+        self.partition_count() <= SUBLEAF_PARTITIONS_MAX
+    }
+
+    /// The hashes of the subleaves of these leaves. `None` if a tree is incomplete, or a long script holds it.
+    pub(crate) fn subleaf_hashes(&self, id: PartitionId, leaves: &[LeafId]) -> Option<Vec<u64>> {
+        let is_valid = self.has_subleaves()
+            && id.0 < self.partition_count()
+            && leaves.len() <= NARROWED_LEAVES_MAX
+            && leaves.iter().all(|it| usize::from(it.1) < LEAVES);
+        let partition = is_valid.then(|| self.lock_unless_stuck(id).ok())??;
+        let mut hashes = Vec::with_capacity(leaves.len() * SUBLEAVES);
+        for (database, leaf) in leaves {
+            for token in subleaves_of(*leaf) {
+                hashes.push(partition.leaf_hash(*database, token)?);
+            }
+        }
+        Some(hashes)
+    }
+
     /// The digest of a key, if its leaf still has this hash. `None` also if the key is cold, or a long script holds it.
     pub(crate) fn digest_in_leaf(
         &self,
@@ -365,6 +393,16 @@ impl crate::node::Keyspace {
             }
         }
         hashes
+    }
+}
+
+impl crate::node::Node {
+    /// The hashes of the subleaves of these leaves. Empty if they are not ready, or the partition is being rebuilt.
+    pub(crate) fn subleaf_hashes(&self, id: PartitionId, leaves: &[LeafId]) -> Vec<u64> {
+        let hashes = self.keyspace.subleaf_hashes(id, leaves);
+        hashes
+            .filter(|_| !self.wholeness.lacks(id))
+            .unwrap_or_default()
     }
 }
 

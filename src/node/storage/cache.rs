@@ -164,6 +164,11 @@ impl DiskEngine {
             return false;
         }
         let count = usize::from(self.keyspace.partition_count());
+        // A sample of a large partition can have only dirty records.
+        (0..SAMPLE_PARTITIONS.div_ceil(count)).any(|_| self.evict_from_some(count, sampler))
+    }
+
+    fn evict_from_some(&self, count: usize, sampler: &mut Sampler) -> bool {
         let first = sampler.below(count);
         // A repair fills a few partitions at a time, and leaves the others empty.
         let evicted = (first..first + count).filter_map(|number| {
@@ -215,8 +220,8 @@ impl DiskEngine {
         let now = self.keyspace.use_clock.load(Ordering::Relaxed);
         let mut clean: Vec<(u32, Database, &Slot)> = Vec::new();
         for (database, space) in partition.spaces() {
-            let first = sampler.below(space.table.pages());
-            let pages = first..first + space.table.pages().min(SAMPLE_PAGES);
+            let first = sampler.below(space.table.sampled_pages());
+            let pages = first..first + space.table.sampled_pages().min(SAMPLE_PAGES);
             for slot in pages.flat_map(|page| space.table.sample_page(page as u64)) {
                 let found = &slot.entry;
                 // Evicting a collection during an incremental delete would restart that delete each time.

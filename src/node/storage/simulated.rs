@@ -81,7 +81,7 @@ impl DiskEngine {
             if u64::from(id.0) == pause_at {
                 pause(WITHIN_FLUSH_MS).await;
             }
-            changes.extend(self.collect_into(&mut flush, id));
+            changes.extend(self.collect(&mut flush.collected, std::iter::once(id)));
         }
         pause(WITHIN_FLUSH_MS).await;
         // Wait here for the log's backlog and for open write batches. The ingestion would wait by blocking this thread,

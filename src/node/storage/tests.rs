@@ -18,6 +18,7 @@ mod index;
 mod ingestion;
 mod lagging;
 mod large;
+mod large_partition;
 mod later_formats;
 mod order;
 mod partial;

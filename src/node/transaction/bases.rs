@@ -61,7 +61,7 @@ impl LedgerView<'_> {
                 let local = |dot: Dot| {
                     let mut actors = deltas.actors.iter();
                     let (_, actor) = actors.find(|(index, _)| *index == u64::from(dot.actor.0))?;
-                    Some(Dot::new(keyspace.actors.lock().index(*actor)?, dot.hlc))
+                    Some(Dot::new(keyspace.actors.read().index(*actor)?, dot.hlc))
                 };
                 all.extend(deltas.patches().filter_map(|(key, patch)| {
                     Some(Dependent {

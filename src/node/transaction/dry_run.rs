@@ -229,12 +229,12 @@ pub(in crate::node) fn record_of(write: &Write) -> Option<Record> {
 fn actors_of(keys: &Locked<'_>, writes: &[Write]) -> Vec<(u64, Actor)> {
     let keyspace = keys.keyspace();
     if keyspace.actors_met() <= FEW_ACTORS {
-        let table = keyspace.actors.lock();
+        let table = keyspace.actors.read();
         return (0..).zip(table.entries().iter().copied()).collect();
     }
     let records = writes.iter().filter_map(record_of);
     let used: BTreeSet<ActorIndex> = records.flat_map(|it| portable::named(&it)).collect();
-    let table = keyspace.actors.lock();
+    let table = keyspace.actors.read();
     used.into_iter()
         .filter_map(|index| Some((u64::from(index.0), table.actor(index)?)))
         .collect()

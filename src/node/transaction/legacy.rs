@@ -246,7 +246,7 @@ pub(crate) fn history_of(keys: &mut Locked<'_>, key: &Key) -> Result<Text, Refus
     let (record, _) = keys.versions(name)?;
     let mut history = record.history().clone();
     record.dots().for_each(|dot| history.insert_dot(dot));
-    let bytes = portable::encode_bare_history(history, &keys.keyspace().actors.lock());
+    let bytes = portable::encode_bare_history(history, &keys.keyspace().actors.read());
     Ok(bytes.ok_or(CodecError::Unknown)?.into())
 }
 

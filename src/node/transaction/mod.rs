@@ -145,7 +145,7 @@ pub(crate) fn new_owner(node: &Node, since: Hlc) -> Owner {
 
 /// The name under which this node writes.
 pub(crate) fn own_actor(keyspace: &Keyspace) -> Actor {
-    let actor = keyspace.actors.lock().actor(keyspace.actor());
+    let actor = keyspace.actors.read().actor(keyspace.actor());
     actor.unwrap_or(Actor(0))
 }
 

@@ -69,7 +69,7 @@ impl Replica {
     /// `None`: a member is too old to answer with digests.
     pub(crate) fn of(node: &Node) -> Option<Self> {
         let (keyspace, view) = (Arc::clone(&node.keyspace), node.view.load_full());
-        let actors = keyspace.actors.lock().clone();
+        let actors = keyspace.actors.read().clone();
         view.supports(Capability::LocalCopies).then_some(Self {
             keyspace,
             view,
@@ -157,7 +157,7 @@ impl Replica {
             } else {
                 LocalCopy::Record(keys.record(name).ok()?)
             };
-            (self.keyspace.actors.lock().len() == self.actors.len()).then_some((snapshot, copy))
+            (self.keyspace.actors.read().len() == self.actors.len()).then_some((snapshot, copy))
         })
     }
 

@@ -101,7 +101,7 @@ fn string_parts(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option<Con
 pub(super) fn digest_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<u64> {
     let place = keys.place(name);
     let collection = keys.collection_at(place, name)?;
-    collection.digest(keys.keyspace().actors.lock().entries())
+    collection.digest(keys.keyspace().actors.read().entries())
 }
 
 /// The smallest excerpt of a collection, for an executor on this node, which can add elements without a round trip.
@@ -209,10 +209,10 @@ fn record_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
     let record = keys.encoded_at(place, name)?;
     let mut bytes = Vec::with_capacity(record.len() + 32);
     if record.len() > QUICK_BYTES {
-        let actors = actors.lock().clone();
+        let actors = actors.read().clone();
         portable::encode(&record, &actors, &mut bytes)?;
     } else {
-        portable::encode(&record, &actors.lock(), &mut bytes)?;
+        portable::encode(&record, &actors.read(), &mut bytes)?;
     }
     Some(bytes.into())
 }

@@ -197,7 +197,7 @@ impl Sources {
 
 fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), Refusal> {
     let actors = &copies.keyspace().actors;
-    let record = snapshot::decode(bytes, |actor| Some(actors.lock().intern(actor).0));
+    let record = snapshot::decode(bytes, |actor| Some(actors.intern(actor)));
     let (record, place) = (record.ok_or(CodecError::Unknown)?, copies.place(name));
     copies.put(place, name, &record, record.last(), false);
     Ok(())

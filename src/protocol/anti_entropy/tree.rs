@@ -3,8 +3,10 @@
 //! Each database of a partition has one tree. Its leaves cover a fixed number of token ranges, and
 //! an inner hash is the XOR of its children. The root is stored, because it is read often. The
 //! middle level is rarely needed, and is computed on demand.
+//!
+//! With few partitions, a leaf covers thousands of keys. The tree then has a further level, the *subleaves*.
 
-use crate::protocol::partition_sync::{LEAVES, leaf_of};
+use crate::protocol::partition_sync::{LEAVES, SUBLEAVES, leaf_of, subleaf_of};
 use crate::types::{Database, Token, fetch};
 
 /// The number of children of an inner hash.
@@ -23,15 +25,34 @@ pub struct HashTree {
     root: u64,
     /// `None` until the first key arrives, because most databases stay empty.
     leaves: Option<Box<[u64; LEAVES]>>,
+    /// `None` if the tree has no such level. Empty until the first key arrives.
+    subleaves: Option<Box<[u64]>>,
 }
 
 impl PartialEq for HashTree {
     fn eq(&self, other: &Self) -> bool {
-        self.root == other.root && self.all() == other.all()
+        self.root == other.root && self.all() == other.all() && self.filled().eq(other.filled())
     }
 }
 
 impl HashTree {
+    /// An empty tree.
+    pub(crate) fn new(has_subleaves: bool) -> Self {
+        Self {
+            subleaves: has_subleaves.then(Box::default),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn has_subleaves(&self) -> bool {
+        self.subleaves.is_some()
+    }
+
+    /// The hashes of the lowest level. May be empty if all are 0.
+    fn lowest(&self) -> &[u64] {
+        self.subleaves.as_deref().unwrap_or(self.all())
+    }
+
     #[inline]
     fn all(&self) -> &[u64; LEAVES] {
         self.leaves.as_deref().unwrap_or(&[0; LEAVES])
@@ -53,9 +74,22 @@ impl HashTree {
     /// Adds or removes a key's contribution.
     #[inline]
     pub fn toggle(&mut self, token: Token, contribution: u64) {
-        if let Some(hash) = self.all_mut().get_mut(usize::from(leaf_of(token))) {
-            *hash ^= contribution;
-            self.root ^= contribution;
+        self.toggle_subleaf(subleaf_of(token), contribution);
+    }
+
+    #[inline]
+    fn toggle_subleaf(&mut self, number: usize, by: u64) {
+        if let Some(hash) = self.all_mut().get_mut(number / SUBLEAVES) {
+            *hash ^= by;
+            self.root ^= by;
+        }
+        if let Some(subleaves) = &mut self.subleaves {
+            if subleaves.is_empty() {
+                *subleaves = vec![0; LEAVES * SUBLEAVES].into();
+            }
+            if let Some(hash) = subleaves.get_mut(number) {
+                *hash ^= by;
+            }
         }
     }
 
@@ -66,26 +100,36 @@ impl HashTree {
         if let Some(leaf) = self.all().get(usize::from(leaf_of(token))) {
             fetch(leaf);
         }
-    }
-
-    /// The index and hash of each nonzero leaf.
-    pub fn filled(&self) -> impl Iterator<Item = (u16, u64)> {
-        let all = (0..).zip(*self.all());
-        all.filter(|(_, hash)| *hash != 0)
-    }
-
-    /// Restores a leaf that [`Self::filled`] returned.
-    pub fn fill(&mut self, number: u16, hash: u64) {
-        if let Some(leaf) = self.all_mut().get_mut(usize::from(number)) {
-            let before = std::mem::replace(leaf, hash);
-            self.root ^= before ^ hash;
+        if let Some(subleaf) = self
+            .subleaves
+            .as_ref()
+            .and_then(|it| it.get(subleaf_of(token)))
+        {
+            fetch(subleaf);
         }
     }
 
-    /// The hash of the leaf that covers this token.
+    /// The index and value of each nonzero hash of the lowest level.
+    pub fn filled(&self) -> impl Iterator<Item = (u16, u64)> {
+        let all = (0..=u16::MAX).zip(self.lowest().iter().copied());
+        all.filter(|(_, hash)| *hash != 0)
+    }
+
+    /// Restores a hash that [`Self::filled`] returned.
+    pub fn fill(&mut self, number: u16, hash: u64) {
+        let number = usize::from(number);
+        let by = self.lowest().get(number).unwrap_or(&0) ^ hash;
+        let width = if self.has_subleaves() { 1 } else { SUBLEAVES };
+        self.toggle_subleaf(number * width, by);
+    }
+
+    /// The lowest hash that covers this token.
     #[inline]
     pub(crate) fn leaf(&self, token: Token) -> Option<u64> {
-        self.all().get(usize::from(leaf_of(token))).copied()
+        match &self.subleaves {
+            Some(subleaves) => Some(subleaves.get(subleaf_of(token)).copied().unwrap_or(0)),
+            None => self.all().get(usize::from(leaf_of(token))).copied(),
+        }
     }
 
     /// The hash of everything.

@@ -54,6 +54,7 @@ pub use codec::{
 pub use compare::{Difference, compare};
 pub use interface::{Effect, Input, JobId, Purpose};
 pub use leaves::{LEAVES, Leaves, leaf_of};
+pub(crate) use leaves::{LeafId, SUBLEAVES, subleaf_of, subleaves_of};
 pub use machine::{AFTER_MS, BEHIND_MS, Exchanges, PAGE_ITEMS, PARTIAL_MS, RETRY_MS, RUNNING_MAX};
 pub use reply::{Absence, decode_reply, encode_reply};
 

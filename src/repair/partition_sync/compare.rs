@@ -6,8 +6,9 @@
 use std::rc::Rc;
 
 use super::RepairDriver;
+use crate::node::repair::anti_entropy::NARROWED_LEAVES_MAX;
 use crate::protocol::anti_entropy::{Descent, Row};
-use crate::protocol::partition_sync::{Input, JobId, Leaves};
+use crate::protocol::partition_sync::{Input, JobId, Leaves, Stretch};
 use crate::repair::anti_entropy::last_compared;
 use crate::repair::tree_builder::Priority;
 use crate::replication::rpc::{self, RpcError};
@@ -57,6 +58,34 @@ impl RepairDriver {
                 return Ok(None);
             }
         }
+    }
+
+    /// Cuts a range after its first leaves, and narrows those to the subleaves that differ. Returns the range as it is
+    /// if either side has no subleaves.
+    pub(super) async fn narrow(&self, job: JobId, stretch: Stretch) -> Result<Stretch, RpcError> {
+        let node = &self.worker.node;
+        let leaves = stretch
+            .leaves
+            .as_ref()
+            .filter(|_| node.keyspace.has_subleaves());
+        let pair = self.machine.borrow().pair(job);
+        let Some((leaves, (with, partition))) = leaves.zip(pair) else {
+            return Ok(stretch);
+        };
+        let (first, to) = leaves.first_leaves((stretch.from, stretch.to), NARROWED_LEAVES_MAX);
+        let call = rpc::Subleaves::call(&(partition, first.clone()));
+        self.repair.note_compared(call.body_bytes());
+        let theirs = self.worker.call(with, &call).await?.0;
+        // The local hashes come last, as in `differing`.
+        let ours = node.subleaf_hashes(partition, &first);
+        Ok(match Leaves::narrowed(&first, &ours, &theirs) {
+            Some(narrowed) => Stretch {
+                to,
+                leaves: Some(narrowed.into()),
+                ..stretch
+            },
+            None => stretch,
+        })
     }
 
     /// Requests a peer's hashes for these rows.

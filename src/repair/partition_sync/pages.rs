@@ -41,6 +41,10 @@ impl RepairDriver {
                 self.worker.node.await_flusher().await;
             }
         }
+        let stretch = match self.narrow(job, stretch).await {
+            Ok(stretch) => stretch,
+            Err(error) => return self.fail(job, error.into()),
+        };
         self.worker.node.keyspace.wait_while_stuck(partition).await;
         let began_us = self.worker.node.mono_us();
         let lost = self.worker.node.keyspace.floors.lost();

@@ -12,6 +12,7 @@ use crate::membership::Capability;
 use crate::node::keyspace::flushdb::Fixed;
 use crate::protocol::anti_entropy::Row;
 use crate::protocol::gc::retirement::Presence;
+use crate::protocol::partition_sync::LeafId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::protocol::transaction::{Key, TransactionId};
 use crate::protocol::{activation, copies, pubsub, receipts, snapshot};
@@ -123,6 +124,8 @@ rpcs! {
 
     /// Returns rows of Merkle trees.
     Hashes "hashes": Vec<Row> => HashList, Batch;
+    /// Returns the hashes below some leaves, or none if the receiver's trees are not ready.
+    Subleaves "subleaves": (PartitionId, Vec<LeafId>) => HashList, Batch, FewPartitions;
     /// Syncs one page of a partition. The reply is that of `protocol::partition_sync`, or empty to ask for the
     /// unabridged floor.
     SyncPage "exchange": PageOffer => Raw, Task;

@@ -171,6 +171,7 @@ impl Arguments for PageOffer {
         let mut words: Words = smallvec![body, mode.into()];
         words.extend(self.floor.clone());
         words.extend(self.leaves.as_deref().map(Leaves::encode));
+        words.extend(self.leaves.as_deref().and_then(Leaves::encode_masks));
         words
     }
 
@@ -183,9 +184,12 @@ impl Arguments for PageOffer {
                 _ => SyncMode::Normal,
             },
             floor: words.get(2).map(|it| it.to_vec()),
-            leaves: match words.get(3) {
-                Some(leaves) => Some(Leaves::decode(leaves)?.into()),
-                None => None,
+            leaves: match (words.get(3), words.get(4)) {
+                (Some(leaves), None) => Some(Leaves::decode(leaves)?.into()),
+                (Some(leaves), Some(masks)) => {
+                    Some(Leaves::decode(leaves)?.with_masks(masks)?.into())
+                }
+                (None, _) => None,
             },
         })
     }

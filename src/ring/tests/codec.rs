@@ -70,7 +70,7 @@ fn malformed_layouts_are_rejected() {
     assert_eq!(plant(0, &[2]), BadLayout::Version(2));
     assert_eq!(plant(1, &[0; 8]), BadLayout::Field("number"));
     assert_eq!(plant(25, &[0]), BadLayout::Field("n"));
-    for partitions in [0u16, 32, 65, 8192] {
+    for partitions in [0u16, 3, 65, 8192] {
         let bytes = partitions.to_le_bytes();
         assert_eq!(plant(26, &bytes), BadLayout::Field("partitions"));
     }

@@ -231,6 +231,38 @@ fn growing_and_shrinking_one_by_one_stays_even() {
     assert_eq!(layout.number(), 127);
 }
 
+/// Some members then own nothing, and some zones have no replica.
+#[test]
+fn few_partitions_stay_legal_and_even_among_more_members() {
+    for (partitions, zones) in [(1, 1), (1, 2), (1, 4), (2, 1), (2, 3), (8, 1), (32, 2)] {
+        let zoned = |id: u128| member(id, &format!("z{}", id % zones), 1000);
+        let all: Vec<Member> = (1..=9).map(zoned).collect();
+        let mut layout = Layout::found(all[0].clone(), partitions, 3).unwrap();
+        let joins = (2..=9).map(|size| &all[..size]);
+        for members in joins.chain((1..9).map(|first| &all[first..])) {
+            let next = claim(&layout, members, 3).unwrap();
+            assert_legal(&next, members);
+            if zones == 1 {
+                assert_even(&next);
+                assert_eq!(moves(&layout, &next).len(), least(&layout, &next));
+            }
+            layout = next;
+        }
+    }
+}
+
+#[test]
+fn a_fourth_node_leaves_one_partition_and_its_seat_in_place() {
+    let all = equals(4);
+    let before = grown(&all[1..], 1, 3);
+    let after = claim(&before, &all, 3).unwrap();
+    assert!(
+        before
+            .owners(PartitionId(0))
+            .eq(after.owners(PartitionId(0)))
+    );
+}
+
 #[test]
 fn a_replacement_takes_exactly_what_the_other_held() {
     let mut members = equals(9);
@@ -300,7 +332,7 @@ fn impossible_members_are_refused() {
     assert_eq!(Layout::found(long, 64, 3), Err(too_long));
     let crowd = ClaimError::TooManyMembers { members: 4097 };
     assert_eq!(claim(&layout, &equals(4097), 3), Err(crowd));
-    for partitions in [0, 32, 100, 8192] {
+    for partitions in [0, 3, 100, 8192] {
         let refused = ClaimError::Partitions { partitions };
         assert_eq!(
             Layout::found(member(1, "z", 1000), partitions, 3),

@@ -18,6 +18,9 @@ const PAGE_KEYS: usize = 448;
 /// A table with more entries is not rebuilt to save pages: that would hold its lock for too long.
 const SHRINK_KEYS_MAX: usize = 8_192;
 
+/// A table with more pages may never be rebuilt, so each of its pages gives back its own memory.
+const MANY_PAGES: usize = 64;
+
 /// A directory is never wider than 2^24 pages (some six thousand million keys in one partition).
 const MAX_BITS: u32 = 24;
 
@@ -37,6 +40,8 @@ struct Page {
     /// Entries of this page that may be dirty.
     dirty: Marks,
     slots: HashTable<Slot>,
+    /// Its position in `Directory::occupied`, unless it is empty.
+    listed_at: Option<u32>,
 }
 
 impl Page {
@@ -67,6 +72,8 @@ pub struct Directory {
     index: SmallVec<[u32; 16]>,
     pages: Vec<Page>,
     len: usize,
+    /// The pages that have entries. A repair fills pages in order and eviction empties them, so that may be very few.
+    occupied: SmallVec<[u32; 4]>,
 }
 
 impl Default for Directory {
@@ -76,6 +83,7 @@ impl Default for Directory {
             index: smallvec![0],
             pages: vec![Page::default()],
             len: 0,
+            occupied: SmallVec::new(),
         }
     }
 }
@@ -136,7 +144,7 @@ impl Directory {
             .get(number)
             .is_some_and(|page| page.slots.len() >= PAGE_KEYS)
         {
-            if !self.split(number) {
+            if !self.split(token) {
                 break;
             }
             number = self.page_number(token);
@@ -150,6 +158,30 @@ impl Directory {
         page.slots
             .insert_unique(hash(token), Slot { token, entry }, |slot| hash(slot.token));
         self.len += 1;
+        self.update_occupied(number);
+    }
+
+    /// Lists a page that has got its first entry, or unlists one that has lost its last.
+    #[inline]
+    fn update_occupied(&mut self, number: usize) {
+        let Some(page) = self.pages.get_mut(number) else {
+            return;
+        };
+        match (page.listed_at, page.slots.is_empty()) {
+            (None, false) => {
+                page.listed_at = Some(self.occupied.len() as u32);
+                self.occupied.push(number as u32);
+            }
+            (Some(at), true) => {
+                page.listed_at = None;
+                self.occupied.swap_remove(at as usize);
+                let moved = self.occupied.get(at as usize);
+                if let Some(moved) = moved.and_then(|it| self.pages.get_mut(*it as usize)) {
+                    moved.listed_at = Some(at);
+                }
+            }
+            (None, true) | (Some(_), false) => {}
+        }
     }
 
     /// The slots with this token: nearly always one.
@@ -170,22 +202,25 @@ impl Directory {
     /// Removes an entry.
     pub fn remove(&mut self, token: Token, key: &[u8]) -> Option<Entry> {
         let number = self.page_number(token);
-        let page = self.pages.get_mut(number)?;
-        match page.slots.entry(
-            hash(token),
-            |slot| slot.token == token && slot.entry.key() == key,
-            |slot| hash(slot.token),
-        ) {
-            HashEntry::Occupied(found) => {
-                self.len -= 1;
-                Some(found.remove().0.entry)
-            }
-            HashEntry::Vacant(_) => None,
+        let has_many = self.pages.len() > MANY_PAGES;
+        let slots = &mut self.pages.get_mut(number)?.slots;
+        let is_it = |slot: &Slot| slot.token == token && slot.entry.key() == key;
+        let HashEntry::Occupied(found) = slots.entry(hash(token), is_it, |slot| hash(slot.token))
+        else {
+            return None;
+        };
+        let entry = found.remove().0.entry;
+        if has_many && slots.len() * 16 <= slots.num_buckets() {
+            slots.shrink_to(2 * slots.len(), |slot| hash(slot.token));
         }
+        self.len -= 1;
+        self.update_occupied(number);
+        Some(entry)
     }
 
-    /// Splits a full page by the next token bit. Returns false at the maximum depth, where the page must grow instead.
-    fn split(&mut self, number: usize) -> bool {
+    /// Splits a token's page by the next bit. Returns false at the maximum depth, where the page must grow instead.
+    fn split(&mut self, token: Token) -> bool {
+        let number = self.page_number(token);
         let Some(depth) = self.pages.get(number).map(|page| page.depth) else {
             return false;
         };
@@ -218,15 +253,15 @@ impl Directory {
             depth: depth + 1,
             dirty,
             slots: upper,
+            listed_at: None,
         });
-        let mut position_bit = 0;
-        if let Some(shift) = self.bits.checked_sub(depth + 1) {
-            position_bit = 1usize << shift;
-        }
-        for (position, page) in self.index.iter_mut().enumerate() {
-            if *page as usize == number && position & position_bit != 0 {
-                *page = new_number;
-            }
+        self.update_occupied(number);
+        self.update_occupied(new_number as usize);
+        // The page has consecutive positions in the index, and the new page gets their upper half.
+        let half = 1usize << (self.bits - depth - 1);
+        let first = (token.0 >> (64 - self.bits)) as usize & !(2 * half - 1);
+        if let Some(positions) = self.index.get_mut(first + half..first + 2 * half) {
+            positions.fill(new_number);
         }
         true
     }
@@ -270,50 +305,65 @@ impl Directory {
             .map(Token)
     }
 
-    /// The slots of the page that `choice` selects, in no order. Eviction, expiry and RANDOMKEY sample from them.
+    /// The slots of the nonempty page that `choice` selects, in no order. Eviction and RANDOMKEY sample from them.
     pub fn sample_page(&self, choice: u64) -> impl Iterator<Item = &Slot> {
-        let number = (choice % self.pages.len().max(1) as u64) as usize;
-        self.pages
-            .get(number)
+        let number = self
+            .occupied
+            .get((choice % self.sampled_pages() as u64) as usize);
+        number
+            .and_then(|number| self.pages.get(*number as usize))
             .into_iter()
             .flat_map(|page| page.slots.iter())
+    }
+
+    /// The number of different results of [`Self::sample_page`].
+    pub(crate) fn sampled_pages(&self) -> usize {
+        self.occupied.len().max(1)
     }
 
     /// Hands every dirty entry to `collect` in token order, page by page, and clears their dirty
     /// bits. A page without dirty entries costs nothing.
     pub fn collect_dirty(&mut self, epoch: u8, mut collect: impl FnMut(Token, &Entry)) {
-        let mut seen = None;
-        for position in 0..self.index.len() {
-            let Some(number) = self.index.get(position).map(|n| *n as usize) else {
-                continue;
-            };
-            if seen == Some(number) {
-                continue;
-            }
-            seen = Some(number);
-            let Some(page) = self.pages.get_mut(number) else {
-                continue;
-            };
-            let marks = std::mem::take(&mut page.dirty);
-            if marks.is_empty() {
-                continue;
-            }
-            let mut dirty: Vec<&mut Slot> = page
-                .slots
-                .iter_mut()
-                .filter(|slot| marks.has(slot.token) && slot.entry.is(DIRTY))
-                .collect();
-            dirty.sort_unstable_by(|a, b| {
-                a.token
-                    .cmp(&b.token)
-                    .then_with(|| a.entry.key().cmp(b.entry.key()))
-            });
-            for slot in dirty {
-                collect(slot.token, &slot.entry);
-                slot.entry.change_state(0, DIRTY | HAS_CELLS);
-                slot.entry.set_epoch(epoch);
-            }
+        let mut next = Some(Token(0));
+        while let Some(from) = next {
+            next = self.collect_dirty_page(from, epoch, &mut collect);
         }
+    }
+
+    /// Like [`Self::collect_dirty`], from a token to the end of its page. Returns the start of the next page, if any.
+    pub(crate) fn collect_dirty_page(
+        &mut self,
+        from: Token,
+        epoch: u8,
+        mut collect: impl FnMut(Token, &Entry),
+    ) -> Option<Token> {
+        let number = self.page_number(from);
+        let page = self.pages.get_mut(number)?;
+        let marks = std::mem::take(&mut page.dirty);
+        if marks.is_empty() {
+            return Self::after(page, from);
+        }
+        let mut dirty: Vec<&mut Slot> = page
+            .slots
+            .iter_mut()
+            .filter(|slot| marks.has(slot.token) && slot.entry.is(DIRTY))
+            .collect();
+        dirty.sort_unstable_by(|a, b| {
+            a.token
+                .cmp(&b.token)
+                .then_with(|| a.entry.key().cmp(b.entry.key()))
+        });
+        for slot in dirty {
+            // Pages may have been merged since the previous call.
+            if slot.token < from {
+                page.dirty.add(slot.token);
+                continue;
+            }
+            collect(slot.token, &slot.entry);
+            slot.entry.change_state(0, DIRTY | HAS_CELLS);
+            slot.entry.set_epoch(epoch);
+        }
+        Self::after(page, from)
     }
 
     /// The dirty entries, in no order.
@@ -331,6 +381,7 @@ impl Directory {
             page.slots.retain(|slot| keep(slot.token, &slot.entry));
         }
         self.len = self.pages.iter().map(|page| page.slots.len()).sum();
+        (0..self.pages.len()).for_each(|number| self.update_occupied(number));
     }
 
     /// Frees pages if they are nearly empty on average, as they are after a burst of writes has been evicted.
@@ -421,6 +472,16 @@ mod tests {
     }
 
     #[test]
+    fn dirty_entries_before_the_first_token_stay_for_the_next_flush() {
+        let (mut directory, middle) = (filled(100), Token(1 << 63));
+        let (mut late, mut early) = (Vec::new(), Vec::new());
+        let next = directory.collect_dirty_page(middle, 1, |token, _| late.push(token));
+        directory.collect_dirty(2, |token, _| early.push(token));
+        assert_eq!((next, early.len() + late.len()), (None, 100));
+        assert!(early.last().is_some_and(|it| *it < middle) && late[0] >= middle);
+    }
+
+    #[test]
     fn dirty_marks_survive_page_splits() {
         let mut directory = filled(2_000);
         directory.collect_dirty(1, |_, _| ());
@@ -437,6 +498,32 @@ mod tests {
         let mut tokens = Vec::new();
         directory.collect_dirty(2, |token, _| tokens.push(token));
         assert_eq!(tokens, wanted);
+    }
+
+    /// That is how a rebuild passes through a small cache.
+    #[test]
+    fn a_table_that_is_filled_and_emptied_in_order_samples_its_entries_and_frees_its_pages() {
+        const KEYS: u64 = 40_000;
+        const CACHED: u64 = 2_000;
+        let (mut directory, in_order) = (Directory::default(), |i| Token(u64::MAX / KEYS * i));
+        for i in 0..KEYS {
+            directory.insert(in_order(i), Entry::marker(b"k", 0));
+            if let Some(old) = i.checked_sub(CACHED) {
+                assert!(directory.remove(in_order(old), b"k").is_some());
+            }
+        }
+        let choices = 0..directory.sampled_pages() as u64;
+        let sizes: Vec<usize> = choices
+            .map(|it| directory.sample_page(it).count())
+            .collect();
+        assert!(!sizes.contains(&0) && sizes.iter().sum::<usize>() == CACHED as usize);
+        let buckets = |pages: &[Page]| pages.iter().map(|it| it.slots.capacity()).sum::<usize>();
+        let late = buckets(&directory.pages[MANY_PAGES + 16..]);
+        assert!(
+            late < 4 * CACHED as usize,
+            "{late} in {} pages",
+            directory.pages()
+        );
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use self::data::{Data, Dump, Edition, dump, run};
-use self::rows::{AT_THE_LIMIT, FROM_REDIS, MEMBERSHIP, Row, TRANSFERS};
+use self::rows::{AT_THE_LIMIT, FROM_REDIS, MEMBERSHIP, ONE_PARTITION, Row, TRANSFERS};
 use super::growth::until_changed;
 use super::nodes::{Cluster, Engine};
 use super::operations::says;
@@ -62,6 +62,13 @@ fn a_cluster_on_disk_in_two_zones() {
     subject.check(&[TRANSFERS, MEMBERSHIP]);
 }
 
+#[test]
+#[ignore = "second tier: long"]
+fn a_cluster_with_one_partition() {
+    let subject = Subject::start(3, Engine::Fjall, &["cluster.partitions=1"]);
+    subject.check(&[TRANSFERS, ONE_PARTITION]);
+}
+
 /// The limit is low enough that the nodes flush during the rows, and high enough that they evict nothing.
 #[test]
 #[ignore = "second tier: long"]
@@ -93,7 +100,7 @@ struct Subject {
 impl Subject {
     fn start(nodes: usize, engine: Engine, settings: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let settings = [settings, &[FEW_PARTITIONS]].concat();
+        let settings = [&[FEW_PARTITIONS], settings].concat();
         let mut cluster = Cluster::start_on(directory.path(), nodes, engine, None, &settings);
         for setting in &settings {
             cluster.set(setting);

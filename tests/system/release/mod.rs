@@ -8,6 +8,7 @@ mod cluster;
 mod data;
 mod field_expiry;
 mod interface;
+mod partitions;
 mod pubsub;
 mod restarts;
 mod streams;

@@ -9,48 +9,23 @@
 use std::sync::atomic::Ordering;
 
 use crate::node::keyspace::Keyspace;
-use crate::node::keyspace::lazy_free::free;
+use crate::node::keyspace::flushdb::reclaim::Emptied;
 use crate::node::keyspace::partition::Partition;
 use crate::node::storage::DiskEngine;
 use crate::store::log::LogError;
-use crate::store::table::entry;
 use crate::types::{Hlc, PartitionId};
-
-/// The totals of a dropped partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Gone {
-    keys: u64,
-    bytes: isize,
-    dirty: isize,
-}
 
 impl Partition {
     /// Whether the partition may hold any data.
     pub fn is_used(&self) -> bool {
-        !self.complete
-            || self
-                .spaces()
-                .any(|(_, space)| space.table.iter().next().is_some())
+        !self.complete || self.spaces().any(|(_, space)| !space.table.is_empty())
     }
 
-    /// Drops all data and the floor.
-    fn empty(&mut self, last: Hlc, has_tree: bool) -> Gone {
-        let (mut gone, mut emptied) = (Gone::default(), Vec::new());
+    /// Moves all data into `gone`, and drops the floor.
+    fn empty(&mut self, last: Hlc, has_tree: bool, gone: &mut Emptied) {
         for (_, space) in self.spaces_mut() {
-            let space = space.empty();
-            gone.keys += space.keys;
-            for collection in space.collections.iter() {
-                gone.bytes += collection.settled_bytes() as isize;
-                gone.dirty += collection.dirty_bytes() as isize;
-            }
-            for slot in space.table.iter() {
-                let size = slot.entry.bytes() as isize;
-                gone.bytes += size;
-                gone.dirty += if slot.entry.is(entry::DIRTY) { size } else { 0 };
-            }
-            emptied.push(space);
+            gone.add(space.empty());
         }
-        free(emptied);
         // A later write's history must not cover the dropped dots, or it would supersede them. If this incarnation
         // wrote nothing here, none of them are its own.
         if self.spaces().any(|(_, space)| space.newest > Hlc(0)) {
@@ -61,7 +36,6 @@ impl Partition {
         // The empty memtable is now the whole partition, although the LSM tree has records until the next flush.
         self.complete = true;
         self.given_up = has_tree.then_some(self.evictions);
-        gone
     }
 }
 
@@ -82,11 +56,12 @@ impl Keyspace {
             durable.log_given_up(id)?;
         }
         self.resets.fetch_add(1, Ordering::Release);
-        let gone = partition.empty(self.clock.last(), durable.is_some());
+        let mut gone = Emptied::of(self);
+        partition.empty(self.clock.last(), durable.is_some(), &mut gone);
         self.floors.lose();
         drop(partition);
-        self.add_sums(-gone.bytes, -gone.dirty);
-        tracing::debug!(partition = id.0, keys = gone.keys, "released a partition");
+        tracing::debug!(partition = id.0, keys = gone.keys(), "released a partition");
+        gone.let_go();
         Ok(true)
     }
 }
@@ -104,17 +79,18 @@ mod tests {
         }
         let keyspace = std::sync::Arc::clone(&fixture.keyspace);
         let last = keyspace.clock.last();
-        let mut gone = Gone::default();
+        let mut gone = Emptied::of(&keyspace);
         for id in keyspace.partition_ids() {
             let mut partition = keyspace.lock(id);
             assert!(partition.is_used());
-            let one = partition.empty(last, true);
-            gone.keys += one.keys;
-            gone.bytes += one.bytes;
+            partition.empty(last, true, &mut gone);
             assert!(!partition.is_used() && partition.given_up.is_some());
             assert_eq!(partition.last_dropped, Some(last));
         }
-        assert_eq!(gone.keys, 100);
+        // The entries are visited only now, without a lock.
+        assert!(gone.keys() == 100 && keyspace.sums.table_bytes.load(Ordering::Relaxed) > 0);
+        gone.let_go();
+        assert_eq!(keyspace.sums.table_bytes.load(Ordering::Relaxed), 0);
         assert_eq!(fixture.count(), 0);
     }
 }

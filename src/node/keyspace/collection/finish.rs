@@ -63,7 +63,7 @@ impl Locked<'_> {
         let keyspace = self.keyspace;
         let generation = self.stage.sampler.bits();
         let collection = {
-            let actors = keyspace.actors.lock();
+            let actors = keyspace.actors.read();
             let key = *keyspace.element_key();
             Collection::from_record(record.clone(), generation, key, &actors)
         };
@@ -96,7 +96,7 @@ impl Locked<'_> {
             used: self.used,
             now: self.now,
             mine,
-            deadline: collection.deadline(|| keyspace.actors.lock().clone()),
+            deadline: collection.deadline(|| keyspace.actors.read().clone()),
             is_noted: false,
         };
         let (partition, stage) = self.partition_and_stage(place.partition);

@@ -128,7 +128,7 @@ type Named<'k> = (Database, Place, &'k [u8]);
 /// Scans one chunk. Returns false if nothing was left to scan.
 fn sift(keyspace: &Keyspace, partition: &mut Partition, of: Named<'_>, now: WallMs) -> bool {
     let ours = collection(partition, of).filter(|ours| ours.has_sieve());
-    ours.is_some_and(|ours| ours.sift(now, &keyspace.actors.lock()))
+    ours.is_some_and(|ours| ours.sift(now, &keyspace.actors.read()))
 }
 
 fn collection<'p>(

@@ -206,7 +206,7 @@ impl Change<'_, '_> {
         let retired = self.locked.retired(self.place.partition);
         let (collection, history) = self.parts();
         let known = |dot: Dot| history.insert_dot(dot);
-        let actors = keyspace.actors.lock();
+        let actors = keyspace.actors.read();
         let rules = RunRules {
             settled,
             retired: retired.as_deref().unwrap_or(Floor::NONE),
@@ -328,7 +328,7 @@ impl Change<'_, '_> {
             used: self.locked.used,
             now: self.locked.now,
             mine: true,
-            deadline: collection.deadline(|| keyspace.actors.lock().clone()),
+            deadline: collection.deadline(|| keyspace.actors.read().clone()),
             is_noted: self.is_noted,
         };
         let (partition, stage) = self.locked.partition_and_stage(self.place.partition);

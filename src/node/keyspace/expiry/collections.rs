@@ -81,7 +81,7 @@ impl Locked<'_> {
         let Some(collection) = self.collection_at(place, key) else {
             return Ended::Not;
         };
-        let actors = || self.keyspace.actors.lock().clone();
+        let actors = || self.keyspace.actors.read().clone();
         let is_due = |at: WallMs| at.0.saturating_add(grace_ms) <= self.now.0;
         if !collection.deadline(actors).is_some_and(is_due) {
             return Ended::Not;
@@ -98,14 +98,14 @@ impl Locked<'_> {
         let Some(collection) = self.collection_at(place, key) else {
             return;
         };
-        let actors = || self.keyspace.actors.lock().clone();
+        let actors = || self.keyspace.actors.read().clone();
         let mut left = if collection
             .visible(self.now, actors)
             .has_only_expired_fields(self.now)
         {
             collection.without_parts()
         } else {
-            collection.past_deadline(&self.keyspace.actors.lock())
+            collection.past_deadline(&self.keyspace.actors.read())
         };
         let mint = self.mint_for(place, key, left.history());
         left.cover(mint);
@@ -114,15 +114,15 @@ impl Locked<'_> {
 
     /// Whether the collection has expired but some elements survive. It must then be fully loaded.
     pub(in crate::node) fn outlives_its_deadline(&self, collection: &Collection) -> bool {
-        let actors = || self.keyspace.actors.lock().clone();
+        let actors = || self.keyspace.actors.read().clone();
         collection.has_expired(self.now, actors)
-            && collection.is_ruled_in_part(&self.keyspace.actors.lock())
+            && collection.is_ruled_in_part(&self.keyspace.actors.read())
     }
 
     /// What readers see of a collection that exists. After its deadline, those are the survivors.
     #[inline]
     pub(in crate::node) fn visible<'c>(&self, collection: &'c Collection) -> &'c Collection {
-        collection.visible(self.now, || self.keyspace.actors.lock().clone())
+        collection.visible(self.now, || self.keyspace.actors.read().clone())
     }
 
     /// The collection of a key, in either form.

@@ -116,7 +116,7 @@ impl Locked<'_> {
         let (place, now) = (self.place(key), self.now);
         let deadline = self
             .collection_at(place, key)?
-            .deadline(|| self.keyspace.actors.lock().clone());
+            .deadline(|| self.keyspace.actors.read().clone());
         if deadline.is_some_and(|at| at <= now) {
             if self.lacks_cells(key, std::iter::empty()) {
                 return Some(Expired::Cold);
@@ -152,7 +152,7 @@ impl Locked<'_> {
         let deadlines = self
             .tree_at(place, key)
             // A write would delete an expired hash before its grace period is over.
-            .filter(|hash| !hash.has_expired(now, || self.keyspace.actors.lock().clone()))
+            .filter(|hash| !hash.has_expired(now, || self.keyspace.actors.read().clone()))
             .and_then(Collection::field_deadlines);
         if deadlines.is_none_or(|deadlines| deadlines.first > now) {
             return Some(0);

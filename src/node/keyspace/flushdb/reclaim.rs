@@ -1,4 +1,4 @@
-//! Frees the tables of a flushed database in the background.
+//! Frees the tables of a flushed database or a released partition in the background.
 //!
 //! The tables are detached in constant time. Subtracting their sizes from the totals and freeing them needs no
 //! partition lock.
@@ -6,7 +6,7 @@
 use std::sync::Weak;
 
 use crate::node::keyspace::Keyspace;
-use crate::node::keyspace::lazy_free::free;
+use crate::node::keyspace::lazy_free::{free, is_large};
 use crate::node::keyspace::partition::Space;
 use crate::store::table::entry;
 
@@ -62,6 +62,10 @@ impl Drop for Emptied {
         }
         if let Some(keyspace) = self.keyspace.upgrade() {
             keyspace.add_sums(-bytes, -dirty);
+        }
+        let has_large = |space: &Space| space.collections.iter().any(is_large);
+        if self.spaces.iter().any(has_large) {
+            free(std::mem::take(&mut self.spaces));
         }
     }
 }

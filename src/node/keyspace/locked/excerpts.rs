@@ -24,7 +24,7 @@ impl Locked<'_> {
     ) -> Result<(), Refusal> {
         let (keyspace, place) = (self.keyspace, self.place(key));
         let dot = Dot::new(keyspace.actor(), COPIED_AT);
-        let actors = keyspace.actors.lock().clone();
+        let actors = keyspace.actors.read().clone();
         let made =
             Collection::from_excerpt(excerpt, (dot, &actors), serial, *keyspace.element_key())?;
         let kind = made.kinds().next();
@@ -64,7 +64,7 @@ impl Locked<'_> {
             .ok_or(CodecError::Unknown)?;
         let kind = excerpt.kinds().next().ok_or(CodecError::Unknown)?;
         let dot = Dot::new(keyspace.actor(), COPIED_AT);
-        excerpt.learn_items(kind, items, (dot, &keyspace.actors.lock()))
+        excerpt.learn_items(kind, items, (dot, &keyspace.actors.read()))
     }
 
     /// Takes the encoded changes of a key's excerpt. Returns `None` if the key no longer holds the excerpt `serial`.

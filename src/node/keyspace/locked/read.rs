@@ -73,7 +73,7 @@ impl Locked<'_> {
                 };
                 let string = Record::from_parts(
                     History::default(),
-                    match collection.shown_kind(now, || keyspace.actors.lock().clone()) {
+                    match collection.shown_kind(now, || keyspace.actors.read().clone()) {
                         None => return Ok(None),
                         Some(Kind::String) => collection.single().to_vec(),
                         Some(_) => return Err(Refusal::WrongType),
@@ -142,7 +142,7 @@ impl Locked<'_> {
                 };
             }
         };
-        let actors = || keyspace.actors.lock().clone();
+        let actors = || keyspace.actors.read().clone();
         let shown = collection.and_then(|collection| collection.shown_kind(now, actors));
         match shown {
             None => Ok(None),
@@ -170,10 +170,10 @@ fn show_general<'r>(
 ) -> Result<Option<Shown<'r>>, Refusal> {
     keyspace.tracking.note_siblings(key, decoded, now);
     if decoded.has_conflict(now) {
-        decoded.unite_hyperloglogs(now, &keyspace.actors.lock());
+        decoded.unite_hyperloglogs(now, &keyspace.actors.read());
         keyspace.merge_siblings(key, decoded, now)?;
     }
-    let actors = keyspace.actors.lock();
+    let actors = keyspace.actors.read();
     if decoded
         .shown_kind(now, &actors)
         .is_some_and(|kind| kind != Kind::String)

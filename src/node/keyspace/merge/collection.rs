@@ -187,7 +187,7 @@ impl Locked<'_> {
         let keyspace = self.keyspace;
         let (element_key, database, now) = (*keyspace.element_key(), self.database, self.now);
         let generation = self.stage.sampler.bits();
-        let actors = keyspace.actors.lock();
+        let actors = keyspace.actors.read();
         let space = self.partition_mut(place.partition).space_mut(database);
         space.preserve(place.token, key);
         let found = space.table.get(place.token, key);

@@ -76,7 +76,7 @@ impl Locked<'_> {
                 .map(|dot| dot.actor)
                 .collect(),
         };
-        let actors = self.keyspace.actors.lock();
+        let actors = self.keyspace.actors.read();
         indexes
             .into_iter()
             .map(|index| actors.actor(index))
@@ -132,7 +132,7 @@ impl Locked<'_> {
 
     /// Whether a received version is live in the record, but is not its winner.
     pub(super) fn is_shadowed(&self, arrived: &[Dot], ours: &Record) -> bool {
-        let actors = self.keyspace.actors.lock();
+        let actors = self.keyspace.actors.read();
         let winner = ours.winner(&actors);
         winner.is_some_and(|winner| !arrived.contains(&winner.dot))
             && ours.dots().any(|live| arrived.contains(&live))

@@ -46,7 +46,7 @@ impl Select<'_> {
         }
         let collection = space.collections.of(bytes, keyspace.element_key())?;
         match self {
-            Self::Live => collection.shown_kind(now, || keyspace.actors.lock().clone()),
+            Self::Live => collection.shown_kind(now, || keyspace.actors.read().clone()),
             Self::Conflicts(_) => conflict_among(keyspace, collection.single(), now),
         }
     }
@@ -68,7 +68,7 @@ impl Select<'_> {
             return self.of_undecodable();
         };
         match self {
-            Self::Live => head.shown_kind(now, || keyspace.actors.lock().clone()),
+            Self::Live => head.shown_kind(now, || keyspace.actors.read().clone()),
             Self::Conflicts(_) => conflict_among(keyspace, &head.single, now),
         }
     }
@@ -107,7 +107,7 @@ impl Select<'_> {
                 let merged = keyspace
                     .merge_function(key, &decoded, now)
                     .map(|_| Kind::String);
-                merged.or_else(|| decoded.shown_kind(now, &keyspace.actors.lock()))
+                merged.or_else(|| decoded.shown_kind(now, &keyspace.actors.read()))
             }
             (Self::Conflicts(_), Peek::Simple(_)) => None,
             (Self::Conflicts(_), _) if record::plain_dot(bytes).is_some() => None,
@@ -126,7 +126,7 @@ fn conflict_among(keyspace: &Keyspace, cells: &[Cell], now: WallMs) -> Option<Ki
 /// Counters and `HyperLogLogs` merge by themselves, so their versions are no conflict.
 fn conflict_in(keyspace: &Keyspace, record: Record, now: WallMs) -> Option<Kind> {
     let mut read = record.into_read();
-    read.unite_hyperloglogs(now, &keyspace.actors.lock());
+    read.unite_hyperloglogs(now, &keyspace.actors.read());
     read.has_conflict(now).then_some(Kind::String)
 }
 

@@ -32,7 +32,7 @@ impl Locked<'_> {
         let mut record = self.record(key)?;
         if record.has_runs_beyond(context) {
             let mint = self.mint_for(place, key, record.history());
-            record.settle(mint, &self.keyspace.actors.lock());
+            record.settle(mint, &self.keyspace.actors.read());
         }
         let before = record.sibling_count();
         let after = record.sibling_count_after(context);
@@ -123,7 +123,7 @@ impl Locked<'_> {
         space.preserve(place.token, key);
         let mut ours = space.collections.lend(number)?;
         let end = |gone| space.drop_generation(key, gone);
-        ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.lock(), end);
+        ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.read(), end);
         self.stage.own(EntryKind::BESIDE, &[]);
         self.stage.exact(true);
         let (at, shape) = ((place, key, Some(number)), Shape::Record(&encoded));

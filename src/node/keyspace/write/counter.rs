@@ -207,7 +207,7 @@ impl Locked<'_> {
             record.fold_runs(&retired);
         }
         let mint = self.mint_for(place, key, record.history());
-        let actors = self.keyspace.actors.lock();
+        let actors = self.keyspace.actors.read();
         let tags = IntentTags {
             new: tag,
             is_unconfirmed: &|intent| self.keyspace.unconfirmed.contains(intent),

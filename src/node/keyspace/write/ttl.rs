@@ -60,12 +60,12 @@ impl Locked<'_> {
             let place = self.place(key);
             let mint = self.mint_for(place, key, record.history());
             let seen = dots(&record);
-            if !record.expire(mint, expiry, now, &self.keyspace.actors.lock()) {
+            if !record.expire(mint, expiry, now, &self.keyspace.actors.read()) {
                 return Ok(false);
             }
             if record.sibling_count() > 1 {
                 // Nodes that all extend a TTL would otherwise add a sibling with each round trip.
-                record.drop_retimed_copies(&self.keyspace.actors.lock());
+                record.drop_retimed_copies(&self.keyspace.actors.read());
             }
             self.trim(place, &mut record, &seen);
             self.put_record(place, key, &record, mint.dot.hlc);
@@ -116,7 +116,7 @@ mod tests {
                         dot: Dot::new(keyspace.actor(), keyspace.clock.last()),
                         interval_from: Hlc(0),
                     };
-                    assert!(wanted.expire(mint, Some(at), keys.now, &keyspace.actors.lock()));
+                    assert!(wanted.expire(mint, Some(at), keys.now, &keyspace.actors.read()));
                     assert_eq!(keys.record(b"k"), Ok(wanted), "{start:?}, round {round}");
                 });
             }

@@ -6,18 +6,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use super::{Kept, UNREADABLE};
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::scan::{Where, stored};
 use crate::node::storage::DiskEngine;
-use crate::protocol::anti_entropy::contribution;
+use crate::protocol::anti_entropy::{HashTree, contribution};
 use crate::record::{self, Peek};
 use crate::store::table::entry;
 use crate::types::{Database, PartitionId, Token};
-use crate::version::ActorTable;
 
 /// The most cold records hashed in one step.
 const COLD_RECORDS: usize = 1024;
@@ -56,7 +53,7 @@ impl Keyspace {
             from,
             to,
         };
-        space.hash_stretch(at, &self.actors, &[]);
+        space.hash_stretch(at, self, &[]);
         // Callers throttle each step, so the many further databases take none while they are empty.
         for database in Database::replicated(databases).filter(|it| *it > Database::INTERNAL) {
             if partition
@@ -69,9 +66,7 @@ impl Keyspace {
                     to: None,
                     ..at
                 };
-                partition
-                    .space_mut(database)
-                    .hash_stretch(all, &self.actors, &[]);
+                partition.space_mut(database).hash_stretch(all, self, &[]);
             }
         }
         Hashing::Going
@@ -113,7 +108,7 @@ impl Keyspace {
             (at, partition.evictions)
         };
         let flushed = self.flushed.load_full();
-        let actors = self.actors.lock().entries().to_vec();
+        let actors = self.actors.read().entries().to_vec();
         let read = stored(self, durable, at, COLD_RECORDS, &actors, |_| false);
         let Some((cold, stopped)) = read else {
             return Some(Hashing::Cold);
@@ -126,7 +121,7 @@ impl Keyspace {
         if same {
             let to = stopped.or(at.to);
             let space = partition.space_mut(database);
-            space.hash_stretch(Where { to, ..at }, &self.actors, &cold);
+            space.hash_stretch(Where { to, ..at }, self, &cold);
             if database > Database::INTERNAL
                 && to.is_none()
                 && cold.is_empty()
@@ -141,7 +136,7 @@ impl Keyspace {
 
 impl Space {
     /// Adds all keys between two tokens to the tree. The memtable takes precedence over `cold`.
-    fn hash_stretch(&mut self, at: Where, actors: &Arc<Mutex<ActorTable>>, cold: &[Found]) {
+    fn hash_stretch(&mut self, at: Where, keyspace: &Keyspace, cold: &[Found]) {
         let (database, to) = (at.database, at.to);
         let Self {
             table,
@@ -149,7 +144,8 @@ impl Space {
             hashes,
             ..
         } = self;
-        let begin = || Box::new(Kept::new(database, actors));
+        let tree = HashTree::new(keyspace.has_subleaves());
+        let begin = || Box::new(Kept::new(database, tree, &keyspace.actors));
         let kept = hashes.0.get_or_insert_with(begin);
         let mut known: BTreeSet<&[u8]> = BTreeSet::new();
         let mut next = Some(at.from);

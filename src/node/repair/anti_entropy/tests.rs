@@ -8,7 +8,8 @@ use crate::node::keyspace::eviction::evict_until;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::keyspace::expiry::forget;
 use crate::node::keyspace::fixture::Fixture;
-use crate::node::{Deadline, Incoming, Keyspace, Locked, TOGETHER};
+use crate::node::{Deadline, Incoming, Keyspace, Locked, TOGETHER, Wanted};
+use crate::protocol::partition_sync::{Leaves, Stretch, leaf_of};
 use crate::record::{Kind, Simple};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::{Dot, History};
@@ -34,7 +35,14 @@ fn all(keyspace: &Keyspace) -> Vec<u64> {
             rows.extend((0..32).map(|group| Row::Leaves(id, database, group)));
         }
     }
-    keyspace.hashes(&rows, DATABASES_USED, |_| false)
+    let mut hashes = keyspace.hashes(&rows, DATABASES_USED, |_| false);
+    for id in keyspace.partition_ids() {
+        let partition = keyspace.lock(id);
+        let space = partition.space(Database(0));
+        let slots = space.iter().flat_map(|it| it.table.iter());
+        hashes.extend(slots.filter_map(|slot| partition.leaf_hash(Database(0), slot.token)));
+    }
+    hashes
 }
 
 fn from_scratch(keyspace: &Keyspace) -> Vec<u64> {
@@ -204,6 +212,50 @@ fn equal_copies_have_equal_trees() {
     assert!(all(&a.keyspace) == all(&b.keyspace));
     absorb(&mut b, "k7", Hlc(1 << 40));
     assert!(all(&a.keyspace) != all(&b.keyspace));
+}
+
+/// A page of a sync lists the keys of the subleaves that differ, and not those of their leaves.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_difference_in_a_large_partition_costs_a_few_digests() {
+    let (id, mut both) = (PartitionId(0), [(); 2].map(|()| Fixture::new(1, false)));
+    for fixture in &mut both {
+        (0..30_000).for_each(|n| absorb(fixture, &format!("k{n}"), Hlc((n + 1) << 20)));
+        assert_eq!(
+            fixture.keyspace.subleaf_hashes(id, &[(Database(0), 0)]),
+            None
+        );
+        build(&fixture.keyspace, usize::MAX);
+    }
+    let [ours, theirs] = &mut both;
+    let (changed, mut leaves) = (["k1", "k20", "k300", "new"], Leaves::default());
+    for key in changed {
+        absorb(ours, key, Hlc(1 << 40));
+        leaves.insert(Database(0), leaf_of(ours.keyspace.token_of(key.as_bytes())));
+    }
+    let (ids, _) = leaves.first_leaves((Stretch::ALL.from, None), NARROWED_LEAVES_MAX);
+    let hashes = [&*ours, &*theirs].map(|it| it.keyspace.subleaf_hashes(id, &ids).expect("built"));
+    let narrowed = Leaves::narrowed(&ids, &hashes[0], &hashes[1]).expect("both have hashes");
+    let actors = ours.keyspace.actors.read().entries().to_vec();
+    let [wide, narrow] = [leaves, narrowed].map(|leaves| {
+        let wanted = Wanted {
+            partition: id,
+            stretch: Stretch::of(leaves),
+            items: 1_000,
+            databases: DATABASES_USED,
+        };
+        ours.run(|l| l.held(&wanted, None, &actors))
+            .expect("no disk")
+            .keys
+    });
+    let is_listed = |key: &&str| narrow.iter().any(|it| it.1 == key.as_bytes());
+    assert!(changed.iter().all(is_listed));
+    assert!(
+        wide.len() > 80 && narrow.len() < 12,
+        "{} of {}",
+        narrow.len(),
+        wide.len()
+    );
 }
 
 /// Measures the cost that Merkle trees add to an overwrite, on a million keys, alternating with and without trees.

@@ -116,6 +116,8 @@ catalog! {
 
     ONE_MEMBER: Note "one-member", "Add nodes with --seed; they receive their share of the data automatically. \
         Until then, a backup is your only other copy.";
+    FEW_PARTITIONS: Note "few-partitions", "Nothing is wrong while one machine holds the data and serves the load. To \
+        grow beyond that, restore a backup into a new cluster with a greater cluster.partitions.";
     MIXED_VERSIONS: Note "mixed-versions", "Upgrade {}. Features that need the missing capabilities become available once every node has them.";
     EVICTION_UNUSED: Note "eviction-unused", "For a cache that deletes keys at its limit, set storage.max_disk. \
         Otherwise set storage.eviction = \"noeviction\", unless you need an LFU policy for `redis-cli \

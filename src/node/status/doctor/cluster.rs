@@ -1,5 +1,7 @@
 //! The doctor's checks of other nodes and of the layout.
 
+use std::cmp::Ordering;
+
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
@@ -274,6 +276,23 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// So few partitions that there is no replica left for another node.
+pub(super) fn partitions(facts: &Facts, found: &mut Findings) {
+    let (partitions, members) = (facts.ring.partitions, facts.replicas.members);
+    let replicas = partitions * u64::from(facts.replicas.n);
+    if replicas == 0 {
+        return;
+    }
+    let result = match members.cmp(&replicas) {
+        Ordering::Less => return,
+        Ordering::Equal => "a further node would get no data".to_owned(),
+        Ordering::Greater => format!("only {replicas} of its {members} members can hold data"),
+    };
+    let (partitions, n) = (counted(partitions, "partition"), facts.replicas.n);
+    let what = format!("The cluster has {partitions} and cluster.n is {n}, so {result}.");
+    found.add(catalog::FEW_PARTITIONS, "cluster", what);
+}
+
 /// Read and write quorums that need not overlap.
 pub(super) fn quorums(facts: &Facts, found: &mut Findings) {
     let [n, r, w] = facts.quorums;
@@ -342,6 +361,9 @@ pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
 
 /// Key prefixes that would gain from a hash tag.
 pub(super) fn hash_tags(facts: &Facts, found: &mut Findings) {
+    if facts.ring.partitions == 1 {
+        return;
+    }
     let describe = |(count, prefix): &(u64, Box<[u8]>)| {
         let prefix = ShellWord::new(prefix);
         format!(

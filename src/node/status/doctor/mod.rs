@@ -118,6 +118,7 @@ const CHECKS: &[Check] = &[
     cluster::layouts,
     cluster::wholeness,
     cluster::replicas,
+    cluster::partitions,
     sites::layout,
     sites::lag,
     cluster::quorums,

@@ -334,6 +334,28 @@ fn a_zone_needs_an_owner_of_every_partition_only_for_local_keys() {
 }
 
 #[test]
+fn few_partitions_are_reported_once_a_further_node_would_get_no_data() {
+    let with = |partitions, members| {
+        let mut facts = healthy();
+        (facts.ring.partitions, facts.replicas.members) = (partitions, members);
+        // Hash tags gain nothing in one partition.
+        facts.untagged = vec![(5_000, b"bull".as_slice().into()); usize::from(partitions == 1)];
+        let found = findings(&facts).into_iter();
+        found.map(|it| it.what).collect::<Vec<_>>()
+    };
+    let start = "The cluster has 1 partition and cluster.n is 3, so";
+    assert_eq!(
+        with(1, 3),
+        [format!("{start} a further node would get no data.")]
+    );
+    assert_eq!(
+        with(1, 4),
+        [format!("{start} only 3 of its 4 members can hold data.")]
+    );
+    assert_eq!((with(2, 5).len(), with(2, 6).len()), (0, 1));
+}
+
+#[test]
 fn quorums_that_do_not_overlap_are_reported() {
     let with = |quorums| after(move |facts| facts.quorums = quorums);
     for weak in [[3, 1, 2], [5, 2, 2], [2, 1, 1]] {

@@ -1,4 +1,7 @@
-//! Collects the dirty records of a partition, in the key order of the LSM tree.
+//! Collects the dirty records, in the key order of the LSM tree.
+//!
+//! Each *step* holds a partition's lock for a few pages of its memtable. A write between two steps is in a later log
+//! segment than the flush covers, so the flush may include it or not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 
 use super::agenda::{Agenda, Event};
 use super::flusher::Absent;
@@ -25,6 +29,15 @@ const UNSHARED_PAUSE: Duration = Duration::from_millis(10);
 /// The flusher makes one such pause for this many bytes of a record at most. A healthy link is faster.
 const BYTES_PER_PAUSE: usize = 256 << 10;
 
+/// A step ends with the page at which it has done this much work. Taking a record or a cell is one unit.
+pub(in crate::node::storage) const STEP_WORK: usize = 1_024;
+
+/// The work of visiting a page.
+const PAGE_WORK: usize = 16;
+
+/// Copying this many bytes is one unit of work.
+const BYTES_PER_WORK: usize = 1_024;
+
 /// Lends a record to the memtable without counting as a reference to its buffer.
 struct Lent(Arc<Bytes>);
 
@@ -42,15 +55,51 @@ struct LargeRecord {
     record: Bytes,
 }
 
-/// The dirty records taken from a partition. Cells are encoded later, without the partition's lock.
+/// What one flush has collected, apart from the changes themselves.
+#[derive(Default)]
+pub(in crate::node::storage) struct Collected {
+    /// Tags the collected entries, so that the cache keeps them until this flush ends.
+    pub(super) epoch: u8,
+    pub(super) absent: Vec<Absent>,
+    /// What the records wait for, in the partitions that the sweep must visit.
+    pub(super) agendas: Vec<(PartitionId, Agenda)>,
+    pub(super) dirty_bytes: i64,
+    /// How much longer the flush may wait for large records. The simulator has one thread, and cannot wait.
+    pub(super) wait_left: Duration,
+}
+
+/// How far a flush has come in one partition.
+pub(in crate::node::storage) struct Cursor {
+    id: PartitionId,
+    /// Where the next step begins. `None` after the last step.
+    pub(in crate::node::storage) next: Option<(Database, Token)>,
+    has_begun: bool,
+    /// The partition's release number at the first step, if the LSM tree still had records from before that release.
+    given_up: Option<u64>,
+}
+
+impl Cursor {
+    pub(in crate::node::storage) fn new(id: PartitionId) -> Self {
+        Self {
+            id,
+            next: Some((Database(0), Token(0))),
+            has_begun: false,
+            given_up: None,
+        }
+    }
+}
+
+/// The dirty records of a step. Cells are encoded later, without the partition's lock.
 #[derive(Default)]
 pub(in crate::node::storage) struct Taken {
     pub(in crate::node::storage) changes: Vec<Change>,
     /// Large records by their key in the tree. `changes` has no values for them.
     shared: BTreeMap<Vec<u8>, LargeRecord>,
     cells: Vec<TakenCells>,
-    /// The partition's release number, if the LSM tree still has records from before its release.
-    given_up: Option<u64>,
+    absent: Vec<Absent>,
+    agenda: Agenda,
+    dirty_bytes: usize,
+    work: usize,
 }
 
 /// The changes of one collection.
@@ -62,28 +111,42 @@ struct TakenCells {
 }
 
 impl DiskEngine {
-    /// Takes the dirty records of one partition for the flush `epoch`, sorted in tree order. Adds the dropped keys to
-    /// `absent` and the dirty bytes to `collected`. Adds what they wait for to `agenda`. It may wait for
-    /// large records as long as `wait_left` lasts.
+    /// The dirty records of these partitions, in the order of the tree. The iterator takes them step by step.
     pub(in crate::node::storage) fn collect(
         &self,
-        id: PartitionId,
-        epoch: u8,
-        absent: &mut Vec<Absent>,
-        agenda: &mut Agenda,
-        collected: &mut i64,
-        wait_left: &mut Duration,
+        collected: &mut Collected,
+        ids: impl Iterator<Item = PartitionId>,
+    ) -> impl Iterator<Item = ValueChange> {
+        let mut cursors = ids.map(Cursor::new).peekable();
+        let steps = std::iter::from_fn(move || {
+            cursors.next_if(|it| it.next.is_none());
+            Some(self.collect_step(collected, cursors.peek_mut()?))
+        });
+        steps.flatten()
+    }
+
+    fn collect_step(
+        &self,
+        collected: &mut Collected,
+        cursor: &mut Cursor,
     ) -> impl Iterator<Item = ValueChange> + use<> {
-        let mut taken = self.take_dirty(id, epoch, absent, agenda, collected);
-        let (given_up, large) = (taken.given_up, std::mem::take(&mut taken.shared));
+        let mut taken = self.take_dirty(collected, cursor);
+        // The deletes of a released partition go between all its changes.
+        while cursor.given_up.is_some() && cursor.next.is_some() {
+            let mut more = self.take_dirty(collected, cursor);
+            taken.changes.append(&mut more.changes);
+            taken.shared.extend(more.shared);
+            taken.cells.append(&mut more.cells);
+        }
+        let (id, large) = (cursor.id, std::mem::take(&mut taken.shared));
         let shared = large
             .into_iter()
-            .map(|(name, large)| (name, self.share(id, large, wait_left)));
+            .map(|(name, large)| (name, self.share(id, large, &mut collected.wait_left)));
         let mut shared: BTreeMap<Vec<u8>, Value> = shared.collect();
         let mut changes = taken.into_changes(&self.name_key);
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        self.delete_released(id, given_up, &mut changes);
+        self.delete_released(id, cursor.given_up, &mut changes);
         changes
             .into_iter()
             .map(move |change| match shared.remove(&change.0) {
@@ -128,76 +191,106 @@ impl DiskEngine {
         value
     }
 
-    /// The step of [`Self::collect`] that holds the partition's lock.
+    /// The part of a step that holds the partition's lock.
     pub(in crate::node::storage) fn take_dirty(
         &self,
-        id: PartitionId,
-        epoch: u8,
-        absent: &mut Vec<Absent>,
-        agenda: &mut Agenda,
-        collected: &mut i64,
+        collected: &mut Collected,
+        cursor: &mut Cursor,
     ) -> Taken {
         let mut taken = Taken::default();
-        let Taken {
-            changes,
-            shared,
-            cells,
-            given_up,
-        } = &mut taken;
-        let mut partition = self.keyspace.lock(id);
-        *given_up = partition.given_up;
-        for (database, space) in partition.spaces_mut() {
-            space.seal_snapshots();
-            agenda.extend(std::mem::take(&mut space.stale).then_some(Event::NextScan));
-            let Space {
-                table, collections, ..
-            } = space;
-            table.collect_dirty(epoch, |token, found| {
-                let key = found.key();
-                let name = record_key((id, database, token), key, &self.name_key);
-                *collected += found.bytes() as i64;
-                agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
-                if found.is(entry::ABSENT) {
-                    absent.push((id, database, token, key.into()));
-                    changes.push((name, None));
-                } else if let Ok(Peek::Collection(number)) = record::peek(found.record()) {
-                    let Some(collection) = collections.get_mut(number) else {
-                        return;
-                    };
-                    *collected += collection.take_dirty() as i64;
-                    agenda.extend(collection.indexed().map(Event::CollectionExpires));
-                    let fields = collection.field_deadlines();
-                    agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
-                    self.applier.cells.store(true, Ordering::Relaxed);
-                    let mut indexed = collection.take_indexed();
-                    indexed.extend(collection.take_deadline_entries());
-                    changes.push(head_change(collection, &name, key));
-                    cells.push(TakenCells {
-                        name,
-                        generation: collection.generation(),
-                        changed: collection.take_changed(),
-                        indexed,
-                    });
-                } else {
-                    agenda.extend(Event::of_record(found.record()));
-                    if let Some(record) = found.shared().cloned() {
-                        let large = LargeRecord {
-                            database,
-                            token,
-                            key: key.into(),
-                            record,
-                        };
-                        shared.insert(name.clone(), large);
-                        return changes.push((name, None));
-                    }
-                    let mut value = Vec::with_capacity(found.record().len());
-                    append_record_value(&mut value, key, found.record());
-                    changes.push((name, Some(value)));
-                }
-            });
+        let mut partition = self.keyspace.lock(cursor.id);
+        if !std::mem::replace(&mut cursor.has_begun, true) {
+            cursor.given_up = partition.given_up;
         }
-        drop(partition);
+        // After a release, the next flush deletes all that this one stores. So it must get the later writes too.
+        if partition.given_up != cursor.given_up {
+            cursor.next = None;
+        }
+        while let Some((first, from)) = cursor.next
+            && taken.work < STEP_WORK
+        {
+            let Some((database, space)) = partition.spaces_mut().find(|it| it.0 >= first) else {
+                cursor.next = None;
+                break;
+            };
+            if !space.continue_sealing() {
+                break;
+            }
+            let from = if database == first { from } else { Token(0) };
+            let page = (cursor.id, database, from);
+            cursor.next = match self.take_page(space, page, collected.epoch, &mut taken) {
+                Some(token) => Some((database, token)),
+                None => database.0.checked_add(1).map(|it| (Database(it), Token(0))),
+            };
+        }
+        // Otherwise the next step could take the lock again before a waiting worker wakes up.
+        MutexGuard::unlock_fair(partition);
+        collected.absent.append(&mut taken.absent);
+        collected.dirty_bytes += taken.dirty_bytes as i64;
+        if !taken.agenda.is_empty() {
+            let agenda = std::mem::take(&mut taken.agenda);
+            collected.agendas.push((cursor.id, agenda));
+        }
         taken
+    }
+
+    /// Takes the dirty records from a token to the end of its page. Returns the start of the next page, if any.
+    fn take_page(
+        &self,
+        space: &mut Space,
+        (id, database, from): (PartitionId, Database, Token),
+        epoch: u8,
+        taken: &mut Taken,
+    ) -> Option<Token> {
+        let agenda = &mut taken.agenda;
+        agenda.extend(std::mem::take(&mut space.stale).then_some(Event::NextScan));
+        taken.work += PAGE_WORK;
+        space.table.collect_dirty_page(from, epoch, |token, found| {
+            let key = found.key();
+            let name = record_key((id, database, token), key, &self.name_key);
+            taken.dirty_bytes += found.bytes();
+            taken.work += 1 + found.bytes() / BYTES_PER_WORK;
+            agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
+            if found.is(entry::ABSENT) {
+                taken.absent.push((id, database, token, key.into()));
+                taken.changes.push((name, None));
+            } else if let Ok(Peek::Collection(number)) = record::peek(found.record()) {
+                let Some(collection) = space.collections.get_mut(number) else {
+                    return;
+                };
+                taken.dirty_bytes += collection.take_dirty();
+                agenda.extend(collection.indexed().map(Event::CollectionExpires));
+                let fields = collection.field_deadlines();
+                agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
+                self.applier.cells.store(true, Ordering::Relaxed);
+                let mut indexed = collection.take_indexed();
+                indexed.extend(collection.take_deadline_entries());
+                taken.changes.push(head_change(collection, &name, key));
+                let (generation, changed) = (collection.generation(), collection.take_changed());
+                taken.work += changed.len();
+                taken.cells.push(TakenCells {
+                    name,
+                    generation,
+                    changed,
+                    indexed,
+                });
+            } else {
+                agenda.extend(Event::of_record(found.record()));
+                if let Some(record) = found.shared().cloned() {
+                    let large = LargeRecord {
+                        database,
+                        token,
+                        key: key.into(),
+                        record,
+                    };
+                    taken.shared.insert(name.clone(), large);
+                    return taken.changes.push((name, None));
+                }
+                let mut value = Vec::with_capacity(found.record().len());
+                append_record_value(&mut value, key, found.record());
+                taken.changes.push((name, Some(value)));
+            }
+        })
     }
 }
 

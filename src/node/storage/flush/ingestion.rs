@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::agenda::Agenda;
+use super::dirty::Collected;
 use super::flusher::Absent;
 use super::retained::Retained;
 use crate::node::storage::disk_full::NO_ROOM;
@@ -13,8 +13,8 @@ use crate::store::disk::is_out_of_room;
 use crate::store::log::Synced;
 use crate::store::table::entry;
 use crate::store::tree::{Change, Value, ValueChange};
+use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Hlc, PartitionId};
 
 /// The pause between two checks of whether the collected records are in the log.
 const LOGGED_PAUSE: Duration = Duration::from_millis(2);
@@ -28,26 +28,17 @@ pub(in crate::node::storage) struct Flush {
     sealed: (u64, Hlc),
     /// The counts, FLUSHDB markers and floors of that moment.
     metadata: [Vec<u8>; 3],
-    /// Tags the collected entries, so that the cache keeps them until this flush ends.
-    epoch: u8,
-    absent: Vec<Absent>,
-    /// What its records wait for, in the partitions that the sweep must visit.
-    agendas: Vec<(PartitionId, Agenda)>,
-    /// The dirty bytes that it has collected.
-    collected: i64,
+    pub(in crate::node::storage) collected: Collected,
     /// The keys of the partitions that were released before it began.
     released_keys: u64,
-    /// What is left of [`LARGE_RECORDS_WAIT`]. The simulator has one thread, and cannot wait.
-    wait_left: Duration,
 }
 
 impl DiskEngine {
     /// Flushes the dirty records, and returns the number of tree entries written. The simulator takes the same steps.
     pub(in crate::node::storage) fn ingest_dirty(&self) -> Result<u64, String> {
         let mut flush = self.begin_flush()?;
-        flush.wait_left = LARGE_RECORDS_WAIT;
-        let partitions = self.keyspace.partition_ids();
-        let changes = partitions.flat_map(|id| self.collect_into(&mut flush, id));
+        flush.collected.wait_left = LARGE_RECORDS_WAIT;
+        let changes = self.collect(&mut flush.collected, self.keyspace.partition_ids());
         // Once the segment is sealed, any error fails the node.
         let ingested = self.ingest_logged(changes);
         let ended = ingested.and_then(|count| self.end_flush(flush).map(|()| count));
@@ -76,42 +67,21 @@ impl DiskEngine {
         let flush = Flush {
             sealed: (segment, self.keyspace.clock.last()),
             metadata: [counts, flushed, floors],
-            epoch: next_epoch(applier.drains()),
-            absent: Vec::new(),
-            agendas: Vec::new(),
-            collected: 0,
+            collected: Collected {
+                epoch: next_epoch(applier.drains()),
+                ..Collected::default()
+            },
             released_keys: applier.released_keys.load(Ordering::Relaxed),
-            wait_left: Duration::ZERO,
         };
-        applier.epoch.store(flush.epoch, Ordering::Release);
+        applier
+            .epoch
+            .store(flush.collected.epoch, Ordering::Release);
         if is_planted(Wrong::SegmentGoesEarly) {
             self.put_meta(flush.sealed, flush.metadata.clone(), true)?;
             let unlinked = self.unlink_through(segment);
             unlinked.map_err(|error| error.to_string())?;
         }
         Ok(flush)
-    }
-
-    /// Takes the dirty records of one partition, in the order of the tree.
-    pub(in crate::node::storage) fn collect_into(
-        &self,
-        flush: &mut Flush,
-        id: PartitionId,
-    ) -> impl Iterator<Item = ValueChange> + use<> {
-        let Flush {
-            epoch,
-            absent,
-            agendas,
-            collected,
-            wait_left,
-            ..
-        } = flush;
-        let mut agenda = Agenda::default();
-        let changes = self.collect(id, *epoch, absent, &mut agenda, collected, wait_left);
-        if !agenda.is_empty() {
-            agendas.push((id, agenda));
-        }
-        changes
     }
 
     /// Writes the collected records to the LSM tree. The ingestion commits only after `log_first` has succeeded.
@@ -129,13 +99,13 @@ impl DiskEngine {
     pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
         let (applier, (sealed, _)) = (&self.applier, flush.sealed);
         // A FLUSHDB may have requested a sweep meanwhile. The sweep does not run during a flush.
-        let has_changes = flush.collected != 0 || !applier.emptied.lock().is_empty();
-        let sweep = self.plan_sweep(flush.agendas, has_changes);
+        let has_changes = flush.collected.dirty_bytes != 0 || !applier.emptied.lock().is_empty();
+        let sweep = self.plan_sweep(flush.collected.agendas, has_changes);
         self.put_meta(flush.sealed, flush.metadata, sweep)?;
         self.keyspace.floors.set_flushed(self.stored_floors());
         debug_assert_eq!(
             applier.epoch.load(Ordering::Acquire),
-            flush.epoch,
+            flush.collected.epoch,
             "invariant 5: collected records stay pinned until their flush ends"
         );
         applier.epoch.store(0, Ordering::Release);
@@ -152,8 +122,8 @@ impl DiskEngine {
         self.keyspace
             .sums
             .dirty_bytes
-            .fetch_sub(flush.collected, Ordering::Relaxed);
-        self.forget_absent(flush.absent);
+            .fetch_sub(flush.collected.dirty_bytes, Ordering::Relaxed);
+        self.forget_absent(flush.collected.absent);
         self.finish_releases(flush.released_keys);
         applier.ingesting.store(0, Ordering::Release);
         applier.drains.fetch_add(1, Ordering::Relaxed);

@@ -90,6 +90,19 @@ pub(in crate::node::storage) struct Loads {
     pub(in crate::node::storage) is_simulated: std::sync::atomic::AtomicBool,
 }
 
+impl Loads {
+    /// Whether a cold key of this locked partition is being read.
+    pub(super) fn has_placeholder_in(&self, partition: &Partition) -> bool {
+        let is_loading = |it: &Name| {
+            matches!(
+                partition.look(it.database, it.token, &it.key),
+                Known::Loading
+            )
+        };
+        self.waiting.lock().keys().any(is_loading)
+    }
+}
+
 /// A partly loaded collection that must be evicted because of a read error.
 pub(in crate::node::storage) type FailedPartial = (Place, Database, Vec<u8>);
 

@@ -80,7 +80,7 @@ impl More {
             Self::Part(part) => {
                 let number = same(space, (token, key), serial);
                 if let Some(collection) = number.and_then(|at| space.collections.get_mut(at)) {
-                    let actors = keyspace.actors.lock().clone();
+                    let actors = keyspace.actors.read().clone();
                     if let Err(error) = part.put_into(collection, &actors) {
                         // The full read that follows fails too, and refuses the key.
                         tracing::error!(%error, "failed to decode a collection element in the LSM tree");
@@ -117,7 +117,7 @@ pub(in crate::node::storage) fn complete(
     };
     let before = collection.settled_bytes() as isize;
     space.hashes.leave(token, collection);
-    let actors = keyspace.actors.lock();
+    let actors = keyspace.actors.read();
     if !collection.complete(*whole, &actors) {
         tracing::error!(
             "collection elements are missing from the LSM tree; truncating the collection's causal \

@@ -148,7 +148,7 @@ impl Loads {
             return refuse();
         }
         let name = record_key((place.partition, database, place.token), key, name_key);
-        let actors = keyspace.actors.lock().clone();
+        let actors = keyspace.actors.read().clone();
         let decoding = DecodeContext {
             element_key: keyspace.element_key(),
             actors: &actors,
@@ -257,7 +257,7 @@ pub(super) fn install_found(
             .map(|left| cold_entry(keyspace, key, &left)),
         Some(Found::Collection(mut collection)) => keyspace.flushed_by(database, |marker| {
             if !collection.is_above(marker) {
-                collection.strip(marker, &keyspace.actors.lock());
+                collection.strip(marker, &keyspace.actors.read());
             }
             if pack(&mut collection, database) {
                 return Some(cold_packed(keyspace, key, &collection));
@@ -309,7 +309,7 @@ pub(super) fn in_place_of_collection(
 /// A clean entry that holds a loaded collection in packed form.
 fn cold_packed(keyspace: &Keyspace, key: &[u8], collection: &Collection) -> Entry {
     let mut record = Vec::with_capacity(256);
-    let deadline = collection.deadline(|| keyspace.actors.lock().clone());
+    let deadline = collection.deadline(|| keyspace.actors.read().clone());
     collection.encode_packed(deadline, &mut record);
     let cells = if collection.is_kept() {
         entry::HAS_CELLS
@@ -329,7 +329,7 @@ fn cold_collection(
     (token, key): (Token, &[u8]),
     mut collection: Box<Collection>,
 ) -> Entry {
-    let deadline = collection.deadline(|| keyspace.actors.lock().clone());
+    let deadline = collection.deadline(|| keyspace.actors.read().clone());
     collection.index(deadline);
     if let Some(at) = deadline {
         space.expiring.insert((at, token));

@@ -13,7 +13,6 @@ use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{DecodeContext, Found, Gathered, head_of};
 use crate::record::Collection;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range};
-use crate::store::table::entry;
 use crate::store::tree::TreeError;
 use crate::types::{Database, PartitionId, Token};
 
@@ -118,7 +117,7 @@ impl DiskEngine {
         for _ in 0..LOAD_WAIT_MS {
             let mut partition = self.keyspace.lock(id);
             let whole = partition.evictions == evictions && !self.stopping.load(Ordering::Relaxed);
-            if !whole || !is_loading(&partition) {
+            if !whole || !self.loader.loads.has_placeholder_in(&partition) {
                 // A concurrent load may have installed only part of a collection.
                 partition.complete = whole && !has_partial(&partition);
                 return partition.complete;
@@ -209,9 +208,4 @@ impl Batch {
 fn has_partial(partition: &Partition) -> bool {
     let mut spaces = partition.spaces();
     spaces.any(|(_, space)| space.collections.iter().any(Collection::is_partial))
-}
-
-fn is_loading(partition: &Partition) -> bool {
-    let mut all = partition.spaces().flat_map(|(_, space)| space.table.iter());
-    all.any(|slot| slot.entry.is(entry::LOADING))
 }

@@ -7,6 +7,8 @@
 //!   version 1 | partition 2 | for each database that has keys: database 1, leaves (varint), (number 2, hash 8) ...
 //! ```
 //!
+//! Version 2 lists subleaves instead of leaves.
+//!
 //! Invariant: a partition's trees are written under its lock, when all its data is in the log or the LSM tree. A later
 //! change either follows them in the log, or they are revoked by an entry without a partition.
 
@@ -21,6 +23,7 @@ use crate::types::{Database, PartitionId};
 use crate::version::wire::{Reader, put_varint};
 
 const VERSION: u8 = 1;
+const SUBLEAVES_VERSION: u8 = 2;
 
 /// The trees of a partition, by database.
 pub(in crate::node::storage) type Trees = Vec<(Database, HashTree)>;
@@ -90,7 +93,12 @@ impl DiskEngine {
 }
 
 fn encode(partition: PartitionId, trees: &[(Database, &HashTree)]) -> Vec<u8> {
-    let mut out = vec![VERSION];
+    let has_subleaves = trees.iter().any(|(_, tree)| tree.has_subleaves());
+    let mut out = vec![if has_subleaves {
+        SUBLEAVES_VERSION
+    } else {
+        VERSION
+    }];
     out.extend_from_slice(&partition.0.to_le_bytes());
     for (database, tree) in trees {
         out.push(database.0);
@@ -105,9 +113,11 @@ fn encode(partition: PartitionId, trees: &[(Database, &HashTree)]) -> Vec<u8> {
 
 fn decode(bytes: &[u8]) -> Option<(PartitionId, Trees)> {
     let mut reader = Reader::new(bytes);
-    if reader.byte().ok()? != VERSION {
-        return None;
-    }
+    let has_subleaves = match reader.byte().ok()? {
+        VERSION => false,
+        SUBLEAVES_VERSION => true,
+        _ => return None,
+    };
     let short = |reader: &mut Reader<'_>| -> Option<u16> {
         Some(u16::from_le_bytes([
             reader.byte().ok()?,
@@ -117,7 +127,7 @@ fn decode(bytes: &[u8]) -> Option<(PartitionId, Trees)> {
     let (partition, mut trees) = (PartitionId(short(&mut reader)?), Vec::new());
     while !reader.is_empty() {
         let database = Database(reader.byte().ok()?);
-        let mut tree = HashTree::default();
+        let mut tree = HashTree::new(has_subleaves);
         for _ in 0..reader.varint().ok()? {
             let number = short(&mut reader)?;
             tree.fill(number, reader.fixed_u64().ok()?);
@@ -146,6 +156,23 @@ mod tests {
         let found = decode(&bytes);
         assert_eq!(found, Some((PartitionId(258), vec![(Database(3), tree)])));
         assert!((1..bytes.len()).all(|end| end == 3 || decode(&bytes[..end]).is_none()));
-        assert_eq!(decode(&[2, 0, 0]), None);
+        assert_eq!(decode(&[3, 0, 0]), None);
+    }
+
+    #[test]
+    fn subleaves_round_trip() {
+        let mut tree = HashTree::new(true);
+        tree.toggle(Token(1 << 48), 8);
+        tree.toggle(Token(u64::MAX), 9);
+        let bytes = encode(PartitionId(0), &[(Database(3), &tree)]);
+        // The format is frozen.
+        assert_eq!(
+            hex(&bytes),
+            "020000030201000800000000000000ffff0900000000000000"
+        );
+        assert_eq!(
+            decode(&bytes),
+            Some((PartitionId(0), vec![(Database(3), tree)]))
+        );
     }
 }

@@ -385,8 +385,9 @@ fn cells_are_encoded_without_the_partition_lock() {
     store.add("s", 0..MEMBERS);
     let id = store.keyspace.place(b"s").partition;
     let durable = &store.durable;
-    let agenda = &mut crate::node::storage::flush::agenda::Agenda::default();
-    let taken = durable.take_dirty(id, 1, &mut Vec::new(), agenda, &mut 0);
+    let mut flush = durable.begin_flush().expect("seals");
+    let cursor = &mut crate::node::storage::flush::dirty::Cursor::new(id);
+    let taken = durable.take_dirty(&mut flush.collected, cursor);
     assert_eq!(taken.changes.len(), 1, "the head alone");
     let locked = store.keyspace.lock(id);
     let changes = taken.into_changes(&durable.name_key);

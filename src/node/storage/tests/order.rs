@@ -114,8 +114,7 @@ fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
         collect(&store);
         let durable = &store.durable;
         let mut flush = durable.begin_flush().expect("seals");
-        let ids = store.keyspace.partition_ids();
-        let changes = ids.flat_map(|id| durable.collect_into(&mut flush, id));
+        let changes = durable.collect(&mut flush.collected, store.keyspace.partition_ids());
         durable.ingest_logged(changes).expect("ingests");
         store.stop();
         store = open();

@@ -79,10 +79,11 @@ impl Node {
 
     /// Returns the local index of an actor. A new actor is logged before any record can use it.
     pub fn intern_actor(&self, actor: Actor) -> Result<ActorIndex, &'static str> {
+        if let Some(index) = self.keyspace.actors.read().index(actor) {
+            return Ok(index);
+        }
         let mut actors = self.keyspace.actors.lock();
         let (index, new) = actors.intern(actor);
-        let met = &self.keyspace.actors_met;
-        met.store(actors.len(), Ordering::Release);
         if new && let Some(durable) = &self.durable {
             durable.log_actor(index, actor).map_err(|_| LOG_FAILED)?;
         }

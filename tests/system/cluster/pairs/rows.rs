@@ -12,8 +12,8 @@ use super::data::Edition::{New, Old};
 use super::data::{Dump, assert_holds, pipeline, request, run};
 use super::{FEW_PARTITIONS, Subject};
 use crate::cluster::growth::until_changed;
-use crate::cluster::nodes::{Engine, figure};
-use crate::cluster::operations::says;
+use crate::cluster::nodes::{Cluster, Engine, figure};
+use crate::cluster::operations::{admin, says};
 use crate::common::server::{Launch, binary, free_port};
 use crate::common::wire::{Reply, Wire, encode};
 use crate::common::writers::until;
@@ -167,20 +167,7 @@ pub(super) const TRANSFERS: &[Row] = &[
 ];
 
 pub(super) const MEMBERSHIP: &[Row] = &[
-    ("rebuild", |it| {
-        it.fill(Old);
-        it.cluster.kill(0);
-        if it.cluster.engine == Engine::Fjall {
-            it.cluster.empty_disk(0);
-        }
-        it.cluster.restart(0);
-        it.cluster.until_whole();
-        it.cluster.until("the node is rebuilt", |wire| {
-            figure(wire, "partitions_lacking_data") == 0
-        });
-        it.settle();
-        check_own_copy(it, 0);
-    }),
+    ("rebuild", rebuild),
     ("join and leave", |it| {
         it.fill(Old);
         it.cluster.add();
@@ -189,6 +176,60 @@ pub(super) const MEMBERSHIP: &[Row] = &[
         });
         until_changed(&it.cluster, 4);
         it.holds(&it.old);
+        it.admin(&["stage", "leave", "n2", "now"], 0);
+        it.cluster.until_ended(1);
+        it.settle();
+        check_own_copy(it, 3);
+    }),
+];
+
+fn rebuild(it: &mut Subject) {
+    it.fill(Old);
+    it.cluster.kill(0);
+    if it.cluster.engine == Engine::Fjall {
+        it.cluster.empty_disk(0);
+    }
+    it.cluster.restart(0);
+    it.cluster.until_whole();
+    it.cluster.until("the node is rebuilt", |wire| {
+        figure(wire, "partitions_lacking_data") == 0
+    });
+    it.settle();
+    check_own_copy(it, 0);
+}
+
+pub(super) const ONE_PARTITION: &[Row] = &[
+    // The procedure of docs/sizing.md.
+    ("move to a sharded cluster", |it| {
+        it.fill(Old);
+        it.write(["ACL SETUSER app on >secret ~* +@all"]);
+        let backup = it.save(it.port(), &["backup"]);
+        let directory = it.new_path();
+        fs::create_dir(&directory).unwrap();
+        let sharded = Cluster::start_with(Path::new(&directory), 3, &[FEW_PARTITIONS]);
+        says(sharded.address(0).1, &["restore", &backup], 0);
+        let wire = &mut sharded.wire(0);
+        run(wire, ["QUORUM TIMEOUT 20000"]);
+        assert_holds(wire, &it.old);
+        let lists = ["POLICY LIST", "FUNCTION LIST", "ACL USERS", "DBSIZE"];
+        until("the clusters are alike", || {
+            run(wire, lists) == run(&mut it.wire(), lists)
+        });
+    }),
+    ("rebuild", rebuild),
+    ("a fourth node gets data only when another leaves", |it| {
+        let doctor = |it: &Subject| admin(it.port(), &["doctor"]).stdout;
+        let reports = |it: &Subject, text| String::from_utf8_lossy(&doctor(it)).contains(text);
+        it.fill(Old);
+        assert!(reports(it, "a further node would get no data"));
+        it.cluster.add();
+        until("the doctor reports the fourth node", || {
+            sleep(Duration::from_millis(200));
+            reports(it, "only 3 of its 4 members")
+        });
+        until_changed(&it.cluster, 4);
+        assert_eq!(figure(&mut it.cluster.wire(3), "partitions_owned"), 0);
+        assert_holds(&mut it.cluster.wire(3), &it.old);
         it.admin(&["stage", "leave", "n2", "now"], 0);
         it.cluster.until_ended(1);
         it.settle();

@@ -172,3 +172,31 @@ fn a_snapshot_that_is_not_read_fails_instead_of_growing() {
         "{answer:?}"
     );
 }
+
+/// The reader seals the first snapshot, and a flush the second. Each takes several steps.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_large_partition_is_sealed_with_its_flushed_and_unflushed_keys() {
+    const KEYS: usize = 6_000;
+    let set_all = |disk: &mut OnDisk, step: usize, value: &str| {
+        for n in (0..KEYS).step_by(step) {
+            disk.run(&format!("SET {{t}}{n} {value}"));
+        }
+    };
+    for is_flushed in [false, true] {
+        let mut disk = OnDisk::new();
+        set_all(&mut disk, 1, "flushed");
+        disk.make_cold();
+        set_all(&mut disk, 2, "unflushed");
+        let node = Arc::clone(&disk.bench.node);
+        freeze(&node, 0);
+        set_all(&mut disk, 5, "later");
+        if is_flushed {
+            disk.make_cold();
+        }
+        let saved = read(&node, 0, || {});
+        let count = |value: &[u8]| saved.iter().filter(|it| it.1.ends_with(value)).count();
+        let counts = [b"unflushed".as_slice(), b"flushed", b"later"].map(count);
+        assert_eq!(counts, [KEYS / 2, KEYS, 0]);
+    }
+}

@@ -63,7 +63,7 @@ impl<'a> Locked<'a> {
             space.hashes.met(place.token, packed);
         }
         let is_there = live.is_some();
-        let actors = || keyspace.actors.lock().clone();
+        let actors = || keyspace.actors.read().clone();
         let shown = live.as_ref().and_then(|(_, it)| it.shown_kind(now, actors));
         if let Some(other) =
             live.take_if(|(_, it)| shown != Some(kind) || it.has_expired(now, actors))
@@ -149,7 +149,7 @@ impl<'c, 'a> Change<'c, 'a> {
         }
         self.locked.keep_base((self.place, self.key), |_| false);
         let generation = self.locked.stage.sampler.bits();
-        let actors = keyspace.actors.lock();
+        let actors = keyspace.actors.read();
         let key = *keyspace.element_key();
         let mut collection = Collection::from_record(before, generation, key, &actors);
         let (history, single) = (&mut self.history, &mut self.single);

@@ -29,7 +29,7 @@ impl Change<'_, '_> {
             return Bytes::new();
         }
         let floor = self.locked.floor_at(self.place.partition);
-        let actors = keyspace.actors.lock();
+        let actors = keyspace.actors.read();
         self.collection().seen(keyspace.actor(), &floor, &actors)
     }
 
@@ -61,7 +61,7 @@ impl Change<'_, '_> {
         // A write that only removes elements has no dot yet.
         let adds = self.first.is_some();
         if collection
-            .deadline(|| keyspace.actors.lock().clone())
+            .deadline(|| keyspace.actors.read().clone())
             .is_none()
         {
             let (collection, history) = self.parts();
@@ -82,7 +82,7 @@ impl Change<'_, '_> {
         }
         let mint = self.mint();
         let from = self.first.unwrap_or(mint.dot.hlc);
-        let actors = keyspace.actors.lock();
+        let actors = keyspace.actors.read();
         let (collection, history) = self.parts();
         let known = |dot| history.insert_dot(dot);
         if leaves {
@@ -97,7 +97,7 @@ impl Change<'_, '_> {
     pub(super) fn open_survivors(&mut self) -> Result<bool, Refusal> {
         let (token, key, keyspace) = (self.place.token, self.key, self.locked.keyspace);
         let left = self.locked.collection_at(self.place, key);
-        let actors = || keyspace.actors.lock().clone();
+        let actors = || keyspace.actors.read().clone();
         match left.and_then(|left| left.shown_kind(self.locked.now, actors)) {
             None => return Ok(false),
             Some(shown) if shown != self.kind => return Err(Refusal::WrongType),

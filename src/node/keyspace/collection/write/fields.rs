@@ -41,7 +41,7 @@ impl Change<'_, '_> {
         self.adds_only = false;
         let (collection, history) = self.parts();
         let known = |dot| history.insert_dot(dot);
-        collection.retime_field((field, at), mint, &keyspace.actors.lock(), known);
+        collection.retime_field((field, at), mint, &keyspace.actors.read(), known);
         match &mut self.locked.stage.draft {
             Some(draft) => draft.retimed((self.locked.database, self.key), field),
             None => self.note(field),
