@@ -54,7 +54,8 @@ fn a_thousand_garbage_connections_do_not_grow_memory() {
         return flood();
     }
     let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", std::thread::current().name().unwrap()])
+        .args(["--ignored", "--exact"])
+        .arg(std::thread::current().name().unwrap())
         .env(IS_CHILD, "1")
         .output()
         .unwrap();

@@ -81,7 +81,8 @@ fn a_node_without_memory_refuses_a_value_from_its_peer() {
         cluster.wire(replica).ask("DEL small").unwrap(),
         Reply::Integer(0)
     );
-    assert!(cluster.peak_resident(replica) - idle < VALUE_BYTES as u64 / 2);
+    // The kernel's peak is approximate. It can fall a little when the refusal returns free pages.
+    assert!(cluster.peak_resident(replica) < idle + VALUE_BYTES as u64 / 2);
     // The seat has recorded the key as missed.
     cluster.limit_memory(replica, None);
     until_held(&cluster, replica);
