@@ -69,7 +69,7 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             continue;
         };
         let began_ms = node.mono_ms();
-        if state.is(Admission::All) {
+        if state.has_admitted.swap(false, Relaxed) {
             admitted_ms = began_ms;
         }
         if !limit.must_reclaim(durable.stored_bytes()) {

@@ -1,5 +1,6 @@
 //! `storage.max_disk` and full disks on a cluster.
 
+use dynamo::env::clock::simulated_ms;
 use dynamo::sim::{Cluster, Variant, Wrong, deployment, script, simulate_disk_limit};
 use dynamo::types::planted::plant;
 
@@ -113,6 +114,24 @@ fn with_nothing_to_evict_writes_are_refused_until_keys_are_deleted() {
             fill(&cluster, 0, "later", 20).await;
         });
     }
+}
+
+/// Regression: a client used up the room of each cycle before it had ended. The node took that for one long wait, and
+/// replied `OOM` after three minutes.
+#[test]
+#[ignore = "second tier: a long flood"]
+fn a_client_that_outruns_eviction_is_never_refused() {
+    script(1, |cluster| async move {
+        configure(&cluster, "allkeys-lru", &[LIMIT / 2]).await;
+        let (value, end_ms) = ("x".repeat(20_000), simulated_ms() + 220_000);
+        let (mut sent, mut written) = (0, 0);
+        while simulated_ms() < end_ms {
+            let reply = cluster.ask(0, &format!("SET k{sent} {value}")).await;
+            assert!(!reply.starts_with("-OOM"), "after {written} writes");
+            (sent, written) = (sent + 1, written + u64::from(reply == "OK"));
+        }
+        assert!(written * 20_000 > 2 * LIMIT, "{written}");
+    });
 }
 
 /// Each seed selects an outage that exposes its bug under any schedule.

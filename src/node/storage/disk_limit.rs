@@ -35,6 +35,8 @@ pub(crate) struct DiskLimit {
     bytes: AtomicU64,
     /// The discriminant of an [`Admission`].
     admission: AtomicU8,
+    /// A check has admitted all writes. A fast client can use up that room before the cycle that made it has ended.
+    pub(crate) has_admitted: AtomicBool,
     /// Eviction cannot make room.
     pub(crate) is_stuck: AtomicBool,
     /// The starting node is fetching the cluster's policies. Its disk may be older than a strong one, so it evicts
@@ -149,6 +151,9 @@ impl DiskEngine {
             it.admission(size, is_stuck && is_full)
         });
         self.disk_limit.admission.store(admission as u8, Relaxed);
+        if admission == Admission::All {
+            self.disk_limit.has_admitted.store(true, Relaxed);
+        }
         if self.limit_wants_flush() {
             self.applier.wake();
         }
