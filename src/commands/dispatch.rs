@@ -186,7 +186,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             } else {
                 transaction::check_seats(self.node, command)
             };
-            if let Err(error) = admitted.and_then(|()| transaction::queue(session, command, argv)) {
+            if let Err(error) =
+                admitted.and_then(|()| transaction::queue(self.node, session, (command, argv)))
+            {
                 return Err(self.refuse(session, Some(command), &error, out));
             }
             Reply::new(out, session.protocol).simple("QUEUED");

@@ -21,6 +21,7 @@ mod cluster;
 mod connection;
 pub mod generic;
 mod geo;
+mod growth;
 mod hash;
 mod hyperloglog;
 mod latency_totals;

@@ -30,6 +30,20 @@ impl Value {
         }
     }
 
+    /// The size of a collection's elements. 0 for a string or a stream.
+    pub(super) fn elements_bytes(&self) -> usize {
+        match self {
+            Self::Stream(_) | Self::Other(Restored::String(_)) => 0,
+            Self::ExpiringHash(texts, _)
+            | Self::Other(
+                Restored::List(texts)
+                | Restored::Set(texts)
+                | Restored::Hash(texts)
+                | Restored::SortedSet(texts, _),
+            ) => texts.size(),
+        }
+    }
+
     /// As [`put`].
     pub(super) fn put(
         &self,

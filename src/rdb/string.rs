@@ -62,6 +62,16 @@ pub fn read<'input>(input: &mut impl Input<'input>) -> Option<Cow<'input, [u8]>>
     Some(Cow::Owned(value))
 }
 
+/// The length of the value in a payload, if that is a compressed string.
+pub(crate) fn unpacked_length(payload: &[u8]) -> Option<usize> {
+    let input = &mut payload.strip_prefix(&[TYPE])?;
+    let Length::Encoded(LZF) = length::read(input)? else {
+        return None;
+    };
+    let (compressed, plain) = (length::read_plain(input)?, length::read_plain(input)?);
+    (compressed <= input.len() && plain <= MAX_LENGTH).then_some(plain)
+}
+
 fn within_limit<'input>(length: usize, input: &mut impl Input<'input>) -> Option<usize> {
     if length > MAX_LENGTH {
         input.note_too_long();

@@ -121,6 +121,7 @@ pub(super) fn bitop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             format!("ERR BITOP {name} must be called with at least two source keys.").into(),
         );
     }
+    context.check_sources(argv.from(3).iter())?;
     let mut sources: Vec<Vec<u8>> = Vec::new();
     for key in argv.from(3).iter() {
         sources.push(
@@ -131,6 +132,8 @@ pub(super) fn bitop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         );
     }
     let slices: Vec<&[u8]> = sources.iter().map(Vec::as_slice).collect();
+    let longest = sources.iter().map(Vec::len).max();
+    context.node.check_value(longest.unwrap_or(0))?;
     let combined = bits::combine(operator, &slices).map_err(text)?;
     if combined.is_empty() {
         context.keys.delete(target)?;

@@ -3,6 +3,7 @@
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome, check_stream_capability, payload};
 use crate::membership::Capability;
+use crate::rdb;
 use crate::resp::Argv;
 use crate::types::WallMs;
 
@@ -11,6 +12,7 @@ const BAD_FREQUENCY: CommandError =
     CommandError::text("ERR Invalid FREQ value, must be >= 0 and <= 255");
 
 pub(super) fn dump(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    context.check_sources(argv.get(1))?;
     match payload::dump(&mut context.keys, argv.get(1).unwrap_or_default())? {
         None => context.reply.null(),
         Some(payload) => context.reply.bulk(&payload),
@@ -47,7 +49,10 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if ttl < 0 {
         return Err(CommandError::text("ERR Invalid TTL value, must be >= 0"));
     }
+    let unpacked = rdb::string::unpacked_length(serialized);
+    context.node.check_value(unpacked.unwrap_or(0))?;
     let value = payload::Value::read(serialized).map_err(|error| error.to_string())?;
+    context.node.check_value(value.elements_bytes())?;
     match value {
         payload::Value::Stream(_) => check_stream_capability(context.node)?,
         payload::Value::ExpiringHash(..) => {

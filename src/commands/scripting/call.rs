@@ -9,21 +9,23 @@ use mlua::{Lua, MultiValue, Table, Value};
 use scoped_tls_hkt::scoped_thread_local;
 
 use self::words::{collect, looked_up};
-use super::engine::Failure;
+use super::engine::{Failure, OUT_OF_MEMORY};
 use super::header::Flags;
 use super::library::{line_of, raised};
 use super::values;
 use super::watchdog::{Stop, Watchdog, stopped};
 use crate::commands::acl::{self, Origin};
 use crate::commands::dispatch::{self, Ended};
+use crate::commands::growth::Growth;
 use crate::commands::registry::Command;
 use crate::commands::scratch::keys_of;
 use crate::commands::spec::KeySpec;
 use crate::commands::transaction::buffered::{self, Interrupt};
 use crate::commands::{CommandError, Context, sort, transaction};
 use crate::node::clients::script_cache::Name;
+use crate::node::status::headroom::Meter;
 use crate::node::{Locked, Node, Place};
-use crate::resp::{Argv, ArgvBuilder, MAX_REQUEST_BYTES, Protocol};
+use crate::resp::{Argv, ArgvBuilder, MAX_REQUEST_BYTES, Protocol, gathered_bytes_max};
 use crate::types::{Database, hash_tag};
 
 /// The permissions and state of a running script.
@@ -51,6 +53,9 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) protocol: Protocol,
     /// The error of the last command that failed. INFO has counted it.
     pub(super) last_error: Option<String>,
+    pub(super) growth: Growth,
+    /// What it has read from the disk under its locks, where the cache cannot evict it.
+    pub(super) loaded: Meter,
 }
 
 const NOT_HERE: CommandError =
@@ -68,6 +73,16 @@ const STOPPED: CommandError = CommandError::text("ERR the script was stopped");
 
 /// Aborts a script for a restart. Clients never see it, and scripts cannot catch it.
 pub(super) const RESTARTING: &str = "ERR the script is restarting";
+
+/// The error of a script that the server stops for its memory.
+fn out_of_memory() -> CommandError {
+    format!("ERR {OUT_OF_MEMORY}").into()
+}
+
+/// The most bytes in the words of one command.
+fn command_bytes_max() -> usize {
+    MAX_REQUEST_BYTES.min(gathered_bytes_max())
+}
 
 /// The functions of `redis` that take a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -186,7 +201,7 @@ impl Calls<'_, '_> {
 
     fn acl_check(&mut self, words: &MultiValue) -> Result<Value, CommandError> {
         let mut texts = ArgvBuilder::default();
-        collect(words, &mut texts, MAX_REQUEST_BYTES)?;
+        collect(words, &mut texts, command_bytes_max())?;
         acl::allows(self.context, texts.argv()).map(Value::Boolean)
     }
 
@@ -197,7 +212,7 @@ impl Calls<'_, '_> {
         now: Instant,
     ) -> mlua::Result<Result<Value, String>> {
         let mut texts = ArgvBuilder::default();
-        let run = collect(words, &mut texts, MAX_REQUEST_BYTES)
+        let run = collect(words, &mut texts, command_bytes_max())
             .and_then(|()| self.command(texts.argv(), now));
         let from = match run {
             Ok(from) => from,
@@ -209,6 +224,10 @@ impl Calls<'_, '_> {
         };
         let reply = self.context.reply.written_from(from);
         let value = match reply.split_first() {
+            // That prefix would tell the client that nothing was written.
+            Some((b'-', text)) if text.starts_with(b"OOM ") && self.has_written() => {
+                Err(self.last_error.insert(out_of_memory().to_string()).clone())
+            }
             Some((b'-', text)) => Err(self.last_error.insert(values::line(text)).clone()),
             _ => Ok(values::read(lua, reply)?),
         };
@@ -234,6 +253,12 @@ impl Calls<'_, '_> {
         }
         if !is_buffered {
             self.admit(command, argv)?;
+        }
+        let length = if command.denyoom { argv.span() } else { 0 };
+        if self.growth.admit(self.context, (command, argv)).is_err()
+            || self.context.node.check_value(length).is_err()
+        {
+            return Err(out_of_memory());
         }
         if (command.write || command.publishes) && !self.watchdog.begin_write() {
             return Err(STOPPED);
@@ -398,8 +423,13 @@ impl Calls<'_, '_> {
             if is_copy || !(is_bound || keys.wants_part(&key)) {
                 self.cold = Some((database, key));
             } else {
-                let began = node.clock.now();
+                if !self.loaded.has_room(0) {
+                    return Err(out_of_memory());
+                }
+                let (began, before) = (node.clock.now(), keys.resident_bytes(&key));
                 keys.read_in_place(node, database, &key)?;
+                self.loaded
+                    .add(keys.resident_bytes(&key).saturating_sub(before));
                 self.watchdog.allow(node.clock.now() - began);
             }
         }

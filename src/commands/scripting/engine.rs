@@ -10,10 +10,17 @@ use super::watchdog::{in_time, in_time_at, spend, stopped};
 use super::{guards, json_settings, library};
 use crate::node::clients::functions::{Callable, FLAGS};
 use crate::node::clients::script_cache::Name;
+use crate::node::status::memory_watch::room_bytes;
 use crate::resp::Argv;
 
 /// The memory limit for a worker's scripts.
 pub(super) const MEMORY: usize = if cfg!(test) { 64 << 20 } else { 256 << 20 };
+
+/// A script may take this fraction of the room in the process. The rest is for the copies of what it builds.
+const ROOM_FRACTION: u64 = 3;
+
+/// What a script may take even if memory is short, so that it can still read and delete.
+const ALLOWANCE_MIN: usize = 8 << 20;
 
 // Lua's lexer overflows an `int` on a long bracket of 2^30 bytes (CVE-2025-46819). Its buffer must not fit.
 const _: () = assert!(MEMORY < 1 << 30);
@@ -65,6 +72,8 @@ pub(super) struct Engine {
     libraries: BTreeMap<Name, Table>,
     compiled: BTreeMap<Name, Function>,
     flushes: u64,
+    /// The memory limit of the running script.
+    limit: usize,
     /// See [`BALLAST_BYTES`].
     _ballast: LuaString,
 }
@@ -85,6 +94,8 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Engine) -> mlua::Result<T>) -> mlua
             Some(engine) => engine,
             None => slot.insert(Engine::new()?),
         };
+        engine.limit = MEMORY.min(engine.lua.used_memory() + allowance());
+        engine.lua.set_memory_limit(engine.limit)?;
         let done = work(engine);
         let used = engine.lua.used_memory();
         if used > MEMORY / 2 {
@@ -94,6 +105,21 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Engine) -> mlua::Result<T>) -> mlua
         }
         done
     })
+}
+
+/// The bytes that a script may add to its interpreter now.
+fn allowance() -> usize {
+    ((room_bytes() / ROOM_FRACTION).min(MEMORY as u64) as usize).max(ALLOWANCE_MIN)
+}
+
+/// Lowers the limit of a running script if other work has taken the room.
+fn follow_room(lua: &Lua) -> mlua::Result<()> {
+    let limit = lua.used_memory() + allowance();
+    if limit < MEMORY {
+        let before = lua.set_memory_limit(limit)?;
+        lua.set_memory_limit(limit.min(before))?;
+    }
+    Ok(())
 }
 
 /// Drops this worker's engine. After the watchdog has stopped a script, the engine's hook would abort every later one.
@@ -125,8 +151,13 @@ impl Engine {
             prelude.call((library::natives(&lua)?, sealed, RESTARTING, new_registry))?;
         let keep = |chunk| lua.create_string(format!("={chunk}"));
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
-        lua.set_hook(triggers, |lua, _| {
+        // A merge function has a fixed limit.
+        let runs_scripts = restrictions.is_none();
+        lua.set_hook(triggers, move |lua, _| {
             spend(INSTRUCTIONS);
+            if runs_scripts {
+                follow_room(lua)?;
+            }
             if in_time(lua).is_ok() {
                 return Ok(VmState::Continue);
             }
@@ -144,6 +175,7 @@ impl Engine {
             run,
             compiled: BTreeMap::new(),
             flushes: 0,
+            limit: memory,
         })
     }
 
@@ -168,10 +200,10 @@ impl Engine {
         if words.span() + words.len() > UNMETERED_BYTES {
             return both();
         }
-        // Under a limit, mlua wraps each allocation in a protected call. Half of the memory is free between scripts.
+        // Under a limit, mlua wraps each allocation in a protected call. These arguments are far below any limit.
         lua.set_memory_limit(0)?;
         let both = both();
-        lua.set_memory_limit(MEMORY)?;
+        lua.set_memory_limit(self.limit)?;
         both
     }
 
@@ -283,7 +315,7 @@ fn callback(
 
 /// Fails if a string built in Rust exceeds the script memory limit. Lua counts it only once it is complete.
 pub(super) fn in_memory(length: usize) -> mlua::Result<()> {
-    if length <= MEMORY {
+    if length <= allowance() {
         return Ok(());
     }
     Err(mlua::Error::external(Failure {

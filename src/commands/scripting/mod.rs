@@ -44,12 +44,14 @@ pub(super) use self::table::COMMANDS;
 pub(crate) use self::watchdog::begin_worker;
 use self::watchdog::{Stop, Watchdog};
 use super::args::integer;
+use super::growth::Growth;
 use super::{Broadcast, Command, CommandError, Context, Flow, Outcome, Plan, Registry, Trait};
 use crate::node::Node;
 use crate::node::clients::functions::Callable;
 use crate::node::clients::script_cache::{Name, Scripts};
 use crate::node::clients::script_traits::ScriptReach;
 use crate::node::keyspace::long_scripts::Held;
+use crate::node::status::headroom::Meter;
 use crate::resp::{Argv, Protocol};
 use crate::session::Offer;
 
@@ -288,6 +290,8 @@ fn run(
         has_strayed: false,
         protocol: Protocol::Resp2,
         last_error: None,
+        growth: Growth::default(),
+        loaded: Meter::default(),
         context,
     });
     let run = |engine: &mut Engine| execute(engine, &calls, program, argv.from(3));

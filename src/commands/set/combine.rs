@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::commands::args::Args;
 use crate::commands::collection::looked_up;
+use crate::commands::growth::check_elements;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::SetView;
 use crate::record::Kind;
@@ -87,7 +88,9 @@ fn store(
     let destination = argv.get(1).unwrap_or_default();
     let members: Vec<Box<[u8]>> = {
         let sets = context.keys.members_of_each(argv.from(2).iter())?;
-        operation(&sets).into_iter().map(Box::from).collect()
+        let members = operation(&sets);
+        check_elements(context.node, members.iter().map(|member| member.len()))?;
+        members.into_iter().map(Box::from).collect()
     };
     context.keys.delete(destination)?;
     let mut change = context.keys.change(destination, Kind::Set)?;

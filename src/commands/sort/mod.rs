@@ -16,6 +16,7 @@ pub use options::{Name, Sort};
 pub(super) use table::COMMANDS;
 
 use super::collection::looked_up;
+use super::growth::check_elements;
 use super::{Command, CommandError, Context, Flow, KeySpec, Outcome, payload};
 use crate::node::{Locked, Refusal};
 use crate::rdb;
@@ -160,6 +161,8 @@ fn all_found<'n>(
 
 fn run(context: &mut Context<'_>, argv: Argv<'_>, stores: bool) -> Outcome {
     let mut sort = Sort::read(argv, stores)?;
+    // The elements are copied to sort them, and again as the result.
+    context.check_sources([sort.key; 2])?;
     let (kind, elements) = elements(&mut context.keys, &mut sort)?;
     looked_up(context.stats, kind.is_some());
     let weights = elements.iter().filter_map(|element| sort.weight(element));
@@ -181,6 +184,8 @@ fn run(context: &mut Context<'_>, argv: Argv<'_>, stores: bool) -> Outcome {
     if shown.is_empty() {
         context.keys.delete(destination)?;
     } else {
+        let lengths = shown.iter().map(|it| it.as_deref().map_or(0, <[u8]>::len));
+        check_elements(context.node, lengths)?;
         let list = stored(&shown);
         payload::put(
             &mut context.keys,

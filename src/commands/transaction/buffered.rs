@@ -21,6 +21,7 @@ pub(crate) use self::footprint::Footprint;
 use super::exec::{answer_at_once, in_databases, resolve};
 use crate::commands::blocking::is_blocking_pop;
 use crate::commands::dispatch::{Ended, named};
+use crate::commands::growth::Growth;
 use crate::commands::scratch::Again;
 use crate::commands::{Command, Context, Group};
 use crate::node::status::stats::WorkerStats;
@@ -335,7 +336,7 @@ impl Workspace {
         job: &Job,
     ) -> Result<Vec<Executed>, EarlyEnd> {
         run.stage.draft().answers = Arc::clone(&job.answers);
-        let mut session = job.session();
+        let (mut session, mut growth) = (job.session(), Growth::default());
         let (mut all, mut reply_bytes) = (Vec::with_capacity(job.commands.len()), 0);
         for (position, (command, argv)) in job.planned().into_iter().enumerate() {
             if let Some(stopped) = job.stopped.get(&position) {
@@ -354,7 +355,13 @@ impl Workspace {
                 node: run.node,
                 stats: run.stats,
             };
-            let outcome = self.run_command(&mut context, command, argv);
+            let outcome = match growth.admit(&context, (command, argv)) {
+                Ok(()) => self.run_command(&mut context, command, argv),
+                Err(error) => {
+                    error.write(&mut context.reply);
+                    Ok(None)
+                }
+            };
             drop(context);
             if let Some(query) = run.stage.draft().unanswered.take() {
                 return Err(EarlyEnd::Asks(query));

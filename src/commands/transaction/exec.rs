@@ -9,10 +9,11 @@ use crate::commands::connection::database_of;
 use crate::commands::context::{Context, Wait};
 use crate::commands::dispatch::{self, Dispatch, Ended, copy_ahead, run};
 use crate::commands::elsewhere::{Before, Elsewhere};
+use crate::commands::growth::Growth;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::KeySpec;
 use crate::commands::unread::{NO_OWNER, must_refuse};
-use crate::commands::{CommandError, Trait, scripting, sort};
+use crate::commands::{Trait, scripting, sort};
 use crate::node::keyspace::long_scripts::Busy;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
@@ -324,11 +325,12 @@ fn run_all<'a, E: Elsewhere>(
     // A multi-node EXEC may read a key with a nested EXEC, so save the flag.
     let in_exec = std::mem::replace(&mut context.session.in_exec, true);
     context.session.in_unit = true;
-    let mut close = false;
+    let (mut close, mut growth) = (false, Growth::default());
     for (command, argv) in planned {
         context.keys.database = context.session.database;
-        if let Err(refusal) = supply(&mut context, command, *argv) {
-            CommandError::from(refusal).write(&mut context.reply);
+        let admitted = growth.admit(&context, (command, *argv));
+        if let Err(error) = admitted.and_then(|()| Ok(supply(&mut context, command, *argv)?)) {
+            error.write(&mut context.reply);
             continue;
         }
         match run(command, &mut context, *argv, instant) {

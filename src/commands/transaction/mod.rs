@@ -142,9 +142,9 @@ pub(super) fn check_seats(node: &Node, command: &Command) -> Result<(), CommandE
 
 /// Queues a command for EXEC.
 pub(super) fn queue(
+    node: &Node,
     session: &mut Session,
-    command: &Command,
-    argv: Argv<'_>,
+    (command, argv): (&Command, Argv<'_>),
 ) -> Result<(), CommandError> {
     if command.spec.has(Flag::NoMulti) {
         return Err(CommandError::text(
@@ -158,6 +158,9 @@ pub(super) fn queue(
     *bytes += owned.size();
     if *bytes > KEPT_BYTES_MAX {
         return Err(CommandError::text("ERR the transaction is too big"));
+    }
+    if !commands.is_empty() {
+        node.check_growth(*bytes - owned.size(), *bytes)?;
     }
     commands.push(owned);
     Ok(())

@@ -213,6 +213,11 @@ impl<'a> Query<'a> {
             // Use Redis's order, because it affects floating-point sums.
             query.sources.sort_by_key(|source| source.len);
         }
+        let copied = match operation {
+            Operation::Union => query.sources.len(),
+            Operation::Inter | Operation::Diff => 1,
+        };
+        context.check_sources(query.sources.iter().take(copied).map(|it| it.key))?;
         Ok(query)
     }
 

@@ -205,6 +205,12 @@ impl Locked<'_> {
         }
     }
 
+    /// Like [`Self::memory`], without the elements that are only on disk. 0 for a missing key.
+    pub(crate) fn resident_bytes(&mut self, key: &[u8]) -> usize {
+        let part = self.partly(key).map(record::Collection::bytes);
+        part.or_else(|| self.memory(key)).unwrap_or(0)
+    }
+
     /// The bytes that a key takes in memory, including its collection, for MEMORY USAGE.
     pub fn memory(&mut self, key: &[u8]) -> Option<usize> {
         if let Some((excerpt, _)) = self.string_excerpt(key) {

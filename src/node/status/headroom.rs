@@ -1,4 +1,4 @@
-//! Refuses a large value or reply whose copies would exceed the memory limit of the process.
+//! Refuses a large value, load or reply whose copies would exceed the memory limit of the process.
 //!
 //! No memory is set aside. A request or frame is checked again as its bytes arrive, so concurrent ones see each other's
 //! buffers, and a client that only announces a length takes no room.
@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::doctor::words::size;
-use super::memory::{allocated, purge, resident_set, run_purge_thread};
+use super::memory::{allocated, purge, resident_set};
+use super::memory_watch;
 use crate::config::machine_memory;
 use crate::env::task;
 use crate::node::{AHEAD_BYTES, Node};
@@ -22,7 +23,7 @@ const CHECKED_BYTES: usize = 4 << 20;
 const COPIES: u64 = 3;
 
 /// The copies at the seat of a write that runs as a transaction.
-const TRANSACTION_COPIES: u64 = 10;
+pub(crate) const TRANSACTION_COPIES: u64 = 10;
 
 /// `ulimit -d` and `-v` also count stacks, the spare capacity of buffers and the address ranges that the allocator keeps.
 /// Under them, each copy counts this many times.
@@ -45,7 +46,13 @@ impl Node {
         if after / CHECKED_BYTES <= before / CHECKED_BYTES {
             return Ok(());
         }
-        self.admit_request(&mut Vec::new(), after, 0)
+        self.check_value(after)
+    }
+
+    /// Checks that a command may store a value that it has built, as if a request had carried it.
+    #[inline]
+    pub(crate) fn check_value(&self, bytes: usize) -> Result<(), String> {
+        self.admit_request(&mut Vec::new(), bytes, 0)
     }
 
     /// Checks that a client's request of `bytes` fits, and makes room in `buffer` for those that are `missing`.
@@ -113,6 +120,45 @@ fn admit(buffer: &mut Vec<u8>, bytes: usize, missing: usize, copies: u64) -> Res
     Ok(())
 }
 
+/// Checks that a command may copy so many bytes. The error is the reply.
+#[inline]
+pub(crate) fn check_copy(bytes: usize) -> Result<(), String> {
+    if bytes < CHECKED_BYTES || fits_briefly(bytes as u64) {
+        return Ok(());
+    }
+    let bytes = size(bytes as u64);
+    Err(format!(
+        "OOM the memory has no room for a copy of {bytes}; nothing was written"
+    ))
+}
+
+/// Adds up many small allocations, and checks for room whenever they make another [`CHECKED_BYTES`].
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    bytes: usize,
+    /// The total at the last check that found room.
+    checked: usize,
+}
+
+impl Meter {
+    #[inline]
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+
+    /// Whether the work may continue, if it will make so many more copies of its total.
+    #[inline]
+    pub(crate) fn has_room(&mut self, copies: u64) -> bool {
+        if self.bytes - self.checked >= CHECKED_BYTES {
+            if !fits_briefly(self.bytes as u64 * copies) {
+                return false;
+            }
+            self.checked = self.bytes;
+        }
+        true
+    }
+}
+
 /// A limit that an allocation would exceed, in bytes.
 struct Shortage {
     needed: u64,
@@ -152,13 +198,31 @@ pub(in crate::node) fn memory_limit() -> u64 {
     machine_memory().min(ulimit().map_or(u64::MAX, |limit| limit / MAPPED_FACTOR))
 }
 
+/// The part of [`memory_limit`] that is not in use.
+pub(super) fn free_bytes() -> u64 {
+    let resident = resident_set();
+    let mapped = |limit: u64| limit.saturating_sub(allocated().max(resident)) / MAPPED_FACTOR;
+    let free = machine_memory().saturating_sub(resident);
+    free.min(ulimit().map_or(u64::MAX, mapped))
+}
+
+/// Whether so many more bytes leave the margin free.
+#[cold]
+fn fits(bytes: u64) -> bool {
+    shortage(bytes + memory_limit() / MARGIN_FRACTION, &Vec::new()).is_none()
+}
+
+/// Like [`fits`], for the working copies of one request. The allocator keeps their address range for the thread, where
+/// `ulimit` still counts it. So each thread gets only a part.
+#[cold]
+fn fits_briefly(bytes: u64) -> bool {
+    const MAPPED_FRACTION: u64 = 16;
+    ulimit().is_none_or(|limit| bytes <= limit / MAPPED_FRACTION) && fits(bytes)
+}
+
 /// Whether a reply or a loaded value fits, with one more copy: in a frame for a peer, or in the memtable.
 fn fits_twice(bytes: usize) -> bool {
-    shortage(
-        2 * bytes as u64 + memory_limit() / MARGIN_FRACTION,
-        &Vec::new(),
-    )
-    .is_none()
+    fits(2 * bytes as u64)
 }
 
 /// Gives the cache up to two seconds to make room for a value from the disk. Blocks.
@@ -189,7 +253,7 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
     true
 }
 
-/// Bounds the replies of this process by its memory, and starts to return freed memory to the system.
+/// Bounds the replies of this process by its memory, and starts to watch that memory.
 pub(crate) fn guard_process() -> std::io::Result<()> {
     let limit = memory_limit();
     ReplyMemory {
@@ -197,5 +261,5 @@ pub(crate) fn guard_process() -> std::io::Result<()> {
         gathered_bytes: (limit / GATHERED_FRACTION) as usize,
     }
     .install();
-    task::thread_with_stack("purge", 1 << 20, Box::new(move || run_purge_thread(limit))).map(drop)
+    task::thread_with_stack("memory", 1 << 20, Box::new(memory_watch::run)).map(drop)
 }

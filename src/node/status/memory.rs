@@ -1,7 +1,6 @@
 //! Memory as the allocator and the kernel see it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use crate::node::Node;
 
@@ -91,26 +90,9 @@ pub(crate) fn purge() {
 #[cfg(not(feature = "jemalloc"))]
 pub(crate) fn purge() {}
 
-/// Returns freed memory to the system, for ever. jemalloc does that only while the same thread keeps allocating. Its
-/// own background threads are not available on every system.
-pub(super) fn run_purge_thread(limit: u64) {
-    /// Less is not worth the page faults of its next use.
-    const SPARE_BYTES: u64 = 8 << 20;
-    /// How long spare pages may wait for reuse, as in jemalloc, unless memory is short.
-    const SPARE_S: u32 = 10;
-    let mut spare_s = 0;
-    while let Some((_, active, resident)) = allocator() {
-        spare_s = if resident > active + SPARE_BYTES {
-            spare_s + 1
-        } else {
-            0
-        };
-        if spare_s >= SPARE_S || spare_s > 0 && resident > limit / 2 {
-            purge();
-            spare_s = 0;
-        }
-        std::thread::sleep(Duration::from_secs(1));
-    }
+/// The bytes that [`purge`] could return.
+pub(super) fn spare_bytes() -> u64 {
+    allocator().map_or(0, |(_, active, resident)| resident.saturating_sub(active))
 }
 
 pub(super) fn resident_set() -> u64 {

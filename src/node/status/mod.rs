@@ -23,6 +23,7 @@ mod hot_keys;
 pub(crate) mod jobs;
 pub mod latency;
 pub mod memory;
+pub(crate) mod memory_watch;
 pub(crate) mod obstacles;
 pub(super) mod peers;
 mod policy_advice;

@@ -18,6 +18,7 @@ use crate::node::keyspace::lazy_free::free_collection;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::status::headroom::memory_limit;
+use crate::node::status::memory_watch::is_short;
 use crate::node::transaction::LedgerView;
 use crate::record::collection::{Lack, packed_deadline};
 use crate::record::{self, Collection, Peek, Simple};
@@ -48,6 +49,9 @@ const HELD_FRACTION: u64 = 8;
 /// The most steps that a command waits for the memtable to shrink to its limit before it holds the cache.
 const TURN_STEPS: usize = 200;
 const TURN_STEP: Duration = Duration::from_millis(5);
+
+/// The least time between two flushes that a shortage of memory starts.
+const SHORTAGE_FLUSH_MS: u64 = 500;
 
 /// A key that is about to be evicted.
 struct Victim {
@@ -123,7 +127,19 @@ impl DiskEngine {
     pub(super) fn tend_cache(&self, sampler: &mut Sampler, scan: &mut Option<FilterScan>) -> bool {
         self.loader.ask_again(&self.keyspace);
         self.refuse_unreadable();
+        self.flush_if_short();
         self.evict_some(sampler) || self.scan_filter(scan)
+    }
+
+    /// A collection that keeps growing is always dirty. It can leave the memory once writes are refused and flushed.
+    fn flush_if_short(&self) {
+        if is_short()
+            && self.dirty_bytes() > 0
+            && self.applier.epoch.load(Ordering::Acquire) == 0
+            && self.now().0.abs_diff(self.last_drain().0) >= SHORTAGE_FLUSH_MS
+        {
+            self.drain_soon();
+        }
     }
 
     pub(super) fn filter_budget(&self) -> Budget<'_> {
@@ -137,7 +153,11 @@ impl DiskEngine {
     fn excess(&self) -> u64 {
         let filters = self.keyspace.sums.filter_bytes.load(Ordering::Relaxed);
         let least = self.dirty_bytes() + self.limits.cache_bytes() / CLEAN_FRACTION;
-        let kept = self.limits.cache_bytes().saturating_sub(filters).max(least);
+        let kept = if is_short() {
+            least
+        } else {
+            self.limits.cache_bytes().saturating_sub(filters).max(least)
+        };
         self.table_bytes().saturating_sub(kept)
     }
 

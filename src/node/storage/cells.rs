@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Cells;
+use crate::node::status::headroom::Meter;
 use crate::record::collection::stored::{Head, Stored};
 use crate::record::collection::{Changed, Indexed, marked};
 use crate::record::{self, CodecError, Collection, Kind};
@@ -110,13 +111,14 @@ pub(super) fn read_cells(
     wanted: &Cells,
     name_key: &[u8; 16],
 ) -> Result<Vec<Read>, TreeError> {
-    let mut cells = Vec::with_capacity(wanted.len());
+    let (mut cells, mut meter) = (Vec::with_capacity(wanted.len()), LoadMeter::new(1));
     for (kind, element) in wanted {
         let mut cell = name.to_vec();
         let place = collection.prefix(*kind, element);
         let place = (collection.generation(), *kind as u8, place);
         append_cell_name(&mut cell, place, element, name_key);
         let value = tree.get(&cell)?;
+        meter.add(element.len() + value.as_ref().map_or(0, Vec::len))?;
         let parsed = cell.get(name.len()..).and_then(parse_cell_name);
         let found = parsed.zip(value.as_deref());
         let found = found.map(|(parsed, value)| element_of(parsed.name, value));
@@ -226,16 +228,51 @@ fn gather(
         return Ok(Found::Collection(gathered.finish()));
     }
     let (from, to) = cells_range(name, gathered.collection.generation());
-    let mut taken = Ok(());
+    let (mut taken, mut meter) = (Ok(()), LoadMeter::new(0));
     tree.visit(&from, Some(&to), &mut |cell, value| {
         match cell.strip_prefix(name) {
-            Some(rest) if taken.is_ok() => taken = gathered.take(rest, value, decoding),
+            Some(rest) if taken.is_ok() => {
+                let added = meter.add(rest.len() + value.len());
+                taken = added.and_then(|()| gathered.take(rest, value, decoding));
+            }
             _ => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
     })?;
     taken?;
     Ok(Found::Collection(gathered.finish()))
+}
+
+/// Ends the load of a collection's cells when the memory has no room for more.
+pub(super) struct LoadMeter {
+    meter: Meter,
+    /// How often the cells will be copied after the read.
+    copies: u64,
+}
+
+impl LoadMeter {
+    /// About what a cell takes in memory, besides its bytes.
+    const CELL_BYTES: usize = 100;
+    const NO_ROOM: &str = "the memory has no room for so many elements";
+
+    pub(super) fn new(copies: u64) -> Self {
+        let meter = Meter::default();
+        Self { meter, copies }
+    }
+
+    /// Counts a cell of this length.
+    pub(super) fn add(&mut self, length: usize) -> Result<(), TreeError> {
+        self.meter.add(length + Self::CELL_BYTES);
+        if self.meter.has_room(self.copies) {
+            return Ok(());
+        }
+        Err(TreeError::Unreadable(Self::NO_ROOM.to_owned()))
+    }
+
+    /// Whether a meter has caused this error, so that nothing is wrong with the disk.
+    pub(super) fn has_caused(error: &TreeError) -> bool {
+        matches!(error, TreeError::Unreadable(text) if text == Self::NO_ROOM)
+    }
 }
 
 /// A collection whose cells are being read.

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::node::status::memory_watch::room_bytes;
+
 /// Under a smaller limit, nearly every write would wait for a flush of its own.
 const SMALLEST_TOTAL: u64 = 1 << 20;
 
@@ -37,9 +39,10 @@ impl Limits {
     }
 
     /// Above this, writes wait for a flush. Unflushed records get a quarter of the total, and so does the flush in
-    /// progress.
+    /// progress. That flush copies them, so they must also fit into the room of the process.
     pub(super) fn dirty_bytes(&self) -> u64 {
-        self.dirty_setting.min(self.total.load(Relaxed) / 4)
+        let limit = self.dirty_setting.min(self.total.load(Relaxed) / 4);
+        limit.min(room_bytes().max(4 * SMALLEST_TOTAL))
     }
 }
 

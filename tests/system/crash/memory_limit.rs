@@ -6,7 +6,7 @@
 use super::pressure::info;
 use crate::common::needs::require;
 use crate::common::server::{Launch, Server};
-use crate::common::wire::{Reply, encode};
+use crate::common::wire::{Reply, Wire, encode};
 use crate::common::writers::until;
 
 const LIMIT: u64 = 256 << 20;
@@ -27,6 +27,13 @@ fn assert_within_limit(server: &Server) {
     let peak = server.peak_resident();
     eprintln!("peak: {} MiB", peak >> 20);
     assert!(peak <= LIMIT);
+}
+
+/// A connection that can wait for the flusher, which is slow on a busy machine.
+fn patient(server: &Server) -> Wire {
+    let wire = server.connect();
+    wire.timeout(std::time::Duration::from_mins(4)).unwrap();
+    wire
 }
 
 fn is_refusal(reply: &Reply) -> bool {
@@ -61,19 +68,14 @@ fn large_values_are_merged_and_read_within_the_limit() {
     server.kill();
 
     let server = launch.start();
-    let connect = || {
-        let wire = server.connect();
-        wire.timeout(std::time::Duration::from_mins(4)).unwrap();
-        wire
-    };
-    let mut wire = connect();
+    let mut wire = patient(&server);
     assert!(is_refusal(
         &wire.ask(&format!("MGET {}", keys.join(" "))).unwrap()
     ));
     assert_within_limit(&server);
     std::thread::scope(|scope| {
         for (n, key) in keys.iter().enumerate() {
-            let mut wire = connect();
+            let mut wire = patient(&server);
             scope.spawn(move || {
                 until("the value is read", || {
                     let reply = wire.ask(&format!("GET {key}")).unwrap();
@@ -109,11 +111,7 @@ fn unread_replies_and_a_growing_string_stay_within_the_limit() {
 #[ignore = "second tier: slow or timed"]
 fn a_reply_that_cannot_fit_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
-    let mut launch = Launch::fjall(directory.path(), "os").set("node.workers=2");
-    launch.wrapper = ["sh", "-c", r#"ulimit -d 1048576 && exec "$@""#, "-"]
-        .map(Into::into)
-        .into();
-    let server = launch.start();
+    let server = under_ulimit(Launch::fjall(directory.path(), "os")).start();
     let (mut wire, value) = (server.connect(), vec![7; 3 << 20]);
     wire.call(&[b"SET", b"k", &value]).unwrap();
     assert!(is_refusal(
@@ -161,4 +159,116 @@ fn freed_memory_returns_to_the_system() {
             until("the memory is returned", || server.resident() < bound);
         }
     }
+}
+
+/// A node whose allocations fail beyond `ulimit -d`, which leaves it [`LIMIT`] for data.
+fn under_ulimit(mut launch: Launch) -> Launch {
+    let script = format!(r#"ulimit -d {} && exec "$@""#, 4 * LIMIT / 1024);
+    launch.wrapper = ["sh", "-c", &script, "-"].map(Into::into).into();
+    launch.set("node.workers=2")
+}
+
+/// Regression: each of these scripts, and the copies, took several times the limit.
+#[test]
+#[ignore = "second tier: needs root"]
+fn short_requests_that_create_much_data_stay_within_the_limit() {
+    const VALUE: &str = "local v = string.rep('v', 1e6)";
+    for confined in [in_pod, under_ulimit] {
+        let directory = tempfile::tempdir().unwrap();
+        let server = confined(Launch::fjall(directory.path(), "os")).start();
+        let mut wire = patient(&server);
+        for script in [
+            "return #string.rep('v', 2.5e8)",
+            "local all = {} for n = 1, 2000 do all[n] = string.rep(n, 2e5) end",
+            "for n = 1, 2000 do redis.call('SET', n, v) end",
+            "for n = 1, 2000 do redis.call('RPUSH', 'list', v) end",
+            "for n = 1, 2000 do redis.call('SETRANGE', n, 1e6, 'v') end",
+            "local all = {} for n = 1, 900 do all[n] = v end redis.call('MSET', unpack(all))",
+        ] {
+            let script = format!("{VALUE} {script}");
+            let reply = wire.call(&[b"EVAL", script.as_bytes(), b"0"]).unwrap();
+            // On a busy machine, the time limit can come first.
+            let is_late = matches!(&reply, Reply::Error(text) if text.contains("has run for 5 s"));
+            assert!(is_refusal(&reply) || is_late, "{script}: {reply:?}");
+            assert_within_limit(&server);
+            assert_eq!(wire.ask("FLUSHALL").unwrap(), Reply::ok());
+        }
+
+        wire.ask("MULTI").unwrap();
+        for key in 0..600 {
+            wire.ask(&format!("SETRANGE {key} 2000000 v")).unwrap();
+        }
+        let replies = wire.ask("EXEC").unwrap();
+        assert!(matches!(replies, Reply::Array(all) if all.iter().any(is_refusal)));
+        assert_within_limit(&server);
+        assert_eq!(wire.ask("FLUSHALL").unwrap(), Reply::ok());
+
+        for number in 0..50 {
+            add_member(&server, "set", number);
+        }
+        for copy in [
+            "COPY set a",
+            "RENAME set a",
+            "SUNIONSTORE a set",
+            "ZUNIONSTORE a 1 set",
+            "SORT set ALPHA STORE a",
+        ] {
+            assert!(is_refusal(&wire.ask(copy).unwrap()), "{copy}");
+            assert_eq!(wire.ask("EXISTS set a").unwrap(), Reply::Integer(1));
+            assert_within_limit(&server);
+        }
+        add_member(&server, "small", 0);
+        assert_eq!(wire.ask("COPY small a").unwrap(), Reply::Integer(1));
+    }
+}
+
+/// Adds a member of 1 MiB to a set.
+fn add_member(server: &Server, key: &str, number: u16) {
+    let member = number.to_be_bytes().repeat(1 << 19);
+    until("the member is added", || {
+        let reply = patient(server).call(&[b"SADD", key.as_bytes(), &member]);
+        reply.unwrap() == Reply::Integer(1)
+    });
+}
+
+/// Regression: a list stayed in memory while it grew, and a read loaded all of it.
+#[test]
+#[ignore = "second tier: needs root"]
+fn a_list_can_be_larger_than_the_memory() {
+    const COUNT: i64 = 3_000;
+    let directory = tempfile::tempdir().unwrap();
+    let server = in_pod(Launch::fjall(directory.path(), "os")).start();
+    let (mut wire, element) = (patient(&server), vec![7; 100_000]);
+    for length in 1..=COUNT {
+        until("the element is added", || {
+            wire.call(&[b"RPUSH", b"list", &element]).unwrap() == Reply::Integer(length)
+        });
+    }
+    assert_eq!(wire.ask("SAVE").unwrap(), Reply::ok());
+    assert_within_limit(&server);
+    for read in ["LRANGE list 0 -1", "LRANGE list 0 2500", "DUMP list"] {
+        until("the list is readable", || {
+            wire.ask("LINDEX list 0").unwrap().bytes().as_ref() == Some(&element)
+        });
+        assert!(is_refusal(&wire.ask(read).unwrap()), "{read}");
+        assert_within_limit(&server);
+    }
+}
+
+/// Regression: the memory engine grew until the kernel killed it, unless `storage.max_memory` was set.
+#[test]
+#[ignore = "second tier: needs root"]
+fn small_writes_stop_at_the_limit_and_resume_after_a_delete() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = in_pod(Launch::memory(directory.path())).start();
+    let (mut wire, value) = (server.connect(), vec![7; 100_000]);
+    let mut set = |key: u32| {
+        wire.call(&[b"SET", key.to_string().as_bytes(), &value])
+            .unwrap()
+    };
+    let count = (0..3_000).find(|key| is_refusal(&set(*key))).unwrap();
+    assert!(count > 1_000, "{count}");
+    assert_within_limit(&server);
+    assert_eq!(server.connect().ask("FLUSHALL").unwrap(), Reply::ok());
+    until("writes resume", || set(0) == Reply::ok());
 }

@@ -34,7 +34,8 @@ pub(super) fn looked_up(node: &Node, argv: Argv<'_>) -> Result<&'static Command,
     Ok(command)
 }
 
-const TOO_LONG: CommandError = CommandError::text("ERR the command is longer than 1 GB");
+const TOO_LONG: CommandError =
+    CommandError::text("ERR the command is longer than 1 GB, or too long for the memory");
 
 /// Collects the words of a command, which may be `most` bytes long together.
 pub(super) fn collect(

@@ -10,7 +10,7 @@ use crate::node::keyspace::collection::slab::pack;
 use crate::node::keyspace::partition::{Known, Space};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Change, Happened};
-use crate::node::storage::cells::{self, DecodeContext, Found, surviving_flushdb};
+use crate::node::storage::cells::{self, DecodeContext, Found, LoadMeter, surviving_flushdb};
 use crate::record::{self, CodecError, Collection, Record};
 use crate::store::key::record_key;
 use crate::store::table::{Entry, entry};
@@ -176,7 +176,8 @@ impl Loads {
         read.map_or_else(
             |error| {
                 tracing::error!(%error, "failed to read a key from the LSM tree; commands on it are refused");
-                keyspace.sums.unreadable.fetch_add(1, Relaxed);
+                let is_damage = !LoadMeter::has_caused(&error);
+                keyspace.sums.unreadable.fetch_add(is_damage.into(), Relaxed);
                 refuse()
             },
             Read::Key,

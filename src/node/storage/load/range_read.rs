@@ -4,7 +4,7 @@
 
 use std::ops::ControlFlow;
 
-use crate::node::storage::cells::{Read, element_of, learn, read_cells, unknown};
+use crate::node::storage::cells::{LoadMeter, Read, element_of, learn, read_cells, unknown};
 use crate::record::collection::{
     LEAST_CELLS, Lack, Lacking, Mark, Places, STEP_BITS, Span, indexed_kind,
 };
@@ -80,6 +80,7 @@ fn read_scores(
 ) -> Result<(Mark, Mark), TreeError> {
     let at = |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
     let (mut count, mut last, mut stop) = (0, None, None);
+    let (mut meter, mut room) = (LoadMeter::new(0), Ok(()));
     let mut visit = |entry: &[u8], value: &[u8]| {
         let rest = entry.get(name.len()..).unwrap_or_default();
         let Some((score, member)) = parse_score_entry(rest, value) else {
@@ -93,16 +94,20 @@ fn read_scores(
             stop = behind.or(Some(mark));
             return ControlFlow::Break(());
         }
+        room = meter.add(member.len());
+        if room.is_err() {
+            return ControlFlow::Break(());
+        }
         take(score, member);
         (count, last) = (count + 1, Some(mark));
         ControlFlow::Continue(())
     };
     if span.is_back {
         tree.visit_back(&at(&Mark::FIRST), &at(&span.to), &mut visit)?;
-        Ok((stop.unwrap_or(Mark::FIRST), span.to))
+        room.map(|()| (stop.unwrap_or(Mark::FIRST), span.to))
     } else {
         tree.visit(&at(&span.from), Some(&at(&Mark::END)), &mut visit)?;
-        Ok((span.from, stop.unwrap_or(Mark::END)))
+        room.map(|()| (span.from, stop.unwrap_or(Mark::END)))
     }
 }
 
@@ -118,6 +123,7 @@ fn read_stretch(
     let mut cells = Vec::new();
     let mut last = None;
     let mut is_end = true;
+    let mut meter = LoadMeter::new(1);
     let mut take = |cell: &[u8], value: &[u8]| {
         let Some(parsed) = cell.get(name.len()..).and_then(parse_cell_name) else {
             return ControlFlow::Continue(());
@@ -128,6 +134,10 @@ fn read_stretch(
             return ControlFlow::Break(());
         }
         last = Some(parsed.place);
+        if let Err(error) = meter.add(cell.len() + value.len()) {
+            cells.push(Err(error));
+            return ControlFlow::Break(());
+        }
         let element = element_of(parsed.name, value);
         cells.push(element.map(|(element, bytes)| (element.into(), bytes.to_vec())));
         ControlFlow::Continue(())

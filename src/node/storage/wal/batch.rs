@@ -400,6 +400,12 @@ impl WriteBatch {
         self.log.len() + self.left_out.bytes() + fanout
     }
 
+    /// The bytes that the writes of this batch take in the memtable, the log and the copies for other nodes.
+    #[inline]
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.waiting_bytes() + self.table_bytes.max(0).cast_unsigned()
+    }
+
     /// Ends a pipeline batch, after the node's totals have been updated.
     pub fn end_pass(&mut self) {
         self.waited = self.waiting_bytes();

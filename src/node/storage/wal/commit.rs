@@ -12,6 +12,7 @@ use crate::env::rng::{self, Sampler};
 use crate::node::keyspace::eviction::replicated::Evictor;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::keyspace::eviction::{Room, evict_until, used_bytes};
+use crate::node::status::memory_watch::is_short;
 use crate::node::storage::{CacheHold, DiskEngine, LoadBatch};
 use crate::node::{HeldPage, Locked, Node, Wanted, WriteBatch};
 use crate::protocol::anti_entropy::Row;
@@ -271,6 +272,7 @@ impl Node {
         length: usize,
         stage: &mut WriteBatch,
     ) -> Result<(), &'static str> {
+        self.check_process_memory(denyoom)?;
         if let Some(durable) = &self.durable {
             return durable.admit(denyoom, length);
         }
@@ -285,10 +287,20 @@ impl Node {
         denyoom: bool,
         stage: &WriteBatch,
     ) -> Result<(), &'static str> {
+        self.check_process_memory(denyoom)?;
         match &self.durable {
             Some(durable) => durable.admit(denyoom, 0),
             None => has_room(denyoom, stage),
         }
+    }
+
+    /// Refuses to add data to a process that is at its memory limit. A memory engine that evicts no longer grows.
+    #[inline]
+    fn check_process_memory(&self, denyoom: bool) -> Result<(), &'static str> {
+        if denyoom && is_short() && !self.keyspace.eviction.is_on() {
+            return Err("OOM command not allowed when the process is at its memory limit.");
+        }
+        Ok(())
     }
 
     /// Admits a write of `length` bytes from a peer.
