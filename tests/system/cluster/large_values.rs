@@ -65,6 +65,7 @@ fn a_node_without_memory_refuses_a_value_from_its_peer() {
     let cluster = Cluster::start(directory.path(), 3, Engine::Fjall);
     let [seat, forwarder, replica] = roles(&cluster);
     let (value, wire, limit) = (noise(), &mut cluster.wire(forwarder), Some(400 << 20));
+    wire.timeout(std::time::Duration::from_mins(4)).unwrap();
     cluster.limit_memory(seat, limit);
     let reply = format!("{:?}", wire.call(&[b"SET", b"k", &value]).unwrap());
     assert!(reply.contains("OOM a value of"), "{reply}");
