@@ -248,7 +248,7 @@ fn a_list_can_be_larger_than_the_memory() {
     assert_within_limit(&server);
     for read in ["LRANGE list 0 -1", "LRANGE list 0 2500", "DUMP list"] {
         until("the list is readable", || {
-            wire.ask("LINDEX list 0").unwrap().bytes().as_ref() == Some(&element)
+            wire.ask("LINDEX list 0").unwrap() == Reply::Bulk(Some(element.clone()))
         });
         assert!(is_refusal(&wire.ask(read).unwrap()), "{read}");
         assert_within_limit(&server);
