@@ -22,6 +22,7 @@ mod cluster;
 mod connection;
 pub mod generic;
 mod geo;
+mod growth;
 mod hash;
 mod hyperloglog;
 mod latency_totals;
