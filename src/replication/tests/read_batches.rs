@@ -208,8 +208,9 @@ fn a_read_with_a_short_timeout_joins_no_batch() {
 #[test]
 fn a_read_that_runs_again_joins_no_batch() {
     let mut world = stored(World::of_three(), &[0, 1, 2]);
-    world.peers[2].compared = true;
-    let (running, requests) = start(&mut world, 2, &MGET);
+    // Another owner would forward its second run to the seat.
+    world.peers[0].compared = true;
+    let (running, requests) = start(&mut world, 0, &MGET);
     assert_eq!((requests, running.is_settled()), (0, true));
 }
 
