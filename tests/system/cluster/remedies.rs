@@ -236,8 +236,7 @@ fn follow_the_doctor(site: &mut Site, cases: &[Case]) {
 #[test]
 #[ignore = "second tier: slow or timed"]
 fn each_advised_admin_command_has_a_case() {
-    // The first needs 100,000 tombstones and a minute, and advises `lost` as `node-silent` does. The second has its
-    // own test.
+    // These have their own tests.
     let mut covered = vec!["deletes-remembered", "intents-pending"];
     covered.extend(ON_ONE_NODE.iter().chain(ON_A_CLUSTER).map(|it| it.0));
     for ailment in AILMENTS.iter().filter(|it| !covered.contains(&it.name)) {
@@ -303,6 +302,37 @@ fn the_remedy_for_pending_intents_clears_them() {
         site.paste(&lost.replace("NODE", name));
     }
     site.until_cleared("intents-pending");
+}
+
+#[test]
+#[ignore = "second tier: the finding takes a minute and 100,000 tombstones"]
+fn the_remedy_for_remembered_deletes_clears_them() {
+    const BATCH: usize = 200;
+    let site = &mut Site::start(3);
+    site.kill(2, 2);
+    let wire = &mut site.first().connect();
+    for first in (0..110_000).step_by(BATCH) {
+        let write_and_delete = |number| {
+            let key = format!("key:{number}").into_bytes();
+            [encode(&[b"SET", &key, b"v"]), encode(&[b"DEL", &key])].concat()
+        };
+        let requests: Vec<u8> = (first..first + BATCH).flat_map(write_and_delete).collect();
+        wire.send(&requests).unwrap();
+        // The spare keys allow for errors while the seats move.
+        for _ in 0..2 * BATCH {
+            wire.read().unwrap();
+        }
+    }
+    let mut found = Vec::new();
+    until("the tombstones are reported", || {
+        sleep(Duration::from_secs(1));
+        found = site.findings("deletes-remembered");
+        !found.is_empty()
+    });
+    for command in commands(&found[0]) {
+        site.paste(&command.replace("KEY", "key:100000"));
+    }
+    site.until_cleared("deletes-remembered");
 }
 
 /// A section of the page on deployment, with its subsections.
