@@ -208,7 +208,7 @@ impl Location {
     pub(super) fn delete(&self) -> anyhow::Result<()> {
         let deleted = match self {
             Self::Local(path) => fs::remove_file(path).map_err(Into::into).inspect(|()| {
-                // This fails if somebody has put other files there.
+                // This fails if the directory holds other files.
                 let _ = path.parent().map(fs::remove_dir);
             }),
             Self::S3(bucket, key) => bucket.delete(key),
