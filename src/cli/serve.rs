@@ -163,7 +163,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         let _ = opening.set(Arc::clone(&node));
         task::local("supervisor", super::supervisor::report(Arc::clone(&node)));
         let _ = connecting.set(server.connector());
-        log::print(banner(&node.config.load(), address, &node.view.load()));
+        log::print(banner(&node.config.load(), address, &node.routing()));
         tokio::select! {
             biased;
             () = node.stopping.notified() => tracing::info!("SHUTDOWN: stopping"),
@@ -192,7 +192,7 @@ fn listen(bind: &str, port: u16, what: &str) -> anyhow::Result<TcpListener> {
 }
 
 /// The startup banner: addresses, main settings and the node's current view of the cluster.
-fn banner(config: &Config, http: Option<SocketAddr>, view: &RoutingTable) -> String {
+fn banner(config: &Config, http: Option<SocketAddr>, routing: &RoutingTable) -> String {
     let first = config.client_hosts().first().copied();
     let host = match first.unwrap_or("127.0.0.1") {
         v6 if v6.contains(':') => format!("[{v6}]"),
@@ -233,22 +233,22 @@ fn banner(config: &Config, http: Option<SocketAddr>, view: &RoutingTable) -> Str
          ring     {}\n",
         env!("CARGO_PKG_VERSION"),
         urls.join(" and "),
-        ring(config, view),
+        ring(config, routing),
     )
 }
 
 /// The ring in one line of the banner.
-fn ring(config: &Config, view: &RoutingTable) -> String {
-    let partitions = view.routes.len();
-    let is_member = view.node(NodeIndex::ME).is_some_and(|me| me.member);
+fn ring(config: &Config, routing: &RoutingTable) -> String {
+    let partitions = routing.routes.len();
+    let is_member = routing.node(NodeIndex::ME).is_some_and(|me| me.member);
     if !is_member {
         return format!(
             "{partitions} partitions; this node has joined but owns none yet, see RING STATUS"
         );
     }
-    let (n, r, w) = (view.n, view.r, view.w);
+    let (n, r, w) = (routing.n, routing.r, routing.w);
     let cluster = &config.cluster;
-    let members = view.nodes.iter().filter(|known| known.member).count();
+    let members = routing.nodes.iter().filter(|known| known.member).count();
     let capped = if n < cluster.n {
         let (n, r, w) = (cluster.n, cluster.r, cluster.w);
         format!(", capped from n={n} r={r} w={w}")
@@ -270,8 +270,8 @@ mod tests {
     #[test]
     fn the_banner_shows_the_effective_quorums() {
         let config = Config::default();
-        let mut view = RoutingTable::alone(NodeId(7), 256);
-        let one = banner(&config, None, &view);
+        let mut routing = RoutingTable::alone(NodeId(7), 256);
+        let one = banner(&config, None, &routing);
         assert_eq!(one.lines().count(), 5);
         assert!(
             one.contains("peers    127.0.0.1:16379, the --seed"),
@@ -281,13 +281,13 @@ mod tests {
             one.contains("256 partitions, one member, n=1 r=1 w=1, capped from n=3 r=2 w=2\n"),
             "{one}"
         );
-        let mut other = view.nodes.clone();
-        view.nodes.append(&mut other);
-        (view.n, view.r, view.w, view.alone) = (3, 2, 2, false);
-        assert!(banner(&config, None, &view).contains("2 members, n=3 r=2 w=2\n"));
-        if let Some(me) = view.nodes.first_mut() {
+        let mut other = routing.nodes.clone();
+        routing.nodes.append(&mut other);
+        (routing.n, routing.r, routing.w, routing.alone) = (3, 2, 2, false);
+        assert!(banner(&config, None, &routing).contains("2 members, n=3 r=2 w=2\n"));
+        if let Some(me) = routing.nodes.first_mut() {
             me.member = false;
         }
-        assert!(banner(&config, None, &view).contains("has joined but owns none yet"));
+        assert!(banner(&config, None, &routing).contains("has joined but owns none yet"));
     }
 }

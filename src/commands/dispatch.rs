@@ -48,7 +48,7 @@ use crate::types::{Database, WallMs};
 pub struct Dispatch<'a, E = Alone> {
     /// The node.
     pub node: &'a Node,
-    /// The worker's write batch.
+    /// The worker's write batch. The field keeps its released name.
     pub stage: &'a mut WriteBatch,
     /// The worker's counters.
     pub stats: &'a WorkerStats,
@@ -385,7 +385,7 @@ fn admit_rare(
     argv: Argv<'_>,
 ) -> Result<(), CommandError> {
     if command.is(Trait::NeedsRedis8) {
-        node.view.load().require(Capability::Redis8Commands)?;
+        node.routing().require(Capability::Redis8Commands)?;
     }
     if command.is(Trait::AuditedInBulk) {
         audit::begin_bulk(node, session, command, argv);
@@ -395,13 +395,13 @@ fn admit_rare(
 
 /// Copies a write's large arguments before its partitions are locked, so that the copy blocks no other command.
 #[inline]
-pub(super) fn copy_ahead(stage: &mut WriteBatch, argv: Argv<'_>) {
+pub(super) fn copy_ahead(write_batch: &mut WriteBatch, argv: Argv<'_>) {
     #[cold]
-    fn copy(stage: &mut WriteBatch, argv: Argv<'_>) {
-        stage.ahead.copy(argv.iter());
+    fn copy(write_batch: &mut WriteBatch, argv: Argv<'_>) {
+        write_batch.ahead.copy(argv.iter());
     }
     if argv.span() > AHEAD_BYTES {
-        copy(stage, argv);
+        copy(write_batch, argv);
     }
 }
 

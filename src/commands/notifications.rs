@@ -219,7 +219,7 @@ mod tests {
     fn concurrent_writes_announce_siblings_when_they_meet() {
         let mut pair = [listening("Ev"), listening("Ev")];
         for (bench, value) in pair.iter_mut().zip(["a", "b"]) {
-            bench.stage.logged = true;
+            bench.write_batch.logged = true;
             bench.run(&format!("SET k {value}"));
             assert!(heard(bench).is_empty());
         }
@@ -262,7 +262,7 @@ mod tests {
         bench.run("SET k 1");
         bench.check(&[("CONFIG SET maxmemory-policy allkeys-lru maxmemory 1", "+OK")]);
         bench.node.keyspace.add_sums(1_000, 0);
-        bench.node.make_room(&mut bench.stage);
+        bench.node.make_room(&mut bench.write_batch);
         assert_eq!(heard(&bench), ["evicted"]);
     }
 }

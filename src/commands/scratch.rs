@@ -156,12 +156,12 @@ impl Scratch {
             complete: true,
         });
         keyspace.adopt_policies(real);
-        let mut stage = WriteBatch::unlogged();
+        let mut write_batch = WriteBatch::unlogged();
         let now = node.clock.wall();
-        let before = fill(&keyspace, now, &mut stage, (held, again.random_seed))?;
-        stage.sampler = Sampler::seeded(again.random_seed);
+        let before = fill(&keyspace, now, &mut write_batch, (held, again.random_seed))?;
+        write_batch.sampler = Sampler::seeded(again.random_seed);
         let mut reply = Vec::new();
-        let mut keys = Locked::new(&keyspace, session.database, now, &mut stage);
+        let mut keys = Locked::new(&keyspace, session.database, now, &mut write_batch);
         keys.lock_all();
         let mut context = Context {
             keys,
@@ -184,7 +184,7 @@ impl Scratch {
             return Ok(None);
         }
         drop(context);
-        if stage.has_stopped_script {
+        if write_batch.has_stopped_script {
             return Ok(Some(Made {
                 reply,
                 touched: Vec::new(),
@@ -194,8 +194,14 @@ impl Scratch {
         let then = (held, &*before, again.random_seed);
         Ok(Some(Made {
             reply,
-            touched: changed(&keyspace, now, &mut stage, then, command.is(Trait::Unites))?,
-            published: stage.published,
+            touched: changed(
+                &keyspace,
+                now,
+                &mut write_batch,
+                then,
+                command.is(Trait::Unites),
+            )?,
+            published: write_batch.published,
         }))
     }
 }
@@ -204,10 +210,10 @@ impl Scratch {
 fn fill(
     keyspace: &Keyspace,
     now: WallMs,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     (held, serial): (&[Held], u64),
 ) -> Result<Vec<u64>, String> {
-    let mut keys = Locked::new(keyspace, Database(0), now, stage);
+    let mut keys = Locked::new(keyspace, Database(0), now, write_batch);
     keys.lock_all();
     for one in held {
         keys.database = one.database;
@@ -233,11 +239,11 @@ fn fill(
 fn changed(
     keyspace: &Keyspace,
     now: WallMs,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     (held, before, serial): (&[Held], &[u64], u64),
     unites: bool,
 ) -> Result<Vec<Touched>, String> {
-    let mut keys = Locked::new(keyspace, Database(0), now, stage);
+    let mut keys = Locked::new(keyspace, Database(0), now, write_batch);
     keys.lock_all();
     let mut touched = Vec::new();
     for (one, before) in held.iter().zip(before) {

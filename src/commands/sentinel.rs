@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     ..CommandSpec::new(Group::Server, "2.8.4")
 }];
 
-fn sentinels<'v>(context: &Context<'_>, view: &'v RoutingTable) -> Sentinels<'v> {
+fn sentinels<'v>(context: &Context<'_>, routing: &'v RoutingTable) -> Sentinels<'v> {
     let (handle, config) = (&context.session.handle, context.node.config.load());
     // A client of the Unix socket is sent to the plain port, if there is one.
     let port = match handle.unix_socket {
@@ -62,7 +62,7 @@ fn sentinels<'v>(context: &Context<'_>, view: &'v RoutingTable) -> Sentinels<'v>
         None => handle.local.port(),
     };
     let has_tls = config.is_tls_port(port);
-    Sentinels { view, has_tls }
+    Sentinels { routing, has_tls }
 }
 
 fn known_name(node: &Node, argv: Argv<'_>) -> Result<String, CommandError> {
@@ -96,8 +96,8 @@ fn address(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.null_array();
         return Ok(Flow::Done);
     };
-    let view = context.node.view.load();
-    let sentinels = sentinels(context, &view);
+    let routing = context.node.routing();
+    let sentinels = sentinels(context, &routing);
     let master = serving(context, sentinels, &name).first().copied();
     let none = CommandError::text("TRYAGAIN this node is not ready, and knows no other that is");
     let (host, port) = sentinels.address(master.ok_or(none)?);
@@ -121,14 +121,14 @@ fn masters(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
 }
 
 fn describe_master(context: &mut Context<'_>, name: &str) {
-    let view = context.node.view.load();
-    let sentinels = sentinels(context, &view);
+    let routing = context.node.routing();
+    let sentinels = sentinels(context, &routing);
     let serving = serving(context, sentinels, name);
     let (known, flags) = match serving.first().copied() {
         Some(master) if master.reachable => (Some(master), "master"),
         // A client that reads the flags then asks another sentinel.
         Some(master) => (Some(master), "s_down,master"),
-        None => (view.nodes.first(), "s_down,o_down,master"),
+        None => (routing.nodes.first(), "s_down,o_down,master"),
     };
     let others = sentinels.all().filter(|it| !sentinels.is_remote(it));
     let others = others.count().saturating_sub(1).to_string();
@@ -136,7 +136,7 @@ fn describe_master(context: &mut Context<'_>, name: &str) {
         ("name", name),
         ("flags", flags),
         ("role-reported", "master"),
-        ("config-epoch", &view.layout.to_string()),
+        ("config-epoch", &routing.layout.to_string()),
         ("num-slaves", &others),
         ("num-other-sentinels", &others),
         ("quorum", "1"),
@@ -164,8 +164,8 @@ fn describe(
 
 fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let name = known_name(context.node, argv)?;
-    let view = context.node.view.load();
-    let sentinels = sentinels(context, &view);
+    let routing = context.node.routing();
+    let sentinels = sentinels(context, &routing);
     let serving = serving(context, sentinels, &name);
     let Some(master) = serving.first() else {
         context.reply.array(0);
@@ -203,15 +203,15 @@ fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     known_name(context.node, argv)?;
-    let view = context.node.view.load();
-    let sentinels = sentinels(context, &view);
+    let routing = context.node.routing();
+    let sentinels = sentinels(context, &routing);
     let others: Vec<_> = sentinels
         .all()
         .filter(|it| it.id != context.node.id && !sentinels.is_remote(it))
         .collect();
     context.reply.array(others.len());
     // Redisson drops sentinels that are down, and would keep only the one that is cut off.
-    let is_cut_off = is_cut_off(&view);
+    let is_cut_off = is_cut_off(&routing);
     for known in others {
         let flags = if known.reachable || is_cut_off {
             "sentinel"
@@ -225,7 +225,7 @@ fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 fn myid(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
-    let id = context.node.view.load().nodes.first().map(redis_id);
+    let id = context.node.routing().nodes.first().map(redis_id);
     context.reply.bulk(id.unwrap_or_default().as_bytes());
     Ok(Flow::Done)
 }

@@ -35,7 +35,7 @@ pub(super) struct Bench {
     pub(super) node: Arc<Node>,
     pub(super) session: Session,
     time: Arc<AtomicU64>,
-    pub(super) stage: WriteBatch,
+    pub(super) write_batch: WriteBatch,
     pub(super) stats: Arc<WorkerStats>,
 }
 
@@ -59,7 +59,7 @@ impl Bench {
             node,
             session: Session::new(Arc::new(handle), true),
             time,
-            stage: WriteBatch::unlogged(),
+            write_batch: WriteBatch::unlogged(),
             stats: Arc::new(WorkerStats::new(Registry::get().len())),
         }
     }
@@ -72,10 +72,10 @@ impl Bench {
     /// Removes expired hash fields as the seat does, and returns how many. A hash that ends counts as one.
     pub(super) fn reclaim_fields(&mut self) -> usize {
         let (node, now, mut due) = (&self.node, self.node.clock.wall(), Vec::new());
-        reap_due(&node.keyspace, &mut self.stage, now, 100, &mut due);
+        reap_due(&node.keyspace, &mut self.write_batch, now, 100, &mut due);
         let mut removed = 0;
         for one in due {
-            let mut keys = Locked::new(&node.keyspace, one.database, now, &mut self.stage);
+            let mut keys = Locked::new(&node.keyspace, one.database, now, &mut self.write_batch);
             keys.lock_at(one.partition);
             removed += loop {
                 match keys.reclaim_fields(&one.key, usize::MAX) {
@@ -93,18 +93,18 @@ impl Bench {
     pub(super) fn apart() -> [Self; 2] {
         let mut pair = [Self::new(), Self::new()];
         for bench in &mut pair {
-            bench.stage.logged = true;
+            bench.write_batch.logged = true;
         }
         pair
     }
 
     /// Merges each node's new writes into the other.
     pub(super) fn meet([a, b]: &mut [Self; 2]) {
-        let (from_a, from_b) = (a.stage.log.clone(), b.stage.log.clone());
+        let (from_a, from_b) = (a.write_batch.log.clone(), b.write_batch.log.clone());
         b.merge_log(&from_a, a);
         a.merge_log(&from_b, b);
         for bench in [a, b] {
-            bench.stage.log.clear();
+            bench.write_batch.log.clear();
         }
     }
 
@@ -134,7 +134,8 @@ impl Bench {
                 actors: &actors,
             };
             let now = self.node.clock.wall();
-            let mut locked = Locked::new(keyspace, self.session.database, now, &mut self.stage);
+            let mut locked =
+                Locked::new(keyspace, self.session.database, now, &mut self.write_batch);
             locked.lock_all();
             let taken = if is_delta && crate::record::Patch::is(record) {
                 locked.absorb_patch(&incoming)
@@ -187,7 +188,7 @@ impl Bench {
         let mut dispatch = Dispatch::<Alone> {
             elsewhere: None,
             node: &self.node,
-            stage: &mut self.stage,
+            stage: &mut self.write_batch,
             stats: &self.stats,
             now: self.node.clock.wall(),
             instant: self.node.clock.now(),

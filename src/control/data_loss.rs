@@ -26,7 +26,7 @@ impl Control {
     /// Sends a restarted peer the last timestamp seen from its previous incarnation. A disk restored from an old copy
     /// ends before that time.
     pub(super) fn send_last_incarnation(&self, peer: NodeId, life: Actor) {
-        let index = self.node.view.load().index_of(peer);
+        let index = self.node.routing().index_of(peer);
         let heard = index.and_then(|index| self.node.pulses.former(index));
         let members = self.gossip.state().members();
         let remembered = members.get(peer).map(|entry| (entry.actor, Hlc(0)));

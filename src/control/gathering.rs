@@ -47,7 +47,7 @@ impl Control {
     }
 
     fn supports_gathering(&self) -> bool {
-        self.node.view.load().supports(Capability::Gathering)
+        self.node.routing().supports(Capability::Gathering)
     }
 
     /// Whether one node could hold all seats.
@@ -70,10 +70,12 @@ impl Control {
     }
 
     fn situation(&self) -> Situation {
-        let view = self.node.view.load();
+        let routing = self.node.routing();
         let members = self.layouts.newest().map_or(&[][..], |it| it.members());
         let candidate = |member: &Member| {
-            let known = view.index_of(member.id).and_then(|index| view.node(index));
+            let known = routing
+                .index_of(member.id)
+                .and_then(|index| routing.node(index));
             let is_healthy = known.is_some_and(|it| {
                 !it.rests() && !it.condition.is_read_only && it.condition.impairment.is_none()
             });

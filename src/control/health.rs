@@ -26,7 +26,7 @@ impl Control {
         let waited_ms = self.node.stats.slow_commit_ms.swap(0, Relaxed);
         self.health.waited_for_disk(waited_ms);
         // An older node would rank the owners differently, and compete for seats.
-        let is_supported = self.node.view.load().supports(Capability::LinkHealth);
+        let is_supported = self.node.routing().supports(Capability::LinkHealth);
         let verdict = self.health.judge(self.now(), self.links.len());
         let verdict = verdict.filter(|_| is_supported);
         let mut all = impaired(self.gossip.state().facts());

@@ -60,8 +60,8 @@ impl Control {
 
     /// Passes the workers' latest request and response times to the failure detector.
     pub(super) fn poll_heartbeats(&mut self) {
-        let view = self.node.view.load_full();
-        for (place, known) in view.nodes.iter().enumerate().skip(1) {
+        let routing = self.node.shared_routing();
+        for (place, known) in routing.nodes.iter().enumerate().skip(1) {
             let pulse = self.node.pulses.of(NodeIndex(place as u16));
             let told = self.told.get(&known.id).copied().unwrap_or_default();
             if pulse == told {

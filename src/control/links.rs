@@ -39,7 +39,7 @@ pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
     let header = Header {
         kind,
         cluster: node.cluster,
-        layout: node.view.load().written,
+        layout: node.routing().written,
         hlc: node.keyspace.clock.last(),
     };
     let clock = node.clock.wall().0.to_le_bytes();

@@ -30,8 +30,8 @@ impl Control {
 
     /// Whether the peer echoes a probe's time, so that this node can measure the round trip.
     fn times_probes(&self, peer: NodeId) -> bool {
-        let view = self.node.view.load();
-        let known = view.index_of(peer).and_then(|index| view.node(index));
+        let routing = self.node.routing();
+        let known = routing.index_of(peer).and_then(|index| routing.node(index));
         known.is_some_and(|known| known.capabilities.contains(Capability::LinkHealth))
     }
 

@@ -103,7 +103,7 @@ impl Control {
             .filter(|other| other.id() != layout.id())
             .cloned()
             .collect();
-        let before = self.node.view.load_full();
+        let before = self.node.shared_routing();
         let routed = Routed {
             layouts: std::iter::once(&layout)
                 .chain(&others)
@@ -130,7 +130,7 @@ impl Control {
         } else if let Some(zone) = &self.zone {
             let zone = ZoneSources {
                 cluster: &sources,
-                view: &next,
+                routing: &next,
                 members: &zone.members,
                 seats: zone.seating.map(),
             };
@@ -162,11 +162,11 @@ impl Control {
         if next == *before {
             return;
         }
-        self.install_view(&before, next, now);
+        self.install_routing(&before, next, now);
     }
 
     /// Replaces the routing table, and informs the parts of the node that depend on it.
-    fn install_view(&self, before: &RoutingTable, mut next: RoutingTable, now: MonoMs) {
+    fn install_routing(&self, before: &RoutingTable, mut next: RoutingTable, now: MonoMs) {
         // A new number makes everything derived from the table be re-evaluated.
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));

@@ -131,8 +131,8 @@ async fn find_relay(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -
     if current.is_some() && trial(node, to, current, limit).await {
         return current;
     }
-    let view = node.view.load_full();
-    let mut relays: Vec<&NodeInfo> = view.nodes.iter().skip(1).collect();
+    let routing = node.shared_routing();
+    let mut relays: Vec<&NodeInfo> = routing.nodes.iter().skip(1).collect();
     relays.retain(|known| {
         known.id != to && is_direct(known) && known.capabilities.contains(Capability::LinkHealth)
     });
@@ -171,9 +171,12 @@ async fn trial(node: &Node, to: NodeId, via: Path, limit: Duration) -> bool {
 /// The time that the round trips of a handshake take on this path.
 fn handshake_time(node: &Node, to: NodeId, via: Path) -> Duration {
     let round_trip_ms = {
-        let view = node.view.load();
-        let own = view.index_of(to).map(|index| view.condition(index).timing);
-        view.round_trip_ms()
+        let routing = node.routing();
+        let own = routing
+            .index_of(to)
+            .map(|index| routing.condition(index).timing);
+        routing
+            .round_trip_ms()
             .max(own.unwrap_or_default().round_trip_ms)
     };
     let per_hop = match node.config.load().peer.tls {
@@ -191,8 +194,8 @@ fn handshake_time(node: &Node, to: NodeId, via: Path) -> Duration {
 pub(crate) async fn serve(node: Arc<Node>, mut caller: Stream) {
     let open = async {
         let target = NodeId(caller.read_u128_le().await.ok()?);
-        let view = node.view.load_full();
-        let known = view.node(view.index_of(target).filter(|index| index.0 > 0)?)?;
+        let routing = node.shared_routing();
+        let known = routing.node(routing.index_of(target).filter(|index| index.0 > 0)?)?;
         let may_relay = node.config.load().peer.relay && node.faults.may_send(target);
         if !may_relay || !is_direct(known) {
             return None;

@@ -42,13 +42,13 @@ impl Control {
         let node = &self.node;
         if self.zone.is_some()
             || !(node.seats.is_zone_wanted() || node.keyspace.policies.load().has_local())
-            || !node.view.load().supports(Capability::LocalWrites)
+            || !node.routing().supports(Capability::LocalWrites)
         {
             return;
         }
-        let view = node.view.load_full();
+        let routing = node.shared_routing();
         self.zone = Some(ZoneSeating::new(self.node.id));
-        for known in view
+        for known in routing
             .nodes
             .iter()
             .filter(|known| !known.reachable && !known.name.is_empty())
@@ -236,7 +236,7 @@ impl Control {
     /// Records a peer's incarnation from a handshake. A restarted peer has forgotten its promises, even if it was never
     /// marked down.
     pub(super) fn note_incarnation(&mut self, peer: NodeId, life: Actor) {
-        if let Some(index) = self.node.view.load().index_of(peer) {
+        if let Some(index) = self.node.routing().index_of(peer) {
             self.node.pulses.lives(index, life, Hlc(0));
         }
         self.send_last_incarnation(peer, life);

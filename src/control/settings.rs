@@ -55,7 +55,7 @@ impl Control {
         let (said, ticket) = self.node.facts.take();
         if !said.is_empty() {
             self.publish_facts(said);
-            if self.links.is_empty() && self.node.view.load().alone {
+            if self.links.is_empty() && self.node.routing().alone {
                 self.activate_at_once();
             }
             self.node.facts.kept(ticket);
@@ -66,7 +66,7 @@ impl Control {
     /// unreachable, because it may be acknowledging writes.
     pub(super) fn announce_least_w(&mut self) {
         let (floors, me) = (&self.node.keyspace.floors, self.node.id);
-        let chosen = floors.chosen_w_below(self.node.view.load().w);
+        let chosen = floors.chosen_w_below(self.node.routing().w);
         let announced = floors.announced_ws.lock().get(&me).copied();
         // The writes of an earlier incarnation may be undelivered until a barrier has succeeded.
         if chosen != announced && (chosen.is_some() || !floors.horizon.lock().is_held()) {

@@ -232,14 +232,14 @@ fn a_layout_whose_members_are_all_removed_is_rolled_back() {
         assert_eq!(newest.number(), 3);
         assert!(newest.member(control.node.id).is_some());
         // Neither writes nor seats wait for the removed members.
-        let view = control.node.view.load();
+        let routing = control.node.routing();
         let copies = |route: &Route| match &route.shares {
-            Some(shares) => shares.iter().map(|share| share.n.min(view.w)).max(),
-            None => Some(view.w),
+            Some(shares) => shares.iter().map(|share| share.n.min(routing.w)).max(),
+            None => Some(routing.w),
         };
-        let mut routes = view.routes.iter();
+        let mut routes = routing.routes.iter();
         assert!(routes.all(|route| route.mine && copies(route) == Some(1)));
-        assert!(!view.unseated);
+        assert!(!routing.unseated);
     });
 }
 
@@ -347,7 +347,7 @@ fn a_capability_is_in_use_only_while_every_member_announces_it() {
                 .filter(|it| it.ailment.name == "mixed-versions");
             let named: Vec<String> = mixed.map(|finding| finding.about.clone()).collect();
             (
-                control.node.view.load().require(Capability::Transactions),
+                control.node.routing().require(Capability::Transactions),
                 named,
             )
         };
@@ -384,7 +384,7 @@ fn gathered_seats_count_only_while_every_member_supports_them() {
         for (incarnation, (announced, host)) in (1..).zip(announcements) {
             announce(control, incarnation, announced);
             control.check_gathering();
-            assert_eq!(control.node.view.load().gathered_on, host);
+            assert_eq!(control.node.routing().gathered_on, host);
         }
     });
 }

@@ -10,8 +10,8 @@ pub(super) fn histograms(node: &Node, page: &mut Page) {
     page.histogram(REQUEST_DURATION, &["read"], &read_latency(node));
     page.histogram(REQUEST_DURATION, &["write"], &write_latency(node));
     page.head(PEER_REQUEST_DURATION);
-    let view = node.view.load();
-    let peers = view.nodes.iter().enumerate().skip(1);
+    let routing = node.routing();
+    let peers = routing.nodes.iter().enumerate().skip(1);
     for (index, peer) in peers.filter(|(_, peer)| peer.member) {
         let (reads, writes) = node.stats.peer_latencies.of(NodeIndex(index as u16));
         let name = match peer.name.as_str() {

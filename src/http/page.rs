@@ -234,7 +234,7 @@ fn cluster(node: &Node, page: &mut Page) {
 }
 
 fn zone_lag(node: &Node, page: &mut Page) {
-    let (from, mut lags) = (node.view.load().own_zone().to_owned(), node.zone_lags());
+    let (from, mut lags) = (node.routing().own_zone().to_owned(), node.zone_lags());
     // With its own zone, the series exist in every cluster.
     lags.push(Lag {
         zone: from.clone(),

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 
 pub use bootstrap::{BootError, Part};
 pub use clients::auth_limiter::Guesses;
@@ -108,9 +108,9 @@ pub struct Node {
     pub(crate) snapshots: backup::ClusterSnapshots,
     /// Links cut on purpose, in demonstrations and tests.
     pub faults: Faults,
-    /// The cluster as this node sees it.
+    /// The current routing table. Read it with [`Self::routing`]. The field keeps its released name.
     pub view: ArcSwap<RoutingTable>,
-    /// Notified when `view` changes.
+    /// Notified when the routing table changes.
     pub viewed: Notify,
     /// Events from workers for the seat machine.
     pub seats: SeatEvents,
@@ -196,6 +196,18 @@ pub struct Node {
 }
 
 impl Node {
+    /// The current routing table, for a short use.
+    #[inline]
+    pub(crate) fn routing(&self) -> Guard<Arc<RoutingTable>> {
+        self.view.load()
+    }
+
+    /// The current routing table, to keep or to hold across an `await`.
+    #[inline]
+    pub(crate) fn shared_routing(&self) -> Arc<RoutingTable> {
+        self.view.load_full()
+    }
+
     /// Milliseconds since the node started, by the monotonic clock.
     pub fn mono_ms(&self) -> u64 {
         self.clock.now().duration_since(self.began).as_millis() as u64

@@ -52,7 +52,7 @@ pub(crate) async fn poll(worker: &Worker, task: Option<Task>) -> (Basis, Reports
     let own = node.activation_report(task);
     let (basis, mut calls, mut asked) = (own.basis.clone(), Calls::new(), Vec::new());
     for id in basis.members.iter().filter(|id| **id != node.id) {
-        if let Some(to) = node.view.load().index_of(*id) {
+        if let Some(to) = node.routing().index_of(*id) {
             calls.send(worker, to, &call);
             asked.push(*id);
         }
@@ -92,8 +92,7 @@ impl RepairDriver {
         let mut leader = leader.unwrap_or_else(|| Leader::new(own_actor(&node.keyspace)));
         while node.facts.activation.is_pending() {
             let leads = node
-                .view
-                .load()
+                .routing()
                 .nodes
                 .iter()
                 .all(|it| it.gone || it.id >= node.id);
@@ -145,13 +144,17 @@ impl RepairDriver {
     /// A sync works in both directions, so of two owners only the one with the smaller ID starts it.
     async fn sync_with_owners(self: &Rc<Self>) {
         let (node, state) = (&self.worker.node, &self.activation);
-        let (view, mut pairs) = (node.view.load_full(), BTreeSet::new());
+        let (routing, mut pairs) = (node.shared_routing(), BTreeSet::new());
         for id in node
             .keyspace
             .partition_ids()
-            .filter(|id| view.route(*id).mine)
+            .filter(|id| routing.route(*id).mine)
         {
-            let owners = view.route(id).owners.iter().filter_map(|it| view.node(*it));
+            let owners = routing
+                .route(id)
+                .owners
+                .iter()
+                .filter_map(|it| routing.node(*it));
             pairs.extend(
                 owners
                     .filter(|it| !it.gone && it.id > node.id)
@@ -161,9 +164,12 @@ impl RepairDriver {
         state.syncing.borrow_mut().clear();
         state.unstarted.replace(pairs);
         until(|| {
-            let view = node.view.load();
+            let routing = node.routing();
             for pair @ (with, partition) in state.unstarted.take() {
-                if view.index_of(with).is_some_and(|it| view.is_reachable(it)) {
+                if routing
+                    .index_of(with)
+                    .is_some_and(|it| routing.is_reachable(it))
+                {
                     state.syncing.borrow_mut().insert(pair);
                     self.step(Input::Wanted {
                         with,

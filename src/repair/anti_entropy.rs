@@ -28,26 +28,26 @@ use crate::types::{Database, MonoMs, NodeId, PartitionId, Token};
 pub(crate) struct AntiEntropyState {
     machine: RefCell<Comparer>,
     /// The routing table from which the machine's shared partitions were last computed.
-    view: RefCell<Arc<RoutingTable>>,
+    routing: RefCell<Arc<RoutingTable>>,
 }
 
 impl RepairDriver {
     /// Runs on each tick: builds trees, starts requested repairs and advances the comparison.
     pub(super) fn compare_step(self: &Rc<Self>) {
         let node = &self.worker.node;
-        let view = node.view.load_full();
-        if view.alone {
+        let routing = node.shared_routing();
+        if routing.alone {
             return;
         }
         self.trees.step(STEP);
         let repairing = self.machine.borrow().count(Purpose::Repair);
         node.repairs.running.store(repairing as u64, Relaxed);
-        let before = self.anti_entropy.view.replace(Arc::clone(&view));
-        if !Arc::ptr_eq(&before, &view) {
-            self.compare(Input::Shared(shared(&view)));
+        let before = self.anti_entropy.routing.replace(Arc::clone(&routing));
+        if !Arc::ptr_eq(&before, &routing) {
+            self.compare(Input::Shared(shared(&routing)));
         }
         for demand in node.repairs.demands() {
-            self.repair(&view, demand);
+            self.repair(&routing, demand);
         }
         let deadline = self.anti_entropy.machine.borrow().deadline();
         if deadline.is_some_and(|at| at.0 <= node.mono_ms()) {
@@ -150,14 +150,14 @@ impl RepairDriver {
     }
 
     /// Starts a requested repair with every other reachable owner.
-    fn repair(self: &Rc<Self>, view: &RoutingTable, demand: Demand) {
+    fn repair(self: &Rc<Self>, routing: &RoutingTable, demand: Demand) {
         let (partition, stretch) = match demand {
             Demand::Partition(partition) => (partition, Stretch::ALL),
             Demand::Key(database, place) => {
                 (place.partition, single_token_range(database, place.token))
             }
         };
-        for with in others(view, partition) {
+        for with in others(routing, partition) {
             self.step(partition_sync::Input::Differs {
                 with,
                 partition,
@@ -179,26 +179,26 @@ pub(super) fn may_compare(node: &Node) -> bool {
 /// The last database to compare, or `None` while a member knows only the first 16.
 pub(super) fn last_compared(node: &Node) -> Option<Database> {
     let last = Database::last(node.config.load().client.databases);
-    (last > Database::INTERNAL || node.view.load().has_transactions()).then_some(last)
+    (last > Database::INTERNAL || node.routing().has_transactions()).then_some(last)
 }
 
 /// The other owners of a partition that can be reached.
-pub(crate) fn others(view: &RoutingTable, partition: PartitionId) -> Vec<NodeId> {
-    let owners = view.route(partition).owners.iter();
+pub(crate) fn others(routing: &RoutingTable, partition: PartitionId) -> Vec<NodeId> {
+    let owners = routing.route(partition).owners.iter();
     let others = owners.filter(|owner| **owner != NodeIndex::ME);
-    let known = others.filter_map(|owner| view.node(*owner));
+    let known = others.filter_map(|owner| routing.node(*owner));
     let known = known.filter(|known| known.reachable);
     known.map(|known| known.id).collect()
 }
 
 /// The partitions shared with each reachable peer, as runs of roots.
-fn shared(view: &RoutingTable) -> BTreeMap<NodeId, Vec<Row>> {
+fn shared(routing: &RoutingTable) -> BTreeMap<NodeId, Vec<Row>> {
     let mut all: BTreeMap<NodeId, Vec<Row>> = BTreeMap::new();
-    for id in (0..view.routes.len() as u16).map(PartitionId) {
-        if !view.route(id).mine {
+    for id in (0..routing.routes.len() as u16).map(PartitionId) {
+        if !routing.route(id).mine {
             continue;
         }
-        for other in others(view, id) {
+        for other in others(routing, id) {
             let rows = all.entry(other).or_default();
             match rows.last_mut() {
                 Some(Row::Partitions(first, count)) if first.0 + *count == id.0 => *count += 1,
@@ -234,27 +234,27 @@ mod tests {
 
     #[test]
     fn shared_partitions_are_listed_as_runs() {
-        let mut view = RoutingTable::alone(NodeId(1), 8);
-        let mut other = view.nodes.clone();
+        let mut routing = RoutingTable::alone(NodeId(1), 8);
+        let mut other = routing.nodes.clone();
         other.iter_mut().for_each(|known| known.id = NodeId(2));
-        view.nodes.append(&mut other);
+        routing.nodes.append(&mut other);
         for id in [1, 2, 3, 6] {
-            Arc::make_mut(&mut view.routes)[id]
+            Arc::make_mut(&mut routing.routes)[id]
                 .owners
                 .push(NodeIndex(1));
         }
-        Arc::make_mut(&mut view.routes)[2].mine = false;
+        Arc::make_mut(&mut routing.routes)[2].mine = false;
         let rows = [(1, 1), (3, 1), (6, 1)];
         let rows = rows.map(|(first, count)| Row::Partitions(PartitionId(first), count));
-        assert_eq!(shared(&view), [(NodeId(2), rows.to_vec())].into());
-        Arc::make_mut(&mut view.routes)[2].mine = true;
+        assert_eq!(shared(&routing), [(NodeId(2), rows.to_vec())].into());
+        Arc::make_mut(&mut routing.routes)[2].mine = true;
         let rows = [(1, 3), (6, 1)];
         let rows = rows.map(|(first, count)| Row::Partitions(PartitionId(first), count));
-        assert_eq!(shared(&view), [(NodeId(2), rows.to_vec())].into());
-        if let Some(known) = view.nodes.get_mut(1) {
+        assert_eq!(shared(&routing), [(NodeId(2), rows.to_vec())].into());
+        if let Some(known) = routing.nodes.get_mut(1) {
             known.reachable = false;
         }
-        assert!(shared(&view).is_empty());
+        assert!(shared(&routing).is_empty());
     }
 
     #[test]

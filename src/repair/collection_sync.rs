@@ -77,9 +77,9 @@ async fn with_loaded_key<T>(
     loop {
         worker.node.keyspace.wait_while_stuck(key.partition).await;
         {
-            let stage = &mut *worker.stage.borrow_mut();
+            let write_batch = &mut *worker.write_batch.borrow_mut();
             let now = worker.node.clock.wall();
-            let mut locked = Locked::new(&worker.node.keyspace, key.database, now, stage);
+            let mut locked = Locked::new(&worker.node.keyspace, key.database, now, write_batch);
             locked.lock_at(key.partition);
             if locked.first_cold(std::iter::once(&*key.key)).is_none() {
                 let is_there = !locked.is_unreadable(place, &key.key);

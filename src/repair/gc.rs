@@ -83,11 +83,12 @@ impl RepairDriver {
     }
 
     /// Runs on each tick, and ends the current period if it is due.
-    pub(super) fn gc_step(&self, view: &RoutingTable) {
+    pub(super) fn gc_step(&self, routing: &RoutingTable) {
         let node = &self.worker.node;
         let (gc, keyspace) = (&self.gc, &node.keyspace);
         let now = node.mono_ms();
-        if view.alone || now < gc.due_ms.get() || !gc.is_settled(node) || keyspace.is_any_stuck() {
+        if routing.alone || now < gc.due_ms.get() || !gc.is_settled(node) || keyspace.is_any_stuck()
+        {
             return;
         }
         let period = period_ms(&node.config.load());
@@ -105,7 +106,7 @@ impl RepairDriver {
             *rising = Rising::default();
         }
         let is_kept = |id: &PartitionId| {
-            let mut keepers = view.route(*id).keepers();
+            let mut keepers = routing.route(*id).keepers();
             keepers.any(|owner| owner == NodeIndex::ME) && !node.wholeness.lacks(*id)
         };
         // Advance the clock even without writes: waiting tombstones are rechecked only when the

@@ -102,7 +102,7 @@ pub(crate) async fn deliver_hints(repair: Rc<Repair>) {
     loop {
         // Subscribe before the check, so that no new routing table is missed.
         let viewed = node.viewed.notified();
-        if node.view.load().alone {
+        if node.routing().alone {
             viewed.await;
         }
         let is_idle = node.keyspace.handoff.is_empty();
@@ -126,16 +126,16 @@ pub(crate) async fn deliver_hints(repair: Rc<Repair>) {
 impl HandoffDriver {
     async fn step(&mut self) {
         let node = Rc::clone(&self.worker).node.clone();
-        let view = node.view.load_full();
-        if view.alone {
+        let routing = node.shared_routing();
+        if routing.alone {
             return;
         }
         let now = MonoMs(node.mono_ms());
-        let up = self.newly_up(&view);
+        let up = self.newly_up(&routing);
         let hlc = node.keyspace.clock.last();
-        let mut due = node.keyspace.handoff.step(now, hlc, &view, &up);
+        let mut due = node.keyspace.handoff.step(now, hlc, &routing, &up);
         self.poll_deliveries(now, &mut due.hints, &mut due.missed);
-        self.zone_lag.step(&self.worker, &view, &mut due.missed);
+        self.zone_lag.step(&self.worker, &routing, &mut due.missed);
         if due.hints.is_empty() && due.missed.is_empty() {
             return;
         }
@@ -180,11 +180,11 @@ impl HandoffDriver {
     }
 
     /// The peers that have become reachable and connected since the last call.
-    fn newly_up(&mut self, view: &RoutingTable) -> Vec<NodeIndex> {
+    fn newly_up(&mut self, routing: &RoutingTable) -> Vec<NodeIndex> {
         // Refresh first: without the current routing table, the worker queues nothing for peers.
         let plane = self.worker.refreshed();
         let mut up = Vec::new();
-        for (place, known) in view.nodes.iter().enumerate().skip(1) {
+        for (place, known) in routing.nodes.iter().enumerate().skip(1) {
             let index = NodeIndex(place as u16);
             // Operations sent before the connection is established may be dropped.
             let is_up = known.reachable && plane.is_linked(index);
@@ -197,7 +197,7 @@ impl HandoffDriver {
     }
 
     fn log(&self, kind: EntryKind, bytes: &[u8]) {
-        self.worker.stage.borrow_mut().own(kind, bytes);
+        self.worker.write_batch.borrow_mut().own(kind, bytes);
     }
 
     /// Reports finished and failed deliveries to the state machines, and collects their effects.
@@ -216,14 +216,14 @@ impl HandoffDriver {
         });
         self.sent.extend(exchanged);
         let plane = self.worker.plane.borrow();
-        let view = self.worker.node.view.load();
+        let routing = self.worker.node.routing();
         self.sent.retain_mut(|sent| {
             let done = match sent.state() {
                 DeliveryState::InBackground(_) | DeliveryState::Merged => return true,
                 DeliveryState::Finished(done) => *done,
                 DeliveryState::Awaited(index, operations) => {
                     match operations.fate(&plane, *index) {
-                        DeliveryStatus::OnTheirWay if view.is_reachable(*index) => return true,
+                        DeliveryStatus::OnTheirWay if routing.is_reachable(*index) => return true,
                         fate => fate == DeliveryStatus::Committed,
                     }
                 }
@@ -272,7 +272,7 @@ impl HandoffDriver {
     }
 
     fn send_hint(&self, to: NodeId, hint: &Hint) -> DeliveryState {
-        let Some(index) = self.worker.node.view.load().index_of(to) else {
+        let Some(index) = self.worker.node.routing().index_of(to) else {
             return DeliveryState::Finished(false);
         };
         let named = Named {
@@ -326,12 +326,12 @@ impl HandoffDriver {
     /// Merges a hint into the local keyspace. A hint already uses this node's actor indexes, so they map to themselves.
     fn absorb(&self, hint: &Hint) -> Result<Absorbed, NotAbsorbed> {
         let node = &self.worker.node;
-        let mut stage = self.worker.stage.borrow_mut();
+        let mut write_batch = self.worker.write_batch.borrow_mut();
         let own: Vec<ActorIndex> = (0..node.keyspace.actors.lock().len())
             .map(|index| ActorIndex(index as u32))
             .collect();
         let now = node.clock.wall();
-        let mut locked = Locked::new(&node.keyspace, hint.database, now, &mut stage);
+        let mut locked = Locked::new(&node.keyspace, hint.database, now, &mut write_batch);
         locked.lock_at(hint.partition);
         let incoming = Incoming {
             place: Place {
@@ -351,8 +351,8 @@ impl HandoffDriver {
 
     /// Queues a hint on the link to a peer, and returns the operation that the peer must acknowledge.
     fn push(&self, to: NodeIndex, named: Named<'_>, hint: &Hint) -> Option<Operations> {
-        let mut stage = self.worker.stage.borrow_mut();
-        let fanout = stage.fanout.as_mut()?;
+        let mut write_batch = self.worker.write_batch.borrow_mut();
+        let fanout = write_batch.fanout.as_mut()?;
         if hint.is_delta {
             fanout.repair_delta(to, named, &hint.record);
         } else {
@@ -376,7 +376,7 @@ impl HandoffDriver {
     }
 
     fn exchange(&mut self, to: NodeId, partition: PartitionId) {
-        let index = self.worker.node.view.load().index_of(to);
+        let index = self.worker.node.routing().index_of(to);
         if index.is_some_and(|index| self.worker.refreshed().is_up(index)) {
             return self.repair.exchanger().step(partition_sync::Input::Wanted {
                 with: to,

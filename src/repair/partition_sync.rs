@@ -102,7 +102,7 @@ impl RepairDriver {
     async fn run(self: Rc<Self>) {
         let mut up: BTreeMap<NodeId, bool> = BTreeMap::new();
         loop {
-            let alone = self.worker.node.view.load().alone;
+            let alone = self.worker.node.routing().alone;
             let is_idle = self.machine.borrow().load() == (0, 0) && self.trees.is_idle();
             sleep(match (alone, is_idle) {
                 (true, _) => ALONE_STEP,
@@ -110,8 +110,8 @@ impl RepairDriver {
                 (false, false) => STEP,
             })
             .await;
-            let view = self.worker.node.view.load_full();
-            for known in view.nodes.iter().skip(1) {
+            let routing = self.worker.node.shared_routing();
+            for known in routing.nodes.iter().skip(1) {
                 let before = up.insert(known.id, known.reachable);
                 if before == Some(true) && !known.reachable {
                     self.worker.node.stats.jobs.forget(known.id);
@@ -122,10 +122,10 @@ impl RepairDriver {
             if due.is_some_and(|at| at.0 <= self.worker.node.mono_ms()) {
                 self.step(Input::Ticked);
             }
-            self.rebuild_step(&view);
-            self.gc_step(&view);
-            self.horizon_step(&view);
-            self.retirement_step(&view);
+            self.rebuild_step(&routing);
+            self.gc_step(&routing);
+            self.horizon_step(&routing);
+            self.retirement_step(&routing);
             self.activation_step();
             self.compare_step();
         }
@@ -284,11 +284,11 @@ impl RepairDriver {
                 partition,
                 stretches,
             } => {
-                let view = self.worker.node.view.load();
-                let owners = &view.route(partition).owners;
+                let routing = self.worker.node.routing();
+                let owners = &routing.route(partition).owners;
                 // An incoming owner needs no repair: it receives the entire partition
                 // (`protocol::rebalance`).
-                if view
+                if routing
                     .index_of(with)
                     .is_some_and(|with| owners.contains(&with))
                 {

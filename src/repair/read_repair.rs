@@ -36,10 +36,10 @@ async fn read(worker: Rc<Worker>, from: NodeIndex, answer: DeferredAnswer) {
 /// Tries to merge the reply. Returns false if the key must be loaded again.
 fn is_over(worker: &Worker, from: NodeIndex, answer: &DeferredAnswer) -> bool {
     let mut plane = worker.plane.borrow_mut();
-    let mut stage = worker.stage.borrow_mut();
-    plane.refresh(&mut stage);
-    let is_over = plane.answer_late(from, answer, &mut stage);
-    worker.add_sums(&mut stage);
+    let mut write_batch = worker.write_batch.borrow_mut();
+    plane.refresh(&mut write_batch);
+    let is_over = plane.answer_late(from, answer, &mut write_batch);
+    worker.add_sums(&mut write_batch);
     if is_over {
         plane.wake_concerned();
         // Merged records and repairs go out with the next commit group.

@@ -10,12 +10,12 @@ use crate::types::{NodeId, PartitionId};
 
 impl RepairDriver {
     /// Starts the next syncs of a rebuild, if one is in progress.
-    pub(crate) fn rebuild_step(self: &Rc<Self>, view: &RoutingTable) {
+    pub(crate) fn rebuild_step(self: &Rc<Self>, routing: &RoutingTable) {
         let wholeness = &self.worker.node.wholeness;
         if !wholeness.is_partial() {
             return;
         }
-        let wanted = wholeness.advance(view);
+        let wanted = wholeness.advance(routing);
         self.worker.node.record_job(Job::Rebuild.local(), &wanted);
         let wanted = wanted.unwrap_or_else(|error| {
             tracing::error!(%error, "failed to record that the rebuild has finished; retrying");

@@ -133,9 +133,9 @@ impl<'w> Sending<'w> {
         for _ in 0..LOAD_ATTEMPTS {
             worker.node.keyspace.wait_while_stuck(key.partition).await;
             let record = {
-                let stage = &mut *worker.stage.borrow_mut();
+                let write_batch = &mut *worker.write_batch.borrow_mut();
                 let now = worker.node.clock.wall();
-                let mut locked = Locked::new(&worker.node.keyspace, key.database, now, stage);
+                let mut locked = Locked::new(&worker.node.keyspace, key.database, now, write_batch);
                 locked.lock_at(key.partition);
                 let cold = locked.first_cold(std::iter::once(&*key.key)).is_some();
                 if locked.is_unreadable(place, &key.key) {
@@ -184,8 +184,8 @@ impl<'w> Sending<'w> {
     }
 
     fn peer(&self) -> Result<NodeId, RpcError> {
-        let view = self.worker.node.view.load();
-        Ok(view.node(self.to).ok_or(RpcError::Unreachable)?.id)
+        let routing = self.worker.node.routing();
+        Ok(routing.node(self.to).ok_or(RpcError::Unreachable)?.id)
     }
 
     /// Waits until the peer has committed every record.
@@ -209,14 +209,20 @@ pub(super) async fn send_current(
     to: NodeId,
     keys: &[MissedKey],
 ) -> Option<(NodeIndex, Operations)> {
-    let index = worker.node.view.load().index_of(to)?;
-    let has_sites = worker.node.view.load().has_sites();
+    let index = worker.node.routing().index_of(to)?;
+    let has_sites = worker.node.routing().has_sites();
     if has_sites {
         sleep(SITE_PAUSE).await;
     }
     if has_sites && worker.plane.borrow().unacknowledged_bytes(index) > SITE_WINDOW_BYTES {
         // Wait for the present operations only, so that client writes cannot starve the batch.
-        let last = worker.stage.borrow_mut().fanout.as_mut()?.batch(index).last;
+        let last = worker
+            .write_batch
+            .borrow_mut()
+            .fanout
+            .as_mut()?
+            .batch(index)
+            .last;
         let has_room = |plane: &DataPlane| {
             plane.has_ended(index, last) || plane.unacknowledged_bytes(index) <= SITE_WINDOW_BYTES
         };
@@ -242,9 +248,9 @@ pub(super) async fn send_current(
         }
         // The key is unreadable here or on the peer. Leave it to a partition sync, so that it does
         // not block later keys.
-        let stage = &mut worker.stage.borrow_mut();
+        let write_batch = &mut worker.write_batch.borrow_mut();
         let handoff = &worker.node.keyspace.handoff;
-        handoff.note_partition(to, key.partition, stage);
+        handoff.note_partition(to, key.partition, write_batch);
     }
     worker.want_fan_out();
     Some((index, sending.operations))

@@ -105,7 +105,7 @@ impl TreeBuilder {
     }
 
     fn may_build(&self, partition: PartitionId) -> bool {
-        self.node.view.load().route(partition).mine && !self.node.keyspace.is_stuck(partition)
+        self.node.routing().route(partition).mine && !self.node.keyspace.is_stuck(partition)
     }
 
     fn end_pass(self: &Rc<Self>) {

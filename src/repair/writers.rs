@@ -34,7 +34,7 @@ impl Writers {
         keys: impl Iterator<Item = (Database, &'k [u8])>,
     ) -> Self {
         let (keyspace, mut writers) = (&worker.node.keyspace, Self::default());
-        if !worker.node.view.load().has_retirement() {
+        if !worker.node.routing().has_retirement() {
             return writers;
         }
         let keys: Vec<Key> = keys
@@ -83,10 +83,10 @@ pub(crate) async fn serve(worker: &Worker, keys: &[Key]) -> Result<Answer, RpcEr
     }
     node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
         .await;
-    let stage = &mut *worker.stage.borrow_mut();
+    let write_batch = &mut *worker.write_batch.borrow_mut();
     let mut answer = Answer::new();
     for key in keys {
-        let mut locked = Locked::new(&node.keyspace, key.database, node.clock.wall(), stage);
+        let mut locked = Locked::new(&node.keyspace, key.database, node.clock.wall(), write_batch);
         locked.lock_one(&key.name);
         answer.push(locked.writers(&key.name));
     }

@@ -30,28 +30,33 @@ pub(super) struct ZoneLagDriver {
 
 impl ZoneLagDriver {
     /// Appends the deliveries that should start now.
-    pub(super) fn step(&mut self, worker: &Worker, view: &RoutingTable, effects: &mut Vec<Effect>) {
+    pub(super) fn step(
+        &mut self,
+        worker: &Worker,
+        routing: &RoutingTable,
+        effects: &mut Vec<Effect>,
+    ) {
         let node = &worker.node;
-        if !view.has_sites() || node.mono_ms() < self.next_step_ms {
+        if !routing.has_sites() || node.mono_ms() < self.next_step_ms {
             return;
         }
         self.next_step_ms = node.mono_ms() + STEP_MS;
         if !may_compare(node) {
-            sync_unverified(worker, view);
+            sync_unverified(worker, routing);
         }
-        for known in view.remote_nodes().filter(|it| it.reachable) {
+        for known in routing.remote_nodes().filter(|it| it.reachable) {
             node.keyspace.handoff.resume_remote(known.id, effects);
         }
-        self.save(node, view);
+        self.save(node, routing);
     }
 
-    fn save(&mut self, node: &Node, view: &RoutingTable) {
+    fn save(&mut self, node: &Node, routing: &RoutingTable) {
         let is_free = self.saving.as_ref().is_none_or(JoinHandle::is_finished);
         let Some(file) = node.zone_lag.file.as_deref().filter(|_| is_free) else {
             return;
         };
         let at = node.clock.wall();
-        let peers: Vec<_> = node.backlogs(view).into_iter().collect();
+        let peers: Vec<_> = node.backlogs(routing).into_iter().collect();
         let is_behind = peers
             .iter()
             .any(|(_, it)| at.0.saturating_sub(it.since.0) >= BEHIND_MS);
@@ -69,14 +74,14 @@ impl ZoneLagDriver {
 
 /// Moves the unverified partitions to the missed lists. Without comparisons, nothing else would deliver the writes that
 /// were in flight when the node stopped.
-fn sync_unverified(worker: &Worker, view: &RoutingTable) {
+fn sync_unverified(worker: &Worker, routing: &RoutingTable) {
     let (node, pairs) = (&worker.node, worker.node.zone_lag.unverified());
     if pairs.is_empty() {
         return;
     }
-    let (handoff, backlogs) = (&node.keyspace.handoff, node.backlogs(view));
+    let (handoff, backlogs) = (&node.keyspace.handoff, node.backlogs(routing));
     for (peer, partition) in pairs {
-        handoff.note_partition(peer, partition, &mut worker.stage.borrow_mut());
+        handoff.note_partition(peer, partition, &mut worker.write_batch.borrow_mut());
         let age = backlogs
             .get(&peer)
             .map(|it| (peer, Backlog { bytes: 0, ..*it }));

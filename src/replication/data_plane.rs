@@ -27,7 +27,7 @@ use crate::types::Actor;
 /// One worker's peer links and pending requests.
 pub struct DataPlane {
     pub(crate) node: Arc<Node>,
-    /// The routing table for the current pipeline batch.
+    /// The routing table for the current pipeline batch. The field keeps its released name.
     pub view: Arc<RoutingTable>,
     links: Vec<Link>,
     /// The links used since the last commit group. Only these can have frames to send or operations to abandon.
@@ -73,11 +73,11 @@ pub struct DataPlane {
 impl DataPlane {
     /// Creates a data plane without links. `in_flight_bytes_max` limits the in-flight bytes per peer.
     pub fn new(node: Arc<Node>, in_flight_bytes_max: usize) -> Self {
-        let view = node.view.load_full();
+        let routing = node.shared_routing();
         Self {
             policies: node.keyspace.policies.load_full(),
             node,
-            view,
+            view: routing,
             links: Vec::new(),
             flush_due: Vec::new(),
             in_flight_bytes_max,
@@ -103,13 +103,13 @@ impl DataPlane {
     }
 
     /// Adopts the latest routing table, and prepares the write batch to replicate its writes.
-    pub fn refresh(&mut self, stage: &mut WriteBatch) {
+    pub fn refresh(&mut self, write_batch: &mut WriteBatch) {
         let policies = self.node.keyspace.policies.load();
         if !Arc::ptr_eq(&policies, &self.policies) {
             self.policies = Arc::clone(&policies);
         }
         self.has_strong = policies.has_strong();
-        let newest = self.node.view.load();
+        let newest = self.node.routing();
         if !Arc::ptr_eq(&newest, &self.view) {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
             self.early.adopt(&newest);
@@ -135,14 +135,14 @@ impl DataPlane {
                     self.announce_messages(to);
                 }
             }
-            if let Some(fanout) = &mut stage.fanout {
+            if let Some(fanout) = &mut write_batch.fanout {
                 fanout.view = Arc::clone(&self.view);
             }
         }
         if !self.view.alone {
             self.node.renew_actor();
             // The worker's first routing table may already be a cluster's, and its writes must be replicated too.
-            stage
+            write_batch
                 .fanout
                 .get_or_insert_with(|| Box::new(Fanout::new(Arc::clone(&self.view))));
             self.batch_us = self.node.mono_us();
@@ -255,8 +255,8 @@ impl DataPlane {
 
     /// Whether the connection to this peer can be closed. A peer that has left all layouts stays connected until it has
     /// answered every request, because it may have run them.
-    pub fn is_needless(&self, view: &RoutingTable, to: NodeIndex) -> bool {
-        let Some(known) = view.node(to) else {
+    pub fn is_needless(&self, routing: &RoutingTable, to: NodeIndex) -> bool {
+        let Some(known) = routing.node(to) else {
             return true;
         };
         let is_idle = self.link_of(to).is_none_or(Link::is_idle);
@@ -297,9 +297,9 @@ impl DataPlane {
         self.refresh_actors();
         let header = self.header();
         let actors = std::mem::take(&mut self.actors);
-        let view = Arc::clone(&self.view);
+        let routing = Arc::clone(&self.view);
         self.link(to)
-            .connected(&header, &actors, |ops| stamps(&view, to, ops));
+            .connected(&header, &actors, |ops| stamps(&routing, to, ops));
         self.actors = actors;
         self.tell_markers(to);
         self.announce_messages(to);
@@ -325,19 +325,19 @@ impl DataPlane {
 
     /// Encodes the group's operations, commands and digests as frames. Returns whether there is anything to
     /// [write](Self::write).
-    pub fn flush(&mut self, stage: &mut WriteBatch) -> bool {
+    pub fn flush(&mut self, write_batch: &mut WriteBatch) -> bool {
         if self.view.alone {
             return false;
         }
-        self.restamp_shadowed(stage);
-        self.shed(stage);
-        self.note_missed(stage);
+        self.restamp_shadowed(write_batch);
+        self.shed(write_batch);
+        self.note_missed(write_batch);
         let header = self.header();
         self.refresh_actors();
         let actors = std::mem::take(&mut self.actors);
         let wants_disk = std::mem::take(&mut self.wants_disk);
         let restamp_until_us = self.again.take_deadline();
-        if let Some(fanout) = &mut stage.fanout {
+        if let Some(fanout) = &mut write_batch.fanout {
             let mut filled = std::mem::take(&mut fanout.filled);
             for to in filled.drain(..) {
                 let batch = fanout.batch(to);
@@ -364,11 +364,11 @@ impl DataPlane {
     }
 
     /// Whether a commit group would log, send or measure anything. After most answers it would not.
-    pub(crate) fn needs_group(&self, stage: &WriteBatch) -> bool {
+    pub(crate) fn needs_group(&self, write_batch: &WriteBatch) -> bool {
         let has_operations = |it: &Fanout| !it.filled.is_empty() || !it.missed.is_empty();
         let mut used = self.flush_due.iter().filter_map(|to| self.link_of(*to));
-        !stage.is_empty()
-            || stage.fanout.as_deref().is_some_and(has_operations)
+        !write_batch.is_empty()
+            || write_batch.fanout.as_deref().is_some_and(has_operations)
             || self.again.is_due()
             || !self.refused.is_empty()
             || self.node.zone_lag.is_measured()
@@ -422,28 +422,31 @@ impl DataPlane {
 
     /// Adds to the missed lists the writes for owners without a fallback, and the operations for unreachable peers. The
     /// entries become durable with this group.
-    fn note_missed(&mut self, stage: &mut WriteBatch) {
-        let view = Arc::clone(&self.view);
-        let mut noted = match &mut stage.fanout {
+    fn note_missed(&mut self, write_batch: &mut WriteBatch) {
+        let routing = Arc::clone(&self.view);
+        let mut noted = match &mut write_batch.fanout {
             Some(fanout) => std::mem::take(&mut fanout.missed),
             None => Vec::new(),
         };
         if !self.refused.is_empty() {
-            stage.parts.forget();
+            write_batch.parts.forget();
         }
         let fresh = noted.len();
         noted.append(&mut self.refused);
         for owner in &self.flush_due {
             // Abandon a disconnected peer's operations if it is unreachable or no longer dialled.
-            let known = view.node(*owner);
+            let known = routing.node(*owner);
             let is_dialled = known.is_some_and(|known| known.linked && known.reachable);
             let link = self.links.get_mut(usize::from(owner.0));
             if let Some(link) = link.filter(|link| !link.up && !is_dialled) {
-                given_up(*owner, &view, &link.give_up(), &mut noted);
+                given_up(*owner, &routing, &link.give_up(), &mut noted);
             }
         }
         if !noted.is_empty() {
-            self.node.keyspace.handoff.note(&view, &noted, stage);
+            self.node
+                .keyspace
+                .handoff
+                .note(&routing, &noted, write_batch);
             self.measure_missed(&noted, fresh);
         }
     }
@@ -453,7 +456,7 @@ impl DataPlane {
         &mut self,
         from: NodeIndex,
         frame: &Parsed<'_>,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
     ) -> Result<(), Malformed> {
         if !self.node.observe(frame.header.hlc) {
             return Err(Malformed);
@@ -478,7 +481,7 @@ impl DataPlane {
                     self.early.logged.push((from, id));
                 }
             }
-            FrameKind::READ_ANSWER => self.compared(from, frame, stage)?,
+            FrameKind::READ_ANSWER => self.compared(from, frame, write_batch)?,
             FrameKind::FAREWELL => self.link(from).handle_farewell(),
             _ => {}
         }

@@ -27,8 +27,8 @@ pub(super) struct EarlyReplies {
 }
 
 impl EarlyReplies {
-    pub(super) fn adopt(&mut self, view: &RoutingTable) {
-        self.has_long_links = view
+    pub(super) fn adopt(&mut self, routing: &RoutingTable) {
+        self.has_long_links = routing
             .nodes
             .iter()
             .any(|it| it.condition.timing.round_trip_ms >= LONG_MS);

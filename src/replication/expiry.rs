@@ -32,8 +32,8 @@ impl DataPlane {
     /// group.
     ///
     /// With eviction on, it also evicts expired collections that their seat has failed to delete.
-    pub fn end(&mut self, stage: &mut WriteBatch, overdue: &[Overdue], grace_ms: u64) -> u64 {
-        self.refresh(stage);
+    pub fn end(&mut self, write_batch: &mut WriteBatch, overdue: &[Overdue], grace_ms: u64) -> u64 {
+        self.refresh(write_batch);
         let node = Arc::clone(&self.node);
         let now = node.clock.wall();
         let (mut ended, mut fields) = (0, 0);
@@ -45,11 +45,11 @@ impl DataPlane {
             (horizon.collection_grace_ms(now), horizon.keeps_fields())
         };
         for one in overdue {
-            let mut locked = Locked::new(&node.keyspace, one.database, now, stage);
+            let mut locked = Locked::new(&node.keyspace, one.database, now, write_batch);
             locked.lock_at(one.partition);
             // As for a command, the routing table must be current under the lock. Otherwise a node that claims the seat
             // could miss the delete.
-            let is_newest = Arc::ptr_eq(&node.view.load(), &self.view);
+            let is_newest = Arc::ptr_eq(&node.routing(), &self.view);
             // A transaction deletes a strong key (`server/transaction/expiry.rs`).
             if !is_newest || self.expires_by_transaction(&one.key) {
                 continue;
@@ -58,7 +58,7 @@ impl DataPlane {
                 drop(locked);
                 let late = WallMs(one.since.0.saturating_add(2 * node.keyspace.grace_ms()));
                 if node.keyspace.eviction.is_on() && late <= now {
-                    drop_overdue(&node.keyspace, stage, one);
+                    drop_overdue(&node.keyspace, write_batch, one);
                 }
                 continue;
             }
@@ -101,15 +101,15 @@ impl DataPlane {
     /// The time after its expiry at which a collection is deleted. Another zone may have extended the TTL of a local
     /// key, and the delete would then remove live elements there. So it waits until that write can have arrived.
     fn grace_for(&self, one: &Overdue, grace_ms: u64) -> u64 {
-        let (node, view) = (&self.node, &self.view);
-        if !view.is_local(&node.keyspace, &one.key, None) {
+        let (node, routing) = (&self.node, &self.view);
+        if !routing.is_local(&node.keyspace, &one.key, None) {
             return grace_ms;
         }
         node.zone_lag.wants_arrivals.notify_one();
         let received_until_ms = node.zone_lag.received_until_ms.load(Ordering::Relaxed);
         let lag_ms = node.clock.wall().0.saturating_sub(received_until_ms);
         let rerouted_ms = node.transactions.rerouted_ms.load(Ordering::Relaxed);
-        if view.reaches_every_zone(one.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
+        if routing.reaches_every_zone(one.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
             grace_ms.max(ZONE_GRACE_MS).max(lag_ms)
         } else {
             RETENTION_MS
@@ -128,9 +128,9 @@ impl DataPlane {
     /// others. Returns whether it published any.
     pub(crate) fn publish_events(&mut self) -> bool {
         let (node, mut has_published) = (Arc::clone(&self.node), false);
-        let (events, view) = (&node.keyspace.events, node.view.load());
+        let (events, routing) = (&node.keyspace.events, node.routing());
         for event in events.take() {
-            let route = view.route(node.keyspace.partition_of(&event.key));
+            let route = routing.route(node.keyspace.partition_of(&event.key));
             if route.seat != Some(NodeIndex::ME) && event.kind != KEY_MISS {
                 continue;
             }
@@ -150,11 +150,11 @@ impl DataPlane {
 }
 
 /// Whether this node's copy of the partition has every acknowledged write.
-fn coordinates(view: &RoutingTable, partition: PartitionId) -> bool {
+fn coordinates(routing: &RoutingTable, partition: PartitionId) -> bool {
     if is_planted(Wrong::CopiesEndThemselves) {
         return true;
     }
-    let is_seat = view.route(partition).seat == Some(NodeIndex::ME);
-    let is_seated = matches!(view.seats.standing(partition), Standing::Seated { .. });
-    view.alone || is_seat && is_seated
+    let is_seat = routing.route(partition).seat == Some(NodeIndex::ME);
+    let is_seated = matches!(routing.seats.standing(partition), Standing::Seated { .. });
+    routing.alone || is_seat && is_seated
 }

@@ -53,13 +53,13 @@ impl DataPlane {
         &mut self,
         from: NodeIndex,
         late: &DeferredAnswer,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
     ) -> bool {
         if !self.link(from).reads.is_waiting(late.number) {
             // The read was abandoned.
             return true;
         }
-        let compared = self.differs(from, &late.entry, &late.actors, &late.floor, stage);
+        let compared = self.differs(from, &late.entry, &late.actors, &late.floor, write_batch);
         // The entry was validated on arrival.
         let Some(compared) = compared.unwrap_or(Some(Compared::Behind)) else {
             return false;
@@ -77,7 +77,7 @@ impl DataPlane {
         &mut self,
         from: NodeIndex,
         frame: &Parsed<'_>,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
     ) -> Result<(), Malformed> {
         let field = |tag| frame.extensions.get(tag);
         let promises = field(PROMISES).map_or(Ok(Vec::new()), take_promises)?;
@@ -117,7 +117,7 @@ impl DataPlane {
                     let entry = codec::take_bytes(&mut reader)?;
                     let (floor, link) = (floor_of(number), self.link_of(from));
                     let actors: &[ActorIndex] = link.map_or(&[], |link| link.actors.as_slice());
-                    let compared = self.differs(from, entry, actors, floor, stage)?;
+                    let compared = self.differs(from, entry, actors, floor, write_batch)?;
                     let Some(compared) = compared else {
                         let (named, ..) = record_entry(entry).ok_or(Malformed)?;
                         let late = DeferredAnswer {
@@ -176,15 +176,15 @@ impl DataPlane {
         entry: &[u8],
         actors: &[ActorIndex],
         floor: &Floor,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
     ) -> Result<Option<Compared>, Malformed> {
         let Some((named, place, record)) = record_entry(entry) else {
             return Err(Malformed);
         };
         let node = &self.node;
         let now = node.clock.wall();
-        stage.ahead.copy_record(record);
-        let mut locked = Locked::new(&node.keyspace, named.database, now, stage);
+        write_batch.ahead.copy_record(record);
+        let mut locked = Locked::new(&node.keyspace, named.database, now, write_batch);
         if locked.lock_unless_stuck(place.partition).is_err() {
             locked.stage.ahead.clear();
             return Ok(None);

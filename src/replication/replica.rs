@@ -90,7 +90,7 @@ impl Served {
         &mut self,
         plane: &mut DataPlane,
         frame: &Parsed<'_>,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         asks: &mut Vec<ForwardedRequest>,
     ) -> Result<(), Malformed> {
         let node = Arc::clone(&plane.node);
@@ -106,12 +106,12 @@ impl Served {
                 self.stamps = stamps(frame)?;
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
                 self.has_wanted_disk |= self.wants_disk;
-                self.apply(&node, frame.body, stage, now)?;
+                self.apply(&node, frame.body, write_batch, now)?;
             }
             // Under a retired layout, the reader could mistake this node's "not found" for an owner's. Without an
             // answer it asks other nodes, and learns the new layout meanwhile.
             FrameKind::READ if self.is_late => {}
-            FrameKind::READ => self.read(plane, frame, stage, now)?,
+            FrameKind::READ => self.read(plane, frame, write_batch, now)?,
             FrameKind::COMMAND => commands(frame, node.mono_us(), asks)?,
             _ => {}
         }
@@ -137,7 +137,7 @@ impl Served {
         &mut self,
         node: &Node,
         body: &[u8],
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         let mut reader = Reader::new(body);
@@ -156,7 +156,14 @@ impl Served {
             let united = skip_atomic_batch(&entry, &mut left);
             let after = entries.len() - left.left();
             let bytes = entries.get(before..after).unwrap_or_default();
-            self.operation(node, &entry, bytes, number..=number + united, stage, now)?;
+            self.operation(
+                node,
+                &entry,
+                bytes,
+                number..=number + united,
+                write_batch,
+                now,
+            )?;
             number += 1 + united;
         }
         if number != end {
@@ -174,7 +181,7 @@ impl Served {
         entry: &EntryRef<'_>,
         bytes: &[u8],
         numbers: RangeInclusive<u64>,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         if self.is_late && entry.flags & PASSED_ON == 0 {
@@ -205,12 +212,12 @@ impl Served {
                     }
                 }
             }
-            self.take(node, first, is_unit, bytes, stage, now);
+            self.take(node, first, is_unit, bytes, write_batch, now);
             return Ok(());
         }
         match entry.body {
             Body::Opaque(bytes) if entry.kind == EntryKind::HINT => {
-                if !self.keep_hint(node, bytes, stage)? {
+                if !self.keep_hint(node, bytes, write_batch)? {
                     self.refused.extend(numbers);
                 }
                 Ok(())
@@ -257,7 +264,7 @@ impl Served {
         // Checked before the notices, so that a node that votes has made them from its renewed promises.
         let node = &plane.node;
         let flags = self.has_wanted_disk.then(|| {
-            let abstains = !node.wholeness.may_vote() || node.view.load().seats.is_empty();
+            let abstains = !node.wholeness.may_vote() || node.routing().seats.is_empty();
             [
                 abstains.then_some(epochs::ABSTAINS),
                 (!node.is_logged()).then_some(epochs::DISKLESS),

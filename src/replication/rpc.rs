@@ -51,13 +51,13 @@ pub fn bulk(reply: &[u8]) -> Option<&[u8]> {
 /// Answers an internal request in `reply`. If a key must be loaded first, returns it without replying.
 pub fn answer(
     node: &Node,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     database: Database,
     words: &[Box<[u8]>],
     reply: &mut Reply<'_>,
 ) -> Option<(Database, Box<[u8]>)> {
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-    let mut locked = Locked::new(&node.keyspace, database, node.clock.wall(), stage);
+    let mut locked = Locked::new(&node.keyspace, database, node.clock.wall(), write_batch);
     match Request::decode(&words) {
         Ok(request) => {
             return serve(node, &mut locked, request, reply).map(|key| (locked.database, key));

@@ -12,8 +12,8 @@ use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
 
 impl DataPlane {
     /// Removes the queued operations for a replica that is being skipped, and records their keys as missed.
-    pub(super) fn shed(&mut self, stage: &mut WriteBatch) {
-        let Some(fanout) = &mut stage.fanout else {
+    pub(super) fn shed(&mut self, write_batch: &mut WriteBatch) {
+        let Some(fanout) = &mut write_batch.fanout else {
             return;
         };
         let Some(place) = fanout.filled.iter().position(|to| self.is_shed(*to)) else {

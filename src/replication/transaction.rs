@@ -61,8 +61,8 @@ pub(crate) fn are_concurrent<'a>(
 pub(crate) type ColdKeys = BTreeSet<(Database, Box<[u8]>)>;
 
 /// Does this node hold the partition's seat, with every acknowledged write in its copy?
-pub(crate) fn is_seated(view: &RoutingTable, partition: PartitionId) -> bool {
-    view.alone || matches!(view.seats.standing(partition), Standing::Seated { .. })
+pub(crate) fn is_seated(routing: &RoutingTable, partition: PartitionId) -> bool {
+    routing.alone || matches!(routing.seats.standing(partition), Standing::Seated { .. })
 }
 
 /// A coordinator's claim to a partition when a step began.
@@ -73,16 +73,16 @@ struct Tenure {
 }
 
 impl Tenure {
-    fn of(view: &RoutingTable, partition: PartitionId) -> Self {
+    fn of(routing: &RoutingTable, partition: PartitionId) -> Self {
         Self {
-            epoch: view.seats.promised(partition),
-            is_seated: is_seated(view, partition),
+            epoch: routing.seats.promised(partition),
+            is_seated: is_seated(routing, partition),
         }
     }
 
     /// Does the node still have that epoch, and is it still seated if it was?
-    fn holds(self, view: &RoutingTable, partition: PartitionId) -> bool {
-        let now = Self::of(view, partition);
+    fn holds(self, routing: &RoutingTable, partition: PartitionId) -> bool {
+        let now = Self::of(routing, partition);
         now.epoch == self.epoch && (now.is_seated || !self.is_seated)
     }
 }
@@ -134,7 +134,7 @@ pub(crate) struct Participant {
 /// The worker's state that a step borrows for one attempt.
 pub(crate) struct StepContext<'a> {
     pub(crate) plane: &'a mut DataPlane,
-    pub(crate) stage: &'a mut WriteBatch,
+    pub(crate) write_batch: &'a mut WriteBatch,
     pub(crate) stats: &'a WorkerStats,
     pub(crate) pending: &'a mut PendingReplies,
 }
@@ -192,21 +192,21 @@ impl Participant {
         debug_assert!(!(terms.is_strong && terms.is_sloppy));
         let StepContext {
             plane,
-            stage,
+            write_batch,
             stats,
             pending,
         } = step_context;
-        let (node, view) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
+        let (node, routing) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
         let mut router = Router::new(plane, pending);
         // A `Record` step checks its deadline itself, after its dry run.
         let proposes = matches!(self.step, Step::Record { .. }) && !self.written.may_commit();
         router.set_deadline(self.deadline_us.filter(|_| !proposes));
         self.confirmation.is_pending = false;
-        stage.fan_out(true);
-        let refusal = self.admit(&node, &view, &router, stage, terms);
+        write_batch.fan_out(true);
+        let refusal = self.admit(&node, &routing, &router, write_batch, terms);
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
-            let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
+            let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
             if proposes || matches!(self.step, Step::Lock { .. } | Step::LockAndPrepare { .. }) {
                 keys.lock_unless_stuck(self.partition)
                     .map_err(|_| Wait::Hold)?;
@@ -233,13 +233,13 @@ impl Participant {
             }
             let seat = steps::Seat {
                 node: &node,
-                view: &view,
+                routing: &routing,
                 stats,
                 terms,
             };
             seat.carry_out(self, keys, &mut room, &mut router, intent)
         });
-        stage.fan_out(false);
+        write_batch.fan_out(false);
         router.place(Span {
             asked_from: index,
             ..Span::default()
@@ -257,16 +257,16 @@ impl Participant {
     fn admit(
         &mut self,
         node: &Node,
-        view: &RoutingTable,
+        routing: &RoutingTable,
         router: &Router<'_>,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         terms: &Terms,
     ) -> Option<Result<Answer, Wait>> {
         if self.step == Step::Release {
             self.releases = true;
             return Some(Ok(Answer::DONE));
         }
-        if view.route(self.partition).seat != Some(NodeIndex::ME) {
+        if routing.route(self.partition).seat != Some(NodeIndex::ME) {
             if terms.is_sloppy {
                 // Recovery would leave the keys locked for a second. So the executor must have the next seat remove
                 // the intent.
@@ -288,7 +288,7 @@ impl Participant {
             }
             // The seat will move, because this node takes no writes.
             _ if node.refuses_writes() && !keeps_seat_for_deletes(node, self.partition) => {
-                let error = node.may_write(true, 0, stage).err();
+                let error = node.may_write(true, 0, write_batch).err();
                 Some(Answer::retry(error.unwrap_or(SEAT_MOVING)))
             }
             Step::Commit { .. }
@@ -312,7 +312,7 @@ impl Participant {
                     .refusal(self.partition, terms.w)
                     .map(|error| Answer::refused(&error));
                 refused.or_else(|| {
-                    node.may_write(writes.denyoom, length, stage)
+                    node.may_write(writes.denyoom, length, write_batch)
                         .err()
                         .map(Answer::refused)
                 })
@@ -442,12 +442,12 @@ impl Participant {
                 Settled::Retry | Settled::Unsent => one.answer = None,
             }
         }
-        let view = plane.node.view.load();
+        let routing = plane.node.routing();
         for one in all.iter_mut().filter(|one| one.answer.is_some()) {
             let has_kept_tenure = one
                 .tenure
                 .take()
-                .is_none_or(|it| it.holds(&view, one.partition));
+                .is_none_or(|it| it.holds(&routing, one.partition));
             inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
             let writes = !matches!(one.step, Step::Lock { .. } | Step::Validate { .. });
             let has_written = writes && one.answer.as_ref().is_some_and(Answer::is_success);
@@ -457,7 +457,7 @@ impl Participant {
             if let Some(apply) = one.unconfirmed.take()
                 && one.answer.as_ref().is_some_and(Answer::is_success)
             {
-                apply.acknowledged(&plane.node, &view, one.partition);
+                apply.acknowledged(&plane.node, &routing, one.partition);
             }
             one.settle_awaited(&plane.node, terms);
             one.settle_written();
@@ -502,8 +502,8 @@ impl Participant {
 /// here and serves the transactions that add no data.
 #[cold]
 fn keeps_seat_for_deletes(node: &Node, partition: PartitionId) -> bool {
-    let view = node.view.load();
-    let mut owners = view.route(partition).keepers();
+    let routing = node.routing();
+    let mut owners = routing.route(partition).keepers();
     node.may_merge_removal()
-        && owners.all(|it| view.condition(it).is_read_only || !view.is_reachable(it))
+        && owners.all(|it| routing.condition(it).is_read_only || !routing.is_reachable(it))
 }

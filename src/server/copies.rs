@@ -25,11 +25,11 @@ fn steady_ms(node: &Node, peer: &NodeInfo) -> u64 {
 
 /// Answers [`rpc::Deliveries`].
 pub(super) fn report(node: &Node) -> Report {
-    let view = node.view.load();
+    let routing = node.routing();
     // The missed lists come last, because the other two move their entries there.
     let (unverified, in_flight) = (node.zone_lag.unverified_peers(), node.zone_lag.in_flight());
     let (owed, now_us) = (node.keyspace.handoff.backlogs(), node.mono_us());
-    let others = (0..).map(NodeIndex).zip(&view.nodes).skip(1);
+    let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
     let peers = others.filter(|(_, it)| it.linked).map(|(index, known)| {
         let links = in_flight.iter().filter(|(to, ..)| *to == index);
         Peer {
@@ -46,9 +46,9 @@ pub(super) fn report(node: &Node) -> Report {
     let is_pending = |it: &Peer| it.is_reachable && (it.is_owed || unverified.contains(&it.id));
     Report {
         node: node.id,
-        zone: view.own_zone().to_owned(),
+        zone: routing.own_zone().to_owned(),
         uptime_ms: node.mono_ms(),
-        is_verified: view.has_layout()
+        is_verified: routing.has_layout()
             && !node.wholeness.is_partial()
             && !peers.iter().any(is_pending),
         peers,
@@ -77,9 +77,9 @@ impl CopyCounter {
         let node = &worker.node;
         let asked = node.clock.now();
         let reports = gather(worker, asked + timeout).await;
-        let view = node.view.load();
+        let routing = node.routing();
         let round = Round {
-            zone: view.own_zone().to_owned(),
+            zone: routing.own_zone().to_owned(),
             reports,
             first_write_ms: node
                 .clock
@@ -89,7 +89,7 @@ impl CopyCounter {
                 + 1,
             waited_us: asked.duration_since(self.began).as_micros() as u64,
         };
-        let mut removed = view
+        let mut removed = routing
             .nodes
             .iter()
             .filter(|it| it.gone && it.zone == round.zone);
@@ -102,10 +102,10 @@ impl CopyCounter {
             holders.retain(|id| previous.contains(id));
         }
         let copies = |route: &Route| {
-            let owners = route.owners.iter().filter_map(|it| view.node(*it));
+            let owners = route.owners.iter().filter_map(|it| routing.node(*it));
             owners.filter(|it| holders.contains(&it.id)).count() as u64
         };
-        view.routes.iter().map(copies).min()
+        routing.routes.iter().map(copies).min()
     }
 }
 
@@ -115,10 +115,10 @@ pub(super) async fn track_arrivals(worker: Rc<Worker>) {
     loop {
         node.zone_lag.wants_arrivals.notified().await;
         sleep(ARRIVALS_INTERVAL).await;
-        let (asked, view) = (node.clock.wall(), node.view.load_full());
-        let deadline = node.clock.now() + Duration::from_millis(view.request_timeout_ms);
+        let (asked, routing) = (node.clock.wall(), node.shared_routing());
+        let deadline = node.clock.now() + Duration::from_millis(routing.request_timeout_ms);
         let reports = gather(&worker, deadline).await;
-        let mut remote = view.remote_nodes().filter(|it| !it.gone);
+        let mut remote = routing.remote_nodes().filter(|it| !it.gone);
         let lag_us = remote.try_fold(0_u64, |most, known| {
             if let Some(report) = reports.iter().find(|it| it.node == known.id) {
                 return Some(most.max(report.lag_us(node.id)?));

@@ -23,9 +23,9 @@ pub(super) async fn dial_all(worker: Rc<Worker>, events: mpsc::Sender<Event>) {
     loop {
         // Subscribe before the check, so that no update is missed.
         let viewed = worker.node.viewed.notified();
-        let view = worker.node.view.load_full();
+        let routing = worker.node.shared_routing();
         dialling.retain(|_, link| !link.is_finished());
-        for (place, known) in view.nodes.iter().enumerate().skip(1) {
+        for (place, known) in routing.nodes.iter().enumerate().skip(1) {
             let index = NodeIndex(place as u16);
             // The task of an unneeded link ends by itself.
             if !known.linked || known.peer_address.is_empty() {
@@ -47,8 +47,8 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
     let mut backoff = Backoff::default();
     let mut successor: Option<Box<Dialled>> = None;
     loop {
-        let view = worker.node.view.load_full();
-        let Some(known) = view.node(to).filter(|known| known.linked) else {
+        let routing = worker.node.shared_routing();
+        let Some(known) = routing.node(to).filter(|known| known.linked) else {
             return;
         };
         let address = known.peer_address.clone();

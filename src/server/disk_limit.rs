@@ -125,9 +125,9 @@ pub(super) async fn serve(worker: &Worker, (mut ids, kept): Share) {
     if durable.disk_limit.awaits_policies.load(Relaxed) {
         return;
     }
-    let (view, remover) = (node.view.load_full(), Remover::new(worker, durable));
+    let (routing, remover) = (node.shared_routing(), Remover::new(worker, durable));
     ids.retain(|id| {
-        id.0 < node.keyspace.partition_count() && Role::Coordinator.may_evict(&view, *id)
+        id.0 < node.keyspace.partition_count() && Role::Coordinator.may_evict(&routing, *id)
     });
     let usage = remover.measure(&ids).await;
     if let Some(cutoff) = usage.evictable.cutoff(kept.saturating_sub(usage.protected)) {
@@ -254,7 +254,7 @@ impl Reclaimer<'_> {
 
     /// Whether all reachable owners have the earlier deletes. Once writes wait, the node does without that.
     async fn may_drop_tombstones(&self) -> bool {
-        let within = Duration::from_millis(self.worker.node.view.load().request_timeout_ms);
+        let within = Duration::from_millis(self.worker.node.routing().request_timeout_ms);
         Barrier(self.worker).is_on_reachable_owners(within).await
             || !self.durable.disk_limit.is(Admission::All)
     }
@@ -262,15 +262,15 @@ impl Reclaimer<'_> {
     /// Asks each seat to shrink its partitions to the sum of their allowances.
     async fn ask_seats(&self, allowances: impl Iterator<Item = (PartitionId, u64)>) {
         let (worker, node) = (self.worker, &self.worker.node);
-        let view = Arc::clone(&worker.refreshed().view);
+        let routing = Arc::clone(&worker.refreshed().view);
         let mut shares: BTreeMap<NodeIndex, Share> = BTreeMap::new();
         for (id, bytes) in allowances {
             // An incomplete copy does not show how large a partition is.
-            let route = view.route(id);
+            let route = routing.route(id);
             let seat = route
                 .seat
                 .filter(|_| route.mine && !node.wholeness.lacks(id));
-            if let Some(seat) = view.alone.then_some(NodeIndex::ME).or(seat) {
+            if let Some(seat) = routing.alone.then_some(NodeIndex::ME).or(seat) {
                 let share = shares.entry(seat).or_default();
                 share.0.push(id);
                 share.1 += bytes;
@@ -286,7 +286,7 @@ impl Reclaimer<'_> {
         }
         let replies = calls.replies(worker, node.clock.now() + SHRINK_TIMEOUT);
         for (seat, reply) in shares.keys().zip(replies.await) {
-            if let Some(seat) = view.node(*seat) {
+            if let Some(seat) = routing.node(*seat) {
                 node.record_job(Job::DiskEviction.with(seat.id), &reply);
             }
         }

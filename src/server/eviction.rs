@@ -56,7 +56,7 @@ async fn round(worker: &Worker) -> Option<bool> {
         }
     }
     worker.want_fan_out();
-    let time_limit = Duration::from_millis(SEAT_TIMEOUT_MS + node.view.load().round_trip_ms());
+    let time_limit = Duration::from_millis(SEAT_TIMEOUT_MS + node.routing().round_trip_ms());
     let replies = calls.replies(worker, node.clock.now() + time_limit).await;
     for (keys, reply) in asked.into_iter().zip(replies) {
         // A failed call declines all its keys.
@@ -87,9 +87,9 @@ pub(super) async fn serve(worker: &Worker, from: NodeId, keys: &[Key]) -> Result
 }
 
 fn with_evictor<T>(worker: &Worker, act: impl FnOnce(Evictor<'_>) -> T) -> Option<T> {
-    let stage = &mut *worker.stage.borrow_mut();
-    worker.plane.borrow_mut().refresh(stage);
-    let result = act(Evictor::new(&worker.node, stage)?);
-    worker.add_sums(stage);
+    let write_batch = &mut *worker.write_batch.borrow_mut();
+    worker.plane.borrow_mut().refresh(write_batch);
+    let result = act(Evictor::new(&worker.node, write_batch)?);
+    worker.add_sums(write_batch);
     Some(result)
 }

@@ -68,7 +68,7 @@ struct Attempt<'a> {
 /// The state that consecutive commands share.
 struct Tools<'a> {
     session: &'a mut Session,
-    stage: &'a mut WriteBatch,
+    write_batch: &'a mut WriteBatch,
     plane: &'a mut DataPlane,
     now: WallMs,
     /// When the previous command ended.
@@ -109,7 +109,7 @@ impl Forwarded {
         }
         // A batch is answered as a whole, and an ordinary command may wait for another zone. So commands on local keys
         // run apart, as do the requests that they depend on. Scripts are loaded first.
-        if self.worker.node.view.load().zone.is_some() {
+        if self.worker.node.routing().zone.is_some() {
             self.run_batch(asks.extract_if(.., |ask| ask.local).collect(), asked);
             self.run_batch(asks.extract_if(.., |ask| ask.inner).collect(), asked);
             self.run_batch(
@@ -221,12 +221,12 @@ impl Forwarded {
         tools: &mut Tools<'_>,
     ) -> bool {
         let (mut foreseen, mut looked_at) = (Foreseen::default(), 0);
-        while !batch.is_long(tools.stage)
+        while !batch.is_long(tools.write_batch)
             && let Some(ask) = left.pop_front()
         {
             if looked_at == 0 && !left.is_empty() {
                 let may_part = left.len() > TOGETHER && !batch.has_sent;
-                if may_part && self.worker.is_piece_due(tools.stage, tools.instant) {
+                if may_part && self.worker.is_piece_due(tools.write_batch, tools.instant) {
                     left.push_front(ask);
                     return true;
                 }
@@ -280,19 +280,19 @@ impl Forwarded {
     fn with_tools<T>(&self, run: impl FnOnce(&mut Tools<'_>) -> T) -> T {
         let worker = &self.worker;
         let session = &mut *self.session.borrow_mut();
-        let stage = &mut *worker.stage.borrow_mut();
+        let write_batch = &mut *worker.write_batch.borrow_mut();
         let plane = &mut *worker.plane.borrow_mut();
-        plane.refresh(stage);
+        plane.refresh(write_batch);
         let mut tools = Tools {
             session,
-            stage,
+            write_batch,
             plane,
             now: worker.node.clock.wall(),
             instant: worker.node.clock.now(),
             began_us: worker.node.mono_us(),
         };
         let done = run(&mut tools);
-        worker.add_sums(tools.stage);
+        worker.add_sums(tools.write_batch);
         done
     }
 
@@ -313,11 +313,11 @@ impl Forwarded {
             compared,
         } = attempt;
         let worker = &self.worker;
-        let Tools { stage, .. } = tools;
+        let Tools { write_batch, .. } = tools;
         prepare(tools.session, ask);
         acl::run_as(&worker.node, tools.session, ask.user.as_deref());
         if ask.inner {
-            return self.inner(ask, stage, output);
+            return self.inner(ask, write_batch, output);
         }
         if ask.local
             && let Some(ran) = self.plain_message(ask, output)
@@ -348,14 +348,14 @@ impl Forwarded {
                 .last_relayed
                 .fetch_max(now.0, Ordering::Relaxed);
         }
-        stage.fan_out(true);
+        write_batch.fan_out(true);
         let mut router = Router::forwarded(tools.plane, pending, ask).allow_postponing();
         router.set_consulted(std::mem::take(consulted));
         router.set_compared(compared);
-        let writes = stage.writes;
+        let writes = write_batch.writes;
         let mut dispatch = Dispatch {
             node: &worker.node,
-            stage,
+            stage: write_batch,
             stats: &worker.stats,
             elsewhere: Some(&mut router),
             now: tools.now,
@@ -370,10 +370,10 @@ impl Forwarded {
         };
         let mut ended = dispatch.execute_placed(tools.session, (argv, foreseen), output);
         tools.instant = dispatch.instant;
-        let wrote = stage.writes != writes;
-        stage.fan_out(false);
-        if !stage.invited.is_empty() {
-            worker.invite(stage, &Turn::unawaited());
+        let wrote = write_batch.writes != writes;
+        write_batch.fan_out(false);
+        if !write_batch.invited.is_empty() {
+            worker.invite(write_batch, &Turn::unawaited());
         }
         *consulted = router.take_consulted();
         let (refused, digest) = (router.refuses(), router.unconfirmed());
@@ -387,7 +387,12 @@ impl Forwarded {
             Reply::new(output, protocol_of(ask)).error(&tools.plane.unknown_outcome());
             ended = Ended::Replied;
         } else if let (Some(id), true, Ended::Replied) = (ask.id, wrote, &ended) {
-            pending.issue_receipt(stage, index, id, output.get(from..).unwrap_or_default());
+            pending.issue_receipt(
+                write_batch,
+                index,
+                id,
+                output.get(from..).unwrap_or_default(),
+            );
         }
         Ran {
             ended,

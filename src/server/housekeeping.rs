@@ -58,14 +58,14 @@ impl StablePeriod {
     /// Whether the routing table has been unchanged for `long`, with all members reachable and no layout change in
     /// progress.
     fn is_for(&mut self, long: Duration, node: &Node) -> bool {
-        let view = node.view.load();
+        let routing = node.routing();
         let now = node.clock.now();
-        if view.number != self.number {
-            (self.number, self.since) = (view.number, now);
+        if routing.number != self.number {
+            (self.number, self.since) = (routing.number, now);
         }
-        let mut linked = view.nodes.iter().filter(|known| known.linked);
-        let is_settled = view.layout == view.written && node.transfers.report().is_none();
-        let belongs = view.node(NodeIndex::ME).is_some_and(|me| me.member);
+        let mut linked = routing.nodes.iter().filter(|known| known.linked);
+        let is_settled = routing.layout == routing.written && node.transfers.report().is_none();
+        let belongs = routing.node(NodeIndex::ME).is_some_and(|me| me.member);
         now.duration_since(self.since) >= long
             && is_settled
             && belongs
@@ -87,9 +87,10 @@ impl StablePeriod {
         if missed.keys + missed.partitions > 0 {
             return false;
         }
-        let view = node.view.load();
+        let routing = node.routing();
         let mine = |id: &PartitionId| {
-            view.route(*id)
+            routing
+                .route(*id)
                 .keepers()
                 .any(|owner| owner == NodeIndex::ME)
         };
@@ -98,7 +99,7 @@ impl StablePeriod {
             return false;
         }
         // Under a newer routing table, this node may have just accepted a write as an owner or a fallback.
-        let is_calm = || node.view.load().number == self.number;
+        let is_calm = || node.routing().number == self.number;
         for id in node.keyspace.partition_ids().filter(|id| !mine(id)) {
             match node.keyspace.let_go(id, durable, is_calm) {
                 Ok(false) => {}
@@ -143,7 +144,7 @@ impl Own {
         if self.moments.len() > ALONE_AFTER
             && let Some(moment) = self.moments.pop_front()
             && moment.is_logged()
-            && node.view.load().alone
+            && node.routing().alone
         {
             if moment.complete_until() < moment.at {
                 // No other member is left that could have merged an intent.
@@ -151,7 +152,7 @@ impl Own {
                     .end_reservations(&node.abandoned_reservations());
             }
             node.keyspace.raise_own_floor(moment.complete_until());
-            if !node.view.load().alone {
+            if !node.routing().alone {
                 // Another node has just joined.
                 node.keyspace.floors.have_company();
             }
@@ -177,7 +178,7 @@ impl Age {
     /// After a clock was ahead, hybrid time stalls until the wall clocks catch up. The hybrid time of a few periods ago
     /// then applies, which is also nearly equal on all nodes. Normally it is the earlier of the two bounds.
     fn forget_until(&mut self, node: &Node) -> Hlc {
-        if node.view.load().alone {
+        if node.routing().alone {
             return Hlc(u64::MAX);
         }
         let length = period_ms(&node.config.load());
@@ -199,7 +200,7 @@ impl Age {
 /// Returns a time that has passed on all clocks, for expiry. It is normally one period later than the bound from
 /// [`Age`]. So that bound decides, and owners collect at the same moment although their clocks differ.
 fn ended(node: &Node) -> u64 {
-    if node.view.load().alone {
+    if node.routing().alone {
         return u64::MAX;
     }
     let length = period_ms(&node.config.load());
@@ -209,9 +210,9 @@ fn ended(node: &Node) -> u64 {
 
 /// Removes a node's clients from the wait queues when it becomes unreachable. `known`: the nodes that were down before.
 fn remove_unreachable_waiters(node: &Node, known: &mut Vec<NodeId>, now: WallMs) {
-    let view = node.view.load();
-    let peers = (0..).map(NodeIndex).zip(&view.nodes).skip(1);
-    let down = peers.filter(|(index, _)| !view.is_reachable(*index));
+    let routing = node.routing();
+    let peers = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
+    let down = peers.filter(|(index, _)| !routing.is_reachable(*index));
     let down: Vec<NodeId> = down.map(|(_, peer)| peer.id).collect();
     if down != *known {
         node.keyspace.remove_waiters(now, &down);
@@ -300,17 +301,17 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     let mut looked = 0;
     for _ in 0..PIECES_MAX {
         let grows = {
-            let stage = &mut *worker.stage.borrow_mut();
-            reaps = reaps && reap(worker, stage, now) >= BUDGET;
+            let write_batch = &mut *worker.write_batch.borrow_mut();
+            reaps = reaps && reap(worker, write_batch, now) >= BUDGET;
             if forgets {
-                looked = forget(&node.keyspace, stage, now, BUDGET);
+                looked = forget(&node.keyspace, write_batch, now, BUDGET);
                 forgets = looked >= BUDGET;
             }
             // Enforce a lowered memory limit even if no client writes.
-            let room = node.make_room(stage);
+            let room = node.make_room(write_batch);
             let is_full = &node.stats.obstacles.is_memory_full;
             is_full.store(room == Room::Full, Ordering::Relaxed);
-            worker.add_sums(stage);
+            worker.add_sums(write_batch);
             room == Room::Growing
         };
         if worker.plane.borrow_mut().publish_events() {
@@ -325,7 +326,7 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
         count_dead(&node.keyspace);
     }
     // No reply depends on these writes, so one group commits all chunks.
-    let is_staged = !worker.stage.borrow().is_empty();
+    let is_staged = !worker.write_batch.borrow().is_empty();
     if is_staged {
         worker.commit(worker.group()).await;
     }
@@ -333,26 +334,26 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
 }
 
 /// Removes one chunk of expired keys, and returns how many items it handled.
-fn reap(worker: &Worker, stage: &mut WriteBatch, now: WallMs) -> usize {
+fn reap(worker: &Worker, write_batch: &mut WriteBatch, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
     let mut overdue = Vec::new();
     if keyspace.tracking.is_on() {
         // The routing table decides which replica reports an expiry.
-        worker.plane.borrow_mut().refresh(stage);
+        worker.plane.borrow_mut().refresh(write_batch);
     }
-    let reaped = reap_due(keyspace, stage, now, BUDGET, &mut overdue);
+    let reaped = reap_due(keyspace, write_batch, now, BUDGET, &mut overdue);
     let mut ended = 0;
     if !overdue.is_empty() {
         // Routing table 0 describes a single node even if the node belongs to a cluster.
-        let view = worker.node.view.load();
-        let all_there =
-            view.alone && view.number > 0 || keyspace.floors.all_there.load(Ordering::Relaxed);
+        let routing = worker.node.routing();
+        let all_there = routing.alone && routing.number > 0
+            || keyspace.floors.all_there.load(Ordering::Relaxed);
         let grace = if all_there {
             0
         } else {
             keyspace.grace_ms().min(keyspace.floors.horizon_lag_ms(now))
         };
-        ended = worker.plane.borrow_mut().end(stage, &overdue, grace);
+        ended = worker.plane.borrow_mut().end(write_batch, &overdue, grace);
         let strong = overdue
             .iter()
             .filter(|one| worker.plane.borrow().expires_by_transaction(&one.key));
@@ -401,13 +402,13 @@ mod tests {
         let node = &worker.node;
         let since = node.clock.now().checked_sub(STABLE_BEFORE_EXPIRY);
         let mut calm = StablePeriod {
-            number: node.view.load().number,
+            number: node.routing().number,
             since: since.expect("time goes back that far"),
         };
         assert!(calm.have_all_heard(node));
-        let stage = &mut worker.stage.borrow_mut();
+        let write_batch = &mut worker.write_batch.borrow_mut();
         let handoff = &node.keyspace.handoff;
-        handoff.note_partition(NodeId(2), PartitionId(0), stage);
+        handoff.note_partition(NodeId(2), PartitionId(0), write_batch);
         assert!(!calm.have_all_heard(node));
     }
 
@@ -415,12 +416,12 @@ mod tests {
     #[test]
     fn a_single_node_expires_a_collection_without_a_grace_period() {
         let worker = Worker::alone();
-        let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
+        let (node, write_batch) = (&worker.node, &mut *worker.write_batch.borrow_mut());
         let then = WallMs(node.clock.wall().0 - 2_000);
-        let mut view = RoutingTable::clone(&node.view.load());
-        view.number += 1;
-        node.view.store(Arc::new(view));
-        let mut locked = Locked::new(&node.keyspace, Database(0), then, stage);
+        let mut routing = RoutingTable::clone(&node.routing());
+        routing.number += 1;
+        node.view.store(Arc::new(routing));
+        let mut locked = Locked::new(&node.keyspace, Database(0), then, write_batch);
         locked.lock_one(b"s");
         let set = locked.change(b"s", crate::record::Kind::Set);
         set.expect("a set").add(b"m");
@@ -428,7 +429,7 @@ mod tests {
         assert_eq!(ends, Ok(true));
         drop(locked);
         assert_eq!(node.keyspace.count(Database(0)), 1);
-        reap(&worker, stage, node.clock.wall());
+        reap(&worker, write_batch, node.clock.wall());
         assert_eq!(node.keyspace.count(Database(0)), 0);
     }
 
@@ -437,13 +438,13 @@ mod tests {
     #[test]
     fn a_partition_is_released_only_under_the_latest_routing_table() {
         let node = Arc::clone(&Worker::alone().node);
-        let mut view = RoutingTable::clone(&node.view.load());
+        let mut routing = RoutingTable::clone(&node.routing());
         let route = Route {
             owners: [NodeIndex(1)].into_iter().collect(),
             ..Route::default()
         };
-        view.routes = vec![route; view.routes.len()].into();
-        node.view.store(Arc::new(view.clone()));
+        routing.routes = vec![route; routing.routes.len()].into();
+        node.view.store(Arc::new(routing.clone()));
         let now = node.clock.now();
         let calm = |number| StablePeriod {
             number,
@@ -451,15 +452,20 @@ mod tests {
                 .checked_sub(STABLE_BEFORE_RELEASE)
                 .expect("the machine runs for longer"),
         };
-        let mut before = calm(view.number);
-        let mut stage = WriteBatch::unlogged();
-        let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), &mut stage);
+        let mut before = calm(routing.number);
+        let mut write_batch = WriteBatch::unlogged();
+        let mut locked = Locked::new(
+            &node.keyspace,
+            Database(0),
+            node.clock.wall(),
+            &mut write_batch,
+        );
         locked.lock_one(b"k");
         let set = locked.set(b"k", b"v", Deadline::Never);
         set.expect("there is room");
         drop(locked);
         let collisions = || node.keyspace.sums.collisions.load(Ordering::Relaxed);
-        view.number += 1;
+        routing.number += 1;
         let went = std::thread::scope(|scope| {
             let partition = node.keyspace.lock(node.keyspace.place(b"k").partition);
             let collided = collisions();
@@ -468,13 +474,13 @@ mod tests {
             while collisions() == collided && !letting_go.is_finished() {
                 std::thread::yield_now();
             }
-            node.view.store(Arc::new(view.clone()));
+            node.view.store(Arc::new(routing.clone()));
             drop(partition);
             letting_go.join().expect("it comes to its end")
         });
         assert!(!went);
         assert_eq!(node.keyspace.count(Database(0)), 1);
-        assert!(calm(view.number).let_go(&node));
+        assert!(calm(routing.number).let_go(&node));
         assert_eq!(node.keyspace.count(Database(0)), 0);
     }
 
@@ -486,9 +492,9 @@ mod tests {
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
         let clock = Clock::Manual(Arc::clone(&time));
         let node = Node::open(config, clock).expect("the memory engine opens nothing");
-        let mut view = RoutingTable::clone(&node.view.load());
-        view.alone = false;
-        node.view.store(Arc::new(view));
+        let mut routing = RoutingTable::clone(&node.routing());
+        routing.alone = false;
+        node.view.store(Arc::new(routing));
         let died = node.keyspace.tick(node.clock.wall());
         time.fetch_sub(3_600_000, Ordering::Relaxed);
         assert!(ended(&node) < node.clock.wall().0);
@@ -510,8 +516,8 @@ mod tests {
         let now = node.clock.wall();
         let end = WallMs(now.0 + 60_000);
         {
-            let stage = &mut *worker.stage.borrow_mut();
-            let mut locked = Locked::new(&node.keyspace, Database(0), now, stage);
+            let write_batch = &mut *worker.write_batch.borrow_mut();
+            let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
             for number in 0..20_000_u32 {
                 let key = number.to_le_bytes();
                 locked.lock_one(&key);

@@ -108,11 +108,11 @@ impl Server {
         let node = &self.shared.node;
         let (workers, begun) = (self.shared.workers.all().len(), node.clock.now());
         let are_linked = || {
-            let view = node.view.load();
-            let others = view.nodes.iter().skip(1);
+            let routing = node.routing();
+            let others = routing.nodes.iter().skip(1);
             let others = others.filter(|known| known.linked && known.reachable);
             let links = node.stats.peers.links.load(Ordering::Relaxed);
-            view.has_layout() && links >= (others.count() * workers) as i64
+            routing.has_layout() && links >= (others.count() * workers) as i64
         };
         while !are_linked() && begun.elapsed() < LINKED_WITHIN {
             sleep(Duration::from_millis(2)).await;

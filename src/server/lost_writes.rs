@@ -58,8 +58,7 @@ pub(super) async fn find(worker: &Worker, lost: &[LostWrite], deadline: Instant)
             seat,
             seat_id: worker
                 .node
-                .view
-                .load()
+                .routing()
                 .node(seat)
                 .map_or(NodeId(0), |known| known.id),
             sent_us: writes.first().map_or(0, |write| write.tracer.sent_us),
@@ -156,8 +155,8 @@ impl Search<'_> {
 
     /// The owners of a partition, except the failed seat.
     fn owners(&self, partition: PartitionId) -> Vec<NodeIndex> {
-        let view = self.worker.node.view.load();
-        let owners = view.route(partition).owners.iter().copied();
+        let routing = self.worker.node.routing();
+        let owners = routing.route(partition).owners.iter().copied();
         owners.filter(|owner| *owner != self.seat).collect()
     }
 

@@ -134,8 +134,7 @@ pub(crate) async fn run_outgoing(
         error = rare(others) => error,
     };
     let is_replaced = matches!(broken, Broken::Replaced(_));
-    if matches!(broken, Broken::Silent) || is_replaced && !worker.node.view.load().is_reachable(to)
-    {
+    if matches!(broken, Broken::Silent) || is_replaced && !worker.node.routing().is_reachable(to) {
         // Otherwise the kernel keeps retransmitting, and old commands could arrive after those of the next connection.
         let _ = forget_unsent(&wire.stream);
     }
@@ -155,11 +154,11 @@ async fn needless(worker: &Worker, to: NodeIndex) {
     loop {
         // Subscribe before the check, so that no update is missed.
         let viewed = worker.node.viewed.notified();
-        let view = worker.node.view.load_full();
-        if worker.plane.borrow().is_needless(&view, to) {
+        let routing = worker.node.shared_routing();
+        if worker.plane.borrow().is_needless(&routing, to) {
             return;
         }
-        if view.node(to).is_some_and(|known| known.linked) {
+        if routing.node(to).is_some_and(|known| known.linked) {
             viewed.await;
         } else {
             sleep(POLL_INTERVAL).await;
@@ -183,11 +182,11 @@ async fn listen(worker: &Rc<Worker>, to: NodeIndex, wire: &Wire) -> Broken {
 
 fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(), Broken> {
     let mut plane = worker.plane.borrow_mut();
-    let mut stage = worker.stage.borrow_mut();
-    plane.refresh(&mut stage);
-    let any = each(reader, |frame| plane.received(to, frame, &mut stage))?;
+    let mut write_batch = worker.write_batch.borrow_mut();
+    plane.refresh(&mut write_batch);
+    let any = each(reader, |frame| plane.received(to, frame, &mut write_batch))?;
     plane.grew(to, reader.is_amid());
-    worker.add_sums(&mut stage);
+    worker.add_sums(&mut write_batch);
     if !plane.is_linked(to) {
         return Err(Broken::Closed);
     }
@@ -197,7 +196,7 @@ fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(
             worker.start_ticker();
         }
         // The next group commits the merged records and sends the repairs.
-        if plane.needs_group(&stage) {
+        if plane.needs_group(&write_batch) {
             worker.want_fan_out();
         }
     }
@@ -214,7 +213,7 @@ pub(crate) async fn serve(
 ) -> Broken {
     let worker = &repair.worker;
     let connected = worker.node.keyspace.floors.retirement.connect(peer, life);
-    let from = worker.node.view.load().index_of(peer);
+    let from = worker.node.routing().index_of(peer);
     if let Some(from) = from {
         worker.node.pulses.lives(from, life, Hlc(0));
     }

@@ -145,26 +145,27 @@ impl Pipeline {
     pub(super) fn run(&mut self, session: &mut Session) -> Step {
         let worker = Rc::clone(&self.worker);
         let instant = worker.node.clock.now();
-        if worker.is_piece_due(&worker.stage.borrow(), instant) && worker.has_work_for_peers() {
+        if worker.is_piece_due(&worker.write_batch.borrow(), instant) && worker.has_work_for_peers()
+        {
             worker.send_piece(instant);
         }
-        let stage = &mut *worker.stage.borrow_mut();
+        let write_batch = &mut *worker.write_batch.borrow_mut();
         let mut plane = worker.plane.borrow_mut();
-        plane.refresh(stage);
-        stage.fan_out(true);
-        let step = self.run_routed(session, &worker, (&mut plane, stage), instant);
-        stage.fan_out(false);
+        plane.refresh(write_batch);
+        write_batch.fan_out(true);
+        let step = self.run_routed(session, &worker, (&mut plane, write_batch), instant);
+        write_batch.fan_out(false);
         // A client that was woken itself passes its turn on, and does not wait.
         let turn = self.held.turn.take();
-        if !stage.invited.is_empty() {
+        if !write_batch.invited.is_empty() {
             let turn = turn.unwrap_or_else(|| {
                 let (turn, over) = Turn::begin();
                 self.held.woken.push(over);
                 turn
             });
-            worker.invite(stage, &turn);
+            worker.invite(write_batch, &turn);
         }
-        worker.add_sums(stage);
+        worker.add_sums(write_batch);
         step
     }
 
@@ -173,14 +174,14 @@ impl Pipeline {
         &mut self,
         session: &mut Session,
         worker: &Worker,
-        (plane, stage): (&mut DataPlane, &mut WriteBatch),
+        (plane, write_batch): (&mut DataPlane, &mut WriteBatch),
         instant: Instant,
     ) -> Step {
         let now = worker.node.clock.wall();
         (self.batch_at, self.read_at) = (now, self.read_at.or(Some(instant)));
         let mut dispatch = Dispatch {
             node: &worker.node,
-            stage,
+            stage: write_batch,
             stats: &worker.stats,
             elsewhere: None,
             now,

@@ -24,18 +24,18 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 const FINISH: Duration = Duration::from_secs(10);
 
 /// Whether this node holds a seat that another owner could take.
-fn can_hand_over_seats(view: &RoutingTable) -> bool {
+fn can_hand_over_seats(routing: &RoutingTable) -> bool {
     let takes = |owner: &NodeIndex| {
-        let known = view.node(*owner).filter(|_| *owner != NodeIndex::ME);
+        let known = routing.node(*owner).filter(|_| *owner != NodeIndex::ME);
         known.is_some_and(|known| known.reachable && !known.drained)
     };
-    let mut routes = view.routes.iter().chain(view.zone_routes());
+    let mut routes = routing.routes.iter().chain(routing.zone_routes());
     routes.any(|route| route.seat == Some(NodeIndex::ME) && route.owners.iter().any(takes))
 }
 
 /// Hands this node's seats to other owners, so that it coordinates no write when it exits.
 async fn hand_over_seats(node: &Node) {
-    if !can_hand_over_seats(&node.view.load()) {
+    if !can_hand_over_seats(&node.routing()) {
         return;
     }
     if let Err(error) = node.desk.ask(Request::Stop).await {
@@ -43,7 +43,7 @@ async fn hand_over_seats(node: &Node) {
         return;
     }
     let begun = node.clock.now();
-    while can_hand_over_seats(&node.view.load()) {
+    while can_hand_over_seats(&node.routing()) {
         if node.clock.now() - begun > HANDOVER {
             tracing::warn!("no other node took over this node's seats before shutdown");
             return;

@@ -64,7 +64,7 @@ impl Round {
             replies.insert(position, Ok(answer));
         }
         let answers = self.nodes.iter().zip(replies).map(|(to, reply)| {
-            let who = || node.view.load().node(*to).map(name).unwrap_or_default();
+            let who = || node.routing().node(*to).map(name).unwrap_or_default();
             match reply {
                 Ok(Answer::Refused { reason }) => Err(format!("{}: {reason}", who())),
                 reply => reply.map_err(|error| format!("{}: {error}", who())),
@@ -76,7 +76,7 @@ impl Round {
     /// Runs the three rounds. Returns the node that has frozen each partition.
     async fn freeze(&self) -> Result<(Vec<NodeIndex>, Taken), String> {
         let node = &self.worker.node;
-        let lease_ms = PAUSE_MS + ROUND_TRIPS * node.view.load().round_trip_ms();
+        let lease_ms = PAUSE_MS + ROUND_TRIPS * node.routing().round_trip_ms();
         let (began, timeout) = (node.clock.now(), Duration::from_millis(2 * lease_ms));
         let paused = self.ask(Step::Pause { lease_ms }, timeout).await?;
         let paused = self.nodes.iter().copied().zip(paused);
@@ -114,10 +114,10 @@ impl Round {
 
 /// The reachable members. Each write is on W nodes, so fewer than W may be missing.
 fn participants(worker: &Worker) -> Result<Vec<NodeIndex>, String> {
-    let (members, view) = (worker.refreshed().members(), worker.node.view.load());
-    let down = members.down.iter().filter_map(|at| view.node(*at));
+    let (members, routing) = (worker.refreshed().members(), worker.node.routing());
+    let down = members.down.iter().filter_map(|at| routing.node(*at));
     let down: Vec<String> = down.filter(|it| !it.gone).map(name).collect();
-    if down.len() >= usize::from(view.w.max(1)) {
+    if down.len() >= usize::from(routing.w.max(1)) {
         return Err(format!(
             "too many nodes are unreachable: {}",
             down.join(", ")

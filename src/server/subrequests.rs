@@ -256,9 +256,15 @@ impl<'a> Subrequests<'a> {
                 worker.node.keyspace.wait_while_any_stuck().await;
             }
             let reply = self.reply(|reply| {
-                let stage = &mut *worker.stage.borrow_mut();
-                cold = rpc::answer(&worker.node, stage, self.session.database, words, reply);
-                worker.add_sums(stage);
+                let write_batch = &mut *worker.write_batch.borrow_mut();
+                cold = rpc::answer(
+                    &worker.node,
+                    write_batch,
+                    self.session.database,
+                    words,
+                    reply,
+                );
+                worker.add_sums(write_batch);
             });
             match cold.take() {
                 Some((database, key)) => worker.node.load(database, &key).await,

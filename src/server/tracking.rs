@@ -100,7 +100,7 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
 
 /// Delays the reply to CLIENT TRACKING ON until every feed has been tried, or for the request timeout.
 pub(super) async fn await_feeds(node: &Node, handle: &ClientHandle) {
-    let deadline = node.mono_ms() + node.view.load().request_timeout_ms;
+    let deadline = node.mono_ms() + node.routing().request_timeout_ms;
     while !node.has_tried_feeds() && node.mono_ms() < deadline {
         sleep(PAUSE).await;
     }
@@ -112,11 +112,11 @@ pub(super) async fn append_invalidations(node: &Node, session: &mut Session, out
     let (tracking, handle) = (&node.keyspace.tracking, &session.handle);
     let written = handle.with_tracker(|tracker| std::mem::take(&mut tracker.written));
     let seat_of = |key: Box<[u8]>| {
-        let view = node.view.load();
-        let seat = view
+        let routing = node.routing();
+        let seat = routing
             .route_of_key(&node.keyspace, &key, session.quorum.writes)
             .seat?;
-        Some(view.node(seat)?.id)
+        Some(routing.node(seat)?.id)
     };
     let due = written
         .into_iter()

@@ -13,26 +13,26 @@ use crate::worker::Worker;
 
 /// Whether this node may lack acknowledged writes of the key.
 pub(super) fn may_be_stale(node: &Node, key: &[u8]) -> bool {
-    !is_seated(&node.view.load(), node.keyspace.partition_of(key))
+    !is_seated(&node.routing(), node.keyspace.partition_of(key))
 }
 
 /// Reads the key from other owners, as before a write. If they do not answer in time, the fingerprint may be stale. That
 /// can abort a transaction, but never lets one pass.
 pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
     let node = &worker.node;
-    let timeout = Duration::from_millis(node.view.load().request_timeout_ms / 2);
+    let timeout = Duration::from_millis(node.routing().request_timeout_ms / 2);
     let deadline = node.clock.now() + timeout;
     if node.may_be_cold() {
         node.load(database, key).await;
     }
     let mut pending = PendingReplies::default();
     {
-        let (stage, plane) = (
-            &mut *worker.stage.borrow_mut(),
+        let (write_batch, plane) = (
+            &mut *worker.write_batch.borrow_mut(),
             &mut *worker.plane.borrow_mut(),
         );
-        plane.refresh(stage);
-        let mut keys = Locked::new(&node.keyspace, database, node.clock.wall(), stage);
+        plane.refresh(write_batch);
+        let mut keys = Locked::new(&node.keyspace, database, node.clock.wall(), write_batch);
         keys.lock_one(key);
         Router::new(plane, &mut pending).read_for_watch(&mut keys, key);
     }

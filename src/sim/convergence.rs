@@ -58,7 +58,7 @@ impl Director {
                     keyspace.place(key.as_bytes()),
                     keyspace.actors.lock().clone(),
                 );
-                if node.view.load().route(place.partition).mine {
+                if node.routing().route(place.partition).mine {
                     digests.insert(
                         host,
                         keyspace.digest(database, place, key.as_bytes(), actors.entries()),

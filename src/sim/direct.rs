@@ -316,8 +316,8 @@ pub(super) fn formed(machines: &Machines) -> bool {
     let members: Vec<&Machine> = machines.iter().filter(|one| one.belongs()).collect();
     members.iter().all(|machine| {
         machine.node().is_some_and(|node| {
-            let view = node.view.load();
-            let mut known = view.nodes.iter().filter(|known| known.member);
+            let routing = node.routing();
+            let mut known = routing.nodes.iter().filter(|known| known.member);
             known.clone().count() == members.len() && known.all(|known| known.reachable)
         })
     })

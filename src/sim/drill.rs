@@ -142,8 +142,8 @@ impl Drill<'_> {
             .fresh_keys(&format!("{kind}:d{}-", self.keys.len()));
         let node = self.director.machine(self.first, |machine| machine.node());
         if let Some(node) = node.flatten() {
-            let view = node.view.load();
-            let route = |key: &String| view.route(node.keyspace.partition_of(key.as_bytes()));
+            let routing = node.routing();
+            let route = |key: &String| routing.route(node.keyspace.partition_of(key.as_bytes()));
             keys.retain(|key| route(key).owners.first() == Some(&NodeIndex::ME));
         }
         self.keys.extend(keys.iter().cloned());

@@ -98,9 +98,12 @@ impl Director {
     /// The seat of a key according to each node.
     fn seats(&self, key: &str) -> BTreeMap<Host, String> {
         let seat = |node: &Node| {
-            let view = node.view.load();
+            let routing = node.routing();
             let partition = node.keyspace.partition_of(key.as_bytes());
-            let known = view.route(partition).seat.and_then(|seat| view.node(seat));
+            let known = routing
+                .route(partition)
+                .seat
+                .and_then(|seat| routing.node(seat));
             known.map_or_else(|| "nobody".to_owned(), |known| known.name.clone())
         };
         let nodes = self.nodes().into_iter();

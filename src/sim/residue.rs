@@ -11,8 +11,13 @@ impl Cluster {
         let Some(node) = self.at(node, |machine| machine.node()).flatten() else {
             return 0;
         };
-        let (mut stage, key) = (WriteBatch::unlogged(), key.as_bytes());
-        let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), &mut stage);
+        let (mut write_batch, key) = (WriteBatch::unlogged(), key.as_bytes());
+        let mut locked = Locked::new(
+            &node.keyspace,
+            Database(0),
+            node.clock.wall(),
+            &mut write_batch,
+        );
         locked.lock_one(key);
         locked
             .encoded_at(node.keyspace.place(key), key)

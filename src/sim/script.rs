@@ -121,11 +121,11 @@ impl Cluster {
         let Some((_, node)) = nodes.first() else {
             return Vec::new();
         };
-        let view = node.view.load();
+        let routing = node.routing();
         let place = node.keyspace.place(key.as_bytes());
-        let ids = view.route(place.partition).owners.iter();
+        let ids = routing.route(place.partition).owners.iter();
         let ids = ids
-            .filter_map(|owner| view.node(*owner))
+            .filter_map(|owner| routing.node(*owner))
             .map(|node| node.id);
         let hosts = ids.filter_map(|id| nodes.iter().find(|(_, node)| node.id == id));
         hosts.map(|(host, _)| *host).collect()

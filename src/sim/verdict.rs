@@ -85,8 +85,12 @@ impl Director {
             .into_iter()
             .filter(|(host, _)| staying.contains(host))
         {
-            let view = node.view.load_full();
-            let owns = |key: &String| view.route(node.keyspace.partition_of(key.as_bytes())).mine;
+            let routing = node.shared_routing();
+            let owns = |key: &String| {
+                routing
+                    .route(node.keyspace.partition_of(key.as_bytes()))
+                    .mine
+            };
             let owned: Vec<_> = held.iter_mut().filter(|(key, _)| owns(key)).collect();
             let asked = owned
                 .iter()
@@ -113,7 +117,7 @@ impl Director {
         let staying = self.staying();
         for (host, node) in self.nodes() {
             let place = node.keyspace.place(name.as_bytes());
-            let owns = node.view.load().route(place.partition).mine;
+            let owns = node.routing().route(place.partition).mine;
             if !owns || !staying.contains(&host) {
                 continue;
             }
@@ -316,12 +320,12 @@ impl Director {
     fn have_one_ring(&mut self) {
         let mut rings: BTreeMap<Vec<Vec<NodeId>>, Vec<_>> = BTreeMap::new();
         for (host, node) in self.nodes() {
-            let view = node.view.load();
+            let routing = node.routing();
             let owners = |route: &Route| {
-                let known = route.owners.iter().filter_map(|owner| view.node(*owner));
+                let known = route.owners.iter().filter_map(|owner| routing.node(*owner));
                 known.map(|known| known.id).collect()
             };
-            let ring = view.routes.iter().map(owners).collect();
+            let ring = routing.routes.iter().map(owners).collect();
             rings.entry(ring).or_default().push(host);
         }
         if rings.len() > 1 {

@@ -56,7 +56,7 @@ impl Worker {
             return true;
         };
         let open = self.node.keyspace.open_groups();
-        let is_staged = !self.stage.borrow().is_empty();
+        let is_staged = !self.write_batch.borrow().is_empty();
         if is_staged && !self.commit(self.group()).await {
             return false;
         }

@@ -77,14 +77,14 @@ impl Worker {
 
     /// Sends a record and waits for its acknowledgement. False means that it may not have arrived.
     pub(crate) async fn send_long(&self, long: Long) -> bool {
-        let to = self.node.view.load().index_of(long.to);
+        let to = self.node.routing().index_of(long.to);
         let Some((to, record)) = to.zip(long.spelled()) else {
             return false;
         };
         let last = {
-            let stage = &mut *self.stage.borrow_mut();
-            self.plane.borrow_mut().refresh(stage);
-            let Some(fanout) = &mut stage.fanout else {
+            let write_batch = &mut *self.write_batch.borrow_mut();
+            self.plane.borrow_mut().refresh(write_batch);
+            let Some(fanout) = &mut write_batch.fanout else {
                 return false;
             };
             let named = Named {

@@ -50,7 +50,7 @@ pub(super) struct Worker {
     pub(super) spread: Arc<WorkerPool>,
     pub(super) stats: Arc<WorkerStats>,
     /// Writes since the last group.
-    pub(super) stage: RefCell<WriteBatch>,
+    pub(super) write_batch: RefCell<WriteBatch>,
     /// The requests parsed ahead of the running one.
     pub(super) lookahead: RefCell<RequestLookahead>,
     /// The group now being filled; committed groups have smaller numbers.
@@ -104,7 +104,7 @@ impl Worker {
     pub(super) fn new(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> Rc<Self> {
         let stats = Arc::new(WorkerStats::new(Registry::get().len()));
         node.stats.add_worker(Arc::clone(&stats));
-        let stage = RefCell::new(node.keyspace.stage(node.is_logged()));
+        let write_batch = RefCell::new(node.keyspace.write_batch(node.is_logged()));
         let in_flight_bytes_max = if spread.is_large(number) {
             BULK_LINK_IN_FLIGHT_MAX
         } else {
@@ -121,7 +121,7 @@ impl Worker {
             number,
             spread,
             stats,
-            stage,
+            write_batch,
             lookahead: RefCell::default(),
             group: Cell::new(1),
             committed: Cell::new(0),
@@ -171,20 +171,20 @@ impl Worker {
     }
 
     /// Adds a batch's memory usage to the node's totals, and wakes the clients that it has unblocked.
-    pub(super) fn add_sums(&self, stage: &mut WriteBatch) {
-        let table_bytes = std::mem::take(&mut stage.table_bytes);
+    pub(super) fn add_sums(&self, write_batch: &mut WriteBatch) {
+        let table_bytes = std::mem::take(&mut write_batch.table_bytes);
         self.node
             .keyspace
-            .add_sums(table_bytes, std::mem::take(&mut stage.dirty_bytes));
-        stage.end_pass();
-        if !stage.invited.is_empty() {
-            self.invite(stage, &Turn::unawaited());
+            .add_sums(table_bytes, std::mem::take(&mut write_batch.dirty_bytes));
+        write_batch.end_pass();
+        if !write_batch.invited.is_empty() {
+            self.invite(write_batch, &Turn::unawaited());
         }
     }
 
     /// Wakes the blocked clients whose keys have received data. The caller must hold no partition lock.
-    pub(super) fn invite(&self, stage: &mut WriteBatch, turn: &Turn) {
-        for waiter in stage.invited.drain(..) {
+    pub(super) fn invite(&self, write_batch: &mut WriteBatch, turn: &Turn) {
+        for waiter in write_batch.invited.drain(..) {
             if waiter.node != self.node.id {
                 self.invited.borrow_mut().push(waiter);
                 self.want_fan_out();
@@ -196,7 +196,7 @@ impl Worker {
 
     /// Commits groups for as long as the worker lives.
     pub(super) async fn committer(self: Rc<Self>) {
-        let mut spare = self.node.keyspace.stage(self.node.is_logged());
+        let mut spare = self.node.keyspace.write_batch(self.node.is_logged());
         loop {
             self.wanted.notified().await;
             // Let all ready connections run first, so that their writes join this group.
@@ -206,13 +206,13 @@ impl Worker {
             let group = self.group.get();
             self.group.set(group + 1);
             {
-                let stage = &mut *self.stage.borrow_mut();
+                let write_batch = &mut *self.write_batch.borrow_mut();
                 // This covers writes outside a batch: retries, and operations that waited for a load.
-                self.add_sums(stage);
-                std::mem::swap(stage, &mut spare);
+                self.add_sums(write_batch);
+                std::mem::swap(write_batch, &mut spare);
                 // Operation numbers continue across groups.
-                std::mem::swap(&mut stage.fanout, &mut spare.fanout);
-                std::mem::swap(&mut stage.parts, &mut spare.parts);
+                std::mem::swap(&mut write_batch.fanout, &mut spare.fanout);
+                std::mem::swap(&mut write_batch.parts, &mut spare.parts);
             }
             self.plane.borrow_mut().own_leaving();
             let committed = self.commit_group(&mut spare).await;
@@ -234,8 +234,8 @@ impl Worker {
 
     /// Whether writes are queued for replicas. With W = 1, no reply waits for them.
     pub(super) fn has_operations(&self) -> bool {
-        let stage = self.stage.borrow();
-        let fanout = stage.fanout.as_ref();
+        let write_batch = self.write_batch.borrow();
+        let fanout = write_batch.fanout.as_ref();
         fanout.is_some_and(|fanout| !fanout.filled.is_empty())
     }
 
@@ -301,7 +301,7 @@ impl Worker {
             self.late_us.set(late.as_micros() as u64);
             let plane = &mut *self.plane.borrow_mut();
             // Every connection may be waiting for a node that is marked down by now.
-            plane.refresh(&mut self.stage.borrow_mut());
+            plane.refresh(&mut self.write_batch.borrow_mut());
             if plane.check_stalls() {
                 self.want_fan_out();
             }

@@ -15,7 +15,7 @@ impl Worker {
     /// Borrows the data plane and updates its routing table, which may be stale on an idle worker.
     pub(crate) fn refreshed(&self) -> RefMut<'_, DataPlane> {
         let mut plane = self.plane.borrow_mut();
-        plane.refresh(&mut self.stage.borrow_mut());
+        plane.refresh(&mut self.write_batch.borrow_mut());
         plane
     }
 

@@ -27,11 +27,11 @@ const PIECES_BYTES: usize = 1 << 20;
 impl Worker {
     /// Whether to send a piece before running more commands. Starts the timer for the next piece if necessary.
     #[inline]
-    pub(crate) fn is_piece_due(&self, stage: &WriteBatch, now: Instant) -> bool {
+    pub(crate) fn is_piece_due(&self, write_batch: &WriteBatch, now: Instant) -> bool {
         let since = self.unsent_since.get().unwrap_or(now);
         self.unsent_since.set(Some(since));
         now >= since + self.piece.get()
-            && self.in_pieces.get() + stage.waiting_bytes() <= PIECES_BYTES
+            && self.in_pieces.get() + write_batch.waiting_bytes() <= PIECES_BYTES
     }
 
     /// Whether writes or commands wait for peers. Confirming reads is too little work to be worth a piece.
@@ -41,12 +41,12 @@ impl Worker {
 
     /// Sends the queued part of an unfinished group.
     pub(crate) fn send_piece(&self, now: Instant) {
-        let bytes = self.stage.borrow().waiting_bytes();
+        let bytes = self.write_batch.borrow().waiting_bytes();
         self.in_pieces.set(self.in_pieces.get() + bytes);
         self.fan_out();
         self.unsent_since.set(Some(now));
         // The flush may have logged missed keys, and no reply will trigger their commit.
-        if !self.stage.borrow().is_empty() {
+        if !self.write_batch.borrow().is_empty() {
             self.want_fan_out();
         }
     }
@@ -58,7 +58,7 @@ impl Worker {
         for waiter in self.invited.borrow_mut().drain(..) {
             plane.invite(waiter);
         }
-        if !plane.flush(&mut self.stage.borrow_mut()) {
+        if !plane.flush(&mut self.write_batch.borrow_mut()) {
             return;
         }
         let wires = self.wires.borrow();
@@ -74,11 +74,11 @@ impl Worker {
         const STEP: Duration = Duration::from_millis(1);
         // Refused writes are never acknowledged, and the control task waits no longer anyway.
         const STEPS: usize = 200;
-        let Some(to) = self.node.view.load().index_of(to) else {
+        let Some(to) = self.node.routing().index_of(to) else {
             return;
         };
         let last = {
-            let fanout = &mut self.stage.borrow_mut().fanout;
+            let fanout = &mut self.write_batch.borrow_mut().fanout;
             fanout.as_mut().map_or(0, |fanout| fanout.batch(to).last)
         };
         self.fan_out();
@@ -102,9 +102,9 @@ impl Worker {
     async fn end_sent(&self) {
         const STEP: Duration = Duration::from_millis(2);
         let last: Vec<u64> = {
-            let stage = &mut *self.stage.borrow_mut();
-            self.plane.borrow_mut().refresh(stage);
-            let batches = stage.fanout.iter().flat_map(|fanout| &fanout.batches);
+            let write_batch = &mut *self.write_batch.borrow_mut();
+            self.plane.borrow_mut().refresh(write_batch);
+            let batches = write_batch.fanout.iter().flat_map(|fanout| &fanout.batches);
             batches.map(|batch| batch.last).collect()
         };
         self.want_fan_out();
@@ -157,7 +157,7 @@ mod tests {
         let worker = Worker::alone();
         let began = worker.node.clock.now();
         let at = |pieces: f32| began + PIECE.mul_f32(pieces);
-        let due = |pieces| worker.is_piece_due(&worker.stage.borrow(), at(pieces));
+        let due = |pieces| worker.is_piece_due(&worker.write_batch.borrow(), at(pieces));
         assert_eq!([0.0, 0.5, 1.5].map(due), [false, false, true]);
         worker.send_piece(at(1.5));
         assert_eq!([2.0, 3.0].map(due), [false, true]);
@@ -172,9 +172,9 @@ mod tests {
         let worker = Worker::alone();
         let (began, mut pieces) = (worker.node.clock.now(), 0);
         for turn in 0..20 {
-            worker.stage.borrow_mut().log = vec![0; PIECES_BYTES / 4];
+            worker.write_batch.borrow_mut().log = vec![0; PIECES_BYTES / 4];
             let now = began + PIECE * turn;
-            if worker.is_piece_due(&worker.stage.borrow(), now) {
+            if worker.is_piece_due(&worker.write_batch.borrow(), now) {
                 worker.send_piece(now);
                 pieces += 1;
             }
@@ -188,8 +188,8 @@ mod tests {
         let is_wanted = || pin!(worker.wanted.notified()).enable();
         worker.send_piece(worker.node.clock.now());
         assert!(!is_wanted());
-        worker.stage.borrow_mut().logged = true;
-        worker.stage.borrow_mut().own(EntryKind::MISSED, &[]);
+        worker.write_batch.borrow_mut().logged = true;
+        worker.write_batch.borrow_mut().own(EntryKind::MISSED, &[]);
         worker.send_piece(worker.node.clock.now());
         assert!(is_wanted());
     }

@@ -59,7 +59,7 @@ impl Worker {
         to: NodeId,
         call: &Call<R>,
     ) -> Result<R, RpcError> {
-        let (to, mut calls) = (self.node.view.load().index_of(to), Calls::new());
+        let (to, mut calls) = (self.node.routing().index_of(to), Calls::new());
         calls.send(self, to.ok_or(RpcError::Unreachable)?, call);
         let deadline = self.node.clock.now() + RPC_TIMEOUT;
         calls.replies(self, deadline).await.remove(0)

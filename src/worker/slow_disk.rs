@@ -17,7 +17,7 @@ impl Worker {
     /// Whether the last commit was slow, and there is room to go on during the current one.
     #[inline]
     pub(crate) fn runs_ahead(&self) -> bool {
-        self.disk_lags.get() && self.stage.borrow().waiting_bytes() < AHEAD_BYTES_MAX
+        self.disk_lags.get() && self.write_batch.borrow().waiting_bytes() < AHEAD_BYTES_MAX
     }
 
     /// Commits a group and times it.

@@ -94,7 +94,7 @@ pub(crate) fn load_at_start(node: &Node, founds: bool) -> Result<(), String> {
         return Ok(());
     };
     let users = read(&config)?;
-    if (founds || node.view.load().alone) && !node.users.are_in_use() {
+    if (founds || node.routing().alone) && !node.users.are_in_use() {
         return replace_users(node, users).map(drop);
     }
     let differs = |(name, user): (&String, &Option<User>)| {

@@ -22,7 +22,7 @@ fn count(args: &mut Args<'_>) -> Result<u8, CommandError> {
 
 /// Checks the word after `MERGE`, and returns the name as its library spells it.
 fn merge_function(node: &Node, name: &[u8]) -> Result<String, String> {
-    node.view.load().require(Capability::Conflicts)?;
+    node.routing().require(Capability::Conflicts)?;
     if name.len() > FUNCTION_NAME_BYTES_MAX {
         return Err(format!(
             "ERR the name of a merge function can have at most {FUNCTION_NAME_BYTES_MAX} bytes"
@@ -55,7 +55,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let prefix = args.bytes()?;
     let strong = args.take("STRONG");
     if strong {
-        context.node.view.load().require(Capability::Strong)?;
+        context.node.routing().require(Capability::Strong)?;
     }
     let (conflict, function) = if strong || args.take("LWW") {
         (Conflict::Lww, None)

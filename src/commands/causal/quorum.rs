@@ -11,14 +11,14 @@ use crate::session::{Quorum, Reads, Writes};
 /// The word after `READS`.
 pub(super) fn reads(node: &Node, args: &mut Args<'_>) -> Result<Reads, CommandError> {
     let reads = Reads::parse(args.bytes()?).ok_or(CommandError::Syntax)?;
-    node.view.load().require(Capability::AvailableReads)?;
+    node.routing().require(Capability::AvailableReads)?;
     Ok(reads)
 }
 
 /// The word after `WRITES`.
 pub(super) fn writes(node: &Node, args: &mut Args<'_>) -> Result<Writes, CommandError> {
     let writes = Writes::parse(args.bytes()?).ok_or(CommandError::Syntax)?;
-    node.view.load().require(Capability::LocalWrites)?;
+    node.routing().require(Capability::LocalWrites)?;
     if writes == Writes::Local {
         node.policy_rules().check_own_zone()?;
     }

@@ -29,12 +29,12 @@ pub(in crate::commands) fn redirect(
     if session.is_reported || session.in_exec || command.own_copy {
         return None;
     }
-    let view = node.view.load();
-    if !is_cut_off(&view) {
-        let moved = redirect_to_primary(node, &view, session, (command, argv));
+    let routing = node.routing();
+    if !is_cut_off(&routing) {
+        let moved = redirect_to_primary(node, &routing, session, (command, argv));
         return moved.err().map(Diversion::Refuse);
     }
-    let slot = slot_without_quorum(node, &view, session, (command, argv));
+    let slot = slot_without_quorum(node, &routing, session, (command, argv));
     if node.isolation.closes_silently(&session.handle) {
         if !node.isolation.is_lasting() {
             return slot.map(|_| Diversion::Wait);
@@ -48,8 +48,8 @@ pub(in crate::commands) fn redirect(
     if session.handle.is_cluster_client {
         // Several libraries reload their map after MOVED, but not after CLUSTERDOWN.
         let partition = slot.partition(node.keyspace.partition_count());
-        let owner = SlotMap(&view).unreachable_owner(partition);
-        let error = owner.map_or(CUT_OFF, |owner| moved(&view, slot, owner));
+        let owner = SlotMap(&routing).unreachable_owner(partition);
+        let error = owner.map_or(CUT_OFF, |owner| moved(&routing, slot, owner));
         return Some(Diversion::Refuse(error));
     }
     // A client would lose its own quorums with the connection.
@@ -71,7 +71,7 @@ fn disconnect(session: &mut Session) -> Diversion {
 /// Answers MOVED if the keys of a call are in one slot, and another node is its primary.
 fn redirect_to_primary(
     node: &Node,
-    view: &RoutingTable,
+    routing: &RoutingTable,
     session: &Session,
     (command, argv): (&Command, Argv<'_>),
 ) -> Result<(), CommandError> {
@@ -80,25 +80,25 @@ fn redirect_to_primary(
         return Ok(());
     };
     let partition = slot.partition(node.keyspace.partition_count());
-    let primary = SlotMap(view).primary(partition);
+    let primary = SlotMap(routing).primary(partition);
     // A replica needs no READONLY, because ioredis never sends it to a node that is also a primary.
     if primary == NodeIndex::ME
-        || command.has(Flag::Readonly) && view.route(partition).mine
+        || command.has(Flag::Readonly) && routing.route(partition).mine
         || !command.write && session.quorum.r == Some(1)
         || session.quorum_once.unwrap_or(session.quorum).writes == Some(Writes::Local)
-            && view.condition(primary).is_in_other_zone
+            && routing.condition(primary).is_in_other_zone
         || slots.any(|other| other != slot)
         || node.handovers.is_recent(partition, node.mono_ms())
     {
         return Ok(());
     }
-    Err(moved(view, slot, primary))
+    Err(moved(routing, slot, primary))
 }
 
 /// The slot of the first key for which the reachable nodes cannot meet the call's quorum.
 fn slot_without_quorum(
     node: &Node,
-    view: &RoutingTable,
+    routing: &RoutingTable,
     session: &Session,
     (command, argv): (&Command, Argv<'_>),
 ) -> Option<Slot> {
@@ -113,32 +113,32 @@ fn slot_without_quorum(
     );
     let key = command.keys(argv).find(|key| {
         let (route, policy) = (
-            view.route(node.keyspace.partition_of(key)),
+            routing.route(node.keyspace.partition_of(key)),
             policies.of(key),
         );
-        if view.is_local(&node.keyspace, key, quorum.writes) {
-            let route = view.route_of_key(&node.keyspace, key, quorum.writes);
+        if routing.is_local(&node.keyspace, key, quorum.writes) {
+            let route = routing.route_of_key(&node.keyspace, key, quorum.writes);
             let asked = if writes {
-                quorum.w.or(policy.w).unwrap_or(view.w)
+                quorum.w.or(policy.w).unwrap_or(routing.w)
             } else {
-                quorum.r.or(policy.r).unwrap_or(view.r)
+                quorum.r.or(policy.r).unwrap_or(routing.r)
             };
             // Without a zone table, the router creates one first.
             let needed = usize::from(asked).min(route.owners.len()).max(1);
-            return view.zone.is_some() && view.owners_up(route) < needed;
+            return routing.zone.is_some() && routing.owners_up(route) < needed;
         }
         if writes {
-            let w = quorum.w.or(policy.w).unwrap_or(view.w);
-            return route.short_of(w.min(view.widest)).is_some();
+            let w = quorum.w.or(policy.w).unwrap_or(routing.w);
+            return route.short_of(w.min(routing.widest)).is_some();
         }
-        let r = quorum.r.or(policy.r).unwrap_or(view.r).min(view.n);
+        let r = quorum.r.or(policy.r).unwrap_or(routing.r).min(routing.n);
         quorum.reads.or(policy.reads) != Some(Reads::Available)
-            && view.owners_up(route) < usize::from(r)
+            && routing.owners_up(route) < usize::from(r)
     });
     key.map(slot_of)
 }
 
-fn moved(view: &RoutingTable, slot: Slot, to: NodeIndex) -> CommandError {
-    let (host, port) = host_and_port(view.node(to).map_or("", |it| &it.cluster_address));
+fn moved(routing: &RoutingTable, slot: Slot, to: NodeIndex) -> CommandError {
+    let (host, port) = host_and_port(routing.node(to).map_or("", |it| &it.cluster_address));
     format!("MOVED {} {host}:{port}", slot.0).into()
 }

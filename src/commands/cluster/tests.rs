@@ -38,11 +38,11 @@ fn every_owner_serves_reads_and_readonly_does_not_weaken_them() {
     let mut bench = on_cluster_port();
     bench.check(&[("GET c", "nil"), ("READONLY", "+OK"), ("DEL c", moved)]);
     assert_eq!(bench.session.quorum.r, None);
-    let mut view = three_nodes();
-    for route in Arc::make_mut(&mut view.routes) {
+    let mut routing = three_nodes();
+    for route in Arc::make_mut(&mut routing.routes) {
         route.mine = false;
     }
-    bench.node.view.store(Arc::new(view));
+    bench.node.view.store(Arc::new(routing));
     bench.check(&[("GET c", moved), ("QUORUM R 1", "+OK"), ("GET c", "nil")]);
 }
 
@@ -69,16 +69,16 @@ fn a_node_that_is_cut_off_gives_no_map_and_redirects_what_would_fail() {
 
 #[test]
 fn a_starting_node_gives_no_map_and_names_another_master() {
-    let (mut bench, mut view) = (on_cluster_port(), three_nodes());
+    let (mut bench, mut routing) = (on_cluster_port(), three_nodes());
     let query = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
-    view.take_no_part();
-    view.nodes[0].id = bench.node.id;
-    view.nodes[1].reachable = false;
-    bench.node.view.store(Arc::new(view.clone()));
+    routing.take_no_part();
+    routing.nodes[0].id = bench.node.id;
+    routing.nodes[1].reachable = false;
+    bench.node.view.store(Arc::new(routing.clone()));
     assert!(bench.run("CLUSTER SLOTS").starts_with("-CLUSTERDOWN"));
     assert_eq!(bench.run(query), "[10.0.0.2, 6379]");
-    view.nodes.truncate(1);
-    bench.node.view.store(Arc::new(view));
+    routing.nodes.truncate(1);
+    bench.node.view.store(Arc::new(routing));
     assert!(bench.run(query).starts_with("-TRYAGAIN"));
 }
 

@@ -13,22 +13,22 @@ use crate::resp::{Argv, Reply};
 use crate::types::SLOTS;
 
 /// Fails if this node is starting or cut off, because its map would claim all slots. The client then asks another node.
-fn require_map(view: &RoutingTable) -> Result<(), CommandError> {
+fn require_map(routing: &RoutingTable) -> Result<(), CommandError> {
     let down = CommandError::text("CLUSTERDOWN this node is starting or cut off; ask another node");
-    (view.has_layout() && !is_cut_off(view))
+    (routing.has_layout() && !is_cut_off(routing))
         .then_some(())
         .ok_or(down)
 }
 
 pub(super) fn slots(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
-    let (view, reply) = (context.node.view.load(), &mut context.reply);
-    require_map(&view)?;
-    let ranges = SlotMap(&view).ranges_by_role();
+    let (routing, reply) = (context.node.routing(), &mut context.reply);
+    require_map(&routing)?;
+    let ranges = SlotMap(&routing).ranges_by_role();
     reply.array(ranges.len());
     for range in ranges {
         let indexes = std::iter::once(range.primary).chain(range.replicas);
-        let nodes: Vec<&NodeInfo> = indexes.filter_map(|index| view.node(index)).collect();
+        let nodes: Vec<&NodeInfo> = indexes.filter_map(|index| routing.node(index)).collect();
         reply.array(2 + nodes.len());
         reply.integer(range.first.into());
         reply.integer(range.last.into());
@@ -47,9 +47,9 @@ pub(super) fn slots(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
 pub(super) fn shards(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let has_tls = context.node.config.load().client.tls_port != 0;
-    let (view, reply) = (context.node.view.load(), &mut context.reply);
-    require_map(&view)?;
-    let map = SlotMap(&view);
+    let (routing, reply) = (context.node.routing(), &mut context.reply);
+    require_map(&routing)?;
+    let map = SlotMap(&routing);
     reply.array(map.nodes().count());
     for (index, known) in map.nodes() {
         let slots = map.slots_of(index);
@@ -88,9 +88,9 @@ fn describe(known: &NodeInfo, has_tls: bool, reply: &mut Reply<'_>) {
 
 pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
-    let (view, mut text) = (context.node.view.load(), String::new());
-    require_map(&view)?;
-    for (index, known) in SlotMap(&view).nodes() {
+    let (routing, mut text) = (context.node.routing(), String::new());
+    require_map(&routing)?;
+    for (index, known) in SlotMap(&routing).nodes() {
         let (host, port) = host_and_port(&known.cluster_address);
         let (id, peer_port) = (redis_id(known), host_and_port(&known.peer_address).1);
         let (flags, link) = match index {
@@ -98,13 +98,13 @@ pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
             _ if known.reachable => ("master", "connected"),
             _ => ("master,fail", "disconnected"),
         };
-        let epoch = view.layout;
+        let epoch = routing.layout;
         // Writing to a string does not fail.
         let _ = write!(
             text,
             "{id} {host}:{port}@{peer_port} {flags} - 0 0 {epoch} {link}"
         );
-        for (first, last) in SlotMap(&view).slots_of(index) {
+        for (first, last) in SlotMap(&routing).slots_of(index) {
             let _ = write!(text, " {first}-{last}");
         }
         text.push('\n');
@@ -115,9 +115,9 @@ pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
 
 pub(super) fn info(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
-    let view = context.node.view.load();
-    let (map, epoch) = (SlotMap(&view), view.layout);
-    let (state, ok, failed) = if require_map(&view).is_ok() {
+    let routing = context.node.routing();
+    let (map, epoch) = (SlotMap(&routing), routing.layout);
+    let (state, ok, failed) = if require_map(&routing).is_ok() {
         ("ok", SLOTS, 0)
     } else {
         ("fail", 0, SLOTS)
@@ -137,7 +137,7 @@ pub(super) fn info(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
 
 pub(super) fn myid(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
-    let id = context.node.view.load().node(NodeIndex::ME).map(redis_id);
+    let id = context.node.routing().node(NodeIndex::ME).map(redis_id);
     context.reply.bulk(id.unwrap_or_default().as_bytes());
     Ok(Flow::Done)
 }

@@ -184,13 +184,13 @@ fn a_replica_that_gets_the_whole_record_has_the_same_order() {
     let [mut from, mut to] = Bench::apart();
     from.check(&[("HSET h z 1 a 2 m 3", ":3"), ("HSET h a 4 z 5", ":0")]);
     let (keyspace, now) = (&from.node.keyspace, from.node.clock.wall());
-    let mut locked = Locked::new(keyspace, Database(0), now, &mut from.stage);
+    let mut locked = Locked::new(keyspace, Database(0), now, &mut from.write_batch);
     locked.lock_all();
     let record = locked.encoded_at(keyspace.place(b"h"), b"h");
     let (names, keyspace) = (keyspace.actors.lock().clone(), &to.node.keyspace);
     let intern = |actor: &_| keyspace.actors.lock().intern(*actor).0;
     let actors: Vec<ActorIndex> = names.entries().iter().map(intern).collect();
-    let mut keys = Locked::new(keyspace, Database(0), now, &mut to.stage);
+    let mut keys = Locked::new(keyspace, Database(0), now, &mut to.write_batch);
     keys.lock_all();
     let absorbed = keys.absorb(&Incoming {
         place: keyspace.place(b"h"),

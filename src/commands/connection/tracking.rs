@@ -145,7 +145,7 @@ fn turn_on(context: &mut Context<'_>, mut options: Options<'_>) -> Outcome {
         let prefixes = options.prefixes.into_iter().map(Bytes::copy_from_slice);
         tracker.prefixes.extend(prefixes);
         // On a cluster, the other commands of this EXEC may have run already.
-        if context.session.in_exec && !node.view.load().alone {
+        if context.session.in_exec && !node.routing().alone {
             tracker.begin_read();
             tracker.invalidate(&handle, None);
         }

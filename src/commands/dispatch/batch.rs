@@ -27,7 +27,7 @@ pub(crate) fn may_batch(node: &Node, session: &Session, argv: Argv<'_>) -> bool 
             (is_script(command) || is_safe_write(node, session, command, argv))
                 && !node.holds(true, true)
         })
-        && node.view.load().has_transactions()
+        && node.routing().has_transactions()
 }
 
 /// Whether a request joins the batch that `first` began. If so, it counts against its user's rate.
@@ -68,8 +68,7 @@ pub(crate) fn admit_to_batch(
         || argv.get(1) == first.get(1)
         || scripting::is_quick(node, command, argv))
         && !command.keys(argv).any(|key| {
-            node.view
-                .load()
+            node.routing()
                 .is_local(&node.keyspace, key, session.writes())
         })
         && (!node.users.need_checks() || guard::try_admit(node, session, (command, argv)))

@@ -102,7 +102,7 @@ pub(super) fn expire_before_read(context: &mut Context<'_>, (command, argv): (&C
 pub(super) fn is_unseen(context: &mut Context<'_>, (command, argv): (&Command, Argv<'_>)) -> bool {
     let (tracking, keys) = (&context.node.keyspace.tracking, &mut context.keys);
     tracking.has_clients()
-        && context.node.view.load().alone
+        && context.node.routing().alone
         && command
             .keys(argv)
             .all(|key| !tracking.may_cache_groups(key) && keys.exists(key) == Ok(true))

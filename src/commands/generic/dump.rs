@@ -56,7 +56,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     match value {
         payload::Value::Stream(_) => check_stream_capability(context.node)?,
         payload::Value::ExpiringHash(..) => {
-            context.node.view.load().require(Capability::FieldExpiry)?;
+            context.node.routing().require(Capability::FieldExpiry)?;
         }
         payload::Value::Other(_) => {}
     }

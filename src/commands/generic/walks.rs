@@ -135,8 +135,8 @@ pub fn step_blocking(
     now: WallMs,
     reply: &mut Reply<'_>,
 ) -> bool {
-    let mut stage = WriteBatch::unlogged();
-    let mut locked = Locked::new(&node.keyspace, database, now, &mut stage);
+    let mut write_batch = WriteBatch::unlogged();
+    let mut locked = Locked::new(&node.keyspace, database, now, &mut write_batch);
     step(walk, &mut locked, node, reply)
 }
 
@@ -148,8 +148,8 @@ fn fits(pattern: &[u8], key: &[u8]) -> bool {
 /// Runs one step over the partitions that this node owns and is not rebuilding. A cluster-wide scan visits the nodes in
 /// turn.
 fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply<'_>) -> bool {
-    let (view, durable) = (node.view.load(), node.durable.as_deref());
-    let mine = |id| view.route(id).mine && (view.alone || !node.wholeness.lacks(id));
+    let (routing, durable) = (node.routing(), node.durable.as_deref());
+    let mine = |id| routing.route(id).mine && (routing.alone || !node.wholeness.lacks(id));
     match walk {
         Walk::Slot { .. } => return step_in_slot(walk, locked, node, reply),
         Walk::RandomKey => match locked.random_key(durable, &mine) {
@@ -297,8 +297,8 @@ mod tests {
         let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
         let now = node.clock.wall();
         for i in 0..5_000 {
-            let (mut stage, key) = (WriteBatch::unlogged(), format!("key-{i}"));
-            let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+            let (mut write_batch, key) = (WriteBatch::unlogged(), format!("key-{i}"));
+            let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
             locked.lock_one(key.as_bytes());
             let set = locked.set(key.as_bytes(), b"v", Deadline::Unset);
             set.expect("sets");

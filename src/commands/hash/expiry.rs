@@ -21,7 +21,7 @@ const DELETED: i64 = 2;
 
 /// Refuses field TTLs while the cluster has an older member, which would never expire the field.
 fn check_capability(node: &Node) -> Result<(), CommandError> {
-    Ok(node.view.load().require(Capability::FieldExpiry)?)
+    Ok(node.routing().require(Capability::FieldExpiry)?)
 }
 
 /// Changes the TTL of a field that exists. Returns the reply for the field, which is positive after a change.

@@ -13,7 +13,7 @@ pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 2);
     let begins = args.take("SNAPSHOT");
     if begins || args.take("PAGE") {
-        context.node.view.load().require(Capability::Snapshots)?;
+        context.node.routing().require(Capability::Snapshots)?;
         return Ok(Flow::Wait(Wait::ClusterBackup { begins }));
     }
     let ask = if args.take("HINTS") {
@@ -21,9 +21,9 @@ pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     } else if args.take("NEXT") {
         Ask::Next
     } else {
-        let view = context.node.view.load();
-        let id = known_partition(&view, args.integer()?)?;
-        if !view.route(id).mine {
+        let routing = context.node.routing();
+        let id = known_partition(&routing, args.integer()?)?;
+        if !routing.route(id).mine {
             let text = format!("ERR this node does not own partition {}", id.0);
             return Err(text.into());
         }
@@ -89,7 +89,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             .is_some_and(|it| it.eq_ignore_ascii_case(option))
     };
     if words.len() > 2 && !ends_with(b"ANEW") {
-        node.view.load().require(Capability::Snapshots)?;
+        node.routing().require(Capability::Snapshots)?;
     }
     let restored = match words.as_slice() {
         [key, saved] => node.restore(keys, key, saved),

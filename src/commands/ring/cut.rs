@@ -13,8 +13,8 @@ const NOT_ALLOWED: CommandError = CommandError::text(
     "ERR RING CUT not allowed. Start the node with --allow-faults to enable it.",
 );
 
-fn other(view: &RoutingTable, name: &[u8]) -> Result<NodeId, CommandError> {
-    let others = view.nodes.iter().skip(usize::from(NodeIndex::ME.0) + 1);
+fn other(routing: &RoutingTable, name: &[u8]) -> Result<NodeId, CommandError> {
+    let others = routing.nodes.iter().skip(usize::from(NodeIndex::ME.0) + 1);
     let found = others
         .filter(|known| known.name.as_bytes() == name || known.id.to_string().as_bytes() == name)
         .min_by_key(|known| known.gone);
@@ -29,14 +29,14 @@ pub(super) fn cut(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if !faults.are_allowed() {
         return Err(NOT_ALLOWED);
     }
-    let view = context.node.view.load_full();
+    let routing = context.node.shared_routing();
     let mut args = Args::new(argv, 2);
     let (mut how, mut cuts) = (Cut::Both, BTreeMap::new());
     while !args.is_done() {
         if args.take("TO") {
             how = Cut::To;
         } else {
-            cuts.insert(other(&view, args.bytes()?)?, how);
+            cuts.insert(other(&routing, args.bytes()?)?, how);
         }
     }
     faults.set(cuts);

@@ -18,11 +18,11 @@ const SHOWN_MAX: usize = 100;
 
 pub(super) fn owners(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let key = argv.get(2).ok_or(CommandError::Syntax)?;
-    let view = context.node.view.load_full();
-    let route = view.route(context.node.keyspace.place(key).partition);
+    let routing = context.node.shared_routing();
+    let route = routing.route(context.node.keyspace.place(key).partition);
     context.reply.array(route.owners.len());
     for owner in &route.owners {
-        context.reply.bulk(name_at(&view, *owner).as_bytes());
+        context.reply.bulk(name_at(&routing, *owner).as_bytes());
     }
     Ok(Flow::Done)
 }
@@ -33,31 +33,31 @@ pub(super) fn explain(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let node = context.node;
     let floor = context.keys.floor_of(key);
     let floor = node.keyspace.everywhere().unwrap_or(floor);
-    let view = node.view.load_full();
+    let routing = node.shared_routing();
     let place = node.keyspace.place(key);
-    let route = view.route(place.partition);
-    let ids: Vec<NodeId> = view.nodes.iter().map(|known| known.id).collect();
+    let route = routing.route(place.partition);
+    let ids: Vec<NodeId> = routing.nodes.iter().map(|known| known.id).collect();
     let database = context.keys.database;
     let kept = node.keyspace.handoff.kept_of(&ids, database, key, place);
     let now = context.keys.now;
-    let owners = route.owners.iter().map(|owner| name_at(&view, *owner));
+    let owners = route.owners.iter().map(|owner| name_at(&routing, *owner));
     // A local key has the same owners, and the seat of this zone.
-    let route = view.route_of_key(&node.keyspace, key, context.session.writes());
-    let (targets, nobody_stands_in_for) = targets(&view, route);
+    let route = routing.route_of_key(&node.keyspace, key, context.session.writes());
+    let (targets, nobody_stands_in_for) = targets(&routing, route);
     let explained = Explained {
         key: Bytes::copy_from_slice(key),
         slot: slot_of(key).0.into(),
         partition: place.partition.0.into(),
         token: format!("{:016x}", place.token.0),
-        layout: view.layout,
+        layout: routing.layout,
         owners: owners.collect(),
-        seat: route.seat.map(|seat| name_at(&view, seat)),
+        seat: route.seat.map(|seat| name_at(&routing, seat)),
         targets,
         nobody_stands_in_for,
-        node: name_at(&view, NodeIndex::ME),
-        record: describe(node, &view, (&record, &floor), now),
-        kept: owed(&view, &kept, now),
-        remembered: remembered(node, &view, (&record, &floor), now),
+        node: name_at(&routing, NodeIndex::ME),
+        record: describe(node, &routing, (&record, &floor), now),
+        kept: owed(&routing, &kept, now),
+        remembered: remembered(node, &routing, (&record, &floor), now),
         policy: policy(node, key),
     };
     explained.write(&mut context.reply);
@@ -84,7 +84,7 @@ fn policy(node: &Node, key: &[u8]) -> String {
 /// the delete.
 fn remembered(
     node: &Node,
-    view: &RoutingTable,
+    routing: &RoutingTable,
     (record, floor): (&Record, &Floor),
     now: WallMs,
 ) -> Vec<String> {
@@ -116,12 +116,15 @@ fn remembered(
         return vec!["it is recent, or an owner may not have it yet".to_owned()];
     }
     let actors = node.keyspace.actors.lock();
-    let reason = |by: ActorIndex| match writer(node, view, &actors, by) {
+    let reason = |by: ActorIndex| match writer(node, routing, &actors, by) {
         Some(NodeIndex::ME) => "it is recent".to_owned(),
-        Some(peer) if view.is_reachable(peer) => {
-            format!("not compared with {} since the write", name_at(view, peer))
+        Some(peer) if routing.is_reachable(peer) => {
+            format!(
+                "not compared with {} since the write",
+                name_at(routing, peer)
+            )
         }
-        Some(peer) => format!("{} is unreachable", name_at(view, peer)),
+        Some(peer) => format!("{} is unreachable", name_at(routing, peer)),
         None => "written by an earlier incarnation of a node".to_owned(),
     };
     open.into_iter().map(reason).collect()
@@ -130,14 +133,14 @@ fn remembered(
 /// The node whose present incarnation is this actor.
 fn writer(
     node: &Node,
-    view: &RoutingTable,
+    routing: &RoutingTable,
     actors: &ActorTable,
     by: ActorIndex,
 ) -> Option<NodeIndex> {
     if by == node.keyspace.actor() {
         return Some(NodeIndex::ME);
     }
-    let mut peers = (1..view.nodes.len()).map(|place| NodeIndex(place as u16));
+    let mut peers = (1..routing.nodes.len()).map(|place| NodeIndex(place as u16));
     peers.find(|peer| {
         let minted = node.pulses.minted(*peer);
         minted.is_some_and(|(actor, _)| actors.index(actor) == Some(by))
@@ -145,26 +148,29 @@ fn writer(
 }
 
 /// Where a write goes from here, and the unreachable owners that have no fallback.
-fn targets(view: &RoutingTable, route: &Route) -> (Vec<String>, Vec<String>) {
+fn targets(routing: &RoutingTable, route: &Route) -> (Vec<String>, Vec<String>) {
     if let Some(seat) = route.seat.filter(|seat| *seat != NodeIndex::ME) {
-        let seat = format!("{}, which coordinates it; ask there", name_at(view, seat));
+        let seat = format!(
+            "{}, which coordinates it; ask there",
+            name_at(routing, seat)
+        );
         return (vec![seat], Vec::new());
     }
     let targets = route.targets.iter().map(|target| {
-        let to = name_at(view, target.to);
+        let to = name_at(routing, target.to);
         match target.stands_for {
-            Some(owner) => format!("{to} in place of {}", name_at(view, owner)),
+            Some(owner) => format!("{to} in place of {}", name_at(routing, owner)),
             None => to,
         }
     });
-    let missed = route.missed.iter().map(|owner| name_at(view, *owner));
-    let remote = route.remote.iter().map(|owner| name_at(view, *owner));
+    let missed = route.missed.iter().map(|owner| name_at(routing, *owner));
+    let remote = route.remote.iter().map(|owner| name_at(routing, *owner));
     (targets.chain(remote).collect(), missed.collect())
 }
 
 fn describe(
     node: &Node,
-    view: &RoutingTable,
+    routing: &RoutingTable,
     (record, floor): (&Record, &Floor),
     now: WallMs,
 ) -> LocalRecord {
@@ -186,7 +192,7 @@ fn describe(
     let versions = cells.flat_map(|cell| cell.versions.iter().map(|version| (cell.kind, version)));
     let sibling = |(kind, version): (Kind, &Version)| {
         let dot = version.dot;
-        let writer = writer(node, view, actors, dot.actor);
+        let writer = writer(node, routing, actors, dot.actor);
         let expires = version.expires(kind);
         let kind = match kind {
             _ if version.counts.run.is_some() => "counter",
@@ -202,7 +208,7 @@ fn describe(
             tombstone: version.value.is_none(),
             shown: winner == Some(dot),
             r#type: kind.to_owned(),
-            writer: writer.map_or_else(String::new, |writer| name_at(view, writer)),
+            writer: writer.map_or_else(String::new, |writer| name_at(routing, writer)),
         }
     };
     let floor = floor.iter();
@@ -217,13 +223,13 @@ fn describe(
 }
 
 /// This node's hints for the key, and the owners known to have missed it.
-fn owed(view: &RoutingTable, kept: &OfKey, now: WallMs) -> Owed {
+fn owed(routing: &RoutingTable, kept: &OfKey, now: WallMs) -> Owed {
     let hints = kept.hints.iter().map(|(owner, bytes, taken)| {
         let age = age_ms(now, taken.wall());
-        format!("{}: {bytes} bytes, {age} ms old", name_of(view, *owner))
+        format!("{}: {bytes} bytes, {age} ms old", name_of(routing, *owner))
     });
     Owed {
         hints_for: hints.collect(),
-        missed_by: kept.missed.iter().map(|id| name_of(view, *id)).collect(),
+        missed_by: kept.missed.iter().map(|id| name_of(routing, *id)).collect(),
     }
 }

@@ -33,24 +33,24 @@ pub(crate) fn name(known: &NodeInfo) -> String {
 }
 
 /// An unambiguous name for a node: its ID if it has left and another node has taken its name.
-fn told(view: &RoutingTable, known: &NodeInfo) -> String {
+fn told(routing: &RoutingTable, known: &NodeInfo) -> String {
     let has_taken = |other: &NodeInfo| !other.gone && other.name == known.name;
-    if known.gone && view.nodes.iter().any(has_taken) {
+    if known.gone && routing.nodes.iter().any(has_taken) {
         known.id.to_string()
     } else {
         name(known)
     }
 }
 
-fn name_at(view: &RoutingTable, index: NodeIndex) -> String {
-    let known = view.node(index);
-    known.map_or_else(String::new, |known| told(view, known))
+fn name_at(routing: &RoutingTable, index: NodeIndex) -> String {
+    let known = routing.node(index);
+    known.map_or_else(String::new, |known| told(routing, known))
 }
 
 /// The name of a node, or its ID if it is no longer in the routing table.
-fn name_of(view: &RoutingTable, id: NodeId) -> String {
-    let known = view.nodes.iter().find(|known| known.id == id);
-    known.map_or_else(|| id.to_string(), |known| told(view, known))
+fn name_of(routing: &RoutingTable, id: NodeId) -> String {
+    let known = routing.nodes.iter().find(|known| known.id == id);
+    known.map_or_else(|| id.to_string(), |known| told(routing, known))
 }
 
 fn number(reply: &mut Reply<'_>, field: &str, value: u64) {

@@ -10,11 +10,11 @@ use crate::resp::{Argv, Reply};
 use crate::types::{NodeId, Printable, ShellWord};
 
 /// Finds a known node by name or ID. If several share the name, prefers one that has not left.
-fn named(view: &RoutingTable, name: &[u8]) -> Result<NodeId, CommandError> {
+fn named(routing: &RoutingTable, name: &[u8]) -> Result<NodeId, CommandError> {
     let is_it = |known: &&NodeInfo| {
         known.name.as_bytes() == name || known.id.to_string().as_bytes() == name
     };
-    let found = view.nodes.iter().filter(is_it);
+    let found = routing.nodes.iter().filter(is_it);
     let found = found.min_by_key(|known| known.gone);
     found.map(|known| known.id).ok_or_else(|| {
         let name = String::from_utf8_lossy(name);
@@ -38,20 +38,20 @@ fn weight(text: &[u8]) -> Result<u32, CommandError> {
 }
 
 pub(super) fn stage(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let view = context.node.view.load_full();
+    let routing = context.node.shared_routing();
     let mut args = Args::new(argv, 2);
     let (node, wanted) = if args.take("JOIN") {
-        (named(&view, args.bytes()?)?, Wanted::Join)
+        (named(&routing, args.bytes()?)?, Wanted::Join)
     } else if args.take("LEAVE") {
-        (named(&view, args.bytes()?)?, Wanted::Leave)
+        (named(&routing, args.bytes()?)?, Wanted::Leave)
     } else if args.take("REPLACE") {
-        let gone = named(&view, args.bytes()?)?;
-        (named(&view, args.bytes()?)?, Wanted::Replace(gone))
+        let gone = named(&routing, args.bytes()?)?;
+        (named(&routing, args.bytes()?)?, Wanted::Replace(gone))
     } else if args.take("WEIGHT") {
-        let node = named(&view, args.bytes()?)?;
+        let node = named(&routing, args.bytes()?)?;
         (node, Wanted::Weight(weight(args.bytes()?)?))
     } else if args.take("ZONE") {
-        let node = named(&view, args.bytes()?)?;
+        let node = named(&routing, args.bytes()?)?;
         let zone = Printable::new(args.bytes()?).to_string();
         (node, Wanted::Zone(zone))
     } else {
@@ -80,7 +80,7 @@ pub(super) fn clear(_context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 /// The node in the optional argument, or this node.
 fn one(context: &Context<'_>, argv: Argv<'_>) -> Result<NodeId, CommandError> {
     match argv.get(2) {
-        Some(name) => named(&context.node.view.load(), name),
+        Some(name) => named(&context.node.routing(), name),
         None => Ok(context.node.id),
     }
 }
@@ -98,10 +98,10 @@ pub(super) fn lost(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 3.min(argv.len()));
     let anyway = args.take("ANYWAY");
     args.finish()?;
-    let view = context.node.view.load();
-    let others_silent = others_silent(&view, node);
+    let routing = context.node.routing();
+    let others_silent = others_silent(&routing, node);
     if others_silent > 0 && !anyway {
-        let known = view.nodes.iter().find(|known| known.id == node);
+        let known = routing.nodes.iter().find(|known| known.id == node);
         let name = known.map_or_else(|| node.to_string(), |known| known.name.clone());
         let name = ShellWord::new(&name);
         return Err(CommandError::from(format!(
@@ -114,12 +114,12 @@ pub(super) fn lost(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 /// Counts the partitions of `node` that have another owner that is unreachable. A lost owner counts until it is
 /// replaced.
-fn others_silent(view: &RoutingTable, node: NodeId) -> usize {
-    let index = view.nodes.iter().position(|known| known.id == node);
+fn others_silent(routing: &RoutingTable, node: NodeId) -> usize {
+    let index = routing.nodes.iter().position(|known| known.id == node);
     let is_silent =
-        |owner: &NodeIndex| Some(usize::from(owner.0)) != index && !view.is_reachable(*owner);
+        |owner: &NodeIndex| Some(usize::from(owner.0)) != index && !routing.is_reachable(*owner);
     let owns = |owner: &NodeIndex| Some(usize::from(owner.0)) == index;
-    let of_node = view
+    let of_node = routing
         .routes
         .iter()
         .filter(|route| route.owners.iter().any(owns));
@@ -177,12 +177,12 @@ pub fn write_plan(reply: &mut Reply<'_>, plan: &Plan) {
 
 pub(super) fn transfers(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let node = context.node;
-    let view = node.view.load_full();
+    let routing = node.shared_routing();
     let all = node.transfers.running(node.mono_ms());
     let rows = all.into_iter().map(|one| Transfer {
-        node: super::name_of(&view, node.id),
+        node: super::name_of(&routing, node.id),
         partition: one.partition.0.into(),
-        with: super::name_of(&view, one.with),
+        with: super::name_of(&routing, one.with),
         percent: one.percent.into(),
         bytes: one.bytes,
         bytes_per_second: one.bytes_per_second,
@@ -205,19 +205,19 @@ mod tests {
     /// When a second node is declared lost, the first is still in the layout.
     #[test]
     fn a_lost_owner_counts_as_unreachable() {
-        let mut view = RoutingTable::alone(NodeId(1), 2);
+        let mut routing = RoutingTable::alone(NodeId(1), 2);
         for id in 2..=3 {
-            let mut other = view.nodes[0].clone();
+            let mut other = routing.nodes[0].clone();
             other.id = NodeId(id);
-            view.nodes.push(other);
+            routing.nodes.push(other);
         }
-        for route in std::sync::Arc::make_mut(&mut view.routes) {
+        for route in std::sync::Arc::make_mut(&mut routing.routes) {
             route.owners.extend([NodeIndex(1), NodeIndex(2)]);
         }
-        view.nodes[2].reachable = false;
-        assert_eq!(others_silent(&view, NodeId(3)), 0);
-        (view.nodes[1].reachable, view.nodes[1].gone) = (false, true);
-        assert_eq!(others_silent(&view, NodeId(3)), 2);
+        routing.nodes[2].reachable = false;
+        assert_eq!(others_silent(&routing, NodeId(3)), 0);
+        (routing.nodes[1].reachable, routing.nodes[1].gone) = (false, true);
+        assert_eq!(others_silent(&routing, NodeId(3)), 2);
     }
 
     #[test]

@@ -16,11 +16,11 @@ const TOO_MANY: CommandError =
 
 pub(super) fn aae(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let node = context.node;
-    let (view, config) = (node.view.load_full(), node.config.load());
+    let (routing, config) = (node.shared_routing(), node.config.load());
     let repairs = &node.repairs;
-    let lacking = node.wholeness.lacking(&view).len();
+    let lacking = node.wholeness.lacking(&routing).len();
     let state = match () {
-        () if view.alone => "alone: there is no other node to compare with",
+        () if routing.alone => "alone: there is no other node to compare with",
         () if lacking > 0 => "repairing: data was lost",
         () if node.keyspace.eviction.is_on() => {
             "off: replicas differ by design when eviction is on"
@@ -29,11 +29,11 @@ pub(super) fn aae(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         () if !config.repair.window.has(context.keys.now) => "resting: see repair.window",
         () => "comparing",
     };
-    let owned = view.routes.iter().filter(|route| route.mine).count();
+    let owned = routing.routes.iter().filter(|route| route.mine).count();
     let now = context.keys.now;
     let last = repairs.last().into_iter();
     let peers = last.map(|(peer, compared)| Comparison {
-        name: name_of(&view, peer),
+        name: name_of(&routing, peer),
         compared_age_ms: age_ms(now, compared.at),
         differences: compared.leaves,
         unready: compared.unready,
@@ -56,10 +56,10 @@ pub(super) fn aae(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn compared(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let (view, now) = (context.node.view.load_full(), context.keys.now);
+    let (routing, now) = (context.node.shared_routing(), context.keys.now);
     let times = context.node.repairs.partition_times();
-    let ids = (0..view.routes.len() as u16).map(PartitionId);
-    let rows = ids.filter(|id| view.route(*id).mine).map(|id| Compared {
+    let ids = (0..routing.routes.len() as u16).map(PartitionId);
+    let rows = ids.filter(|id| routing.route(*id).mine).map(|id| Compared {
         partition: id.0.into(),
         age_ms: times.get(&id).map(|at| age_ms(now, *at)),
     });
@@ -68,17 +68,20 @@ pub(super) fn compared(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 /// Validates a partition number.
-pub(super) fn known_partition(view: &RoutingTable, id: i64) -> Result<PartitionId, CommandError> {
+pub(super) fn known_partition(
+    routing: &RoutingTable,
+    id: i64,
+) -> Result<PartitionId, CommandError> {
     let known = u16::try_from(id).ok().map(PartitionId);
-    let known = known.filter(|id| usize::from(id.0) < view.routes.len());
+    let known = known.filter(|id| usize::from(id.0) < routing.routes.len());
     known.ok_or_else(|| format!("ERR there is no partition {id}").into())
 }
 
 /// Counts the owners that this node can sync the partition with now. If it is no owner, the error lists the owners.
-fn partners(view: &RoutingTable, partition: PartitionId) -> Result<usize, CommandError> {
-    let route = view.route(partition);
+fn partners(routing: &RoutingTable, partition: PartitionId) -> Result<usize, CommandError> {
+    let route = routing.route(partition);
     if !route.mine {
-        let owners = route.owners.iter().map(|owner| name_at(view, *owner));
+        let owners = route.owners.iter().map(|owner| name_at(routing, *owner));
         let owners: Vec<String> = owners.collect();
         return Err(format!(
             "ERR this node does not own partition {}; ask one of its owners: {}",
@@ -88,27 +91,27 @@ fn partners(view: &RoutingTable, partition: PartitionId) -> Result<usize, Comman
         .into());
     }
     let others = route.owners.iter().filter(|to| **to != NodeIndex::ME);
-    Ok(others.filter(|to| view.is_reachable(**to)).count())
+    Ok(others.filter(|to| routing.is_reachable(**to)).count())
 }
 
 pub(super) fn repair(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let node = context.node;
-    let view = node.view.load_full();
+    let routing = node.shared_routing();
     let mut args = Args::new(argv, 2);
     let (mut exchanges, mut demands) = (0, Vec::new());
     if args.take("ALL") {
-        let ids = (0..view.routes.len() as u16).map(PartitionId);
-        for id in ids.filter(|id| view.route(*id).mine) {
-            exchanges += partners(&view, id)?;
+        let ids = (0..routing.routes.len() as u16).map(PartitionId);
+        for id in ids.filter(|id| routing.route(*id).mine) {
+            exchanges += partners(&routing, id)?;
             demands.push(Demand::Partition(id));
         }
     } else if args.take("KEY") {
         let place = node.keyspace.place(args.bytes()?);
-        exchanges = partners(&view, place.partition)?;
+        exchanges = partners(&routing, place.partition)?;
         demands.push(Demand::Key(context.keys.database, place));
     } else {
-        let id = known_partition(&view, args.integer()?)?;
-        exchanges = partners(&view, id)?;
+        let id = known_partition(&routing, args.integer()?)?;
+        exchanges = partners(&routing, id)?;
         demands.push(Demand::Partition(id));
     }
     if !args.is_done() {

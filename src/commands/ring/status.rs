@@ -13,14 +13,14 @@ use crate::resp::Argv;
 use crate::types::{NodeId, SLOTS, ShellWord};
 
 /// Partitions owned and seated, by node.
-fn shares(view: &RoutingTable) -> Vec<(u64, u64)> {
-    let mut shares = vec![(0, 0); view.nodes.len()];
+fn shares(routing: &RoutingTable) -> Vec<(u64, u64)> {
+    let mut shares = vec![(0, 0); routing.nodes.len()];
     let mut add = |index: NodeIndex, owned, seated| {
         if let Some(share) = shares.get_mut(usize::from(index.0)) {
             *share = (share.0 + owned, share.1 + seated);
         }
     };
-    for route in view.routes.iter() {
+    for route in routing.routes.iter() {
         route.owners.iter().for_each(|owner| add(*owner, 1, 0));
         if let Some(seat) = route.seat {
             add(seat, 0, 1);
@@ -42,24 +42,27 @@ fn quorum(holds: u8, asked: u8) -> Quorum {
 
 pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let node = context.node;
-    let view = node.view.load_full();
+    let routing = node.shared_routing();
     let cluster = &node.config.load().cluster;
     let kept = node.keyspace.handoff.kept();
     let sum = |of: fn(&Kept) -> u64| kept.values().map(of).sum::<u64>();
-    let members = view.nodes.iter().filter(|known| known.member).count();
-    let reachable = view
+    let members = routing.nodes.iter().filter(|known| known.member).count();
+    let reachable = routing
         .nodes
         .iter()
         .filter(|known| known.member && known.reachable);
-    let unserved = view
+    let unserved = routing
         .routes
         .iter()
         .filter(|route| route.seat.is_none())
         .count();
-    let shares = shares(&view);
-    let lacking = node.wholeness.lacking(&view).len();
-    let has_tls = view.nodes.iter().any(|known| !known.tls_address.is_empty());
-    let nodes = view.nodes.iter().enumerate().map(|(index, known)| {
+    let shares = shares(&routing);
+    let lacking = node.wholeness.lacking(&routing).len();
+    let has_tls = routing
+        .nodes
+        .iter()
+        .any(|known| !known.tls_address.is_empty());
+    let nodes = routing.nodes.iter().enumerate().map(|(index, known)| {
         let share = shares.get(index).copied().unwrap_or_default();
         let kept = kept.get(&known.id).copied().unwrap_or_default();
         member((index, known), (lacking > 0, has_tls), share, kept)
@@ -67,30 +70,30 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let ready = node.readiness();
     let max_clients = node.config.load().client.max_clients;
     let status = Status {
-        node: name_at(&view, NodeIndex::ME),
+        node: name_at(&routing, NodeIndex::ME),
         cluster: node.cluster.to_string(),
         ready: ready.err().unwrap_or_else(|| "yes".to_owned()),
         writes: node.takes_writes(),
-        layout: view.layout,
+        layout: routing.layout,
         change: match node.transfers.held() {
-            Some(held) => waits(&view, &held),
-            None => change(&view, node.transfers.report()),
+            Some(held) => waits(&routing, &held),
+            None => change(&routing, node.transfers.report()),
         },
-        partitions: view.routes.len() as u64,
+        partitions: routing.routes.len() as u64,
         members: members as u64,
         reachable: reachable.count() as u64,
-        n: quorum(view.n, cluster.n),
-        r: quorum(view.r, cluster.r),
-        w: quorum(view.w, cluster.w),
+        n: quorum(routing.n, cluster.n),
+        r: quorum(routing.r, cluster.r),
+        w: quorum(routing.w, cluster.w),
         partitions_without_seat: unserved as u64,
         partitions_lacking_data: lacking as u64,
         hints: sum(|kept| kept.hints),
         missed_keys: sum(|kept| kept.missed_keys),
         missed_partitions: sum(|kept| kept.missed_partitions),
         nodes: nodes.collect(),
-        capabilities: view.capabilities.to_string(),
+        capabilities: routing.capabilities.to_string(),
         staged: node.facts.staged(),
-        pending: IfAny(pending(&view, cluster.n).filter(|_| node.transfers.report().is_none())),
+        pending: IfAny(pending(&routing, cluster.n).filter(|_| node.transfers.report().is_none())),
         import: IfAny(node.stats.redis_files.advice(node.cluster)),
         connections: IfAny(
             (node.clients.len() >= max_clients as usize)
@@ -102,25 +105,25 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 /// Describes a change of `cluster.n` that no layout has yet.
-fn pending(view: &RoutingTable, asked: u8) -> Option<String> {
-    let members = view.nodes.iter().filter(|known| known.member).count();
-    let (now, next) = (usize::from(view.n), members.min(asked.into()));
-    (next > 0 && next != now && view.layout == view.written).then(|| {
+fn pending(routing: &RoutingTable, asked: u8) -> Option<String> {
+    let members = routing.nodes.iter().filter(|known| known.member).count();
+    let (now, next) = (usize::from(routing.n), members.min(asked.into()));
+    (next > 0 && next != now && routing.layout == routing.written).then(|| {
         format!("the change of N from {now} to {next} waits for `dynamo admin plan` and `dynamo admin commit`")
     })
 }
 
-fn names(view: &RoutingTable, ids: &[NodeId]) -> String {
-    let names: Vec<String> = ids.iter().map(|id| name_of(view, *id)).collect();
+fn names(routing: &RoutingTable, ids: &[NodeId]) -> String {
+    let names: Vec<String> = ids.iter().map(|id| name_of(routing, *id)).collect();
     names.join(", ")
 }
 
 /// Describes why a layout change cannot start.
-fn waits(view: &RoutingTable, held: &Held) -> String {
-    let (waiting, silent) = (names(view, &held.waiting), names(view, &held.silent));
+fn waits(routing: &RoutingTable, held: &Held) -> String {
+    let (waiting, silent) = (names(routing, &held.waiting), names(routing, &held.silent));
     // Each command takes one node.
     let first =
-        |ids: &[NodeId]| ShellWord::new(&names(view, ids.get(..1).unwrap_or(ids))).to_string();
+        |ids: &[NodeId]| ShellWord::new(&names(routing, ids.get(..1).unwrap_or(ids))).to_string();
     let (new, dead) = (first(&held.waiting), first(&held.silent));
     format!(
         "none: {waiting} waits for a layout while {silent} is unreachable; start {silent}, or run `dynamo admin stage \
@@ -129,7 +132,7 @@ fn waits(view: &RoutingTable, held: &Held) -> String {
 }
 
 /// Describes the layout change in progress.
-fn change(view: &RoutingTable, report: Option<Report>) -> String {
+fn change(routing: &RoutingTable, report: Option<Report>) -> String {
     let Some(report) = report else {
         return "none".to_owned();
     };
@@ -138,7 +141,7 @@ fn change(view: &RoutingTable, report: Option<Report>) -> String {
         Step::Transfer => "to receive partitions",
         Step::Switch => "to switch reads to the layout",
     };
-    let (to, whom) = (report.to, names(view, &report.waits_for));
+    let (to, whom) = (report.to, names(routing, &report.waits_for));
     format!("to layout {to}: waiting for {whom} {waits}")
 }
 
@@ -185,27 +188,27 @@ fn state(index: usize, known: &NodeInfo, repairing: bool) -> &'static str {
     }
 }
 
-fn health(view: &RoutingTable, route: &Route) -> Health {
-    match view.owners_up(route) {
+fn health(routing: &RoutingTable, route: &Route) -> Health {
+    match routing.owners_up(route) {
         0 => Health::Unavailable,
-        _ if is_below_quorum(view, route) => Health::BelowQuorum,
+        _ if is_below_quorum(routing, route) => Health::BelowQuorum,
         up if up < route.owners.len() => Health::Degraded,
         _ => Health::Healthy,
     }
 }
 
 pub(super) fn map(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let view = context.node.view.load_full();
-    let width = usize::from(SLOTS) / view.routes.len().max(1);
-    let rows = view.routes.iter().enumerate().map(|(partition, route)| {
+    let routing = context.node.shared_routing();
+    let width = usize::from(SLOTS) / routing.routes.len().max(1);
+    let rows = routing.routes.iter().enumerate().map(|(partition, route)| {
         let first = partition * width;
-        let owners = route.owners.iter().map(|owner| name_at(&view, *owner));
+        let owners = route.owners.iter().map(|owner| name_at(&routing, *owner));
         Partition {
             partition: partition as u64,
             slots: format!("{first}-{}", first + width - 1),
             owners: owners.collect(),
-            seat: route.seat.map(|seat| name_at(&view, seat)),
-            health: health(&view, route),
+            seat: route.seat.map(|seat| name_at(&routing, seat)),
+            health: health(&routing, route),
         }
     });
     rows.collect::<Vec<_>>().write(&mut context.reply);
@@ -214,11 +217,11 @@ pub(super) fn map(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 
 pub(super) fn hints(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let node = context.node;
-    let view = node.view.load_full();
+    let routing = node.shared_routing();
     let now = context.keys.now;
     let kept = node.keyspace.handoff.kept().into_iter();
     let rows = kept.map(|(owner, kept)| Hints {
-        owner: name_of(&view, owner),
+        owner: name_of(&routing, owner),
         hints: kept.hints,
         bytes: kept.hint_bytes,
         oldest_age_ms: kept.oldest.map_or(0, |taken| age_ms(now, taken.wall())),
@@ -230,23 +233,23 @@ pub(super) fn hints(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn links(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let view = context.node.view.load_full();
-    let others = view.nodes.iter().skip(1).filter(|known| !known.gone);
+    let routing = context.node.shared_routing();
+    let others = routing.nodes.iter().skip(1).filter(|known| !known.gone);
     let rows = others.map(|known| Link {
         to: name(known),
         reachable: known.reachable,
         round_trip_ms: known.condition.timing.round_trip_ms,
         jitter_ms: known.condition.timing.jitter_ms,
-        via: known.condition.via.map(|relay| name_of(&view, relay)),
+        via: known.condition.via.map(|relay| name_of(&routing, relay)),
     });
     rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }
 
 pub(super) fn lag(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let view = context.node.view.load_full();
+    let routing = context.node.shared_routing();
     let rows = context.node.zone_lags().into_iter().map(|lag| Lag {
-        from: view.own_zone().to_owned(),
+        from: routing.own_zone().to_owned(),
         to: lag.zone,
         age_ms: lag.age_ms,
         bytes: lag.bytes,

@@ -33,19 +33,19 @@ fn a_single_node_reports_capped_quorums() {
 #[test]
 fn a_lost_node_is_distinguished_from_its_namesake() {
     let mut bench = Bench::new();
-    let mut view = RoutingTable::clone(&bench.node.view.load());
+    let mut routing = RoutingTable::clone(&bench.node.routing());
     let n3 = |id, gone| NodeInfo {
         id: NodeId(id),
         name: "n3".to_owned(),
         gone,
         reachable: !gone,
-        ..view.nodes[0].clone()
+        ..routing.nodes[0].clone()
     };
     let both = [n3(7, true), n3(8, false)];
-    view.nodes.extend(both);
+    routing.nodes.extend(both);
     let owners = [1, 2].map(NodeIndex);
-    Arc::make_mut(&mut view.routes)[0].owners = owners.into_iter().collect();
-    bench.node.view.store(Arc::new(view));
+    Arc::make_mut(&mut routing.routes)[0].owners = owners.into_iter().collect();
+    bench.node.view.store(Arc::new(routing));
     let owners = format!("owners, [{}, n3]", NodeId(7));
     let map = bench.run("RING MAP");
     assert!(map.contains(&owners), "{map}");
@@ -94,18 +94,18 @@ fn keys_are_counted_only_on_request_and_hidden_from_tenants() {
 #[test]
 fn the_health_of_a_partition_follows_its_reachable_owners() {
     let mut bench = Bench::new();
-    let mut view = RoutingTable::clone(&bench.node.view.load());
+    let mut routing = RoutingTable::clone(&bench.node.routing());
     let others = [true, false, false].map(|reachable| NodeInfo {
         reachable,
-        ..view.nodes[0].clone()
+        ..routing.nodes[0].clone()
     });
-    view.nodes.extend(others);
-    (view.r, view.w) = (2, 2);
+    routing.nodes.extend(others);
+    (routing.r, routing.w) = (2, 2);
     let owners: [&[u16]; 4] = [&[0, 1], &[0, 1, 2], &[0, 2, 3], &[2, 3]];
-    for (route, owners) in Arc::make_mut(&mut view.routes).iter_mut().zip(owners) {
+    for (route, owners) in Arc::make_mut(&mut routing.routes).iter_mut().zip(owners) {
         route.owners = owners.iter().copied().map(NodeIndex).collect();
     }
-    bench.node.view.store(Arc::new(view));
+    bench.node.view.store(Arc::new(routing));
     let map = bench.run("RING MAP");
     let health = map.split("health, ").skip(1).take(4);
     let health: Vec<_> = health.filter_map(|it| it.split(']').next()).collect();

@@ -317,7 +317,7 @@ impl Calls<'_, '_> {
     /// Checks that a command may run directly on this node's keys, and loads the data that it needs.
     fn admit(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
         let is_local = self.context.keys.stage.has_local_keys();
-        if self.context.node.view.load().alone && !self.context.is_on_copies() {
+        if self.context.node.routing().alone && !self.context.is_on_copies() {
             self.cover(command, argv)?;
         } else if is_local {
             self.reach_in_zone(command, argv)?;
@@ -326,7 +326,7 @@ impl Calls<'_, '_> {
         }
         if command.publishes
             && !is_local
-            && self.context.node.view.load().has_transactions()
+            && self.context.node.routing().has_transactions()
             && self.may_restart()
         {
             return Err(self.stray(NOT_HERE));
@@ -350,7 +350,7 @@ impl Calls<'_, '_> {
     /// Records that the script has accessed something outside its partition. If it has written nothing, it restarts and
     /// is routed as a transaction.
     fn stray(&mut self, error: CommandError) -> CommandError {
-        self.has_strayed = self.context.node.view.load().has_transactions();
+        self.has_strayed = self.context.node.routing().has_transactions();
         if self.has_strayed && self.may_restart() {
             let key = self.named.get(0).unwrap_or_default();
             self.cold = Some((self.database, key.into()));
@@ -468,11 +468,11 @@ impl Calls<'_, '_> {
 /// Whether this node coordinates the key, so that a script may access it without declaring it. A strong key
 /// needs a transaction.
 fn is_coordinated_here(node: &Node, keys: &Locked<'_>, key: &[u8]) -> bool {
-    let view = node.view.load();
+    let routing = node.routing();
     let place = node.keyspace.place(key);
-    let is_unseated = view.is_unseated(place.partition);
+    let is_unseated = routing.is_unseated(place.partition);
     keys.holds(place.partition)
         && !is_unseated
-        && view.route(place.partition).mine
+        && routing.route(place.partition).mine
         && !node.keyspace.policies.load().is_strong(key)
 }

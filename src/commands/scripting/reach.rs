@@ -77,7 +77,7 @@ pub(in crate::commands) fn locks_all(
     // An earlier command of the EXEC may load an unknown script.
     is_script(command)
         && traits(node, command, argv).map_or(in_exec, |(_, traits)| !traits.is_confined)
-        && node.view.load().alone
+        && node.routing().alone
 }
 
 /// Whether this node knows the script of a call, and has seen it finish quickly.

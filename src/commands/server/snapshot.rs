@@ -51,6 +51,6 @@ pub(super) fn sync(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
             "NOPERM SYNC needs permission to read all keys",
         ));
     }
-    context.node.view.load().require(Capability::Export)?;
+    context.node.routing().require(Capability::Export)?;
     Ok(Flow::Wait(Wait::Snapshot))
 }

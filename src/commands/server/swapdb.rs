@@ -59,7 +59,7 @@ type Swap = (Vec<u8>, [Option<Value>; 2]);
 
 fn swapdb(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let node = context.node;
-    if !node.view.load().alone {
+    if !node.routing().alone {
         return Err(CommandError::text(SWAPDB_ON_CLUSTER));
     }
     let index = |at, invalid| {

@@ -149,8 +149,7 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         change.put_encoded(&name::header(), Header::default().encode());
     }
     if let Some(message) = message
-        && let Some(id) =
-            idempotent::duplicate(&mut change, message, now_ms, node.view.load().alone)?
+        && let Some(id) = idempotent::duplicate(&mut change, message, now_ms, node.routing().alone)?
     {
         drop(change);
         context.reply.bulk(&id.text());

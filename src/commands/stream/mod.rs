@@ -78,7 +78,7 @@ fn reach_of_counts(asking: Asking<'_>) -> Result<Reach, CommandError> {
 
 /// Refuses stream writes while the cluster has an older member, which cannot store them.
 pub(crate) fn check_capability(node: &Node) -> Result<(), CommandError> {
-    Ok(node.view.load().require(Capability::Streams)?)
+    Ok(node.routing().require(Capability::Streams)?)
 }
 
 /// Checks the name of a group or a consumer that a command may create.

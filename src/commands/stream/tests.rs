@@ -181,9 +181,13 @@ fn a_forwarded_attempt_without_entries_writes_at_most_once_a_second() {
     for (passed_ms, writes) in [(0, true), (999, false), (1, true)] {
         bench.pass(passed_ms);
         (bench.session.is_reported, bench.session.in_exec) = (true, true);
-        let before = bench.stage.writes;
+        let before = bench.write_batch.writes;
         bench.check(&[("XREADGROUP GROUP g c BLOCK 0 STREAMS x >", "nil")]);
-        assert_eq!(bench.stage.writes > before, writes, "after {passed_ms} ms");
+        assert_eq!(
+            bench.write_batch.writes > before,
+            writes,
+            "after {passed_ms} ms"
+        );
     }
 }
 

@@ -31,7 +31,7 @@ impl Intents {
         let (id, now, mut all) = (new_owner(node, Hlc(1)).id, node.clock.wall(), Vec::new());
         for (at, effects) in grouped {
             let mut room = ReplayRoom::default();
-            let mut keys = Locked::new(&node.keyspace, Database(0), now, &mut bench.stage);
+            let mut keys = Locked::new(&node.keyspace, Database(0), now, &mut bench.write_batch);
             keys.lock_all();
             let run = DryRun::begin(&mut keys, at, &effects, now);
             let deltas = apply_effects(
@@ -55,7 +55,7 @@ impl Intents {
     /// Puts the intents into the ledgers of a node.
     pub(in crate::commands) fn store(&self, bench: &mut Bench) {
         let (keyspace, now) = (&bench.node.keyspace, bench.node.clock.wall());
-        let mut keys = Locked::new(keyspace, Database(0), now, &mut bench.stage);
+        let mut keys = Locked::new(keyspace, Database(0), now, &mut bench.write_batch);
         keys.lock_all();
         for (at, deltas) in &self.all {
             let written = deltas.writes.iter().map(|it| &it.key);
@@ -80,7 +80,7 @@ impl Intents {
             &bench.node.keyspace,
             Database(0),
             bench.node.clock.wall(),
-            &mut bench.stage,
+            &mut bench.write_batch,
         );
         keys.lock_all();
         for (at, deltas) in &self.all {

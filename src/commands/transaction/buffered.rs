@@ -159,7 +159,7 @@ struct Run<'a> {
     node: &'a Node,
     stats: &'a WorkerStats,
     keyspace: Arc<Keyspace>,
-    stage: WriteBatch,
+    write_batch: WriteBatch,
     /// See [`RUN_BUDGET`].
     budget_end: Instant,
     /// Excerpts of which a command needed more.
@@ -271,21 +271,21 @@ impl Workspace {
         (node, stats): (&Node, &WorkerStats),
         jobs: impl Iterator<Item = &'j Job>,
     ) -> Result<Trial, Refusal> {
-        let (keyspace, mut stage) = Copies::keyspace(
+        let (keyspace, mut write_batch) = Copies::keyspace(
             &node.keyspace,
             self.replica.as_ref(),
             self.again.random_seed,
         );
         let now = self.now();
         let snapshots = Arc::clone(&self.snapshots);
-        stage.draft().sources =
+        write_batch.draft().sources =
             Sources::new(snapshots, self.replica.clone(), self.again.random_seed);
-        stage.draft().audiences.clone_from(&self.audiences);
+        write_batch.draft().audiences.clone_from(&self.audiences);
         let mut run = Run {
             node,
             stats,
             keyspace,
-            stage,
+            write_batch,
             budget_end: node.clock.now() + RUN_BUDGET,
             lacking: BTreeSet::new(),
             is_whole: true,
@@ -294,7 +294,7 @@ impl Workspace {
         self.commands_begun = 0;
         for (index, job) in jobs.enumerate() {
             let has_failed =
-                self.has_watch_failed(&mut lock(&run.keyspace, now, &mut run.stage), job);
+                self.has_watch_failed(&mut lock(&run.keyspace, now, &mut run.write_batch), job);
             inject!(Wrong::WatchIsUnchecked, has_failed = false);
             if has_failed {
                 results.push(None);
@@ -312,7 +312,7 @@ impl Workspace {
                 }
             }
         }
-        let (draft, effects) = Copies(&mut lock(&run.keyspace, now, &mut run.stage)).finish();
+        let (draft, effects) = Copies(&mut lock(&run.keyspace, now, &mut run.write_batch)).finish();
         let result = match stopped {
             Some(script) => Some(RunResult::Stopped(script)),
             // If one script creates a key and another deletes it, WATCH and blocked clients must see it in between.
@@ -336,7 +336,7 @@ impl Workspace {
         index: usize,
         job: &Job,
     ) -> Result<Vec<Executed>, EarlyEnd> {
-        run.stage.draft().answers = Arc::clone(&job.answers);
+        run.write_batch.draft().answers = Arc::clone(&job.answers);
         let (mut session, mut growth) = (job.session(), Growth::default());
         let (mut all, mut reply_bytes) = (Vec::with_capacity(job.commands.len()), 0);
         for (position, (command, argv)) in job.planned().into_iter().enumerate() {
@@ -350,7 +350,7 @@ impl Workspace {
             }
             let mut reply = Vec::new();
             let mut context = Context {
-                keys: lock(&run.keyspace, self.now(), &mut run.stage),
+                keys: lock(&run.keyspace, self.now(), &mut run.write_batch),
                 reply: Reply::new(&mut reply, job.protocol),
                 session: &mut session,
                 node: run.node,
@@ -364,18 +364,18 @@ impl Workspace {
                 }
             };
             drop(context);
-            if let Some(query) = run.stage.draft().unanswered.take() {
+            if let Some(query) = run.write_batch.draft().unanswered.take() {
                 return Err(EarlyEnd::Asks(query));
             }
             reply_bytes += reply.len();
             let executed = Executed {
                 reply,
                 replay: None,
-                published: std::mem::take(&mut run.stage.published),
-                calls: std::mem::take(&mut run.stage.draft().calls),
+                published: std::mem::take(&mut run.write_batch.published),
+                calls: std::mem::take(&mut run.write_batch.draft().calls),
             };
             match outcome {
-                Ok(_) if run.stage.has_stopped_script => {
+                Ok(_) if run.write_batch.has_stopped_script => {
                     return Err(EarlyEnd::Stopped(StoppedScript {
                         job: index,
                         command: position,
@@ -496,8 +496,8 @@ impl Workspace {
     }
 }
 
-fn lock<'a>(keyspace: &'a Keyspace, now: WallMs, stage: &'a mut WriteBatch) -> Locked<'a> {
-    let mut keys = Locked::new(keyspace, Database(0), now, stage);
+fn lock<'a>(keyspace: &'a Keyspace, now: WallMs, write_batch: &'a mut WriteBatch) -> Locked<'a> {
+    let mut keys = Locked::new(keyspace, Database(0), now, write_batch);
     keys.lock_all();
     keys
 }

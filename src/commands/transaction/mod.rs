@@ -131,11 +131,11 @@ fn capability_to_queue(command: &Command) -> Option<Capability> {
 
 /// Checks that every seat would run a command of an EXEC.
 pub(super) fn check_seats(node: &Node, command: &Command) -> Result<(), CommandError> {
-    let view = node.view.load();
-    if !view.supports(Capability::Transactions)
+    let routing = node.routing();
+    if !routing.supports(Capability::Transactions)
         && let Some(capability) = capability_to_queue(command)
     {
-        view.require(capability)?;
+        routing.require(capability)?;
     }
     Ok(())
 }

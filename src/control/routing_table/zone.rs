@@ -16,7 +16,7 @@ use crate::types::{NodeId, PartitionId};
 pub(in crate::control) struct ZoneSources<'a> {
     pub(in crate::control) cluster: &'a Sources<'a>,
     /// The routing table that was built from `cluster`.
-    pub(in crate::control) view: &'a RoutingTable,
+    pub(in crate::control) routing: &'a RoutingTable,
     /// The members in this node's zone.
     pub(in crate::control) members: &'a BTreeSet<NodeId>,
     pub(in crate::control) seats: Arc<SeatMap>,
@@ -24,7 +24,10 @@ pub(in crate::control) struct ZoneSources<'a> {
 
 impl ZoneSources<'_> {
     pub(in crate::control) fn table(self, indexes: &mut Indexes) -> Arc<ZoneTable> {
-        let before = self.cluster.before.and_then(|view| view.zone.as_ref());
+        let before = self
+            .cluster
+            .before
+            .and_then(|routing| routing.zone.as_ref());
         if let Some(same) = before.filter(|it| Arc::ptr_eq(&it.seats, &self.seats)) {
             return Arc::clone(same);
         }
@@ -42,7 +45,11 @@ impl ZoneSources<'_> {
     }
 
     fn is_up(&self, id: NodeId) -> bool {
-        (self.cluster.up)(id) || self.view.node(NodeIndex::ME).is_some_and(|me| me.id == id)
+        (self.cluster.up)(id)
+            || self
+                .routing
+                .node(NodeIndex::ME)
+                .is_some_and(|me| me.id == id)
     }
 
     /// The zone's owners in one layout. Their fallbacks are in the zone too.
@@ -59,8 +66,8 @@ impl ZoneSources<'_> {
     }
 
     fn route(&self, partition: PartitionId, indexes: &mut Indexes) -> Route {
-        let (whole, is_up) = (self.view.route(partition), |id: NodeId| self.is_up(id));
-        let id_of = |index: NodeIndex| self.view.node(index).map(|known| known.id);
+        let (whole, is_up) = (self.routing.route(partition), |id: NodeId| self.is_up(id));
+        let id_of = |index: NodeIndex| self.routing.node(index).map(|known| known.id);
         let is_here = |it: &NodeIndex| id_of(*it).is_some_and(|id| self.members.contains(&id));
         let others = self.cluster.others.iter().map(|other| &**other);
         let layouts = std::iter::once(self.cluster.layout).chain(others);
@@ -76,7 +83,7 @@ impl ZoneSources<'_> {
         let keepers: Vec<NodeId> = route.keepers().filter_map(id_of).collect();
         spread(&mut route, &keepers, &parts, indexes, &is_up);
         for owner in whole.keepers().filter(|owner| !is_here(owner)) {
-            if !self.view.is_reachable(owner) {
+            if !self.routing.is_reachable(owner) {
                 route.missed.push(owner);
             } else if owner != NodeIndex::ME {
                 route.remote.push(owner);
@@ -84,7 +91,7 @@ impl ZoneSources<'_> {
         }
         // A fallback never coordinates, because it could read the key only from another zone.
         let mut owners = route.owners.iter().copied();
-        let first = owners.find(|owner| self.view.is_reachable(*owner));
+        let first = owners.find(|owner| self.routing.is_reachable(*owner));
         let seat = self.seats.route(partition, is_up);
         route.seat = if first.is_some() && keepers.contains(&seat) {
             Some(indexes.of(seat))

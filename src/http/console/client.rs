@@ -40,7 +40,7 @@ impl Client {
     ) -> Result<Self, Failure> {
         let stream = connector.connect(peer, local).await;
         let node = Arc::clone(&connector.node);
-        let own = node.view.load().nodes.first().map(name);
+        let own = node.routing().nodes.first().map(name);
         let mut client = Self {
             node,
             name: own.unwrap_or_default(),

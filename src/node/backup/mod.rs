@@ -204,9 +204,9 @@ impl Node {
 
     /// Whether this copy is authoritative. A seated replica has every acknowledged write (`docs/internals/seats.md`).
     fn is_authoritative(&self, id: PartitionId) -> bool {
-        let view: Arc<RoutingTable> = self.view.load_full();
-        let is_seated = matches!(view.seats.standing(id), Standing::Seated { .. });
-        (view.alone || is_seated) && !self.wholeness.lacks(id)
+        let routing: Arc<RoutingTable> = self.shared_routing();
+        let is_seated = matches!(routing.seats.standing(id), Standing::Seated { .. });
+        (routing.alone || is_seated) && !self.wholeness.lacks(id)
     }
 }
 

@@ -121,12 +121,10 @@ impl Node {
         let fields = cells.iter().filter(|cell| cell.kind == Kind::Hash);
         let mut versions = fields.flat_map(|cell| &cell.versions);
         if versions.any(|it| it.expires(Kind::Hash).is_some() || it.stamp != it.dot.hlc) {
-            self.view.load().require(Capability::FieldExpiry)?;
+            self.routing().require(Capability::FieldExpiry)?;
         }
         match cells.last() {
-            Some(cell) if cell.kind == Kind::Stream => {
-                self.view.load().require(Capability::Streams)
-            }
+            Some(cell) if cell.kind == Kind::Stream => self.routing().require(Capability::Streams),
             _ => Ok(()),
         }
     }
@@ -191,11 +189,11 @@ fn in_scratch<T>(
         floor: Floor::default(),
         complete: true,
     });
-    let mut stage = WriteBatch::unlogged();
+    let mut write_batch = WriteBatch::unlogged();
     if let Some(real) = policies {
         keyspace.adopt_policies(real);
     }
-    let mut apart = Locked::new(&keyspace, Database(0), now, &mut stage);
+    let mut apart = Locked::new(&keyspace, Database(0), now, &mut write_batch);
     apart.lock_all();
     for ((database, key, copy), actors) in copies.iter().zip(&numbers) {
         apart.database = *database;

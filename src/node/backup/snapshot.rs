@@ -159,18 +159,18 @@ impl Node {
     }
 
     fn authoritative_seats(&self) -> Seats {
-        let view = self.view.load();
+        let routing = self.routing();
         let ids = self
             .keyspace
             .partition_ids()
             .filter(|id| self.is_authoritative(*id));
-        ids.map(|id| (id, view.seats.promised(id))).collect()
+        ids.map(|id| (id, routing.seats.promised(id))).collect()
     }
 
     /// Checks that the pause still lasts and that no seat has moved. A single node freezes atomically without a pause.
     fn paused_seats(&self, id: u64) -> Result<Vec<PartitionId>, String> {
         let paused_by = self.snapshots.paused_by.lock();
-        let lasts = self.has_pause_lease() || self.view.load().alone;
+        let lasts = self.has_pause_lease() || self.routing().alone;
         let (_, seats) = paused_by
             .as_ref()
             .filter(|it| it.0 == id && lasts)
@@ -183,8 +183,8 @@ impl Node {
 
     fn begin_pause(&self, id: u64, lease_ms: u64) -> Result<(), String> {
         // An undelivered hint for a reachable node may hold an acknowledged write that the seat lacks.
-        let (view, kept) = (self.view.load(), self.keyspace.handoff.kept());
-        let mut up = view.nodes.iter().filter(|it| it.reachable && !it.gone);
+        let (routing, kept) = (self.routing(), self.keyspace.handoff.kept());
+        let mut up = routing.nodes.iter().filter(|it| it.reachable && !it.gone);
         if let Some(owner) = up.find(|it| kept.get(&it.id).is_some_and(|kept| kept.hints > 0)) {
             return Err(format!(
                 "hints for {} have not been delivered yet",

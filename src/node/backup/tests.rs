@@ -78,8 +78,8 @@ fn a_record_from_the_future_is_restored_only_with_anew() {
     let (mut record, mut saved) = (Vec::new(), Vec::new());
     record::encode_simple(&written, &mut record);
     portable::encode(&record, &table(), &mut saved).expect("a record");
-    let mut stage = WriteBatch::unlogged();
-    let mut keys = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+    let mut write_batch = WriteBatch::unlogged();
+    let mut keys = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
     keys.lock_one(b"k");
     assert!(node.restore(&mut keys, b"k", &saved).is_err());
     let written = node.write_anew(&mut keys, b"k", &[&saved]);
@@ -104,9 +104,9 @@ fn a_partly_loaded_set_is_backed_up_in_full() {
         .expect("a runtime");
     let add = |members: Range<u32>| loop {
         let names: Vec<String> = members.clone().map(|n| format!("member-{n}")).collect();
-        let mut stage = node.keyspace.stage(true);
+        let mut write_batch = node.keyspace.write_batch(true);
         let now = node.clock.wall();
-        let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+        let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
         locked.lock_one(b"s");
         let cells = names.iter().map(|name| (Kind::Set, name.as_bytes()));
         if locked.lacks_cells(b"s", cells) {
@@ -120,8 +120,12 @@ fn a_partly_loaded_set_is_backed_up_in_full() {
         }
         drop(set);
         drop(locked);
-        node.keyspace.add_sums(stage.table_bytes, stage.dirty_bytes);
-        assert_eq!(runtime.block_on(node.commit(&mut stage)), Committed::Yes);
+        node.keyspace
+            .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
+        assert_eq!(
+            runtime.block_on(node.commit(&mut write_batch)),
+            Committed::Yes
+        );
         return;
     };
     add(0..2_000);
@@ -175,8 +179,13 @@ fn a_folded_counter_is_not_merged_over_increments_that_it_would_hide() {
     let mut config = Config::default();
     config.storage.engine = Engine::Memory;
     let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
-    let mut stage = WriteBatch::unlogged();
-    let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), &mut stage);
+    let mut write_batch = WriteBatch::unlogged();
+    let mut keys = Locked::new(
+        &node.keyspace,
+        Database(0),
+        node.clock.wall(),
+        &mut write_batch,
+    );
     keys.lock_all();
     keys.increment(b"used", |_: &[u8]| Ok::<_, Refusal>(100))
         .expect("a counter");

@@ -44,16 +44,16 @@ fn canonical(host: IpAddr) -> IpAddr {
 }
 
 /// Whether the reachable nodes of this zone meet the quorums of some local policy, in every partition.
-pub(crate) fn serves_zone(view: &RoutingTable, policies: &Policies) -> bool {
+pub(crate) fn serves_zone(routing: &RoutingTable, policies: &Policies) -> bool {
     let local = policies
         .iter()
         .filter(|(_, it)| it.writes == Some(Writes::Local));
-    let mut quorums = local.map(|(_, it)| (it.r.unwrap_or(view.r), it.w.unwrap_or(view.w)));
-    view.has_sites()
+    let mut quorums = local.map(|(_, it)| (it.r.unwrap_or(routing.r), it.w.unwrap_or(routing.w)));
+    routing.has_sites()
         && quorums.any(|(r, w)| {
-            view.zone_routes().all(|route| {
+            routing.zone_routes().all(|route| {
                 let needed = usize::from(r.max(w)).min(route.owners.len());
-                view.owners_up(route) >= needed.max(1)
+                routing.owners_up(route) >= needed.max(1)
             })
         })
 }
@@ -61,20 +61,20 @@ pub(crate) fn serves_zone(view: &RoutingTable, policies: &Policies) -> bool {
 /// Whether this node lacks a default quorum, and the members that it cannot reach would serve clients better. With
 /// exactly half of the members, that holds only if every partition lacks a quorum. A site that serves alone is not
 /// cut off.
-pub(crate) fn is_cut_off(view: &RoutingTable) -> bool {
-    if view.serves_zone {
+pub(crate) fn is_cut_off(routing: &RoutingTable) -> bool {
+    if routing.serves_zone {
         return false;
     }
-    let members = view.nodes.iter().filter(|it| it.member && !it.gone);
+    let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
     let up = members.clone().filter(|it| it.reachable).count();
     let down = members.count() - up;
     let lacks_quorum = |route: &Route| {
-        view.owners_up(route) < usize::from(view.r) || route.short_of(view.w).is_some()
+        routing.owners_up(route) < usize::from(routing.r) || route.short_of(routing.w).is_some()
     };
     if down > up {
-        return view.routes.iter().any(lacks_quorum);
+        return routing.routes.iter().any(lacks_quorum);
     }
-    down == up && down > 0 && view.routes.iter().all(lacks_quorum)
+    down == up && down > 0 && routing.routes.iter().all(lacks_quorum)
 }
 
 fn is_operator(client: &ClientHandle) -> bool {
@@ -99,7 +99,7 @@ pub(crate) fn closing_fault(node: &Node, client: &ClientHandle) -> Option<Fault>
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
     let fault = match node.isolation.fault(rerouted_ms, node.mono_ms())? {
         // The routing table is newer than the last observation.
-        Fault::Failover if is_cut_off(&node.view.load()) => Fault::Own,
+        Fault::Failover if is_cut_off(&node.routing()) => Fault::Own,
         fault => fault,
     };
     node.isolation.closes_silently(client).then_some(fault)
@@ -212,7 +212,7 @@ impl Node {
     pub(crate) fn watch_isolation(&self) {
         let closes = self.config.load().client.closes_when_cut_off;
         self.isolation.closes.store(closes, Relaxed);
-        let is_cut_off = is_cut_off(&self.view.load());
+        let is_cut_off = is_cut_off(&self.routing());
         if !self.isolation.observe(is_cut_off, self.mono_ms()) {
             return;
         }
@@ -236,23 +236,23 @@ pub(crate) mod tests {
 
     /// The first of three nodes, which reaches no other.
     pub(crate) fn cut_off() -> RoutingTable {
-        let mut view = three_nodes();
-        (view.n, view.widest, view.r, view.w) = (3, 3, 2, 2);
-        view.nodes[1].reachable = false;
-        view.nodes[2].reachable = false;
-        view
+        let mut routing = three_nodes();
+        (routing.n, routing.widest, routing.r, routing.w) = (3, 3, 2, 2);
+        routing.nodes[1].reachable = false;
+        routing.nodes[2].reachable = false;
+        routing
     }
 
     #[test]
     fn only_a_minority_without_a_quorum_is_cut_off() {
-        let mut view = cut_off();
-        assert!(is_cut_off(&view));
-        (view.r, view.w) = (1, 1);
-        assert!(!is_cut_off(&view));
-        view.r = 3;
-        assert!(is_cut_off(&view));
-        view.nodes[1].reachable = true;
-        assert!(!is_cut_off(&view));
+        let mut routing = cut_off();
+        assert!(is_cut_off(&routing));
+        (routing.r, routing.w) = (1, 1);
+        assert!(!is_cut_off(&routing));
+        routing.r = 3;
+        assert!(is_cut_off(&routing));
+        routing.nodes[1].reachable = true;
+        assert!(!is_cut_off(&routing));
     }
 
     #[test]

@@ -100,8 +100,8 @@ impl Subscribers for Bus<'_> {
                 .messages
                 .closed_subscribers
                 .fetch_add(clients, Relaxed);
-            let view = self.0.view.load();
-            let known = view.nodes.iter().find(|it| it.id == node);
+            let routing = self.0.routing();
+            let known = routing.nodes.iter().find(|it| it.id == node);
             let node = known.map_or_else(|| node.to_string(), |it| it.name.clone());
             tracing::warn!(
                 clients,
@@ -123,9 +123,9 @@ impl Bus<'_> {
     /// Accepts the message of a PUBLISH or SPUBLISH command. `None`: the node has already told its peers that it stops.
     pub(crate) fn publish(self, command: Argv<'_>, is_sharded: bool) -> Option<Published> {
         let [channel, payload] = [1, 2].map(|at| command.get(at).unwrap_or_default());
-        let view = self.0.view.load();
-        let peers = view.nodes.iter().skip(1);
-        if view.alone && peers.clone().all(|it| it.gone) {
+        let routing = self.0.routing();
+        let peers = routing.nodes.iter().skip(1);
+        if routing.alone && peers.clone().all(|it| it.gone) {
             let receivers = self.0.pubsub.deliver(channel, payload, is_sharded);
             return Some(Published {
                 receivers,
@@ -204,8 +204,8 @@ impl Bus<'_> {
     }
 
     pub(crate) fn peers(self) -> Vec<Peer> {
-        let view = self.0.view.load();
-        let others = (0..).map(NodeIndex).zip(&view.nodes).skip(1);
+        let routing = self.0.routing();
+        let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
         let peer = |(index, known): (NodeIndex, &NodeInfo)| Peer {
             id: known.id,
             actor: self.0.pulses.announced(index),

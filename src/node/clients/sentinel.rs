@@ -21,7 +21,7 @@ pub(super) const CHANNELS: [&str; 3] = [SWITCH, REPLICA_DOWN, REPLICA_UP];
 /// The sentinels of one routing table, for the clients of the plain port or of the TLS port.
 #[derive(Clone, Copy)]
 pub(crate) struct Sentinels<'a> {
-    pub(crate) view: &'a RoutingTable,
+    pub(crate) routing: &'a RoutingTable,
     pub(crate) has_tls: bool,
 }
 
@@ -51,8 +51,8 @@ impl<'a> Sentinels<'a> {
     /// The members that have an address for these clients, reachable or not. Until this node has a layout, it treats
     /// every known node as a member.
     pub(crate) fn all(self) -> impl Iterator<Item = &'a NodeInfo> {
-        let is_starting = !self.view.has_layout();
-        self.view.nodes.iter().filter(move |it| {
+        let is_starting = !self.routing.has_layout();
+        self.routing.nodes.iter().filter(move |it| {
             (it.member || is_starting) && !it.gone && !self.address_text(it).is_empty()
         })
     }
@@ -61,7 +61,7 @@ impl<'a> Sentinels<'a> {
     ///
     /// A node that is cut off names the members that it cannot reach, because some clients ask only one sentinel.
     fn ranked(self, name: &str) -> Vec<&'a NodeInfo> {
-        let is_cut_off = is_cut_off(self.view);
+        let is_cut_off = is_cut_off(self.routing);
         let mut ranked: Vec<_> = self.all().filter(|it| it.reachable != is_cut_off).collect();
         ranked.cold_sort_by_key(|known| {
             let is_unfit = known.read_rank().0 || known.condition.is_read_only;
@@ -80,7 +80,7 @@ impl<'a> Sentinels<'a> {
 
     /// Whether clients should avoid a member because it is in another site.
     pub(crate) fn is_remote(self, known: &NodeInfo) -> bool {
-        self.view.serves_zone && known.condition.is_in_other_zone
+        self.routing.serves_zone && known.condition.is_in_other_zone
     }
 
     /// The master, followed by its replicas. This node is among them only if it is ready.
@@ -136,9 +136,9 @@ pub(crate) fn reported_master(node: &Node, client: &ClientHandle) -> Option<(Str
     if port == 0 || port != config.client.replica_port {
         return None;
     }
-    let (view, own) = (node.view.load(), config.client_address());
+    let (routing, own) = (node.routing(), config.client_address());
     let sentinels = Sentinels {
-        view: &view,
+        routing: &routing,
         has_tls: config.is_tls_port(port),
     };
     let name = config.client.sentinel_names.first();
@@ -158,7 +158,7 @@ pub(crate) fn announce_switches(node: &Node, before: &RoutingTable, next: &Routi
     let config = node.config.load();
     let names = config.client.sentinel_names.iter();
     for (name, has_tls) in names.flat_map(|name| [(name, false), (name, true)]) {
-        let [before, next] = [before, next].map(|view| Sentinels { view, has_tls });
+        let [before, next] = [before, next].map(|routing| Sentinels { routing, has_tls });
         let is_for = |client: &ClientHandle| config.is_tls_port(client.local.port()) == has_tls;
         for (channel, message) in next.events(name, &before.ranked(name), &next.ranked(name)) {
             // Without Sentinel clients, the events of replicas would only disturb subscribers of `*`.
@@ -175,33 +175,33 @@ mod tests {
     use super::*;
     use crate::node::clients::slot_map::tests::three_nodes;
 
-    fn master(view: &RoutingTable, has_tls: bool) -> Option<u128> {
-        let ranked = Sentinels { view, has_tls }.ranked("mymaster");
+    fn master(routing: &RoutingTable, has_tls: bool) -> Option<u128> {
+        let ranked = Sentinels { routing, has_tls }.ranked("mymaster");
         ranked.first().map(|known| known.id.0)
     }
 
     #[test]
     fn all_nodes_choose_the_same_master_and_prefer_a_ready_one() {
-        let mut view = three_nodes();
-        let first = master(&view, false);
-        view.nodes.reverse();
-        assert_eq!(master(&view, false), first);
-        for known in &mut view.nodes {
+        let mut routing = three_nodes();
+        let first = master(&routing, false);
+        routing.nodes.reverse();
+        assert_eq!(master(&routing, false), first);
+        for known in &mut routing.nodes {
             known.drained = Some(known.id.0) == first;
         }
-        assert_ne!(master(&view, false), first);
-        for known in &mut view.nodes {
+        assert_ne!(master(&routing, false), first);
+        for known in &mut routing.nodes {
             known.reachable = known.drained;
         }
-        assert_eq!(master(&view, false), first);
+        assert_eq!(master(&routing, false), first);
     }
 
     #[test]
     fn changes_of_the_master_and_its_replicas_are_announced() {
-        let view = three_nodes();
-        let [a, b, c] = [0, 1, 2].map(|number| &view.nodes[number]);
+        let routing = three_nodes();
+        let [a, b, c] = [0, 1, 2].map(|number| &routing.nodes[number]);
         let sentinels = Sentinels {
-            view: &view,
+            routing: &routing,
             has_tls: false,
         };
         let replica = "slave 10.0.0.2:6379 10.0.0.2 6379 @ m 10.0.0.0 6379".to_owned();
@@ -223,12 +223,12 @@ mod tests {
 
     #[test]
     fn a_client_gets_a_port_of_its_own_kind() {
-        let mut view = three_nodes();
-        assert_eq!(master(&view, true), None);
-        for known in &mut view.nodes[..2] {
+        let mut routing = three_nodes();
+        assert_eq!(master(&routing, true), None);
+        for known in &mut routing.nodes[..2] {
             known.tls_address = known.client_address.clone();
         }
-        assert_eq!(master(&view, false), Some(3));
-        assert!(matches!(master(&view, true), Some(1 | 2)));
+        assert_eq!(master(&routing, false), Some(3));
+        assert!(matches!(master(&routing, true), Some(1 | 2)));
     }
 }

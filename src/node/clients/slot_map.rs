@@ -163,7 +163,7 @@ impl Handovers {
         if !SlotMap(before).serves(NodeIndex::ME) {
             return;
         }
-        let is_mine = |view, partition| SlotMap(view).primary(partition) == NodeIndex::ME;
+        let is_mine = |routing, partition| SlotMap(routing).primary(partition) == NodeIndex::ME;
         let partitions = (0..next.routes.len() as u16).map(PartitionId);
         let lost = partitions.filter(|it| is_mine(before, *it) && !is_mine(next, *it));
         self.0.lock().extend(lost.map(|it| (it, now_ms)));
@@ -193,31 +193,31 @@ pub(crate) mod tests {
 
     /// Three nodes that own all 16 partitions, and take turns as seats.
     pub(crate) fn three_nodes() -> RoutingTable {
-        let mut view = RoutingTable::alone(NodeId(1), 16);
+        let mut routing = RoutingTable::alone(NodeId(1), 16);
         let node = |number: u16| NodeInfo {
             id: NodeId(u128::from(number) + 1),
             client_address: format!("10.0.0.{number}:6379"),
             cluster_address: format!("10.0.0.{number}:7000"),
-            ..view.nodes[0].clone()
+            ..routing.nodes[0].clone()
         };
-        view.nodes = (0..3).map(node).collect();
+        routing.nodes = (0..3).map(node).collect();
         let route = |number: u16| Route {
             owners: (0..3).map(|it| NodeIndex((number + it) % 3)).collect(),
             seat: Some(NodeIndex(number % 3)),
             mine: true,
             ..Route::default()
         };
-        view.routes = (0..16).map(route).collect();
-        view
+        routing.routes = (0..16).map(route).collect();
+        routing
     }
 
     #[test]
     fn a_site_that_serves_alone_lists_only_its_own_nodes() {
-        let mut view = three_nodes();
-        view.nodes[2].condition.is_in_other_zone = true;
+        let mut routing = three_nodes();
+        routing.nodes[2].condition.is_in_other_zone = true;
         for serves_zone in [false, true] {
-            view.serves_zone = serves_zone;
-            let (map, remote) = (SlotMap(&view), NodeIndex(2));
+            routing.serves_zone = serves_zone;
+            let (map, remote) = (SlotMap(&routing), NodeIndex(2));
             let names = |it: &SlotRange| it.primary == remote || it.replicas.contains(&remote);
             assert_ne!(map.ranges().iter().any(names), serves_zone);
             assert_ne!(map.nodes().any(|(it, _)| it == remote), serves_zone);
@@ -226,8 +226,8 @@ pub(crate) mod tests {
 
     #[test]
     fn every_slot_is_listed_once_and_every_node_first_as_a_primary() {
-        let view = three_nodes();
-        let mut ranges = SlotMap(&view).ranges_by_role();
+        let routing = three_nodes();
+        let mut ranges = SlotMap(&routing).ranges_by_role();
         for (range, number) in ranges.iter().zip(0..3) {
             assert_eq!(range.primary, NodeIndex(number));
             assert_eq!(range.replicas, [range.primary; 2]);
@@ -240,24 +240,24 @@ pub(crate) mod tests {
 
     #[test]
     fn a_node_that_clients_cannot_reach_has_no_slots() {
-        let mut view = three_nodes();
-        view.nodes[1].reachable = false;
-        view.nodes[2].cluster_address.clear();
-        assert_eq!(SlotMap(&view).slots_of(NodeIndex::ME), [(0, SLOTS - 1)]);
-        assert_eq!(SlotMap(&view).ranges_by_role()[0].replicas, []);
+        let mut routing = three_nodes();
+        routing.nodes[1].reachable = false;
+        routing.nodes[2].cluster_address.clear();
+        assert_eq!(SlotMap(&routing).slots_of(NodeIndex::ME), [(0, SLOTS - 1)]);
+        assert_eq!(SlotMap(&routing).ranges_by_role()[0].replicas, []);
     }
 
     #[test]
     fn gathered_seats_do_not_change_the_map() {
-        let (spread, mut view) = (three_nodes(), three_nodes());
+        let (spread, mut routing) = (three_nodes(), three_nodes());
         let gather = |route: &Route| Route {
             seat: Some(NodeIndex(1)),
             ..route.clone()
         };
-        view.routes = spread.routes.iter().map(gather).collect();
-        assert_eq!(SlotMap(&view).slots_of(NodeIndex(1)), [(0, SLOTS - 1)]);
-        view.gathered_on = Some(NodeIndex(1));
-        assert_eq!(SlotMap(&view).ranges(), SlotMap(&spread).ranges());
+        routing.routes = spread.routes.iter().map(gather).collect();
+        assert_eq!(SlotMap(&routing).slots_of(NodeIndex(1)), [(0, SLOTS - 1)]);
+        routing.gathered_on = Some(NodeIndex(1));
+        assert_eq!(SlotMap(&routing).ranges(), SlotMap(&spread).ranges());
     }
 
     #[test]

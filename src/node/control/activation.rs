@@ -143,11 +143,11 @@ impl Activation {
 impl Node {
     /// Answers a poll, which may bring a new task.
     pub(crate) fn activation_report(&self, task: Option<Task>) -> Report {
-        let (activation, view) = (&self.facts.activation, self.view.load());
+        let (activation, routing) = (&self.facts.activation, self.routing());
         let (task, is_done) = activation.assign(task);
         // Read before `is_unsaved`, which the control task sets before it applies a fact.
         let versions = activation.versions();
-        let mut members: Vec<_> = view
+        let mut members: Vec<_> = routing
             .nodes
             .iter()
             .filter(|it| !it.gone)
@@ -158,10 +158,13 @@ impl Node {
             (self.durable.is_none(), "has no disk"),
             (self.facts.is_unsaved(), "cannot save the cluster's state"),
             (
-                !view.has_layout() || view.layout != view.written,
+                !routing.has_layout() || routing.layout != routing.written,
                 "is changing its layout",
             ),
-            (!self.wholeness.lacking(&view).is_empty(), "is rebuilding"),
+            (
+                !self.wholeness.lacking(&routing).is_empty(),
+                "is rebuilding",
+            ),
             (
                 self.keyspace.floors.retirement.connected_actors().is_none(),
                 "is still connected to a process that has ended",
@@ -172,7 +175,7 @@ impl Node {
             actor: own_actor(&self.keyspace),
             basis: Basis {
                 versions,
-                layout: view.layout,
+                layout: routing.layout,
                 members,
             },
             has_disk: self.durable.is_some(),

@@ -31,8 +31,8 @@ fn problem(policy: &Policy, config: &Config) -> Option<String> {
     .problem(config)
 }
 
-fn zones(view: &RoutingTable) -> BTreeSet<&str> {
-    let members = view.nodes.iter().filter(|it| it.linked && !it.gone);
+fn zones(routing: &RoutingTable) -> BTreeSet<&str> {
+    let members = routing.nodes.iter().filter(|it| it.linked && !it.gone);
     members.map(|it| it.zone.as_str()).collect()
 }
 
@@ -43,14 +43,14 @@ fn no_owner(zone: &str) -> String {
     )
 }
 
-fn require_owner(view: &RoutingTable, zone: &str) -> Result<(), String> {
+fn require_owner(routing: &RoutingTable, zone: &str) -> Result<(), String> {
     let has_owner = |route: &Route| {
         route
             .keepers()
-            .filter_map(|it| view.node(it))
+            .filter_map(|it| routing.node(it))
             .any(|it| it.zone == zone)
     };
-    if view.routes.iter().all(has_owner) {
+    if routing.routes.iter().all(has_owner) {
         Ok(())
     } else {
         Err(no_owner(zone))
@@ -61,7 +61,7 @@ impl Node {
     pub(crate) fn policy_rules(&self) -> PolicyRules {
         PolicyRules {
             config: self.config.load_full(),
-            view: self.view.load_full(),
+            routing: self.shared_routing(),
             policies: self.keyspace.policies.load_full(),
         }
     }
@@ -70,7 +70,7 @@ impl Node {
 /// The rules, applied to a node's current settings, routing table and policies. Each error is the reply to the client.
 pub(crate) struct PolicyRules {
     config: Arc<Config>,
-    view: Arc<RoutingTable>,
+    routing: Arc<RoutingTable>,
     policies: Arc<Policies>,
 }
 
@@ -83,15 +83,15 @@ impl PolicyRules {
         if policy.writes != Some(Writes::Local) {
             return Ok(());
         }
-        zones(&self.view)
+        zones(&self.routing)
             .into_iter()
-            .try_for_each(|zone| require_owner(&self.view, zone))
+            .try_for_each(|zone| require_owner(&self.routing, zone))
     }
 
     /// Checks that this node's zone can coordinate every key.
     pub(crate) fn check_own_zone(&self) -> Result<(), String> {
-        let me = self.view.nodes.first();
-        me.map_or(Ok(()), |me| require_owner(&self.view, &me.zone))
+        let me = self.routing.nodes.first();
+        me.map_or(Ok(()), |me| require_owner(&self.routing, &me.zone))
     }
 
     /// Checks that enough members are present for the keys of `prefix` to become strong, or to become ordinary.
@@ -109,24 +109,28 @@ impl PolicyRules {
 
     pub(crate) fn require_all_members(&self) -> Result<(), String> {
         let is_absent = |it: &&NodeInfo| !(it.gone || it.reachable && it.linked);
-        self.view.nodes.iter().find(is_absent).map_or(Ok(()), |it| {
-            let (name, state) = (
-                &it.name,
-                if it.linked {
-                    "is unreachable"
-                } else {
-                    "is not in the layout"
-                },
-            );
-            Err(format!(
-                "TRYAGAIN STRONG needs every member, but {name} {state}; nothing was changed"
-            ))
-        })
+        self.routing
+            .nodes
+            .iter()
+            .find(is_absent)
+            .map_or(Ok(()), |it| {
+                let (name, state) = (
+                    &it.name,
+                    if it.linked {
+                        "is unreachable"
+                    } else {
+                        "is not in the layout"
+                    },
+                );
+                Err(format!(
+                    "TRYAGAIN STRONG needs every member, but {name} {state}; nothing was changed"
+                ))
+            })
     }
 
     /// A minority must not begin ordinary writes while the majority still reports the policy as active.
     fn require_majority(&self) -> Result<(), String> {
-        let members = self.view.nodes.iter().filter(|it| it.member && !it.gone);
+        let members = self.routing.nodes.iter().filter(|it| it.member && !it.gone);
         let (all, up) = (
             members.clone().count(),
             members.filter(|it| it.reachable).count(),
@@ -152,7 +156,7 @@ impl PolicyRules {
                 ));
             }
         }
-        let (n, zones) = (next.cluster.n, zones(&self.view).len());
+        let (n, zones) = (next.cluster.n, zones(&self.routing).len());
         if policies.has_local() && n < before.cluster.n && usize::from(n) < zones {
             return Err(format!(
                 "ERR CONFIG SET failed - WRITES LOCAL needs an owner in each of {zones} zones, but cluster.n is {n}"

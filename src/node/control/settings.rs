@@ -194,7 +194,7 @@ impl Node {
     /// Checks that every member supports a namespace. The error is the reply to the client.
     pub(crate) fn require_namespace(&self, namespace: Namespace) -> Result<(), String> {
         let capability = namespace.spec().capability;
-        capability.map_or(Ok(()), |it| self.view.load().require(it))
+        capability.map_or(Ok(()), |it| self.routing().require(it))
     }
 
     /// Queues the cluster-wide settings that differ between two configurations.

@@ -370,7 +370,7 @@ mod tests {
     }
 
     fn invited(fixture: &mut Fixture) -> Vec<u64> {
-        let invited = fixture.stage.invited.drain(..);
+        let invited = fixture.write_batch.invited.drain(..);
         invited.map(|waiter| waiter.client).collect()
     }
 
@@ -430,7 +430,7 @@ mod tests {
                 let later = WallMs(fixture.now.0 + 2_000);
                 crate::node::keyspace::expiry::reap_due(
                     &fixture.keyspace,
-                    &mut fixture.stage,
+                    &mut fixture.write_batch,
                     later,
                     10,
                     &mut Vec::new(),

@@ -73,8 +73,9 @@ impl Candidate {
 
 /// The bytes that count against the limit, with those that this worker has not yet published.
 #[inline]
-pub(in crate::node) fn used_bytes(keyspace: &Keyspace, stage: &WriteBatch) -> u64 {
-    (keyspace.sums.table_bytes.load(Ordering::Relaxed) + stage.table_bytes as i64).max(0) as u64
+pub(in crate::node) fn used_bytes(keyspace: &Keyspace, write_batch: &WriteBatch) -> u64 {
+    (keyspace.sums.table_bytes.load(Ordering::Relaxed) + write_batch.table_bytes as i64).max(0)
+        as u64
 }
 
 impl Keyspace {
@@ -102,14 +103,14 @@ pub enum Room {
 /// the next write.
 pub fn evict_until(
     keyspace: &Keyspace,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     sampler: &mut Sampler,
     (bound, most): (u64, usize),
 ) -> Room {
     let policy = keyspace.eviction.policy();
     let (mut evicted, mut failures, mut is_crowded) = (0, 0, false);
     loop {
-        if used_bytes(keyspace, stage) <= bound {
+        if used_bytes(keyspace, write_batch) <= bound {
             return Room::Enough;
         }
         if failures > TRIES && keyspace.long_scripts.any_holder().is_some() {
@@ -125,11 +126,12 @@ pub fn evict_until(
         let reach = Reach::after(failures);
         let dead = keyspace.sums.dead.load(Ordering::Relaxed);
         is_crowded |= dead.saturating_mul(DEAD_BYTES) > bound / DEAD_SHARE;
-        if is_crowded && forget_oldest(keyspace, stage, sampler, Reach::Somewhere)
-            || evict_one(keyspace, stage, sampler, reach)
+        if is_crowded && forget_oldest(keyspace, write_batch, sampler, Reach::Somewhere)
+            || evict_one(keyspace, write_batch, sampler, reach)
         {
             (evicted, failures) = (evicted + 1, 0);
-        } else if reach == Reach::Everywhere && forget_oldest(keyspace, stage, sampler, reach) {
+        } else if reach == Reach::Everywhere && forget_oldest(keyspace, write_batch, sampler, reach)
+        {
             // No live key can be evicted, so drop tombstones instead of refusing the write. `is_crowded` makes the next
             // iterations try them first.
             (evicted, failures, is_crowded) = (evicted + 1, 0, true);
@@ -161,7 +163,7 @@ impl Reach {
 /// Drops the oldest tombstone of some partition, even if an owner has not seen it.
 fn forget_oldest(
     keyspace: &Keyspace,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     sampler: &mut Sampler,
     reach: Reach,
 ) -> bool {
@@ -173,19 +175,19 @@ fn forget_oldest(
     };
     let ids = (first..partitions).chain(0..first).map(PartitionId);
     ids.take(asked)
-        .any(|id| forget_first(keyspace, stage, id, Hlc(u64::MAX), None))
+        .any(|id| forget_first(keyspace, write_batch, id, Hlc(u64::MAX), None))
 }
 
 fn evict_one(
     keyspace: &Keyspace,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     sampler: &mut Sampler,
     reach: Reach,
 ) -> bool {
     Search::anywhere(keyspace, sampler, reach).is_some_and(|chosen| {
         let key = (chosen.database, chosen.token, &*chosen.key);
         let partition = keyspace.lock_unless_busy(chosen.id);
-        partition.is_ok_and(|mut partition| drop_key(keyspace, &mut partition, stage, key))
+        partition.is_ok_and(|mut partition| drop_key(keyspace, &mut partition, write_batch, key))
     })
 }
 
@@ -326,7 +328,7 @@ fn expiry_of(space: &Space, slot: &Slot) -> Option<WallMs> {
 
 /// Drops the local copy of a long-expired collection. The seat may have evicted its own copy, and would then never
 /// delete it.
-pub fn drop_overdue(keyspace: &Keyspace, stage: &mut WriteBatch, overdue: &Overdue) {
+pub fn drop_overdue(keyspace: &Keyspace, write_batch: &mut WriteBatch, overdue: &Overdue) {
     let mut partition = keyspace.lock(overdue.partition);
     let token = keyspace.place(&overdue.key).token;
     let space = partition.space_mut(overdue.database);
@@ -343,7 +345,7 @@ pub fn drop_overdue(keyspace: &Keyspace, stage: &mut WriteBatch, overdue: &Overd
     drop_key(
         keyspace,
         &mut partition,
-        stage,
+        write_batch,
         (overdue.database, token, &overdue.key),
     );
 }
@@ -352,7 +354,7 @@ pub fn drop_overdue(keyspace: &Keyspace, stage: &mut WriteBatch, overdue: &Overd
 fn drop_key(
     keyspace: &Keyspace,
     partition: &mut Partition,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     (database, token, key): (Database, Token, &[u8]),
 ) -> bool {
     let space = partition.space_mut(database);
@@ -366,12 +368,12 @@ fn drop_key(
     };
     unindex(&mut space.expiring, &gone, token);
     space.keys = space.keys.saturating_sub(1);
-    stage.table_bytes -= gone.bytes() as isize;
+    write_batch.table_bytes -= gone.bytes() as isize;
     let last = if let Ok(Peek::Collection(number)) = record::peek(gone.record()) {
         let collection = space.collections.remove(number);
         collection.map_or(Hlc(0), |collection| {
             space.hashes.leave(token, &collection);
-            stage.table_bytes -= collection.settled_bytes() as isize;
+            write_batch.table_bytes -= collection.settled_bytes() as isize;
             if let Some(at) = collection.indexed() {
                 space.expiring.remove(&(at, token));
             }
@@ -391,15 +393,15 @@ fn drop_key(
         }
     };
     partition.last_dropped = Some(partition.last_dropped.map_or(last, |at| at.max(last)));
-    if stage.fanout.is_some() {
+    if write_batch.fanout.is_some() {
         // Other owners still have the key, so the floor must not imply that it was deleted.
         partition.floor = std::sync::Arc::default();
         keyspace.floors.lose();
     }
     keyspace.events.note(EVICTED, database, key);
-    stage.notices.removed(database, key);
+    write_batch.notices.removed(database, key);
     let waiting = &mut partition.space_mut(database).waiting;
-    waiting.removed(key, keyspace.clock.last().wall(), &mut stage.invited);
+    waiting.removed(key, keyspace.clock.last().wall(), &mut write_batch.invited);
     keyspace.sums.evicted_keys.fetch_add(1, Ordering::Relaxed);
     true
 }

@@ -34,15 +34,15 @@ pub(crate) use fields::Expired;
 /// added to `overdue` instead, and checked again later.
 pub fn reap_due(
     keyspace: &Keyspace,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     now: WallMs,
     budget: usize,
     overdue: &mut Vec<Overdue>,
 ) -> usize {
-    let partitions = from_random_start(keyspace, stage);
+    let partitions = from_random_start(keyspace, write_batch);
     let mut pass = ExpiryPass {
         keyspace,
-        stage,
+        write_batch,
         now,
         budget,
         reaped: 0,
@@ -71,17 +71,17 @@ pub fn reap_due(
 /// All partitions, starting at a random one, so that busy ones do not starve the others.
 fn from_random_start(
     keyspace: &Keyspace,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
 ) -> impl Iterator<Item = PartitionId> + use<> {
     let count = keyspace.partition_count();
-    let first = stage.sampler.below(usize::from(count)) as u16;
+    let first = write_batch.sampler.below(usize::from(count)) as u16;
     (first..count).chain(0..first).map(PartitionId)
 }
 
 /// One call of [`reap_due`].
 struct ExpiryPass<'a> {
     keyspace: &'a Keyspace,
-    stage: &'a mut WriteBatch,
+    write_batch: &'a mut WriteBatch,
     now: WallMs,
     /// The most keys to reap or to list as overdue.
     budget: usize,
@@ -110,15 +110,15 @@ impl ExpiryPass<'_> {
                 skipped.push((due, token));
                 continue;
             }
-            let mark = self.stage.notices.mark();
+            let mark = self.write_batch.notices.mark();
             for key in space.table.keys_of(token) {
                 if let Some(since) = space.overdue_since(token, &key, self.now) {
                     // The collection is rechecked until the seat deletes it. Notify clients only the first time.
                     if since == due {
-                        self.stage.notices.removed(database, &key);
+                        self.write_batch.notices.removed(database, &key);
                         space
                             .waiting
-                            .removed(&key, self.now, &mut self.stage.invited);
+                            .removed(&key, self.now, &mut self.write_batch.invited);
                     }
                     self.overdue.push(Overdue {
                         partition: id,
@@ -133,12 +133,12 @@ impl ExpiryPass<'_> {
                         token,
                         key: &key,
                     };
-                    let is_gone = reap(self.keyspace, space, self.stage, &at, self.now);
+                    let is_gone = reap(self.keyspace, space, self.write_batch, &at, self.now);
                     self.reaped += usize::from(is_gone);
                 }
             }
             if self.is_left_to_seat(id, token, due) {
-                self.stage.notices.withdraw(mark);
+                self.write_batch.notices.withdraw(mark);
             }
         }
         for entry in skipped {
@@ -157,7 +157,7 @@ impl ExpiryPass<'_> {
         let is_held = |token| prepared.contains(&LockId { database, token });
         for key in space.check_fields(self.now, self.budget_left(), is_held) {
             // This replica hides the fields from now on, even if the seat removes them later.
-            self.stage.notices.removed(database, &key);
+            self.write_batch.notices.removed(database, &key);
             self.overdue.push(Overdue {
                 partition: id,
                 database,
@@ -170,7 +170,11 @@ impl ExpiryPass<'_> {
     /// Whether only the key's seat, which is another node, must report this expiry to tracking clients.
     fn is_left_to_seat(&self, id: PartitionId, token: Token, expiry: WallMs) -> bool {
         let tracking = &self.keyspace.tracking;
-        let fanout = self.stage.fanout.as_ref().filter(|_| tracking.is_on());
+        let fanout = self
+            .write_batch
+            .fanout
+            .as_ref()
+            .filter(|_| tracking.is_on());
         let seat = fanout.and_then(|it| it.view.route(id).seat);
         seat.is_some_and(|it| it != NodeIndex::ME) && !tracking.may_have_shown(token, expiry)
     }
@@ -189,14 +193,20 @@ impl Locked<'_> {
         if prepared.contains(&LockId { database, token }) {
             return false;
         }
-        let (partition, stage) = self.partition_and_stage(id);
+        let (partition, write_batch) = self.partition_and_write_batch(id);
         let at = ExpiredKey {
             id,
             database,
             token,
             key,
         };
-        let is_gone = reap(keyspace, partition.space_mut(database), stage, &at, now);
+        let is_gone = reap(
+            keyspace,
+            partition.space_mut(database),
+            write_batch,
+            &at,
+            now,
+        );
         let expired = &keyspace.sums.expired_keys;
         expired.fetch_add(u64::from(is_gone), Ordering::Relaxed);
         is_gone
@@ -214,12 +224,12 @@ struct ExpiredKey<'k> {
 fn reap(
     keyspace: &Keyspace,
     space: &mut Space,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     at: &ExpiredKey<'_>,
     now: WallMs,
 ) -> bool {
     space.preserve(at.token, at.key);
-    let Some(found) = space.table.get_mut(at.token, at.key, stage.logged) else {
+    let Some(found) = space.table.get_mut(at.token, at.key, write_batch.logged) else {
         return false;
     };
     if !found.is(entry::COUNTED) || found.is(entry::LOADING | entry::ABSENT) {
@@ -243,17 +253,17 @@ fn reap(
     let (before, was_dirty) = (found.bytes() as isize, found.is(entry::DIRTY));
     found.set_record(encoded.len(), |bytes| bytes.copy_from_slice(&encoded));
     let gone = !decoded.has_value();
-    let dirty = if stage.logged { entry::DIRTY } else { 0 };
+    let dirty = if write_batch.logged { entry::DIRTY } else { 0 };
     let counted = if gone { entry::COUNTED } else { 0 };
     found.change_state(dirty, counted);
     let after = found.bytes() as isize;
-    stage.table_bytes += after - before;
-    if stage.logged {
-        stage.dirty_bytes += after - if was_dirty { before } else { 0 };
+    write_batch.table_bytes += after - before;
+    if write_batch.logged {
+        write_batch.dirty_bytes += after - if was_dirty { before } else { 0 };
     }
     let minted = keyspace.clock.last();
     let change = -i8::from(gone);
-    stage.record(
+    write_batch.record(
         at.id,
         at.database,
         at.token,
@@ -267,7 +277,9 @@ fn reap(
         space.keys = space.keys.saturating_sub(1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
         // In a cluster, queue it by its expiry time, so that all owners drop it together.
-        let ended = decoded.last_deadline().filter(|_| stage.fanout.is_some());
+        let ended = decoded
+            .last_deadline()
+            .filter(|_| write_batch.fanout.is_some());
         let since = ended.map_or(last, |at| last.max(Hlc::from_wall(at)));
         space.dead.push(since, at.token);
     } else if let Some(next) = decoded.last_expiry() {
@@ -303,10 +315,15 @@ pub fn count_dead(keyspace: &Keyspace) {
 
 /// Drops tombstones that the floor covers or, with eviction on, that all owners have. Examines up to `budget`, and
 /// returns the number examined.
-pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: usize) -> usize {
-    let pass = GcPass::new(keyspace, stage.logged, now);
+pub fn forget(
+    keyspace: &Keyspace,
+    write_batch: &mut WriteBatch,
+    now: WallMs,
+    budget: usize,
+) -> usize {
+    let pass = GcPass::new(keyspace, write_batch.logged, now);
     let (mut examined, mut forgotten) = (0, 0);
-    for id in from_random_start(keyspace, stage) {
+    for id in from_random_start(keyspace, write_batch) {
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
             continue;
         };
@@ -320,7 +337,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: 
             {
                 examined += 1;
                 for key in space.table.keys_of(token) {
-                    match forget_one(space, stage, token, &key, |it| rule.may_drop(it)) {
+                    match forget_one(space, write_batch, token, &key, |it| rule.may_drop(it)) {
                         Fate::Forgotten => forgotten += 1,
                         Fate::Alive => {}
                         Fate::Waits => space.dead.push(retry_at, token),
@@ -343,7 +360,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut WriteBatch, now: WallMs, budget: 
 /// finds none up to `until`.
 pub(super) fn forget_first(
     keyspace: &Keyspace,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     id: PartitionId,
     until: Hlc,
     outage: Option<OutageId>,
@@ -365,7 +382,9 @@ pub(super) fn forget_first(
             }
             looked += 1;
             for key in space.table.keys_of(token) {
-                match forget_one(space, stage, token, &key, |it| it.history().last() <= until) {
+                match forget_one(space, write_batch, token, &key, |it| {
+                    it.history().last() <= until
+                }) {
                     Fate::Forgotten => forgotten += 1,
                     Fate::Alive => {}
                     // The key has been deleted again since it was queued.
@@ -394,7 +413,7 @@ pub(super) enum Fate {
 /// Drops the key's record if it is a tombstone and `goes` accepts it.
 pub(super) fn forget_one(
     space: &mut Space,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     token: Token,
     key: &[u8],
     goes: impl Fn(&Record) -> bool,
@@ -422,15 +441,15 @@ pub(super) fn forget_one(
         "GC has dropped a collection with elements"
     );
     space.hashes.toggle(token, gone.record());
-    stage.table_bytes -= gone.bytes() as isize;
-    if stage.logged {
+    write_batch.table_bytes -= gone.bytes() as isize;
+    if write_batch.logged {
         // The marker makes the flusher delete the key from the tree, and is removed afterwards.
         if gone.is(entry::DIRTY) {
-            stage.dirty_bytes -= gone.bytes() as isize;
+            write_batch.dirty_bytes -= gone.bytes() as isize;
         }
         let marker = Entry::marker(key, entry::ABSENT | entry::DIRTY);
-        stage.table_bytes += marker.bytes() as isize;
-        stage.dirty_bytes += marker.bytes() as isize;
+        write_batch.table_bytes += marker.bytes() as isize;
+        write_batch.dirty_bytes += marker.bytes() as isize;
         space.table.insert(token, marker);
     }
     Fate::Forgotten

@@ -39,7 +39,7 @@ impl Keyspace {
 /// A keyspace and the one worker that writes to it.
 pub(in crate::node) struct Fixture {
     pub(in crate::node) keyspace: Arc<Keyspace>,
-    pub(in crate::node) stage: WriteBatch,
+    pub(in crate::node) write_batch: WriteBatch,
     pub(in crate::node) now: WallMs,
 }
 
@@ -66,18 +66,18 @@ impl Fixture {
             complete: true,
         });
         keyspace.floors.horizon.lock().advance(Time::END);
-        let mut stage = keyspace.stage(logged);
-        stage.sampler = Sampler::seeded(1);
+        let mut write_batch = keyspace.write_batch(logged);
+        write_batch.sampler = Sampler::seeded(1);
         Self {
             keyspace,
-            stage,
+            write_batch,
             now: START,
         }
     }
 
     /// Runs `part` with all partitions locked.
     pub(in crate::node) fn run<T>(&mut self, part: impl FnOnce(&mut Locked<'_>) -> T) -> T {
-        let mut locked = Locked::new(&self.keyspace, Database(0), self.now, &mut self.stage);
+        let mut locked = Locked::new(&self.keyspace, Database(0), self.now, &mut self.write_batch);
         locked.lock_all();
         let result = part(&mut locked);
         drop(locked);
@@ -94,7 +94,10 @@ impl Fixture {
 
     /// Adds the batch's size changes to the keyspace's totals.
     pub(in crate::node) fn settle(&mut self) {
-        let (table, dirty) = (&mut self.stage.table_bytes, &mut self.stage.dirty_bytes);
+        let (table, dirty) = (
+            &mut self.write_batch.table_bytes,
+            &mut self.write_batch.dirty_bytes,
+        );
         self.keyspace
             .add_sums(std::mem::take(table), std::mem::take(dirty));
     }
@@ -119,7 +122,7 @@ impl Fixture {
     }
 
     pub(super) fn summaries(&mut self) -> Vec<(Database, DatabaseSummary)> {
-        Locked::new(&self.keyspace, Database(0), self.now, &mut self.stage).summaries()
+        Locked::new(&self.keyspace, Database(0), self.now, &mut self.write_batch).summaries()
     }
 
     /// The memtable's accounted size. Asserts that it equals the size of the entries.

@@ -70,8 +70,8 @@ impl Node {
         locked.lock_all();
         let last = self.keyspace.clock.last();
         let actors = self.keyspace.actors.lock();
-        let view = self.view.load();
-        let peers = (1..view.nodes.len()).filter_map(|place| {
+        let routing = self.routing();
+        let peers = (1..routing.nodes.len()).filter_map(|place| {
             self.pulses
                 .minted(crate::node::replication::routing_table::NodeIndex(
                     place as u16,
@@ -318,17 +318,17 @@ mod tests {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("opens");
-        let mut view = RoutingTable::clone(&node.view.load());
-        let other = view.nodes[0].clone();
-        view.nodes.push(other);
-        node.view.store(Arc::new(view));
+        let mut routing = RoutingTable::clone(&node.routing());
+        let other = routing.nodes[0].clone();
+        routing.nodes.push(other);
+        node.view.store(Arc::new(routing));
         let (peer, former, present) = (NodeIndex(1), Actor(1), Actor(2));
         node.intern_actor(former).expect("there is no log");
         node.pulses.named(peer, former);
         node.pulses.lives(peer, former, Hlc(4));
         let flushed = |theirs: Fixed| {
-            let (now, mut stage) = (node.clock.wall(), WriteBatch::unlogged());
-            let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+            let (now, mut write_batch) = (node.clock.wall(), WriteBatch::unlogged());
+            let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
             let marker = joined(&[node.fix(&mut locked), theirs]);
             let to = marker.into_iter().find(|(actor, _)| *actor == former);
             to.map(|(_, to)| to)

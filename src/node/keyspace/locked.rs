@@ -62,7 +62,7 @@ pub struct Locked<'a> {
     pub database: Database,
     /// The wall-clock time of the current pipeline batch.
     pub now: WallMs,
-    /// The worker's write batch.
+    /// The worker's write batch. The field keeps its released name.
     pub stage: &'a mut WriteBatch,
     /// The access time to record in entries.
     pub(in crate::node) used: Use,
@@ -101,14 +101,14 @@ impl<'a> Locked<'a> {
         keyspace: &'a Keyspace,
         database: Database,
         now: WallMs,
-        stage: &'a mut WriteBatch,
+        write_batch: &'a mut WriteBatch,
     ) -> Self {
         Self {
             keyspace,
             guards: SmallVec::new(),
             database,
             now,
-            stage,
+            stage: write_batch,
             used: keyspace.use_now(),
             no_touch: false,
             last_place: None,
@@ -322,7 +322,7 @@ impl<'a> Locked<'a> {
 
     /// Borrows a locked partition and the write batch together, as a write needs both.
     #[inline]
-    pub(super) fn partition_and_stage(
+    pub(super) fn partition_and_write_batch(
         &mut self,
         id: PartitionId,
     ) -> (&mut Partition, &mut WriteBatch) {

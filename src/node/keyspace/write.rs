@@ -208,8 +208,8 @@ impl Locked<'_> {
     #[inline]
     fn enter(&mut self, write: &Write<'_>, content: impl install::NewRecord) {
         self.changing(write.place, write.key);
-        let (partition, stage) = self.partition_and_stage(write.place.partition);
-        write.apply(partition, stage, content);
+        let (partition, write_batch) = self.partition_and_write_batch(write.place.partition);
+        write.apply(partition, write_batch, content);
         self.changed(write.place, write.key);
     }
 

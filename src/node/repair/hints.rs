@@ -36,7 +36,7 @@ struct Machines {
     /// The missed lists have changed since they were last flushed.
     missed_changed: bool,
     /// The number of the routing table that the machines last received, or 0 before the first step.
-    view: u64,
+    routing: u64,
 }
 
 impl Machines {
@@ -107,7 +107,7 @@ impl Default for Handoff {
             book: HintBook::with_faults(hint_limits(), Owners::default(), hint_faults()),
             missed: MissedList::new(MissedLimits::default(), Owners::default()),
             missed_changed: false,
-            view: 0,
+            routing: 0,
         }))
     }
 }
@@ -134,13 +134,13 @@ impl Handoff {
 
     /// Stores a hint, and adds its log entry to the batch. Returns false if it is refused, and so must not count toward
     /// W.
-    pub fn take(&self, hint: Hint, stage: &mut WriteBatch) -> bool {
+    pub fn take(&self, hint: Hint, write_batch: &mut WriteBatch) -> bool {
         match self.0.lock().book.take(hint) {
             Taken::Stored(entry) => {
                 let mut bytes = Vec::new();
                 encode_entry(&entry, &mut bytes);
                 if !is_planted(Wrong::HintCountsAtOnce) {
-                    stage.own(EntryKind::HINT, &bytes);
+                    write_batch.own(EntryKind::HINT, &bytes);
                 }
                 true
             }
@@ -149,48 +149,55 @@ impl Handoff {
     }
 
     /// Records missed keys, and adds their log entries to the batch.
-    pub fn note(&self, view: &RoutingTable, noted: &[Missed], stage: &mut WriteBatch) {
+    pub fn note(&self, routing: &RoutingTable, noted: &[Missed], write_batch: &mut WriteBatch) {
         let machines = &mut *self.0.lock();
         let mut bytes = Vec::new();
         if is_planted(Wrong::MissedAreForgotten) {
             return;
         }
         for one in noted {
-            let Some(owner) = view.node(one.owner) else {
+            let Some(owner) = routing.node(one.owner) else {
                 continue;
             };
             let place = (one.partition, one.database, one.token);
             for entry in machines.missed.note(owner.id, place, &one.key) {
                 bytes.clear();
                 missed_keys::encode_entry(&entry, &mut bytes);
-                stage.own(EntryKind::MISSED, &bytes);
+                write_batch.own(EntryKind::MISSED, &bytes);
                 machines.missed_changed = true;
             }
         }
     }
 
     /// Schedules a partition sync with an owner to which a key could not be sent, and adds the log entry to the batch.
-    pub fn note_partition(&self, owner: NodeId, partition: PartitionId, stage: &mut WriteBatch) {
+    pub fn note_partition(
+        &self,
+        owner: NodeId,
+        partition: PartitionId,
+        write_batch: &mut WriteBatch,
+    ) {
         let machines = &mut *self.0.lock();
         let mut bytes = Vec::new();
         let entry = machines.missed.note_partition(owner, partition);
         missed_keys::encode_entry(&entry, &mut bytes);
-        stage.own(EntryKind::MISSED, &bytes);
+        write_batch.own(EntryKind::MISSED, &bytes);
         machines.missed_changed = true;
     }
 
     /// Passes the time, the routing table and the newly reachable peers (`up`) to both machines, and returns their
     /// effects.
-    pub fn step(&self, now: MonoMs, hlc: Hlc, view: &RoutingTable, up: &[NodeIndex]) -> Due {
+    pub fn step(&self, now: MonoMs, hlc: Hlc, routing: &RoutingTable, up: &[NodeIndex]) -> Due {
         let machines = &mut *self.0.lock();
         let mut due = Due::default();
-        let is_start = machines.view == 0;
-        if machines.view != view.number {
-            machines.view = view.number;
-            let owners = owners(view);
+        let is_start = machines.routing == 0;
+        if machines.routing != routing.number {
+            machines.routing = routing.number;
+            let owners = owners(routing);
             let changed = hints::Input::OwnersChanged(owners.clone());
             machines.book.step(now, changed, &mut due.hints);
-            let me = view.node(NodeIndex::ME).map_or(NodeId(0), |node| node.id);
+            let me = routing
+                .node(NodeIndex::ME)
+                .map_or(NodeId(0), |node| node.id);
             let changed = missed_keys::Input::OwnersChanged { owners, me };
             machines.missed.step(now, changed, &mut due.missed);
         }
@@ -203,7 +210,7 @@ impl Handoff {
         }
         for id in up
             .iter()
-            .filter_map(|up| view.node(*up))
+            .filter_map(|up| routing.node(*up))
             .map(|node| node.id)
         {
             let input = hints::Input::BelievedUp(id);
@@ -328,12 +335,12 @@ impl Handoff {
     }
 
     /// Whether all hints and missed keys are for owners that are down, or cannot write.
-    pub(crate) fn is_delivered(&self, view: &RoutingTable) -> bool {
+    pub(crate) fn is_delivered(&self, routing: &RoutingTable) -> bool {
         let machines = self.0.lock();
         let hinted = machines.book.backlogs().map(|(owner, _)| owner);
         let owed = hinted.chain(machines.missed.by_owner().map(|(owner, ..)| owner));
-        owed.filter_map(|owner| view.index_of(owner))
-            .all(|owner| !view.is_reachable(owner) || view.condition(owner).is_read_only)
+        owed.filter_map(|owner| routing.index_of(owner))
+            .all(|owner| !routing.is_reachable(owner) || routing.condition(owner).is_read_only)
     }
 
     /// For INFO and /metrics.
@@ -363,15 +370,15 @@ fn hint_faults() -> HintFaults {
     }
 }
 
-fn owners(view: &RoutingTable) -> Owners {
+fn owners(routing: &RoutingTable) -> Owners {
     let ids = |route: &crate::node::replication::routing_table::Route| {
         let owners = route.keepers();
         owners
-            .filter_map(|owner| view.node(owner))
+            .filter_map(|owner| routing.node(owner))
             .map(|node| node.id)
             .collect()
     };
-    Owners::new(view.written, view.routes.iter().map(ids))
+    Owners::new(routing.written, routing.routes.iter().map(ids))
 }
 
 #[cfg(test)]

@@ -135,26 +135,26 @@ impl Wholeness {
     }
 
     /// The partitions of this node that lack data.
-    pub fn lacking(&self, view: &RoutingTable) -> Vec<PartitionId> {
+    pub fn lacking(&self, routing: &RoutingTable) -> Vec<PartitionId> {
         if !self.is_partial() {
             return Vec::new();
         }
-        let ids = (0..view.routes.len() as u16).map(PartitionId);
-        ids.filter(|id| view.route(*id).kept() && self.lacks(*id))
+        let ids = (0..routing.routes.len() as u16).map(PartitionId);
+        ids.filter(|id| routing.route(*id).kept() && self.lacks(*id))
             .collect()
     }
 
     /// Whether each partition of this node has been synced with its other owners in this zone.
-    pub(crate) fn has_synced_zone(&self, view: &RoutingTable) -> bool {
+    pub(crate) fn has_synced_zone(&self, routing: &RoutingTable) -> bool {
         let guard = self.lost.lock();
         let Some(lost) = &*guard else {
             return true;
         };
-        let routes = (0..).map(PartitionId).zip(view.zone_routes());
+        let routes = (0..).map(PartitionId).zip(routing.zone_routes());
         let mut lacking = routes.filter(|(id, route)| route.kept() && !lost.rebuilt.contains(id));
         lacking.all(|(id, route)| {
             let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
-            let mut others = others.filter_map(|it| view.node(*it));
+            let mut others = others.filter_map(|it| routing.node(*it));
             others.all(|it| {
                 it.gone
                     || lost
@@ -176,20 +176,20 @@ impl Wholeness {
     ///
     /// Partitions that this node is about to own are included, because their old owners wait for them. Owners are
     /// synced one at a time, so that data is not transferred twice.
-    pub fn advance(&self, view: &RoutingTable) -> io::Result<Vec<(PartitionId, NodeId)>> {
+    pub fn advance(&self, routing: &RoutingTable) -> io::Result<Vec<(PartitionId, NodeId)>> {
         let mut wanted = Vec::new();
         let mut guard = self.lost.lock();
         let Some(lost) = &mut *guard else {
             return Ok(wanted);
         };
         let (mut left, before) = (0, lost.rebuilt.len());
-        for id in (0..view.routes.len() as u16).map(PartitionId) {
-            let route = view.route(id);
+        for id in (0..routing.routes.len() as u16).map(PartitionId) {
+            let route = routing.route(id);
             if !route.kept() || lost.rebuilt.contains(&id) {
                 continue;
             }
             let others = route.owners.iter().filter(|owner| **owner != NodeIndex::ME);
-            let others = others.filter_map(|owner| view.node(*owner));
+            let others = others.filter_map(|owner| routing.node(*owner));
             // A removed node's data cannot be recovered, so do not wait for it.
             let others = others.filter(|known| !known.gone);
             let exchanged = lost.exchanged.entry(id).or_default();
@@ -205,11 +205,11 @@ impl Wholeness {
             }
         }
         let mut changed = lost.rebuilt.len() > before;
-        if left == 0 && view.routes.iter().any(Route::kept) {
+        if left == 0 && routing.routes.iter().any(Route::kept) {
             debug_assert!(
                 (0..)
                     .map(PartitionId)
-                    .zip(view.routes.iter())
+                    .zip(routing.routes.iter())
                     .all(|(id, route)| !route.kept() || lost.rebuilt.contains(&id)),
                 "invariant 11: the marker stays until every partition is rebuilt"
             );
@@ -232,19 +232,19 @@ mod tests {
     use super::*;
 
     /// Three owners of two partitions; N = 3, W = 2.
-    fn view(up: [bool; 2]) -> RoutingTable {
-        let mut view = RoutingTable::alone(NodeId(1), 2);
+    fn routing(up: [bool; 2]) -> RoutingTable {
+        let mut routing = RoutingTable::alone(NodeId(1), 2);
         for (place, reachable) in up.into_iter().enumerate() {
-            let mut known = view.nodes[0].clone();
+            let mut known = routing.nodes[0].clone();
             (known.id, known.reachable) = (NodeId(place as u128 + 2), reachable);
-            view.nodes.push(known);
+            routing.nodes.push(known);
             let index = NodeIndex(place as u16 + 1);
-            std::sync::Arc::make_mut(&mut view.routes)
+            std::sync::Arc::make_mut(&mut routing.routes)
                 .iter_mut()
                 .for_each(|route| route.owners.push(index));
         }
-        (view.n, view.w) = (3, 2);
-        view
+        (routing.n, routing.w) = (3, 2);
+        routing
     }
 
     const P: PartitionId = PartitionId(0);
@@ -260,23 +260,23 @@ mod tests {
         assert!(!wholeness.is_partial() && !wholeness.lacks(P));
         wholeness.lose().expect("written");
         assert!(file.exists() && wholeness.lacks(P));
-        let view = view([true, true]);
-        let wanted = wholeness.advance(&view).expect("a file");
+        let routing = routing([true, true]);
+        let wanted = wholeness.advance(&routing).expect("a file");
         assert_eq!(wanted, [(P, B), (Q, B)]);
         for partition in [P, Q] {
             wholeness.exchanged(partition, B);
         }
         // One of the two others may have missed what this node and the other acknowledged.
         assert!(wholeness.lacks(P));
-        let wanted = wholeness.advance(&view).expect("a file");
+        let wanted = wholeness.advance(&routing).expect("a file");
         assert_eq!(wanted, [(P, C), (Q, C)]);
         wholeness.exchanged(P, C);
-        wholeness.advance(&view).expect("a file");
-        assert_eq!(wholeness.lacking(&view), [Q]);
+        wholeness.advance(&routing).expect("a file");
+        assert_eq!(wholeness.lacking(&routing), [Q]);
         // A restart in between does not hide it.
         assert!(Wholeness::new(Some(directory.path().to_owned())).lacks(P));
         wholeness.exchanged(Q, C);
-        assert_eq!(wholeness.advance(&view).expect("a file"), []);
+        assert_eq!(wholeness.advance(&routing).expect("a file"), []);
         assert!(!wholeness.is_partial() && !file.exists());
     }
 
@@ -296,7 +296,7 @@ mod tests {
     fn a_rebuild_waits_for_unreachable_owners_but_not_removed_ones() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
-        let away = view([true, false]);
+        let away = routing([true, false]);
         for partition in [P, Q] {
             wholeness.exchanged(partition, B);
         }
@@ -304,7 +304,7 @@ mod tests {
         assert!(wholeness.is_partial());
         let given_up = Wholeness::new(None);
         given_up.lose().expect("no file");
-        let mut without = view([true, false]);
+        let mut without = routing([true, false]);
         without.nodes[2].gone = true;
         assert_eq!(given_up.advance(&without).expect("no file").len(), 2);
         for partition in [P, Q] {
@@ -315,7 +315,7 @@ mod tests {
             !given_up.is_partial(),
             "nobody waits for who was declared lost"
         );
-        let back = view([true, true]);
+        let back = routing([true, true]);
         assert_eq!(wholeness.advance(&back).expect("no file").len(), 2);
         // All three nodes have restarted without their data.
         wholeness.lose().expect("no file");
@@ -331,12 +331,12 @@ mod tests {
     fn a_rebuild_needs_all_owners_even_if_w_equals_n() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
-        let mut view = view([true, true]);
-        view.w = view.n;
+        let mut routing = routing([true, true]);
+        routing.w = routing.n;
         for partition in [P, Q] {
             wholeness.exchanged(partition, C);
         }
-        let wanted = wholeness.advance(&view).expect("no file");
+        let wanted = wholeness.advance(&routing).expect("no file");
         assert_eq!(wanted, [(P, B), (Q, B)]);
         assert!(wholeness.lacks(P));
     }
@@ -346,18 +346,21 @@ mod tests {
     fn a_joining_node_rebuilds_its_incoming_partitions() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
-        let mut view = view([true, true]);
-        for route in std::sync::Arc::make_mut(&mut view.routes) {
+        let mut routing = routing([true, true]);
+        for route in std::sync::Arc::make_mut(&mut routing.routes) {
             route.mine = false;
             route.owners.retain(|owner| *owner != NodeIndex::ME);
             route.coming.push(NodeIndex::ME);
         }
-        assert_eq!(wholeness.lacking(&view), [P, Q]);
-        assert_eq!(wholeness.advance(&view).expect("no file"), [(P, B), (Q, B)]);
+        assert_eq!(wholeness.lacking(&routing), [P, Q]);
+        assert_eq!(
+            wholeness.advance(&routing).expect("no file"),
+            [(P, B), (Q, B)]
+        );
         for (partition, with) in [(P, B), (Q, B), (P, C), (Q, C)] {
             wholeness.exchanged(partition, with);
         }
-        assert_eq!(wholeness.advance(&view).expect("no file"), []);
+        assert_eq!(wholeness.advance(&routing).expect("no file"), []);
         assert!(!wholeness.is_partial());
     }
 

@@ -146,7 +146,7 @@ pub struct Touched {
 /// A worker's outgoing operations for all peers.
 #[derive(Debug)]
 pub struct Fanout {
-    /// The routing table in use.
+    /// The routing table in use. The field keeps its released name.
     pub view: Arc<RoutingTable>,
     /// By node index.
     pub batches: Vec<Batch>,
@@ -203,9 +203,9 @@ impl Named<'_> {
 
 impl Fanout {
     /// An empty outbox.
-    pub fn new(view: Arc<RoutingTable>) -> Self {
+    pub fn new(routing: Arc<RoutingTable>) -> Self {
         Self {
-            view,
+            view: routing,
             batches: Vec::new(),
             filled: Vec::new(),
             touched: SmallVec::new(),
@@ -317,7 +317,7 @@ impl Fanout {
             }),
         }
         let Self {
-            view,
+            view: routing,
             batches,
             filled,
             missed,
@@ -325,9 +325,9 @@ impl Fanout {
             congested,
             ..
         } = self;
-        let route = view.route_for(*writes, named.partition);
+        let route = routing.route_for(*writes, named.partition);
         for target in &route.targets {
-            let stands_for = target.stands_for.and_then(|owner| view.node(owner));
+            let stands_for = target.stands_for.and_then(|owner| routing.node(owner));
             let batch = batch(batches, target.to);
             match stands_for {
                 None => put(batch, flags, true),

@@ -426,15 +426,16 @@ mod tests {
 
     #[test]
     fn a_node_without_a_layout_owns_and_coordinates_nothing() {
-        let mut view = RoutingTable::alone(NodeId(1), 64);
-        assert!(view.has_layout());
-        view.take_no_part();
-        assert!(!view.has_layout());
-        let refusal = view.require(Capability::Transactions);
+        let mut routing = RoutingTable::alone(NodeId(1), 64);
+        assert!(routing.has_layout());
+        routing.take_no_part();
+        assert!(!routing.has_layout());
+        let refusal = routing.require(Capability::Transactions);
         assert!(refusal.is_err_and(|text| text.starts_with("TRYAGAIN")));
-        assert!(!view.alone && !view.nodes.iter().any(|known| known.member));
+        assert!(!routing.alone && !routing.nodes.iter().any(|known| known.member));
         assert!(
-            view.routes
+            routing
+                .routes
                 .iter()
                 .all(|route| route.seat.is_none() && !route.mine)
         );

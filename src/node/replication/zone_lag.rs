@@ -59,7 +59,7 @@ pub(crate) struct Lag {
 pub(crate) struct ZoneLag {
     /// This process has seen a node of another zone. Until then, nothing is measured.
     is_measured: AtomicBool,
-    has_view: AtomicBool,
+    has_routing: AtomicBool,
     links: Mutex<Vec<(NodeIndex, Arc<LinkGauge>)>>,
     /// For each unverified pair, whether a sync of all its differences is running.
     unverified: Mutex<BTreeMap<Pair, bool>>,
@@ -89,7 +89,7 @@ impl ZoneLag {
         handoff.account(undated.map(|(owner, _)| (owner, restored.of(owner))));
         Self {
             is_measured: AtomicBool::new(false),
-            has_view: AtomicBool::new(false),
+            has_routing: AtomicBool::new(false),
             links: Mutex::default(),
             unverified: Mutex::default(),
             restored,
@@ -105,23 +105,23 @@ impl ZoneLag {
     }
 
     /// Adopts a routing table before the workers see it. The first one with a layout names the unverified pairs.
-    pub(crate) fn adopt(&self, view: &RoutingTable) {
-        let is_first = view.has_layout() && !self.has_view.swap(true, Release);
-        if view.remote_nodes().next().is_none() {
+    pub(crate) fn adopt(&self, routing: &RoutingTable) {
+        let is_first = routing.has_layout() && !self.has_routing.swap(true, Release);
+        if routing.remote_nodes().next().is_none() {
             return;
         }
         self.is_measured.store(true, Release);
         let others = |partition: PartitionId| {
-            let route = view.route(partition);
+            let route = routing.route(partition);
             let is_kept = route.kept();
             let others = route
                 .keepers()
                 .filter(move |it| is_kept && *it != NodeIndex::ME);
-            others.filter_map(move |it| Some((view.node(it)?.id, partition)))
+            others.filter_map(move |it| Some((routing.node(it)?.id, partition)))
         };
         let mut unverified = self.unverified.lock();
         if is_first {
-            let pairs = (0..view.routes.len() as u16)
+            let pairs = (0..routing.routes.len() as u16)
                 .map(PartitionId)
                 .flat_map(others);
             unverified.extend(pairs.map(|pair| (pair, false)));
@@ -205,7 +205,7 @@ impl Node {
     }
 
     /// The writes that each peer has not confirmed.
-    pub(crate) fn backlogs(&self, view: &RoutingTable) -> Backlogs {
+    pub(crate) fn backlogs(&self, routing: &RoutingTable) -> Backlogs {
         let (lag, mut all) = (&self.zone_lag, Backlogs::new());
         let mut add = |peer: NodeId, more: Backlog| {
             all.entry(peer)
@@ -213,7 +213,7 @@ impl Node {
                 .or_insert(more);
         };
         for (to, since_us, bytes) in lag.in_flight() {
-            if let Some(known) = view.node(to) {
+            if let Some(known) = routing.node(to) {
                 add(
                     known.id,
                     Backlog {
@@ -231,7 +231,7 @@ impl Node {
         for peer in lag
             .unverified_peers()
             .into_iter()
-            .filter(|_| view.has_sites())
+            .filter(|_| routing.has_sites())
         {
             // The missed list may hold the same writes, so the sizes do not add up.
             let old = lag.restored.of(peer);
@@ -243,26 +243,26 @@ impl Node {
 
     /// The lag of each other zone, by name.
     pub(crate) fn zone_lags(&self) -> Vec<Lag> {
-        let view = self.view.load_full();
-        let zones: BTreeSet<&str> = view.remote_nodes().map(|it| it.zone.as_str()).collect();
-        let (backlogs, unverified) = (self.backlogs(&view), self.zone_lag.unverified_peers());
+        let routing = self.shared_routing();
+        let zones: BTreeSet<&str> = routing.remote_nodes().map(|it| it.zone.as_str()).collect();
+        let (backlogs, unverified) = (self.backlogs(&routing), self.zone_lag.unverified_peers());
         let now = self.clock.wall();
         let lag = |zone: &str| {
-            let owners = view.routes.iter().map(|route| {
-                let owners = route.owners.iter().filter_map(|it| view.node(*it));
+            let owners = routing.routes.iter().map(|route| {
+                let owners = route.owners.iter().filter_map(|it| routing.node(*it));
                 owners
                     .filter(|it| it.zone == zone)
                     .map(|it| it.id)
                     .collect()
             });
             let backlog = of_zone(&backlogs, owners);
-            let mut nodes = view.remote_nodes().filter(|it| it.zone == zone);
+            let mut nodes = routing.remote_nodes().filter(|it| it.zone == zone);
             Lag {
                 zone: zone.to_owned(),
                 age_ms: backlog.map_or(0, |it| now.0.saturating_sub(it.since.0)),
                 bytes: backlog.map_or(0, |it| it.bytes),
                 is_unverified: backlog.is_some()
-                    && view.has_sites()
+                    && routing.has_sites()
                     && nodes.any(|it| unverified.contains(&it.id)),
             }
         };
@@ -279,14 +279,14 @@ mod tests {
 
     #[test]
     fn an_older_member_ends_the_use_of_sites() {
-        let mut view = three_nodes();
-        let remote = &mut view.nodes[2];
+        let mut routing = three_nodes();
+        let remote = &mut routing.nodes[2];
         remote.name = "west".into();
         (remote.linked, remote.condition.is_in_other_zone) = (true, true);
         let (routes, seats) = (Vec::new(), Arc::default());
-        view.zone = Some(Arc::new(ZoneTable { routes, seats }));
-        assert!(view.has_sites());
-        view.capabilities = Capabilities::default();
-        assert!(!view.has_sites());
+        routing.zone = Some(Arc::new(ZoneTable { routes, seats }));
+        assert!(routing.has_sites());
+        routing.capabilities = Capabilities::default();
+        assert!(!routing.has_sites());
     }
 }

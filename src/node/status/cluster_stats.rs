@@ -91,37 +91,40 @@ pub struct Report {
 impl Report {
     /// Collects the current figures.
     pub fn of(node: &Node) -> Self {
-        let view = node.view.load();
-        let members = || view.nodes.iter().filter(|known| known.member);
+        let routing = node.routing();
+        let members = || routing.nodes.iter().filter(|known| known.member);
         let routes =
-            |of: fn(&Route) -> bool| view.routes.iter().filter(|route| of(route)).count() as u64;
-        let below = view.routes.iter().filter(|it| is_below_quorum(&view, it));
+            |of: fn(&Route) -> bool| routing.routes.iter().filter(|route| of(route)).count() as u64;
+        let below = routing
+            .routes
+            .iter()
+            .filter(|it| is_below_quorum(&routing, it));
         let (hints, missed) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
         Self {
-            layout: view.layout,
+            layout: routing.layout,
             members: members().count() as u64,
             reachable: members().filter(|known| known.reachable).count() as u64,
-            quorums: [view.n, view.r, view.w],
+            quorums: [routing.n, routing.r, routing.w],
             owned: routes(|route| route.mine),
             seated: routes(|route| route.seat == Some(NodeIndex::ME)),
             without_seat: routes(|route| route.seat.is_none()),
             below_quorum: below.count() as u64,
-            lacking: node.wholeness.lacking(&view).len() as u64,
+            lacking: node.wholeness.lacking(&routing).len() as u64,
             hints,
             missed,
-            peers: peers(&view),
+            peers: peers(&routing),
         }
     }
 }
 
 /// Whether fewer owners of a partition are reachable than R or W.
-pub(crate) fn is_below_quorum(view: &RoutingTable, route: &Route) -> bool {
-    let quorum = usize::from(view.r.max(view.w));
-    view.owners_up(route) < quorum.min(route.owners.len())
+pub(crate) fn is_below_quorum(routing: &RoutingTable, route: &Route) -> bool {
+    let quorum = usize::from(routing.r.max(routing.w));
+    routing.owners_up(route) < quorum.min(route.owners.len())
 }
 
-fn peers(view: &RoutingTable) -> Vec<(String, bool)> {
-    let others = view.nodes.iter().skip(1).filter(|known| known.member);
+fn peers(routing: &RoutingTable) -> Vec<(String, bool)> {
+    let others = routing.nodes.iter().skip(1).filter(|known| known.member);
     others
         .map(|known| {
             let name = match known.name.as_str() {

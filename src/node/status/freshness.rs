@@ -13,11 +13,17 @@ const ONE_FAULT_MS: u64 = 2_000;
 /// Checks that the node is ready, and has no reason to think that its site has written without it.
 pub(crate) fn check(node: &Node) -> Result<(), String> {
     node.readiness()?;
-    let (view, now) = (node.view.load(), MonoMs(node.mono_ms()));
+    let (routing, now) = (node.routing(), MonoMs(node.mono_ms()));
     let noticed = |known: &NodeInfo| node.others.of(known.id);
-    let peers = || view.nodes.iter().skip(1).filter(|it| it.member && !it.gone);
+    let peers = || {
+        routing
+            .nodes
+            .iter()
+            .skip(1)
+            .filter(|it| it.member && !it.gone)
+    };
     let site = || peers().filter(|it| !it.condition.is_in_other_zone);
-    if !view.serves_zone || site().next().is_none() {
+    if !routing.serves_zone || site().next().is_none() {
         return Ok(());
     }
     if !site().any(|it| noticed(it).has_been_up(now)) {

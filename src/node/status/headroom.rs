@@ -67,7 +67,7 @@ impl Node {
             return Ok(());
         }
         // Each margin also lets a replica with equal memory accept what its peer has accepted.
-        let is_alone = self.view.load().alone;
+        let is_alone = self.routing().alone;
         let has_strong = self.keyspace.policies.load().has_strong();
         let copies = if !is_alone && (has_strong || self.has_only_safe_writes()) {
             // The request is incomplete, so it may be such a write.

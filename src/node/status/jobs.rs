@@ -183,8 +183,12 @@ impl Node {
     }
 
     fn job_failed(&self, scope: Scope, error: &dyn Display) {
-        let view = self.view.load();
-        let is_up = |peer| view.index_of(peer).is_some_and(|it| view.is_reachable(it));
+        let routing = self.routing();
+        let is_up = |peer| {
+            routing
+                .index_of(peer)
+                .is_some_and(|it| routing.is_reachable(it))
+        };
         if scope.peer.is_none_or(is_up) {
             self.stats.jobs.failed(scope, error, self.mono_ms());
         }

@@ -67,15 +67,15 @@ pub struct Others {
 
 impl Others {
     /// Records the changes of layout and reachability in a new routing table.
-    pub fn looked(&self, view: &RoutingTable, now: MonoMs) {
+    pub fn looked(&self, routing: &RoutingTable, now: MonoMs) {
         let mut written = self.written.lock();
-        if written.0 != view.written {
-            *written = (view.written, now);
+        if written.0 != routing.written {
+            *written = (routing.written, now);
         }
         drop(written);
-        let is_joining = view.nodes.first().is_some_and(|me| !me.member);
+        let is_joining = routing.nodes.first().is_some_and(|me| !me.member);
         let mut others = self.all.lock();
-        for known in view.nodes.iter().skip(1) {
+        for known in routing.nodes.iter().skip(1) {
             let noticed = others.entry(known.id).or_default();
             noticed.was_ever_up = noticed.has_been_up(now);
             noticed.was_up = match noticed.reachable {
@@ -143,10 +143,10 @@ mod tests {
     #[test]
     fn a_joining_peer_is_up_at_once_and_brief_changes_do_not_count() {
         for is_joining in [true, false] {
-            let (others, mut view) = (Others::default(), RoutingTable::alone(NodeId(1), 2));
-            let mut known = view.nodes[0].clone();
+            let (others, mut routing) = (Others::default(), RoutingTable::alone(NodeId(1), 2));
+            let mut known = routing.nodes[0].clone();
             (known.id, known.member) = (NodeId(2), !is_joining);
-            view.nodes.push(known);
+            routing.nodes.push(known);
             for (now, reachable, is_up) in [
                 (0, true, is_joining),
                 (400, false, is_joining),
@@ -157,8 +157,8 @@ mod tests {
                 (6_000, true, false),
                 (8_000, true, true),
             ] {
-                view.nodes[1].reachable = reachable;
-                others.looked(&view, MonoMs(now));
+                routing.nodes[1].reachable = reachable;
+                others.looked(&routing, MonoMs(now));
                 let found = others.of(NodeId(2)).is_steadily_up(MonoMs(now));
                 assert_eq!(found, is_up, "at {now} ms");
             }
@@ -168,13 +168,13 @@ mod tests {
     #[test]
     fn since_is_the_last_change_of_reachability() {
         let others = Others::default();
-        let mut view = RoutingTable::alone(NodeId(1), 2);
-        let mut known = view.nodes[0].clone();
+        let mut routing = RoutingTable::alone(NodeId(1), 2);
+        let mut known = routing.nodes[0].clone();
         known.id = NodeId(2);
-        view.nodes.push(known);
+        routing.nodes.push(known);
         for (now, reachable, since) in [(5, true, 5), (7, true, 5), (9, false, 9), (20, false, 9)] {
-            view.nodes[1].reachable = reachable;
-            others.looked(&view, MonoMs(now));
+            routing.nodes[1].reachable = reachable;
+            others.looked(&routing, MonoMs(now));
             assert_eq!(others.of(NodeId(2)).since, MonoMs(since));
         }
     }

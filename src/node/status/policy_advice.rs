@@ -100,12 +100,12 @@ impl Node {
         if !self.is_logged() {
             return false;
         }
-        let view = self.view.load();
-        let mut writers = view.nodes.iter().filter(|it| it.member).count();
+        let routing = self.routing();
+        let mut writers = routing.nodes.iter().filter(|it| it.member).count();
         if !self.config.load().cluster.sloppy {
-            writers = writers.min(view.n.into());
+            writers = writers.min(routing.n.into());
         }
-        writers >= 2 * usize::from(view.w.max(1))
+        writers >= 2 * usize::from(routing.w.max(1))
     }
 
     /// Samples a command by its first key. `is_claim`: the command takes a lock or a job.

@@ -11,11 +11,13 @@ use crate::types::MonoMs;
 
 impl Node {
     /// Whether a rebuild has fetched all that this site has, and no other site has been reachable for a while.
-    fn rebuild_waits_for_other_site(&self, view: &RoutingTable) -> bool {
+    fn rebuild_waits_for_other_site(&self, routing: &RoutingTable) -> bool {
         let is_away = |known: &NodeInfo| {
             !known.reachable && self.mono_ms() >= self.others.of(known.id).since.0 + STEADY_MS
         };
-        view.serves_zone && view.remote_nodes().all(is_away) && self.wholeness.has_synced_zone(view)
+        routing.serves_zone
+            && routing.remote_nodes().all(is_away)
+            && self.wholeness.has_synced_zone(routing)
     }
 
     /// Whether the node is still warming its cache or rebuilding lost data.
@@ -40,7 +42,7 @@ impl Node {
                 Some((Effect::StallsWrites, cause)) => format!("stalled: {cause}"),
                 Some((Effect::RefusesClients, _)) | None => "taken".to_owned(),
             },
-            Some(why) if has_seats(&self.view.load()) => format!("refused: {why}"),
+            Some(why) if has_seats(&self.routing()) => format!("refused: {why}"),
             Some(why) => format!("taken by other nodes only: {why}"),
         }
     }
@@ -59,30 +61,30 @@ impl Node {
         if self.stats.waits_for_disk(self.mono_us()) {
             return Err("the disk has stalled: writes are not being acknowledged".to_owned());
         }
-        let view = self.view.load();
-        if !view.has_layout() {
+        let routing = self.routing();
+        if !routing.has_layout() {
             return Err("waiting to learn the layout from other members".to_owned());
         }
-        if let Some(why) = self.refusal().filter(|_| has_seats(&view)) {
+        if let Some(why) = self.refusal().filter(|_| has_seats(&routing)) {
             return Err(format!("writes are refused: {why}"));
         }
-        let lacking = self.wholeness.lacking(&view).len();
-        if lacking > 0 && !self.rebuild_waits_for_other_site(&view) {
+        let lacking = self.wholeness.lacking(&routing).len();
+        if lacking > 0 && !self.rebuild_waits_for_other_site(&routing) {
             return Err(format!(
                 "repairing: {lacking} partitions are being rebuilt from other owners"
             ));
         }
-        if is_replacing(&view) {
+        if is_replacing(&routing) {
             return Err(
                 "replacing a former member of this name: its data has not arrived yet".to_owned(),
             );
         }
-        if others_are_warm(&view) {
+        if others_are_warm(&routing) {
             return Err(
                 "warming up: other nodes coordinate while this node loads its data".to_owned(),
             );
         }
-        if view.serves_zone {
+        if routing.serves_zone {
             return Ok(());
         }
         if self.isolation.is_closing_clients() {
@@ -93,15 +95,15 @@ impl Node {
         let now = MonoMs(self.mono_ms());
         let answers = |known: &NodeInfo| self.others.of(known.id).is_steadily_up(now);
         let (of, all) = (
-            unwritable(&view, self.config.load().cluster.sloppy, answers),
-            view.routes.len(),
+            unwritable(&routing, self.config.load().cluster.sloppy, answers),
+            routing.routes.len(),
         );
         if of * 2 > all {
             return Err(format!(
                 "cut off: write quorum is unreachable for {of} of {all} partitions"
             ));
         }
-        match ownerless_in_minority(&view, answers) {
+        match ownerless_in_minority(&routing, answers) {
             0 => Ok(()),
             of => Err(format!(
                 "cut off: no owner is reachable for {of} of {all} partitions"
@@ -112,16 +114,18 @@ impl Node {
 
 /// Partitions without a reachable owner, if this node reaches fewer than half of the members. Otherwise no other node
 /// would serve clients better, and a few failures must not take a whole cluster out of service.
-fn ownerless_in_minority(view: &RoutingTable, answers: impl Fn(&NodeInfo) -> bool) -> usize {
-    let is_up = |node: &NodeIndex| *node == NodeIndex::ME || view.node(*node).is_some_and(&answers);
+fn ownerless_in_minority(routing: &RoutingTable, answers: impl Fn(&NodeInfo) -> bool) -> usize {
+    let is_up =
+        |node: &NodeIndex| *node == NodeIndex::ME || routing.node(*node).is_some_and(&answers);
     let members = (0..)
         .map(NodeIndex)
-        .zip(&view.nodes)
+        .zip(&routing.nodes)
         .filter(|(_, known)| known.member && !known.gone);
     if 2 * members.clone().filter(|(node, _)| is_up(node)).count() >= members.count() {
         return 0;
     }
-    view.routes
+    routing
+        .routes
         .iter()
         .filter(|route| !route.owners.iter().any(is_up))
         .count()
@@ -129,49 +133,49 @@ fn ownerless_in_minority(view: &RoutingTable, answers: impl Fn(&NodeInfo) -> boo
 
 /// Whether this node has a former member's name, and is not in the layout that reads use yet. It could serve by
 /// forwarding. But the cluster may be a copy short, and an orchestrator stops the next node once this one is ready.
-fn is_replacing(view: &RoutingTable) -> bool {
-    view.nodes.split_first().is_some_and(|(me, others)| {
+fn is_replacing(routing: &RoutingTable) -> bool {
+    routing.nodes.split_first().is_some_and(|(me, others)| {
         !me.member && !me.gone && others.iter().any(|other| other.name == me.name)
     })
 }
 
 /// Whether this node coordinates any partition. A node that refuses writes does so only if no other owner can.
-fn has_seats(view: &RoutingTable) -> bool {
-    let mut seats = view.routes.iter().map(|route| route.seat);
+fn has_seats(routing: &RoutingTable) -> bool {
+    let mut seats = routing.routes.iter().map(|route| route.seat);
     seats.any(|seat| seat == Some(NodeIndex::ME))
 }
 
 /// Whether this node is warming while each of its partitions has a warm owner. If all nodes start together, they must
 /// serve while warming.
-fn others_are_warm(view: &RoutingTable) -> bool {
+fn others_are_warm(routing: &RoutingTable) -> bool {
     let is_warm = |owner: &NodeIndex| {
-        let known = view.node(*owner);
+        let known = routing.node(*owner);
         known.is_some_and(|known| known.reachable && !known.rests())
     };
-    let mut mine = view.routes.iter().filter(|route| route.mine);
-    let warms = view.node(NodeIndex::ME).is_some_and(|me| me.warms);
+    let mut mine = routing.routes.iter().filter(|route| route.mine);
+    let warms = routing.node(NodeIndex::ME).is_some_and(|me| me.warms);
     warms && mine.all(|route| route.owners.iter().any(is_warm))
 }
 
 /// The number of partitions that cannot reach W. Without `sloppy` only owners count, and with it all members do.
-fn unwritable(view: &RoutingTable, sloppy: bool, answers: impl Fn(&NodeInfo) -> bool) -> usize {
-    let nodes = view.nodes.iter().enumerate();
+fn unwritable(routing: &RoutingTable, sloppy: bool, answers: impl Fn(&NodeInfo) -> bool) -> usize {
+    let nodes = routing.nodes.iter().enumerate();
     let up: Vec<bool> = nodes
         .map(|(place, known)| known.member && (place == 0 || answers(known)))
         .collect();
     // While a cluster grows W may be that of the next layout already.
-    let members = view.nodes.iter().filter(|known| known.member).count();
-    let w = usize::from(view.w).min(members);
+    let members = routing.nodes.iter().filter(|known| known.member).count();
+    let w = usize::from(routing.w).min(members);
     if sloppy {
         let members = up.iter().filter(|up| **up).count();
-        return if members < w { view.routes.len() } else { 0 };
+        return if members < w { routing.routes.len() } else { 0 };
     }
     let is_up = |owner: &&NodeIndex| up.get(usize::from(owner.0)) == Some(&true);
     let is_short = |route: &&Route| {
         let owners = route.owners.iter().filter(is_up).count();
         owners < w.min(route.owners.len())
     };
-    view.routes.iter().filter(is_short).count()
+    routing.routes.iter().filter(is_short).count()
 }
 
 #[cfg(test)]
@@ -187,29 +191,29 @@ mod tests {
     use crate::types::NodeId;
 
     fn three(owners: &[u16]) -> RoutingTable {
-        let mut view = RoutingTable::alone(NodeId(1), 4);
+        let mut routing = RoutingTable::alone(NodeId(1), 4);
         for id in 2..=3 {
             let other = NodeInfo {
                 id: NodeId(id),
-                ..view.nodes[0].clone()
+                ..routing.nodes[0].clone()
             };
-            view.nodes.push(other);
+            routing.nodes.push(other);
         }
-        (view.n, view.w) = (3, 2);
+        (routing.n, routing.w) = (3, 2);
         let owners = owners.iter().map(|owner| NodeIndex(*owner));
-        Arc::make_mut(&mut view.routes)[0].owners = owners.collect();
-        view
+        Arc::make_mut(&mut routing.routes)[0].owners = owners.collect();
+        routing
     }
 
     #[test]
     fn a_replacement_is_not_ready_until_it_is_read() {
-        let mut view = three(&[1, 2]);
-        (view.nodes[0].name, view.nodes[0].member) = ("n3".to_owned(), false);
-        assert!(!is_replacing(&view), "an added node takes no copy away");
-        (view.nodes[2].name, view.nodes[2].gone) = ("n3".to_owned(), true);
-        assert!(is_replacing(&view));
-        view.nodes[0].member = true;
-        assert!(!is_replacing(&view));
+        let mut routing = three(&[1, 2]);
+        (routing.nodes[0].name, routing.nodes[0].member) = ("n3".to_owned(), false);
+        assert!(!is_replacing(&routing), "an added node takes no copy away");
+        (routing.nodes[2].name, routing.nodes[2].gone) = ("n3".to_owned(), true);
+        assert!(is_replacing(&routing));
+        routing.nodes[0].member = true;
+        assert!(!is_replacing(&routing));
     }
 
     #[test]
@@ -233,9 +237,9 @@ mod tests {
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
         assert_eq!(node.readiness(), Ok(()));
-        let mut view = RoutingTable::clone(&node.view.load());
-        view.take_no_part();
-        node.view.store(Arc::new(view));
+        let mut routing = RoutingTable::clone(&node.routing());
+        routing.take_no_part();
+        node.view.store(Arc::new(routing));
         let why = node.readiness().expect_err("it knows nobody to turn to");
         assert!(why.contains("learn the layout"), "{why}");
     }
@@ -251,41 +255,44 @@ mod tests {
         let began = node.began.checked_sub(Duration::from_millis(STEADY_MS));
         let alone = Arc::get_mut(&mut node).expect("nobody else has it");
         alone.began = began.expect("the machine runs for longer");
-        let view = three(&[0, 1, 2]);
-        node.others.looked(&view, MonoMs(0));
-        node.view.store(Arc::new(view));
+        let routing = three(&[0, 1, 2]);
+        node.others.looked(&routing, MonoMs(0));
+        node.view.store(Arc::new(routing));
         time.fetch_sub(3_600_000, Relaxed);
         assert_eq!(node.readiness(), Ok(()));
     }
 
     #[test]
     fn a_warming_node_is_ready_if_no_other_owner_is_warm() {
-        let mut view = three(&[0, 1]);
-        view.routes = view.routes[..1].to_vec().into();
-        assert!(!others_are_warm(&view));
-        view.nodes[0].warms = true;
-        assert!(others_are_warm(&view));
-        view.nodes[1].warms = true;
-        assert!(!others_are_warm(&view));
+        let mut routing = three(&[0, 1]);
+        routing.routes = routing.routes[..1].to_vec().into();
+        assert!(!others_are_warm(&routing));
+        routing.nodes[0].warms = true;
+        assert!(others_are_warm(&routing));
+        routing.nodes[1].warms = true;
+        assert!(!others_are_warm(&routing));
     }
 
     #[test]
     fn a_partition_without_an_owner_counts_only_in_a_minority() {
-        let view = three(&[2]);
-        assert_eq!(ownerless_in_minority(&view, |_| false), 1);
-        assert_eq!(ownerless_in_minority(&view, |it| it.id == NodeId(2)), 0);
+        let routing = three(&[2]);
+        assert_eq!(ownerless_in_minority(&routing, |_| false), 1);
+        assert_eq!(ownerless_in_minority(&routing, |it| it.id == NodeId(2)), 0);
     }
 
     #[test]
     fn partitions_without_a_write_quorum_are_counted() {
-        let view = three(&[0, 1, 2]);
+        let routing = three(&[0, 1, 2]);
         for sloppy in [true, false] {
-            assert_eq!(unwritable(&view, sloppy, |_| true), 0);
-            assert_eq!(unwritable(&view, sloppy, |known| known.id == NodeId(2)), 0);
+            assert_eq!(unwritable(&routing, sloppy, |_| true), 0);
+            assert_eq!(
+                unwritable(&routing, sloppy, |known| known.id == NodeId(2)),
+                0
+            );
         }
-        assert_eq!(unwritable(&view, true, |_| false), 4);
+        assert_eq!(unwritable(&routing, true, |_| false), 4);
         // This node is the only owner of the other partitions.
-        assert_eq!(unwritable(&view, false, |_| false), 1);
+        assert_eq!(unwritable(&routing, false, |_| false), 1);
         let mut alone = RoutingTable::alone(NodeId(1), 4);
         assert_eq!(unwritable(&alone, true, |_| false), 0);
         alone.w = 2;

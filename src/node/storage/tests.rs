@@ -142,9 +142,9 @@ impl Store {
         loop {
             self.runtime
                 .block_on(self.durable.load(Database(0), key.as_bytes()));
-            let mut stage = self.keyspace.stage(true);
+            let mut write_batch = self.keyspace.write_batch(true);
             let now = self.clock.wall();
-            let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut stage);
+            let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut write_batch);
             locked.lock_one(key.as_bytes());
             if locked.first_cold(std::iter::once(key.as_bytes())).is_some() {
                 continue;
@@ -152,9 +152,10 @@ impl Store {
             let act = act.take().expect("acts once, then returns");
             let result = act(&mut locked);
             drop(locked);
-            self.keyspace.add_sums(stage.table_bytes, stage.dirty_bytes);
-            if !stage.is_empty() {
-                let committed = self.runtime.block_on(self.durable.commit(&mut stage));
+            self.keyspace
+                .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
+            if !write_batch.is_empty() {
+                let committed = self.runtime.block_on(self.durable.commit(&mut write_batch));
                 assert_eq!(committed, Committed::Yes);
             }
             return result;
@@ -308,8 +309,13 @@ fn scan_returns_cold_and_loading_keys() {
         table.insert(place.token, marker);
     }
     for count in [1, 10, 10_000] {
-        let mut stage = store.keyspace.stage(true);
-        let mut l = Locked::new(&store.keyspace, Database(0), store.clock.wall(), &mut stage);
+        let mut write_batch = store.keyspace.write_batch(true);
+        let mut l = Locked::new(
+            &store.keyspace,
+            Database(0),
+            store.clock.wall(),
+            &mut write_batch,
+        );
         let (mut cursor, mut keys) = (0, std::collections::BTreeSet::new());
         loop {
             let step = l.scan(cursor, count, Some(&store.durable));

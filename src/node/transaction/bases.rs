@@ -205,9 +205,9 @@ pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
 
 /// Loads all ledgers that have entries, before a starting node merges anything.
 pub(in crate::node) fn load_ledgers(keyspace: &Keyspace, durable: &DiskEngine) {
-    let mut stage = WriteBatch::unlogged();
+    let mut write_batch = WriteBatch::unlogged();
     for at in keyspace.partition_ids() {
-        let mut keys = Locked::new(keyspace, Database::INTERNAL, WallMs(0), &mut stage);
+        let mut keys = Locked::new(keyspace, Database::INTERNAL, WallMs(0), &mut write_batch);
         keys.lock_at(at);
         while matches!(keys.ledger_at(at), LedgerView::Cold) && Ledger::new(&mut keys, at).is_cold()
         {
@@ -231,14 +231,14 @@ pub(crate) struct BaseUpkeep {
 
 impl BaseUpkeep {
     /// Makes a pass if one is due. The caller holds no partition, and commits the batch.
-    pub(crate) fn run(&mut self, node: &Node, stage: &mut WriteBatch, now: MonoMs) {
+    pub(crate) fn run(&mut self, node: &Node, write_batch: &mut WriteBatch, now: MonoMs) {
         if now < self.due || node.refuses_writes() {
             return;
         }
         self.due = MonoMs(now.0 + UPKEEP_MS);
         let (keyspace, before) = (&node.keyspace, std::mem::take(&mut self.found));
         for at in keyspace.partition_ids() {
-            let mut keys = Locked::new(keyspace, Database(0), node.clock.wall(), stage);
+            let mut keys = Locked::new(keyspace, Database(0), node.clock.wall(), write_batch);
             let name = keyspace.ledger_key(at);
             if keys.try_lock_one(name, None).is_err() {
                 continue;
@@ -274,8 +274,8 @@ impl BaseUpkeep {
 }
 
 fn is_seated(node: &Node, at: PartitionId) -> bool {
-    let view = node.view.load();
-    view.alone || matches!(view.seats.standing(at), Standing::Seated { .. })
+    let routing = node.routing();
+    routing.alone || matches!(routing.seats.standing(at), Standing::Seated { .. })
 }
 
 /// Saves these bases where this node has them. Returns the keys that must be loaded first.

@@ -205,10 +205,10 @@ impl Copies<'_, '_> {
             complete: true,
         });
         keyspace.adopt_policies(real);
-        let mut stage = WriteBatch::sampling(Sampler::seeded(seed));
+        let mut write_batch = WriteBatch::sampling(Sampler::seeded(seed));
         // List positions end in their writer's name, which must differ between nodes.
-        stage.minted_by = Some((actor, own_actor(real).0));
-        (keyspace, stage)
+        write_batch.minted_by = Some((actor, own_actor(real).0));
+        (keyspace, write_batch)
     }
 
     /// Installs the copy of a key that a command is about to use. True: this is its first use.

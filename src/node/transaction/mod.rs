@@ -165,8 +165,8 @@ impl Node {
     /// Whether `client.safe_writes = "all"` is in full force: at the seat too, and for MSET, DEL and large writes.
     pub(crate) fn has_only_safe_writes(&self) -> bool {
         self.config.load().client.safe_writes.covers(false) && {
-            let view = self.view.load();
-            !view.alone && view.supports(Capability::OneRound)
+            let routing = self.routing();
+            !routing.alone && routing.supports(Capability::OneRound)
         }
     }
 }

@@ -43,7 +43,7 @@ pub(super) enum LocalCopy {
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     keyspace: Arc<Keyspace>,
-    view: Arc<RoutingTable>,
+    routing: Arc<RoutingTable>,
     /// The actors that the node knew when the attempt began. Reads fail once it knows more.
     pub(super) actors: ActorTable,
     writers: Writers,
@@ -68,11 +68,11 @@ impl Writers {
 impl Replica {
     /// `None`: a member is too old to answer with digests.
     pub(crate) fn of(node: &Node) -> Option<Self> {
-        let (keyspace, view) = (Arc::clone(&node.keyspace), node.view.load_full());
+        let (keyspace, routing) = (Arc::clone(&node.keyspace), node.shared_routing());
         let actors = keyspace.actors.read().clone();
-        view.supports(Capability::LocalCopies).then_some(Self {
+        routing.supports(Capability::LocalCopies).then_some(Self {
             keyspace,
-            view,
+            routing,
             actors,
             writers: Writers::default(),
         })
@@ -101,13 +101,15 @@ impl Replica {
         if self.keyspace.may_be_cold.load(Relaxed) {
             self.read(key, WallMs(0), |_| Some(())).is_some()
         } else {
-            self.view.route(self.keyspace.partition_of(&key.name)).mine
+            self.routing
+                .route(self.keyspace.partition_of(&key.name))
+                .mine
         }
     }
 
     /// Whether all seats understand [`Parts::Outline`] and [`Parts::Touched`].
     pub(crate) fn has_partial_copies(&self) -> bool {
-        self.view.supports(Capability::PartialCopies)
+        self.routing.supports(Capability::PartialCopies)
     }
 
     /// The request for a key that this replica has.
@@ -209,11 +211,11 @@ impl Replica {
         read: impl FnOnce(&mut Locked<'_>) -> Option<T>,
     ) -> Option<T> {
         let place = self.keyspace.place(&key.name);
-        if !self.view.route(place.partition).mine {
+        if !self.routing.route(place.partition).mine {
             return None;
         }
-        let mut stage = WriteBatch::sampling(Sampler::seeded(0));
-        let mut keys = Locked::new(&self.keyspace, key.database, now, &mut stage);
+        let mut write_batch = WriteBatch::sampling(Sampler::seeded(0));
+        let mut keys = Locked::new(&self.keyspace, key.database, now, &mut write_batch);
         keys.try_lock_one(&key.name, Some(place)).ok()?;
         let partition = keys.partition(place.partition);
         match partition.look(key.database, place.token, &key.name) {

@@ -79,7 +79,7 @@ impl<'a> Term<'_, 'a> {
 
     /// Whether this node may end the term of an epoch. A node that is alone has no successor.
     fn follows(&self, epoch: Epoch) -> bool {
-        epoch < self.epoch || epoch != self.epoch && self.node.view.load().alone
+        epoch < self.epoch || epoch != self.epoch && self.node.routing().alone
     }
 
     /// Writes the term unless it exists, and sends the whole ledger. A second write would have a new dot, so it would

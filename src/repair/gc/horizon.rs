@@ -48,40 +48,41 @@ fn interval_ms(node: &Node) -> Option<u64> {
 
 impl RepairDriver {
     /// Starts a barrier if one is due.
-    pub(in crate::repair) fn horizon_step(self: &Rc<Self>, view: &RoutingTable) {
+    pub(in crate::repair) fn horizon_step(self: &Rc<Self>, routing: &RoutingTable) {
         let node = &self.worker.node;
         let (floors, now_ms) = (&node.keyspace.floors, node.mono_ms());
         let BarrierState::Idle { since_ms } = self.gc.barrier.get() else {
             return;
         };
-        if view.alone
+        if routing.alone
             || interval_ms(node).is_none_or(|it| now_ms < since_ms + it)
-            || node.is_split(view)
+            || node.is_split(routing)
         {
             return;
         }
         floors.awaits_horizon.store(false, Relaxed);
         let (now, compares) = (node.horizon_now(), may_compare(node));
-        let is_compared =
-            |(with, id): Pair| compares && view.route(id).mine && others(view, id).contains(&with);
+        let is_compared = |(with, id): Pair| {
+            compares && routing.route(id).mine && others(routing, id).contains(&with)
+        };
         let Some(ticket) = floors.horizon.lock().begin(now, is_compared) else {
             return self.gc.barrier.set(BarrierState::Idle { since_ms: now_ms });
         };
         self.gc.barrier.set(BarrierState::Running);
         let (this, within) = (
             Rc::clone(self),
-            Duration::from_millis(view.request_timeout_ms),
+            Duration::from_millis(routing.request_timeout_ms),
         );
         task::local("horizon", async move {
             let is_delivered = Barrier(&this.worker).is_on_reachable_owners(within).await;
             let node = &this.worker.node;
-            let view = node.view.load();
-            if is_delivered && !node.is_split(&view) {
+            let routing = node.routing();
+            if is_delivered && !node.is_split(&routing) {
                 node.keyspace
                     .floors
                     .horizon
                     .lock()
-                    .confirm(ticket, || pairs(&view));
+                    .confirm(ticket, || pairs(&routing));
             }
             let since_ms = node.mono_ms();
             this.gc.barrier.set(BarrierState::Idle { since_ms });
@@ -104,10 +105,10 @@ impl RepairDriver {
 }
 
 /// Each partition of this node, with each other reachable owner.
-pub(super) fn pairs(view: &RoutingTable) -> Vec<Pair> {
-    let mine = (0..view.routes.len() as u16)
+pub(super) fn pairs(routing: &RoutingTable) -> Vec<Pair> {
+    let mine = (0..routing.routes.len() as u16)
         .map(PartitionId)
-        .filter(|id| view.route(*id).mine);
-    mine.flat_map(|id| others(view, id).into_iter().map(move |with| (with, id)))
+        .filter(|id| routing.route(*id).mine);
+    mine.flat_map(|id| others(routing, id).into_iter().map(move |with| (with, id)))
         .collect()
 }

@@ -61,7 +61,7 @@ async fn run_barrier(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
         return None;
     }
     let now = keyspace.tick(node.clock.wall());
-    let within = Duration::from_millis(node.view.load().request_timeout_ms);
+    let within = Duration::from_millis(node.routing().request_timeout_ms);
     // A restarted node reports no hints only because it has lost them. A node that has not released
     // a moved partition has old values, and may own it again. `Complete` rules out both.
     let (barrier, abandoned) = (Barrier(worker), node.abandoned_reservations());
@@ -90,13 +90,13 @@ impl Barrier<'_> {
 
     /// Like [`Self::is_everywhere`], among the members that the failure detector considers up.
     pub(crate) async fn is_on_reachable_owners(&self, within: Duration) -> bool {
-        let view = self.0.node.view.load_full();
-        let is_excused = |member| !view.is_reachable(member);
+        let routing = self.0.node.shared_routing();
+        let is_excused = |member| !routing.is_reachable(member);
         let reached = |level| self.reached_except(is_excused, level, within);
         // The members that lack the capability may be the unreachable ones.
         reached(Level::Peers).await
             && (reached(Level::ReachableOwners).await
-                || !view.has_horizon() && reached(Level::Owners).await)
+                || !routing.has_horizon() && reached(Level::Owners).await)
     }
 
     /// Whether every member has reached the level. False if one is unreachable, because it
@@ -135,7 +135,7 @@ impl Barrier<'_> {
                 Level::Owners => self.0.node.keyspace.handoff.is_empty(),
                 Level::ReachableOwners => {
                     let node = &self.0.node;
-                    node.keyspace.handoff.is_delivered(&node.view.load())
+                    node.keyspace.handoff.is_delivered(&node.routing())
                 }
                 Level::Disk => self.0.node.is_logged() && self.0.node.fsynced(None).await,
                 Level::Complete => self.is_whole(),
@@ -147,10 +147,10 @@ impl Barrier<'_> {
     /// Whether this node has complete data for the partitions that it owns, and no data for any other partition.
     /// An orphaned intent holds writes that the data may still lack.
     fn is_whole(&self) -> bool {
-        let (node, view) = (&self.0.node, self.0.node.view.load());
-        let is_left = |id| !view.route(id).kept() && node.keyspace.lock(id).is_used();
+        let (node, routing) = (&self.0.node, self.0.node.routing());
+        let is_left = |id| !routing.route(id).kept() && node.keyspace.lock(id).is_used();
         node.transactions.stats.orphans.load(Relaxed) == 0
-            && node.wholeness.lacking(&view).is_empty()
+            && node.wholeness.lacking(&routing).is_empty()
             && !node.keyspace.partition_ids().any(is_left)
     }
 }

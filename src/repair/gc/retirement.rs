@@ -65,10 +65,10 @@ impl Rounds {
 impl RepairDriver {
     /// Starts a round if an actor may have died, if a record waits for the floor of a dead one, or if this node has
     /// abandoned reservations. A round brings it every write that another seat has merged from their intents.
-    pub(in crate::repair) fn retirement_step(self: &Rc<Self>, view: &Arc<RoutingTable>) {
+    pub(in crate::repair) fn retirement_step(self: &Rc<Self>, routing: &Arc<RoutingTable>) {
         let (node, rounds) = (&self.worker.node, &self.gc.rounds);
         let (keyspace, now) = (&node.keyspace, node.mono_ms());
-        if rounds.next_ms.get() == 0 || !self.is_stable(view) {
+        if rounds.next_ms.get() == 0 || !self.is_stable(routing) {
             // Let the cluster recover first. A round would most likely be abandoned.
             return rounds
                 .next_ms
@@ -83,7 +83,7 @@ impl RepairDriver {
             .filter_map(|id| Some(keyspace.lock_unless_busy(id).ok()?.floor.len()));
         let inputs = Inputs {
             actors: keyspace.actors_met(),
-            layout: view.layout,
+            layout: routing.layout,
             floor_losses: keyspace.floors.lost(),
             floor_entries: floors.sum(),
         };
@@ -95,23 +95,26 @@ impl RepairDriver {
             .lock()
             .iter()
             .any(|(actor, _)| is_dead(actor));
-        let members = view.nodes.iter().filter(|known| !known.gone).count();
+        let members = routing.nodes.iter().filter(|known| !known.gone).count();
         let is_done = inputs.actors <= members || inputs == rounds.done_for.get() && !is_awaited;
         let abandoned = node.abandoned_reservations();
         if is_done && abandoned.is_empty() {
             return;
         }
         let mut partitions = Partitions::new();
-        for id in keyspace.partition_ids().filter(|id| view.route(*id).mine) {
+        for id in keyspace
+            .partition_ids()
+            .filter(|id| routing.route(*id).mine)
+        {
             partitions.insert(id);
         }
         let actors = keyspace.actors.lock().entries().iter().copied().collect();
         rounds
             .running
-            .replace(Some(Round::new(actors, pairs(view))));
-        let (this, view) = (Rc::clone(self), Arc::clone(view));
+            .replace(Some(Round::new(actors, pairs(routing))));
+        let (this, routing) = (Rc::clone(self), Arc::clone(routing));
         task::local("retirement", async move {
-            if let Some(actors) = this.run_round(&view).await {
+            if let Some(actors) = this.run_round(&routing).await {
                 this.worker.node.keyspace.end_reservations(&abandoned);
                 this.retire(Retired {
                     actors: Arc::new(actors),
@@ -129,23 +132,27 @@ impl RepairDriver {
 
     /// Whether the nodes and the layout are still those of `before`, and all nodes are reachable.
     fn is_stable(&self, before: &RoutingTable) -> bool {
-        let (node, view) = (&self.worker.node, self.worker.node.view.load());
-        let mut peers = view.nodes.iter().skip(1).chain(before.nodes.iter().skip(1));
+        let (node, routing) = (&self.worker.node, self.worker.node.routing());
+        let mut peers = routing
+            .nodes
+            .iter()
+            .skip(1)
+            .chain(before.nodes.iter().skip(1));
         let are_all_there = peers.all(|known| known.gone || known.reachable);
         inject!(Wrong::UnreachableIsDead, are_all_there = true);
-        !view.alone
+        !routing.alone
             && !node.keyspace.eviction.is_on()
-            && (view.layout, view.written) == (before.layout, before.layout)
-            && view.nodes.len() == before.nodes.len()
-            && view.has_retirement()
+            && (routing.layout, routing.written) == (before.layout, before.layout)
+            && routing.nodes.len() == before.nodes.len()
+            && routing.has_retirement()
             && are_all_there
     }
 
     /// Returns the retired actors, or `None` if the cluster has changed.
-    async fn run_round(&self, view: &RoutingTable) -> Option<Floor> {
+    async fn run_round(&self, routing: &RoutingTable) -> Option<Floor> {
         let rounds = &self.gc.rounds;
         loop {
-            let census = self.census(view).await?;
+            let census = self.census(routing).await?;
             let next = rounds.running.borrow_mut().as_mut()?.counted(&census);
             match next {
                 Next::Abandon => return None,
@@ -166,7 +173,7 @@ impl RepairDriver {
                     );
                 }
             }
-            while rounds.is_comparing() && self.is_stable(view) {
+            while rounds.is_comparing() && self.is_stable(routing) {
                 sleep(POLL).await;
             }
         }
@@ -174,10 +181,10 @@ impl RepairDriver {
 
     /// Asks every member which actors can still write, and then checks that all earlier writes have reached their
     /// owners and that no other node holds any. Returns `None` if a step fails.
-    async fn census(&self, view: &RoutingTable) -> Option<Census> {
+    async fn census(&self, routing: &RoutingTable) -> Option<Census> {
         let node = &self.worker.node;
         let mut census = Census::from([(node.id, node.presence()?)]);
-        for known in view
+        for known in routing
             .nodes
             .iter()
             .skip(1)
@@ -189,14 +196,14 @@ impl RepairDriver {
         }
         let (barrier, within) = (
             Barrier(&self.worker),
-            Duration::from_millis(view.request_timeout_ms),
+            Duration::from_millis(routing.request_timeout_ms),
         );
         if is_planted(Wrong::UnreachableIsDead) {
-            return self.is_stable(view).then_some(census);
+            return self.is_stable(routing).then_some(census);
         }
         let is_delivered = barrier.is_everywhere(within).await
             && barrier.all_reached(rpc::Level::Complete, within).await;
-        (is_delivered && self.is_stable(view)).then_some(census)
+        (is_delivered && self.is_stable(routing)).then_some(census)
     }
 
     /// Applies the result of a round. Raises the retired actors' floors over the writes that records are waiting for,

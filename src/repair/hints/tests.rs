@@ -102,31 +102,31 @@ async fn finish(driver: &mut HandoffDriver) {
 }
 
 /// Publishes a routing table with one peer, in which `owners` own every partition.
-fn set_view(worker: &Worker, number: u64, owners: &[NodeIndex], reachable: bool) {
-    set_view_with(worker, number, owners, &[OTHER], reachable);
+fn set_routing(worker: &Worker, number: u64, owners: &[NodeIndex], reachable: bool) {
+    set_routing_with(worker, number, owners, &[OTHER], reachable);
 }
 
 /// Publishes such a routing table with the peers `others`.
-fn set_view_with(
+fn set_routing_with(
     worker: &Worker,
     number: u64,
     owners: &[NodeIndex],
     others: &[NodeId],
     reachable: bool,
 ) {
-    let mut view = RoutingTable::alone(worker.node.id, PARTITIONS);
+    let mut routing = RoutingTable::alone(worker.node.id, PARTITIONS);
     for id in others {
-        let mut other = view.nodes[0].clone();
+        let mut other = routing.nodes[0].clone();
         (other.id, other.reachable) = (*id, reachable);
-        view.nodes.push(other);
+        routing.nodes.push(other);
     }
     let route = Route {
         owners: SmallVec::from_slice(owners),
-        ..view.routes[0].clone()
+        ..routing.routes[0].clone()
     };
-    view.routes = vec![route; usize::from(PARTITIONS)].into();
-    (view.number, view.written, view.alone) = (number, number, false);
-    worker.node.view.store(Arc::new(view));
+    routing.routes = vec![route; usize::from(PARTITIONS)].into();
+    (routing.number, routing.written, routing.alone) = (number, number, false);
+    worker.node.view.store(Arc::new(routing));
     drop(worker.refreshed());
 }
 
@@ -145,14 +145,18 @@ fn missed_by(worker: &Worker, owner: NodeIndex, key: &str) {
         key: key.as_bytes().into(),
         bytes: 0,
     };
-    let (view, stage) = (worker.node.view.load(), &mut worker.stage.borrow_mut());
-    worker.node.keyspace.handoff.note(&view, &[missed], stage);
+    let (routing, write_batch) = (worker.node.routing(), &mut worker.write_batch.borrow_mut());
+    worker
+        .node
+        .keyspace
+        .handoff
+        .note(&routing, &[missed], write_batch);
 }
 
 fn set(worker: &Worker, key: &str, value: &[u8]) {
-    let stage = &mut worker.stage.borrow_mut();
+    let write_batch = &mut worker.write_batch.borrow_mut();
     let now = worker.node.clock.wall();
-    let mut locked = Locked::new(&worker.node.keyspace, Database(0), now, stage);
+    let mut locked = Locked::new(&worker.node.keyspace, Database(0), now, write_batch);
     locked.lock_one(key.as_bytes());
     let set = locked.set(key.as_bytes(), value, Deadline::Unset);
     set.expect("the key is writable");
@@ -183,7 +187,7 @@ async fn wait_until_sending(repair: &Repair, pages: usize) {
 
 /// The total number of operations queued for the peer.
 fn sent(worker: &Worker) -> u64 {
-    let fanout = &mut worker.stage.borrow_mut().fanout;
+    let fanout = &mut worker.write_batch.borrow_mut().fanout;
     fanout.as_mut().map_or(0, |fanout| fanout.batch(THERE).last)
 }
 
@@ -215,10 +219,10 @@ fn acknowledge(worker: &Worker, committed: u64, refused: u64) {
     };
     encode_long(&header, &[], body, &mut bytes);
     let frame = parse(&bytes, FRAME_BYTES_MAX).expect("a frame");
-    let stage = &mut worker.stage.borrow_mut();
+    let write_batch = &mut worker.write_batch.borrow_mut();
     let mut plane = worker.plane.borrow_mut();
-    plane.flush(stage);
-    let received = plane.received(THERE, &frame, stage);
+    plane.flush(write_batch);
+    let received = plane.received(THERE, &frame, write_batch);
     received.expect("all of them were sent");
 }
 
@@ -227,7 +231,7 @@ fn acknowledge(worker: &Worker, committed: u64, refused: u64) {
 #[test]
 fn a_refused_write_between_records_does_not_fail_the_transfer() {
     run(|worker| async move {
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         let [a, b, other] = ["a", "b", "other"].map(|key| write_key(&worker, key, b"v"));
         let mut page = Sending::new(&worker, THERE);
@@ -248,7 +252,7 @@ fn a_refused_write_between_records_does_not_fail_the_transfer() {
 fn an_unreadable_key_fails_the_page() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         let partition = worker.node.keyspace.place(b"k").partition;
         let answer = || repair.answer_offer(OTHER, offer_nothing(partition, SyncMode::Urgent));
         assert!(answer().await.is_ok(), "there is nothing to send");
@@ -263,7 +267,7 @@ fn an_unreadable_key_fails_the_page() {
 fn a_page_that_is_asked_for_again_is_not_sent_twice() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
         let partition = worker.node.keyspace.place(b"k").partition;
@@ -299,7 +303,7 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
 fn a_claim_does_not_wait_for_a_throttled_page() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
         let partition = worker.node.keyspace.place(b"k").partition;
@@ -326,7 +330,7 @@ fn a_claim_does_not_wait_for_a_throttled_page() {
 fn a_node_that_gives_a_partition_away_receives_no_records() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
         let partition = worker.node.keyspace.place(b"k").partition;
@@ -350,7 +354,7 @@ fn a_repeated_offer_waits_only_until_its_timeout() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         let partition = worker.node.keyspace.place(b"k").partition;
         let page = PageId {
             peer: OTHER,
@@ -368,7 +372,7 @@ fn a_repeated_offer_waits_only_until_its_timeout() {
 #[test]
 fn an_unreadable_missed_key_schedules_a_partition_sync() {
     run(|worker| async move {
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         worker.node.keyspace.make_unreadable("k");
         miss(&worker, "k");
@@ -383,7 +387,7 @@ fn an_unreadable_missed_key_schedules_a_partition_sync() {
 #[test]
 fn a_missed_delete_is_sent_after_its_tombstone_is_collected() {
     run(|worker| async move {
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         let keyspace = &worker.node.keyspace;
         let Place { partition, token } = keyspace.place(b"k");
@@ -408,7 +412,7 @@ fn a_missed_delete_is_sent_after_its_tombstone_is_collected() {
 fn missed_keys_leave_room_for_client_writes() {
     const RECORD_BYTES: usize = 512 << 10;
     run(|worker| async move {
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         for number in 0..16 {
             let key = format!("k{number}");
@@ -423,7 +427,7 @@ fn missed_keys_leave_room_for_client_writes() {
         let bytes = worker.plane.borrow().unacknowledged_bytes(THERE);
         let expected = RECORD_BYTES..6 * RECORD_BYTES;
         assert!(expected.contains(&bytes), "{bytes} bytes are in flight");
-        set_view(&worker, 2, &[NodeIndex::ME, THERE], false);
+        set_routing(&worker, 2, &[NodeIndex::ME, THERE], false);
         finish(&mut driver).await;
         assert!(!worker.node.keyspace.handoff.is_empty());
     });
@@ -436,7 +440,7 @@ fn a_slow_peer_delays_no_other() {
     const KEYS: u64 = 8;
     run(|worker| async move {
         let owners = [NodeIndex::ME, THERE, BESIDE];
-        set_view_with(&worker, 1, &owners, &[OTHER, NodeId(3)], true);
+        set_routing_with(&worker, 1, &owners, &[OTHER, NodeId(3)], true);
         worker.plane.borrow_mut().connected(THERE);
         worker.plane.borrow_mut().connected(BESIDE);
         for number in 0..KEYS {
@@ -458,7 +462,7 @@ fn a_slow_peer_delays_no_other() {
 fn a_batch_stops_when_the_peer_times_out() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         let value = vec![b'v'; 600 << 10];
         let keys = ["a", "b", "c", "d"].map(|key| write_key(&worker, key, &value));
@@ -473,14 +477,14 @@ fn a_batch_stops_when_the_peer_times_out() {
 #[test]
 fn a_sync_with_a_node_that_is_down_ends() {
     run(|worker| async move {
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], false);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], false);
         miss(&worker, &"k".repeat(NOTED_KEY_MAX + 1));
         let mut driver = driver(&worker);
         driver.step().await;
         driver.step().await;
         let handoff = &worker.node.keyspace.handoff;
         assert!(!handoff.is_empty(), "it may come back");
-        set_view(&worker, 2, &[NodeIndex::ME], false);
+        set_routing(&worker, 2, &[NodeIndex::ME], false);
         driver.step().await;
         assert!(handoff.is_empty());
     });
@@ -495,8 +499,9 @@ fn a_hint_for_this_node_stays_until_its_record_is_on_the_disk() {
         set(&worker, "k", b"v");
         let place = keyspace.place(b"k");
         {
-            let stage = &mut worker.stage.borrow_mut();
-            let mut locked = Locked::new(keyspace, Database(0), worker.node.clock.wall(), stage);
+            let write_batch = &mut worker.write_batch.borrow_mut();
+            let mut locked =
+                Locked::new(keyspace, Database(0), worker.node.clock.wall(), write_batch);
             locked.lock_one(b"k");
             let record = locked.shared_at(place, b"k").expect("it was just set");
             let hint = Hint {
@@ -511,9 +516,9 @@ fn a_hint_for_this_node_stays_until_its_record_is_on_the_disk() {
                 taken: keyspace.clock.last(),
             };
             drop(locked);
-            assert!(keyspace.handoff.take(hint, stage));
+            assert!(keyspace.handoff.take(hint, write_batch));
         }
-        set_view(&worker, 2, &[NodeIndex::ME], true);
+        set_routing(&worker, 2, &[NodeIndex::ME], true);
         let kept = || keyspace.handoff.metrics(Hlc(0)).0.count;
         let mut driver = driver(&worker);
         let steps = async {
@@ -538,13 +543,13 @@ fn a_failed_call_has_a_reason() {
     run_by(clock, |worker| async move {
         task::local("ticker", Rc::clone(&worker).ticker());
         let error = async || worker.call(OTHER, &rpc::Census::call(&())).await.err();
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         assert_eq!(error().await, Some(RpcError::Unreachable));
         worker.plane.borrow_mut().connected(THERE);
         assert_eq!(error().await, Some(RpcError::TimedOut));
-        let mut view = RoutingTable::clone(&worker.node.view.load());
-        (view.number, view.nodes[1].capabilities) = (2, Capabilities::default());
-        worker.node.view.store(Arc::new(view));
+        let mut routing = RoutingTable::clone(&worker.node.routing());
+        (routing.number, routing.nodes[1].capabilities) = (2, Capabilities::default());
+        worker.node.view.store(Arc::new(routing));
         assert_eq!(error().await, Some(RpcError::Unsupported));
     });
 }
@@ -561,7 +566,7 @@ fn the_doctor_reports_a_job_that_keeps_failing_unless_its_peer_is_down() {
             all.find(|it| it.ailment.name == "job-failing")
         };
         // The peer is connected, but answers nothing.
-        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         let (repair, purpose) = (
             Repair::new(Rc::clone(&worker)),
@@ -586,7 +591,7 @@ fn the_doctor_reports_a_job_that_keeps_failing_unless_its_peer_is_down() {
         }
         let metrics = crate::http::page::page(&worker.node);
         assert!(metrics.contains("job_failing{name=\"partition-sync\"} 1"));
-        set_view(&worker, 2, &[NodeIndex::ME, THERE], false);
+        set_routing(&worker, 2, &[NodeIndex::ME, THERE], false);
         assert_eq!(finding_after(1).await, None);
         sync();
         assert_eq!(finding_after(100).await, None);

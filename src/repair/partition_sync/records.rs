@@ -121,9 +121,10 @@ impl Repair {
         for _ in 0..LOAD_ATTEMPTS {
             self.worker.node.keyspace.wait_while_stuck(partition).await;
             {
-                let stage = &mut *self.worker.stage.borrow_mut();
+                let write_batch = &mut *self.worker.write_batch.borrow_mut();
                 let now = self.worker.node.clock.wall();
-                let mut locked = Locked::new(&self.worker.node.keyspace, database, now, stage);
+                let mut locked =
+                    Locked::new(&self.worker.node.keyspace, database, now, write_batch);
                 locked.lock_at(partition);
                 let incoming = Incoming {
                     place,
@@ -171,7 +172,7 @@ impl Repair {
         absent: &[Place],
     ) -> Result<(), RepairError> {
         debug_assert!(absent.is_sorted());
-        let index = self.worker.node.view.load().index_of(to);
+        let index = self.worker.node.routing().index_of(to);
         let mut sending = Sending::new(&self.worker, index.ok_or(RpcError::Unreachable)?);
         let differing = keys
             .iter()

@@ -168,9 +168,9 @@ pub(in crate::replication) fn take_ack(frame: &Parsed<'_>) -> Result<Acknowledge
 }
 
 /// For the partitions that `ops` write, returns the epochs that the peer has not promised yet.
-pub(in crate::replication) fn stamps(view: &RoutingTable, to: NodeIndex, ops: &[u8]) -> Epochs {
+pub(in crate::replication) fn stamps(routing: &RoutingTable, to: NodeIndex, ops: &[u8]) -> Epochs {
     let mut stamps = Epochs::new();
-    let Some(known) = view.node(to).filter(|known| known.unpromised) else {
+    let Some(known) = routing.node(to).filter(|known| known.unpromised) else {
         return stamps;
     };
     for entry in Entries::new(ops).filter_map(Result::ok) {
@@ -179,7 +179,7 @@ pub(in crate::replication) fn stamps(view: &RoutingTable, to: NodeIndex, ops: &[
         };
         if entry.flags & PASSED_ON == 0
             && stamps.iter().all(|(other, _)| *other != partition)
-            && let Some(epoch) = view.seats.stamp(partition, known.id)
+            && let Some(epoch) = routing.seats.stamp(partition, known.id)
         {
             stamps.push((partition, epoch));
         }
@@ -191,7 +191,7 @@ pub(in crate::replication) fn stamps(view: &RoutingTable, to: NodeIndex, ops: &[
 /// Adds to `noted` the keys of operations that a peer will never acknowledge.
 pub(in crate::replication) fn given_up(
     to: NodeIndex,
-    view: &RoutingTable,
+    routing: &RoutingTable,
     groups: &[SharedEntries],
     noted: &mut Vec<Missed>,
 ) {
@@ -222,7 +222,7 @@ pub(in crate::replication) fn given_up(
             continue;
         };
         // The fallback never stored this hint, so the owner has missed the write.
-        let owner = view.index_of(NodeId(u128::from_le_bytes(*owner)));
+        let owner = routing.index_of(NodeId(u128::from_le_bytes(*owner)));
         if let (Some(owner), Some(write)) = (owner, key_entry_of(bytes)) {
             note(owner, write);
         }

@@ -86,12 +86,12 @@ impl PendingReplies {
     #[inline]
     pub(crate) fn issue_receipt(
         &self,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         index: usize,
         id: RequestId,
         reply: &[u8],
     ) {
-        let (Some(item), Some(fanout)) = (self.items.last(), &mut stage.fanout) else {
+        let (Some(item), Some(fanout)) = (self.items.last(), &mut write_batch.fanout) else {
             return;
         };
         let (Waits::Written { copies, wanted }, true) =

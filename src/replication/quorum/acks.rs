@@ -61,8 +61,8 @@ impl DataPlane {
         self.again.hidden(from, hidden, ack.committed);
         if !back.is_empty() {
             // The peer's disk is full or its log has failed. It has missed these writes as if it were down.
-            let view = Arc::clone(&self.view);
-            given_up(from, &view, &back, &mut self.refused);
+            let routing = Arc::clone(&self.view);
+            given_up(from, &routing, &back, &mut self.refused);
         }
         self.measure_acknowledged(from);
     }

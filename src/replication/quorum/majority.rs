@@ -27,8 +27,8 @@ impl Majority {
     /// Settles the write once it has its majority, or can no longer get one. `last` means that the time is up.
     pub(in crate::replication) fn advance(&self, plane: &DataPlane, last: bool) -> Option<Settled> {
         // An acknowledgement with a notice counts only once the newest routing table reflects it (see `acks`).
-        let view = plane.node.view.load();
-        let is_seat = view.seats.strong_epoch(self.partition) == Some(self.epoch);
+        let routing = plane.node.routing();
+        let is_seat = routing.seats.strong_epoch(self.partition) == Some(self.epoch);
         inject!(Wrong::StrongIgnoresTenure, is_seat = true);
         let own = (self.is_durable && plane.node.wholeness.may_vote()).then_some(NodeIndex::ME);
         let is_met = |counts_pending: bool| {
@@ -38,10 +38,10 @@ impl Majority {
                     link.may_vote_for(oldest, *newest)
                         && (link.has_durably(*newest)
                             || !self.needs_disk && link.has(*newest, false)
-                            || counts_pending && view.is_reachable(*to))
+                            || counts_pending && routing.is_reachable(*to))
                 })
             });
-            view.is_majority(self.partition, others.map(|(to, _)| *to).chain(own))
+            routing.is_majority(self.partition, others.map(|(to, _)| *to).chain(own))
         };
         if is_seat && is_met(false) {
             return Some(Settled::Stands);

@@ -34,14 +34,14 @@ impl ReadQuorum {
     /// The session's choice comes first, then the key's policy, then the cluster's default.
     #[inline]
     pub(crate) fn of(
-        view: &RoutingTable,
+        routing: &RoutingTable,
         session: Quorum,
         policies: &Policies,
         key: &[u8],
     ) -> Self {
         let policy = policies.of(key);
         Self {
-            r: session.r.or(policy.r).unwrap_or(view.r).min(view.n),
+            r: session.r.or(policy.r).unwrap_or(routing.r).min(routing.n),
             is_available: session.reads.or(policy.reads) == Some(Reads::Available),
         }
     }
@@ -54,9 +54,9 @@ pub(in crate::replication) fn best_owner(
     route: &Route,
     asked: &[NodeIndex],
 ) -> Option<NodeIndex> {
-    let view = &plane.view;
+    let routing = &plane.view;
     // Only the seat knows the locks and the latest write, so it comes before the others.
-    let seat = route.seat.filter(|_| view.has_transactions());
+    let seat = route.seat.filter(|_| routing.has_transactions());
     let mut best = None;
     for &to in &route.owners {
         if to == NodeIndex::ME || asked.contains(&to) || !plane.is_up(to) {
@@ -66,7 +66,7 @@ pub(in crate::replication) fn best_owner(
         if is_seat && !lags {
             return Some(to);
         }
-        let distance = view
+        let distance = routing
             .node(to)
             .map(|it| (it.read_rank(), it.condition.timing.round_trip_ms));
         let needs_message = !plane.link_of(to).is_some_and(Link::has_unsent);
@@ -152,8 +152,8 @@ impl Key {
     /// A fallback that holds something for an unreachable owner has a copy too.
     #[cold]
     fn ask_fallbacks(&mut self, plane: &mut DataPlane) {
-        let view = Arc::clone(&plane.view);
-        let route = view.route_for(self.writes, self.place.partition);
+        let routing = Arc::clone(&plane.view);
+        let route = routing.route_for(self.writes, self.place.partition);
         for fallback in route.targets.iter().filter(|it| it.stands_for.is_some()) {
             if self.is_short() && plane.is_up(fallback.to) {
                 self.has_fallback = true;
@@ -244,13 +244,13 @@ impl Read {
             is_available,
         };
         key.ask_owners(plane);
-        let view = &plane.view;
-        let route = view.route_for(self.writes, item.place.partition);
+        let routing = &plane.view;
+        let route = routing.route_for(self.writes, item.place.partition);
         key.seat = route.seat.filter(|seat| key.asked.contains(seat));
         if key.seat.is_none() && route.seat != Some(NodeIndex::ME) {
             plane.node.note_unconfirmed_read();
         }
-        if let Some(seat) = key.seat.filter(|_| view.has_transactions()) {
+        if let Some(seat) = key.seat.filter(|_| routing.has_transactions()) {
             let hedge_delay_us = SEAT_HEDGE_DELAY_US + plane.round_trip_us(seat);
             self.hedges_from_us = self.hedges_from_us.max(plane.batch_us + hedge_delay_us);
         }

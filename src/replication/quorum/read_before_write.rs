@@ -148,7 +148,7 @@ impl ReadBeforeWrite {
             }
         }
         self.unlinked
-            .retain(|to| plane.node.view.load().is_reachable(*to));
+            .retain(|to| plane.node.routing().is_reachable(*to));
         for (to, number) in std::mem::take(&mut self.sent) {
             let standing = plane.take_compared(to, number, last || self.wanted == 0);
             if let (Standing::Answered(told), Some(heard)) = (&standing, &self.heard) {
@@ -180,7 +180,7 @@ impl ReadBeforeWrite {
 
     /// Does this node still hold the claim that it reads for?
     fn holds(&self, plane: &DataPlane) -> bool {
-        let seats = &plane.node.view.load().seats;
+        let seats = &plane.node.routing().seats;
         Some(seats.promised(self.place.partition)) == self.epoch
     }
 }

@@ -143,9 +143,9 @@ impl Again {
 
 impl DataPlane {
     /// Restamps the shadowed writes into the group that is being filled.
-    pub(in crate::replication) fn restamp_shadowed(&mut self, stage: &mut WriteBatch) {
+    pub(in crate::replication) fn restamp_shadowed(&mut self, write_batch: &mut WriteBatch) {
         for (from, (number, entry, until_us)) in std::mem::take(&mut self.again.hidden) {
-            match self.restamp_one(stage, &entry, until_us) {
+            match self.restamp_one(write_batch, &entry, until_us) {
                 Ok(Some(copies)) => self.again.record_replacement((from, number), copies),
                 // A later local write supersedes it, and is itself restamped if it is shadowed.
                 Ok(None) => self.link(from).let_count(number),
@@ -157,14 +157,14 @@ impl DataPlane {
 
     fn restamp_one(
         &mut self,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         entry: &[u8],
         until_us: u64,
     ) -> Result<Option<Copies>, CannotRestamp> {
         let (named, place, sent) = record_entry(entry).ok_or(CannotRestamp)?;
         let node = Arc::clone(&self.node);
         let now = node.clock.wall();
-        let mut locked = Locked::new(&node.keyspace, named.database, now, stage);
+        let mut locked = Locked::new(&node.keyspace, named.database, now, write_batch);
         locked.lock_at(place.partition);
         locked.pin_timestamps();
         // A restamp is a write that no transaction has decided.
@@ -176,7 +176,7 @@ impl DataPlane {
         let minted = locked.mint_again(place, named.key, sent);
         locked.stage.fan_out(false);
         drop(locked);
-        let fanout = stage.fanout.as_mut().ok_or(CannotRestamp)?;
+        let fanout = write_batch.fanout.as_mut().ok_or(CannotRestamp)?;
         fanout.touched.clear();
         if !minted.ok_or(CannotRestamp)? {
             return Ok(None);
@@ -184,8 +184,8 @@ impl DataPlane {
         node.stats
             .hidden_writes
             .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let view = Arc::clone(&fanout.view);
-        let route = view.route(place.partition);
+        let routing = Arc::clone(&fanout.view);
+        let route = routing.route(place.partition);
         Ok(Some(Copies::of(route, 1, |to| fanout.batch(to).last)))
     }
 

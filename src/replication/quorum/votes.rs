@@ -137,8 +137,7 @@ impl Votes {
                 .map(|_| NodeIndex::ME);
             plane
                 .node
-                .view
-                .load()
+                .routing()
                 .is_majority(self.partition, self.granted.iter().copied().chain(own))
         })
     }
@@ -149,12 +148,12 @@ fn promise(plane: &DataPlane, partition: PartitionId) -> Option<Epoch> {
     let node = &plane.node;
     node.wholeness
         .may_vote()
-        .then(|| node.view.load().seats.promised(partition))
+        .then(|| node.routing().seats.promised(partition))
 }
 
 /// This node's epoch, if it is the key's seat and no transaction has locked the key.
 fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Option<Epoch> {
-    let epoch = plane.node.view.load().seats.strong_epoch(place.partition)?;
+    let epoch = plane.node.routing().seats.strong_epoch(place.partition)?;
     let lock = LockId {
         database: keys.database,
         token: place.token,
@@ -170,7 +169,7 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
 pub(in crate::replication) fn answer(
     plane: &DataPlane,
     item: &ReadItem<'_>,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     now: WallMs,
 ) -> Option<Epoch> {
     let (node, place) = (&plane.node, item.place);
@@ -180,7 +179,7 @@ pub(in crate::replication) fn answer(
     if item.database == Database::INTERNAL || !node.wholeness.may_vote() {
         return None;
     }
-    let mut keys = Locked::new(&node.keyspace, item.database, now, stage);
+    let mut keys = Locked::new(&node.keyspace, item.database, now, write_batch);
     keys.lock_unless_stuck(place.partition).ok()?;
     keys.note_remote_read(place, item.key);
     let is_cold = item.digest == 0

@@ -64,34 +64,34 @@ impl Served {
         entries: &'a [u8],
         loaded: Loaded,
         origin: Origin,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> Option<(Named<'a>, Loaded)> {
         let all = Operation::all(entries, origin.first, origin.stamp);
         let first = all.clone().next()?;
         let partition = first.named.partition;
-        if node.may_merge(entries.len(), stage).is_err()
+        if node.may_merge(entries.len(), write_batch).is_err()
             && !all.clone().all(|one| self.may_use_reserve(node, &one))
         {
             self.refused.extend(all.map(|one| one.number));
             return None;
         }
-        let mut locked = Locked::new(&node.keyspace, Database(0), now, stage);
+        let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
         locked.lock_at(partition);
         if let Some(cold) = first_cold(&mut locked, entries, loaded, &self.actors) {
             return Some(cold);
         }
         drop(locked);
         let records = all.clone().filter_map(|one| one.record());
-        stage.ahead.copy_records(records);
-        stage.notices.cause = self.cause_of(node, &first);
-        let mut locked = Locked::new(&node.keyspace, Database(0), now, stage);
+        write_batch.ahead.copy_records(records);
+        write_batch.notices.cause = self.cause_of(node, &first);
+        let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
         locked.lock_at(partition);
         let merge = |one| (one, merge_now(node, &mut locked, &one, &self.actors));
         let merged: Vec<_> = all.map(merge).collect();
         drop(locked);
-        stage.notices.cause = Cause::Other;
-        stage.ahead.clear();
+        write_batch.notices.cause = Cause::Other;
+        write_batch.ahead.clear();
         for (one, merged) in merged {
             self.note(node, &one, merged);
         }

@@ -15,11 +15,11 @@ impl Served {
         &self,
         node: &Node,
         bytes: &[u8],
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
     ) -> Result<bool, Malformed> {
         let (owner, entry) = bytes.split_first_chunk::<16>().ok_or(Malformed)?;
         let (named, payload) = key_entry_of(entry).ok_or(Malformed)?;
-        if node.may_merge(bytes.len(), stage).is_err() {
+        if node.may_merge(bytes.len(), write_batch).is_err() {
             return Ok(false);
         }
         let record = match payload {
@@ -43,9 +43,9 @@ impl Served {
             key: Bytes::copy_from_slice(named.key),
             record: record.into(),
             is_delta: matches!(payload, Payload::Delta(_)),
-            layout: node.view.load().written,
+            layout: node.routing().written,
             taken: node.keyspace.clock.last(),
         };
-        Ok(node.keyspace.handoff.take(hint, stage))
+        Ok(node.keyspace.handoff.take(hint, write_batch))
     }
 }

@@ -136,7 +136,7 @@ impl Served {
         first: Operation<'_>,
         is_unit: bool,
         entries: &[u8],
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         now: WallMs,
     ) {
         let (named, origin) = (
@@ -150,8 +150,10 @@ impl Served {
         let none = Loaded::default();
         let waits = match (is_behind, is_unit) {
             (true, _) => Some((named, none)),
-            (false, true) => self.merge_unit(node, entries, none, origin, stage, now),
-            (false, false) => (!self.merge(node, &first, stage, now)).then_some((named, none)),
+            (false, true) => self.merge_unit(node, entries, none, origin, write_batch, now),
+            (false, false) => {
+                (!self.merge(node, &first, write_batch, now)).then_some((named, none))
+            }
         };
         if let Some((named, loaded)) = waits {
             self.occupied.add(named, is_unit);
@@ -170,10 +172,10 @@ impl Served {
     /// `storage.max_disk`, it accepts strong keys.
     #[cold]
     pub(super) fn may_use_reserve(&self, node: &Node, one: &Operation<'_>) -> bool {
-        let view = node.view.load();
-        let sender = self.peer.and_then(|peer| view.index_of(peer));
-        let is_admitted =
-            one.flags & PASSED_ON == 0 && sender.is_some_and(|it| view.condition(it).is_read_only);
+        let routing = node.routing();
+        let sender = self.peer.and_then(|peer| routing.index_of(peer));
+        let is_admitted = one.flags & PASSED_ON == 0
+            && sender.is_some_and(|it| routing.condition(it).is_read_only);
         let is_removal = || match one.payload {
             Payload::Record(bytes) => crate::record::decode(bytes).is_ok_and(|it| !it.has_value()),
             Payload::Delta(bytes) => {
@@ -192,23 +194,25 @@ impl Served {
         &mut self,
         node: &Node,
         one: &Operation<'_>,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> bool {
-        if node.may_merge(one.bytes().len(), stage).is_err() && !self.may_use_reserve(node, one) {
+        if node.may_merge(one.bytes().len(), write_batch).is_err()
+            && !self.may_use_reserve(node, one)
+        {
             self.refused.push(one.number);
             return true;
         }
         if let Some(record) = one.record() {
-            stage.ahead.copy_record(record);
+            write_batch.ahead.copy_record(record);
         }
-        stage.notices.cause = self.cause_of(node, one);
-        let mut locked = Locked::new(&node.keyspace, one.named.database, now, stage);
+        write_batch.notices.cause = self.cause_of(node, one);
+        let mut locked = Locked::new(&node.keyspace, one.named.database, now, write_batch);
         locked.lock_at(one.named.partition);
         let merged = one.merge(&mut locked, &self.actors);
         drop(locked);
-        stage.notices.cause = Cause::Other;
-        stage.ahead.clear();
+        write_batch.notices.cause = Cause::Other;
+        write_batch.ahead.clear();
         if merged.0 == Ok(Absorbed::Cold) {
             return false;
         }
@@ -222,9 +226,9 @@ impl Served {
         if !node.keyspace.tracking.is_on() || one.flags & (PASSED_ON | ZONE_LOCAL) != 0 {
             return Cause::Other;
         }
-        let view = node.view.load();
-        let seat = view.route(one.named.partition).seat;
-        match seat.and_then(|seat| view.node(seat)) {
+        let routing = node.routing();
+        let seat = routing.route(one.named.partition).seat;
+        match seat.and_then(|seat| routing.node(seat)) {
             Some(seat) if Some(seat.id) == self.peer => Cause::Echo,
             _ => Cause::Other,
         }
@@ -281,7 +285,7 @@ impl Served {
     }
 
     /// Retries the waiting operations in order, after a load.
-    pub fn warmed(&mut self, node: &Node, stage: &mut WriteBatch) {
+    pub fn warmed(&mut self, node: &Node, write_batch: &mut WriteBatch) {
         let now = node.clock.wall();
         while let Some(mut cold) = self.cold.pop_front() {
             let entries = &*cold.entries;
@@ -290,13 +294,13 @@ impl Served {
                 stamp: cold.stamp,
             };
             if let Some(loaded) = cold.unit {
-                let waits = self.merge_unit(node, entries, loaded, origin, stage, now);
+                let waits = self.merge_unit(node, entries, loaded, origin, write_batch, now);
                 let Some((named, loaded)) = waits else {
                     continue;
                 };
                 (cold.key, cold.unit) = ((named.database, named.key.into()), Some(loaded));
             } else if Operation::all(entries, cold.number, cold.stamp)
-                .all(|one| self.merge(node, &one, stage, now))
+                .all(|one| self.merge(node, &one, write_batch, now))
             {
                 continue;
             }

@@ -211,11 +211,11 @@ impl Served {
         &mut self,
         plane: &mut DataPlane,
         frame: &Parsed<'_>,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         let wants_promises = frame.extensions.get(epochs::PROMISES).is_some();
-        self.compare(plane, frame.body, wants_promises, stage, now)
+        self.compare(plane, frame.body, wants_promises, write_batch, now)
     }
 
     /// Keys that are to be loaded for reads.
@@ -227,11 +227,11 @@ impl Served {
     }
 
     /// Answers the deferred reads after a load. A read whose key was evicted again keeps waiting.
-    pub fn read_again(&mut self, plane: &mut DataPlane, stage: &mut WriteBatch) {
+    pub fn read_again(&mut self, plane: &mut DataPlane, write_batch: &mut WriteBatch) {
         let now = plane.node.clock.wall();
         for one in std::mem::take(&mut self.deferred_reads) {
             // The request was validated on arrival.
-            let _ = self.compare(plane, &one.body, one.wants_promises, stage, now);
+            let _ = self.compare(plane, &one.body, one.wants_promises, write_batch, now);
         }
     }
 
@@ -242,16 +242,16 @@ impl Served {
         plane: &mut DataPlane,
         body: &[u8],
         wants_promises: bool,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
         // Read the promises before the records. Then any write from a non-seat that this answer misses gets a notice.
-        let seats = wants_promises.then(|| Arc::clone(&plane.node.view.load().seats));
+        let seats = wants_promises.then(|| Arc::clone(&plane.node.routing().seats));
         let mut reader = Reader::new(body);
         let (first, count) = (reader.varint()?, reader.varint()?);
         let keyspace = &plane.node.keyspace;
         let mut answers = Answers::for_request_of(body.len());
-        let mut keys = Locked::new(keyspace, Database(0), now, stage);
+        let mut keys = Locked::new(keyspace, Database(0), now, write_batch);
         let mut numbers = first..first.saturating_add(count);
         let mut items: SmallVec<[(u64, ReadItem<'_>); TOGETHER]> = SmallVec::new();
         while !numbers.is_empty() {

@@ -49,15 +49,15 @@ impl Observed {
 
     /// Returns the notices for the next acknowledgement, and reports writes from a non-seat to the seat state machine.
     pub(in crate::replication) fn notices(&mut self, node: &Node, from: NodeId) -> Epochs {
-        let view = node.view.load();
+        let routing = node.routing();
         let mut notices = Epochs::new();
-        if view.seats.is_empty() {
+        if routing.seats.is_empty() {
             // The seat state machine is not running, so this replica is not authoritative.
             self.writes.clear();
             self.unstamped.clear();
             return notices;
         }
-        let seats = &view.seats;
+        let seats = &routing.seats;
         let is_foreign = |partition, epoch| seats.observe_write(partition, epoch, from).is_some();
         self.writes
             .retain(|(partition, epoch)| is_foreign(*partition, *epoch));

@@ -33,7 +33,7 @@ fn a_cold_key_is_loaded_before_its_read_is_answered() {
     node.keyspace.may_be_cold.store(true, Relaxed);
     is_complete(false);
     let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
-    let mut stage = WriteBatch::unlogged();
+    let mut write_batch = WriteBatch::unlogged();
     let mut body = vec![1, 1];
     let item = ReadItem {
         purpose: Purpose::Compare,
@@ -44,15 +44,15 @@ fn a_cold_key_is_loaded_before_its_read_is_answered() {
     };
     put_read(&mut body, &item);
     let mut served = Served::of(NodeId(2));
-    let compared = served.compare(&mut plane, &body, false, &mut stage, WallMs(0));
+    let compared = served.compare(&mut plane, &body, false, &mut write_batch, WallMs(0));
     assert_eq!(compared, Ok(()));
     let wanted = [(Database(0), b"k".as_slice().into())].into();
     assert!(served.out.is_empty());
     assert_eq!(served.unread(), wanted);
-    served.read_again(&mut plane, &mut stage);
+    served.read_again(&mut plane, &mut write_batch);
     assert_eq!(served.unread(), wanted, "it is still on the disk");
     is_complete(true);
-    served.read_again(&mut plane, &mut stage);
+    served.read_again(&mut plane, &mut write_batch);
     assert!(served.unread().is_empty() && !served.out.is_empty());
 }
 
@@ -73,8 +73,8 @@ fn a_key_evicted_during_a_read_is_not_reported_missing() {
             digest: 7,
         };
         put_read(&mut body, &item);
-        let (mut served, mut stage) = (Served::of(NodeId(2)), WriteBatch::unlogged());
-        let compared = served.compare(&mut plane, &body, false, &mut stage, WallMs(0));
+        let (mut served, mut write_batch) = (Served::of(NodeId(2)), WriteBatch::unlogged());
+        let compared = served.compare(&mut plane, &body, false, &mut write_batch, WallMs(0));
         assert_eq!(compared, Ok(()));
         served.unread().len()
     };
@@ -141,13 +141,13 @@ fn an_unreadable_key_is_not_reported_missing() {
 #[test]
 fn operations_are_counted_from_one_and_their_numbers_do_not_overflow() {
     let node = node();
-    let mut stage = WriteBatch::unlogged();
+    let mut write_batch = WriteBatch::unlogged();
     for (first, count) in [(0, 0), (0, 1), (7, 0), (u64::MAX, 1), (u64::MAX, 2), (1, 1)] {
         let mut body = Vec::new();
         put_varint(&mut body, first);
         put_varint(&mut body, count);
         let mut served = Served::of(NodeId(2));
-        let taken = served.apply(&node, &body, &mut stage, WallMs(0));
+        let taken = served.apply(&node, &body, &mut write_batch, WallMs(0));
         assert_eq!(
             taken,
             Err(Malformed),
@@ -161,13 +161,13 @@ fn operations_are_counted_from_one_and_their_numbers_do_not_overflow() {
 #[test]
 fn a_non_owner_does_not_report_a_key_missing() {
     let node = node();
-    let mut view = RoutingTable::clone(&node.view.load());
+    let mut routing = RoutingTable::clone(&node.routing());
     let route = Route {
         owners: [NodeIndex(1)].into_iter().collect(),
         ..Route::default()
     };
-    view.routes = vec![route; view.routes.len()].into();
-    node.view.store(Arc::new(view));
+    routing.routes = vec![route; routing.routes.len()].into();
+    node.view.store(Arc::new(routing));
     let mut plane = DataPlane::new(Arc::clone(&node), usize::MAX);
     let mut body = vec![1, 1];
     let item = ReadItem {
@@ -180,8 +180,8 @@ fn a_non_owner_does_not_report_a_key_missing() {
     put_read(&mut body, &item);
     for consulting in [false, true] {
         let mut served = Served::of(NodeId(2));
-        let mut stage = WriteBatch::unlogged();
-        let compared = served.compare(&mut plane, &body, consulting, &mut stage, WallMs(0));
+        let mut write_batch = WriteBatch::unlogged();
+        let compared = served.compare(&mut plane, &body, consulting, &mut write_batch, WallMs(0));
         assert_eq!(compared, Ok(()));
         let mut reader = FrameReader::new(node.cluster);
         reader.room().extend_from_slice(&served.out);
@@ -222,9 +222,9 @@ fn operations_are_refused_while_the_flusher_is_far_behind() {
     config.storage.dirty_bytes = 1 << 20;
     config.storage.reserve_bytes = 0;
     let node = Node::open(config, Clock::System).expect("opens");
-    let (mut stage, now) = (node.keyspace.stage(true), node.clock.wall());
+    let (mut write_batch, now) = (node.keyspace.write_batch(true), node.clock.wall());
     let place = node.keyspace.place(b"k");
-    let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+    let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
     locked.lock_one(b"k");
     locked.set(b"k", b"v", Deadline::Unset).expect("sets");
     let record = locked.encoded_at(place, b"k").expect("a record");
@@ -245,7 +245,7 @@ fn operations_are_refused_while_the_flusher_is_far_behind() {
         node.keyspace.add_sums(0, more);
         let mut served = Served::of(NodeId(2));
         served.actors = vec![node.keyspace.actor()];
-        let taken = served.apply(&node, &operation, &mut stage, now);
+        let taken = served.apply(&node, &operation, &mut write_batch, now);
         assert_eq!(taken, Ok(()));
         served.refused
     };
@@ -262,11 +262,11 @@ fn operations_are_refused_while_the_flusher_is_far_behind() {
 fn a_hint_beyond_the_bound_is_refused() {
     let node = node();
     node.keyspace.handoff.bound_hints(1_500);
-    let (mut stage, now) = (WriteBatch::unlogged(), node.clock.wall());
+    let (mut write_batch, now) = (WriteBatch::unlogged(), node.clock.wall());
     let mut operations = vec![1, 2];
     for key in [b"a", b"b"] {
         let place @ Place { partition, token } = node.keyspace.place(key);
-        let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+        let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
         locked.lock_one(key);
         locked.set(key, &[0; 1_000], Deadline::Unset).expect("sets");
         let record = locked.encoded_at(place, key).expect("a record");
@@ -276,7 +276,10 @@ fn a_hint_beyond_the_bound_is_refused() {
     }
     let mut served = Served::of(NodeId(2));
     served.actors = vec![node.keyspace.actor()];
-    assert_eq!(served.apply(&node, &operations, &mut stage, now), Ok(()));
+    assert_eq!(
+        served.apply(&node, &operations, &mut write_batch, now),
+        Ok(())
+    );
     assert_eq!(served.refused, [2]);
     let (hints, _) = node.keyspace.handoff.metrics(Hlc(0));
     assert_eq!((hints.count, hints.refused), (1, 1));

@@ -238,12 +238,12 @@ impl Chooser<'_> {
 
     /// WATCH fingerprints each key at its seat. Unless this node is seated, that takes subrequests.
     pub(super) fn watch(&self, command: &Command, argv: Argv<'_>) -> Path {
-        let (view, keyspace) = (&self.plane.view, &self.plane.node.keyspace);
+        let (routing, keyspace) = (&self.plane.view, &self.plane.node.keyspace);
         let here = |key| {
             let partition = keyspace.partition_of(key);
-            view.route(partition).seat == Some(NodeIndex::ME)
-                && (!view.unseated || is_seated(view, partition))
-                && !view.is_local(keyspace, key, self.session.writes())
+            routing.route(partition).seat == Some(NodeIndex::ME)
+                && (!routing.unseated || is_seated(routing, partition))
+                && !routing.is_local(keyspace, key, self.session.writes())
         };
         if self.hop.is_from_peer() || command.keys(argv).all(here) {
             Path::ThisNode

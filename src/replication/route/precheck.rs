@@ -16,14 +16,14 @@ impl Router<'_> {
     /// Lets a write run here, unless too few of its replicas can take it.
     #[inline]
     pub(super) fn precheck(&mut self, session: &Session, request: &Request<'_>) -> Routed {
-        let (view, places) = (&self.plane.view, &self.command.places);
+        let (routing, places) = (&self.plane.view, &self.command.places);
         let partitions = places.partitions.iter();
-        let mut routes = partitions.map(|at| view.route_for(places.writes(), *at));
+        let mut routes = partitions.map(|at| routing.route_for(places.writes(), *at));
         // Invariant 10: `may_run` then checks that this node has seen the acknowledged writes.
         debug_assert!(routes.clone().all(|it| it.seat == Some(NodeIndex::ME)));
         let error = if routes.clone().any(|route| self.is_full(route)) {
             Some(OVERLOAD)
-        } else if routes.all(|route| route.short_of(view.widest).is_none()) {
+        } else if routes.all(|route| route.short_of(routing.widest).is_none()) {
             None
         } else {
             self.too_few(session, request)
@@ -38,17 +38,19 @@ impl Router<'_> {
     /// write instead of passing this node's error on. `is_unable`: the write cannot reach its quorum from here.
     #[inline]
     fn is_losing_seat(&self, is_unable: bool) -> bool {
-        let (view, places) = (&self.plane.view, &self.command.places);
+        let (routing, places) = (&self.plane.view, &self.command.places);
         // A peer has just forwarded this write. So if all peers seem unreachable, this node has only just reconnected.
-        let is_cut_off =
-            is_unable && !view.alone && !view.nodes.iter().skip(1).any(|known| known.reachable);
+        let is_cut_off = is_unable
+            && !routing.alone
+            && !routing.nodes.iter().skip(1).any(|known| known.reachable);
         let can_write = |owner: NodeIndex| {
             owner != NodeIndex::ME
-                && view.is_reachable(owner)
-                && !view.condition(owner).is_read_only
+                && routing.is_reachable(owner)
+                && !routing.condition(owner).is_read_only
         };
         let has_successor = |at: &PartitionId| {
-            view.route_for(places.writes(), *at)
+            routing
+                .route_for(places.writes(), *at)
                 .keepers()
                 .any(can_write)
         };
@@ -63,14 +65,14 @@ impl Router<'_> {
             Request::Command(command, argv) => vec![(command, argv)],
             Request::Exec => queued(session).collect(),
         };
-        let (view, node) = (&self.plane.view, &self.plane.node);
+        let (routing, node) = (&self.plane.view, &self.plane.node);
         let writes = commands
             .iter()
             .filter(|(command, argv)| is_to_write(node, command, *argv));
         let mut keys = writes.flat_map(|(command, argv)| command.keys(*argv));
         let writes = self.command.places.writes();
         keys.find_map(|key| {
-            let route = view.route_for(writes, node.keyspace.partition_of(key));
+            let route = routing.route_for(writes, node.keyspace.partition_of(key));
             self.short_of(route, self.w_of(quorum_of(session).w, key))
         })
     }

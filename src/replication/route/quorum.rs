@@ -26,12 +26,16 @@ pub(super) const OVERLOAD: CommandError = CommandError::text(
 
 /// The copies of all that a command has written.
 pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
-    let Fanout { view, touched, .. } = fanout;
+    let Fanout {
+        view: routing,
+        touched,
+        ..
+    } = fanout;
     let mut copies = SmallVec::new();
     // For each node, the number of operations queued after the current partition's.
     let mut later: SmallVec<[u64; 8]> = SmallVec::new();
     for (left, Touched { partition, count }) in touched.iter().enumerate().rev() {
-        let route = view.route_for(fanout.writes, *partition);
+        let route = routing.route_for(fanout.writes, *partition);
         copies.push(Copies::of(route, *count, |to| {
             let place = usize::from(to.0);
             let last = fanout.batches.get(place).map_or(0, |batch| batch.last);
@@ -122,9 +126,9 @@ impl Router<'_> {
         };
         let copies = copies_of(fanout);
         fanout.touched.clear();
-        let view = &fanout.view;
-        let w = w.unwrap_or(view.w).min(view.widest);
-        let dw = dw.unwrap_or(view.dw).min(view.widest);
+        let routing = &fanout.view;
+        let w = w.unwrap_or(routing.w).min(routing.widest);
+        let dw = dw.unwrap_or(routing.dw).min(routing.widest);
         if !copies.is_empty() && (w > 1 || dw > 0) {
             self.plane.wants_disk |= dw > 0;
             let synced = false;

@@ -81,8 +81,8 @@ impl Router<'_> {
     /// Whether a newer routing table exists. A handover publishes it before it takes the partition locks. So a write
     /// that holds the lock and sees the old table gets its version before the handover.
     #[inline]
-    pub(super) fn has_stale_view(&self) -> bool {
-        !Arc::ptr_eq(&self.plane.node.view.load(), &self.plane.view)
+    pub(super) fn has_stale_routing(&self) -> bool {
+        !Arc::ptr_eq(&self.plane.node.routing(), &self.plane.view)
     }
 
     /// Checks a write's deadline, and that the routing table is current. If this node may lack acknowledged writes,
@@ -100,7 +100,7 @@ impl Router<'_> {
         if self.hop.origin == Origin::Direct || keys.is_unlocked() {
             return Before::Run;
         }
-        if self.has_stale_view() {
+        if self.has_stale_routing() {
             return Before::Again;
         }
         #[cfg(test)]
@@ -117,25 +117,25 @@ impl Router<'_> {
         if !waits && !doubts && !self.plane.view.unseated {
             return Before::Run;
         }
-        let view = Arc::clone(&self.plane.view);
+        let routing = Arc::clone(&self.plane.view);
         let mut asked = consulted.next();
         let (here, pending_before) = (keys.database, self.pending.len());
         // An earlier seat may have prepared a transaction on these keys.
         let keyspace = keys.keyspace();
-        let partitions = keys.partitions().filter(|_| view.has_transactions());
+        let partitions = keys.partitions().filter(|_| routing.has_transactions());
         let ledgers = partitions.map(|(at, _)| (Database::INTERNAL, keyspace.ledger_key(at)));
         let mut named: Vec<(Database, &[u8])> = named.collect();
         named.extend(ledgers);
         for (database, key) in named {
             keys.database = database;
             let place = self.plane.node.keyspace.place(key);
-            let (reads, needs_owner) = match view.seats.standing(place.partition) {
+            let (reads, needs_owner) = match routing.seats.standing(place.partition) {
                 Standing::Unseated { reads } => (reads, self.needs_owner(keys, place, key)),
                 Standing::Elsewhere { .. } => (1, self.needs_owner(keys, place, key)),
-                Standing::Seated { .. } if doubts => (view.overlapping_reads(), false),
+                Standing::Seated { .. } if doubts => (routing.overlapping_reads(), false),
                 Standing::Seated { .. } => continue,
             };
-            let promised = view.seats.promised(place.partition);
+            let promised = routing.seats.promised(place.partition);
             if reads < 2 && !needs_owner {
                 continue;
             }
@@ -193,16 +193,16 @@ impl Router<'_> {
         reads: u8,
         heard: Option<Heard>,
     ) -> bool {
-        let view = Arc::clone(&self.plane.view);
-        let own = u8::from(view.route(place.partition).mine);
+        let routing = Arc::clone(&self.plane.view);
+        let own = u8::from(routing.route(place.partition).mine);
         let mut asked = ReadBeforeWrite {
             wanted: reads.saturating_sub(own).max(1),
             heard,
-            epoch: wanted_epoch(&view.seats, self.plane.node.id, place.partition),
+            epoch: wanted_epoch(&routing.seats, self.plane.node.id, place.partition),
             ..ReadBeforeWrite::new(self.plane, keys, place, key)
         };
-        let owners = view.route(place.partition).owners.iter().copied();
-        let others = owners.filter(|to| *to != NodeIndex::ME && view.is_reachable(*to));
+        let owners = routing.route(place.partition).owners.iter().copied();
+        let others = owners.filter(|to| *to != NodeIndex::ME && routing.is_reachable(*to));
         for to in others.clone() {
             if self.plane.is_linked(to) {
                 asked.ask(self.plane, to);

@@ -67,12 +67,12 @@ impl Chooser<'_> {
         else {
             return self.transaction(places, command.keys(argv));
         };
-        let (view, partition) = (&self.plane.view, self.plane.node.keyspace.partition_of(key));
-        if !self.hop.is_from_peer() && !view.reaches_majority(partition) {
+        let (routing, partition) = (&self.plane.view, self.plane.node.keyspace.partition_of(key));
+        if !self.hop.is_from_peer() && !routing.reaches_majority(partition) {
             return Path::NoMajority;
         }
         // This node's vote and the seat's are a majority of up to three owners.
-        let route = view.route(partition);
+        let route = routing.route(partition);
         let at_seat = self.attempt.compared || !route.mine || route.keepers().count() > 3;
         self.place_all(places, at_seat, std::iter::once(key));
         if places.is_unreachable || self.attempt.compared && !places.is_remote() {

@@ -185,7 +185,7 @@ impl Router<'_> {
         is_write: bool,
     ) -> Before {
         self.command.unread.clear();
-        if is_write && (self.is_late(keys) || self.has_stale_view()) {
+        if is_write && (self.is_late(keys) || self.has_stale_routing()) {
             return Before::Again;
         }
         let partitions = &self.command.places.partitions;
@@ -216,11 +216,11 @@ impl Router<'_> {
 
     /// Reads a key from all other reachable owners in the zone. Returns false if there is none.
     fn consult_zone(&mut self, keys: &Locked<'_>, key: &[u8]) -> bool {
-        let view = Arc::clone(&self.plane.view);
+        let routing = Arc::clone(&self.plane.view);
         let place = self.plane.node.keyspace.place(key);
-        let owners = view.route_for(Writes::Local, place.partition).keepers();
+        let owners = routing.route_for(Writes::Local, place.partition).keepers();
         let mut has_asked = false;
-        for owner in owners.filter(|it| *it != NodeIndex::ME && view.is_reachable(*it)) {
+        for owner in owners.filter(|it| *it != NodeIndex::ME && routing.is_reachable(*it)) {
             let mut asked = ReadBeforeWrite::new(self.plane, keys, place, key);
             if self.plane.is_linked(owner) {
                 asked.ask(self.plane, owner);
@@ -253,10 +253,10 @@ impl Router<'_> {
     /// Caps R at the zone's owners. An owner that is rebuilding does not count, because it may need another zone to
     /// finish.
     pub(super) fn zone_read_quorum(&self, partition: PartitionId, r: u8) -> u8 {
-        let view = &self.plane.view;
-        let owners = view.route_for(Writes::Local, partition).owners.iter();
+        let routing = &self.plane.view;
+        let owners = routing.route_for(Writes::Local, partition).owners.iter();
         let others = owners.filter(|owner| **owner != NodeIndex::ME);
-        let warm = others.filter(|owner| view.node(**owner).is_some_and(|it| !it.warms));
+        let warm = others.filter(|owner| routing.node(**owner).is_some_and(|it| !it.warms));
         r.min(1 + warm.count() as u8)
     }
 }

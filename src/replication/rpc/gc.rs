@@ -46,7 +46,7 @@ pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
         if let Some((_, recent)) = summary.and_then(|(_, summary)| split(node, *summary, &floor)) {
             floor = recent;
         }
-        if !node.is_logged() && !node.view.load().alone {
+        if !node.is_logged() && !node.routing().alone {
             // This entry covers no write. It lets the other owners retire the actor, which this node will forget at a
             // restart because it has no commit log.
             floor.raise(node.keyspace.actor(), Hlc(1));
@@ -67,7 +67,7 @@ pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
 
 /// Summarizes the old entries of a floor, if it has some and all members know summaries.
 pub(crate) fn summary(node: &Node, floor: &Floor) -> Option<Summary> {
-    let is_supported = node.view.load().supports(Capability::Retirement);
+    let is_supported = node.routing().supports(Capability::Retirement);
     Summary::of(floor, &node.keyspace.actors.lock()).filter(|_| is_supported)
 }
 

@@ -9,7 +9,11 @@ use crate::replication::pipeline::Settled;
 fn each_of_several_operations_of_a_command_needs_its_copies() {
     let mut world = World::of_three();
     world.cut.extend([(0, 1), (0, 2)]);
-    let first = world.peers[0].stage.fanout.as_mut().expect("three nodes");
+    let first = world.peers[0]
+        .write_batch
+        .fanout
+        .as_mut()
+        .expect("three nodes");
     let first = first.batch(index(0, 1)).last + 1;
     // The first two share a partition.
     let place = |key: &str| world.peers[0].node.keyspace.place(key.as_bytes()).partition;
@@ -21,7 +25,7 @@ fn each_of_several_operations_of_a_command_needs_its_copies() {
         let mut pending = PendingReplies::default();
         let words = ["MSET", &one, "1", &two, "2", "another", "3"];
         let peer = &mut world.peers[0];
-        let last = peer.stage.fanout.as_mut().expect("three nodes");
+        let last = peer.write_batch.fanout.as_mut().expect("three nodes");
         let last = last.batch(index(0, 1)).last;
         peer.execute(&words, Some(&mut pending), &mut Vec::new());
         world.pump();
@@ -59,22 +63,23 @@ fn a_link_to_a_leaving_node_stays_open_until_it_has_answered() {
     let mut running = Running::new(None, &["SET", "k", "v"]);
     world.peers[2].advance(&mut running, false);
     assert!(!running.is_settled(), "the first is the seat");
-    let mut view = RoutingTable::clone(&world.peers[2].node.view.load());
+    let mut routing = RoutingTable::clone(&world.peers[2].node.routing());
     let to = index(2, 0);
-    let plane = |world: &World, view: &RoutingTable| world.peers[2].plane.is_needless(view, to);
-    assert!(!plane(&world, &view));
-    view.nodes[usize::from(to.0)].linked = false;
-    assert!(!plane(&world, &view), "it has not answered");
+    let plane =
+        |world: &World, routing: &RoutingTable| world.peers[2].plane.is_needless(routing, to);
+    assert!(!plane(&world, &routing));
+    routing.nodes[usize::from(to.0)].linked = false;
+    assert!(!plane(&world, &routing), "it has not answered");
     world.pump();
     world.pump();
     world.peers[2].advance(&mut running, false);
     assert_eq!(running.output, b"+OK\r\n");
-    assert!(plane(&world, &view));
+    assert!(plane(&world, &routing));
     // An operation that is not acknowledged.
     world.cut.insert((2, 0));
     world.peers[2].execute(&["SET", "k", "w"], None, &mut Vec::new());
     world.pump();
-    assert!(!plane(&world, &view));
-    view.nodes[usize::from(to.0)].reachable = false;
-    assert!(plane(&world, &view), "nobody waits for it");
+    assert!(!plane(&world, &routing));
+    routing.nodes[usize::from(to.0)].reachable = false;
+    assert!(plane(&world, &routing), "nobody waits for it");
 }

@@ -27,7 +27,12 @@ impl World {
             let floors = ids.map(|id| (id, floor.clone())).collect();
             keyspace.raise_floors(&floors, keyspace.floors.lost());
             keyspace.floors.horizon.lock().advance(Time::END);
-            forget(keyspace, &mut peer.stage, peer.node.clock.wall(), 1_000);
+            forget(
+                keyspace,
+                &mut peer.write_batch,
+                peer.node.clock.wall(),
+                1_000,
+            );
         }
     }
 }
@@ -38,7 +43,7 @@ impl Peer {
             self.node.keyspace.place(key.as_bytes()),
             self.node.clock.wall(),
         );
-        let mut locked = Locked::new(&self.node.keyspace, Database(0), now, &mut self.stage);
+        let mut locked = Locked::new(&self.node.keyspace, Database(0), now, &mut self.write_batch);
         locked.lock_at(place.partition);
         let record = locked.encoded_at(place, key.as_bytes());
         record.map(std::borrow::Cow::into_owned)
@@ -52,7 +57,7 @@ impl Peer {
         let actors: Vec<ActorIndex> = (0..actors).map(ActorIndex).collect();
         let place = keyspace.place(key.as_bytes());
         let now = self.node.clock.wall();
-        let mut locked = Locked::new(keyspace, Database(0), now, &mut self.stage);
+        let mut locked = Locked::new(keyspace, Database(0), now, &mut self.write_batch);
         locked.lock_at(place.partition);
         let incoming = Incoming {
             place,

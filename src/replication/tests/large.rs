@@ -24,7 +24,7 @@ fn a_read_waits_for_writes_in_flight() {
     world.cut.insert((0, 2));
     assert_eq!(world.run(0, &["SADD", "s", "late"]), ":1\r\n");
     // Node 2 asks node 1, which has the write.
-    world.set_view(2, &[1, 2]);
+    world.set_routing(2, &[1, 2]);
     let mut running = Running::new(None, &["SISMEMBER", "s", "late"]);
     world.peers[2].advance(&mut running, false);
     assert_eq!(running.output, b":0\r\n", "what it has itself");
@@ -52,7 +52,7 @@ fn a_read_waits_for_no_floor() {
     world.cut.insert((0, 2));
     assert_eq!(world.run(0, &["SADD", "s", "late"]), ":1\r\n");
     // Node 2 asks node 1, which has the write.
-    world.set_view(2, &[1, 2]);
+    world.set_routing(2, &[1, 2]);
     let mut running = Running::new(None, &["SISMEMBER", "s", "late"]);
     world.peers[2].advance(&mut running, false);
     world.pump();
@@ -70,14 +70,14 @@ fn a_read_waits_for_no_floor() {
 fn a_read_waits_for_a_delete_whose_tombstone_was_collected() {
     let mut world = World::of_three();
     fill(&mut world);
-    world.set_view(0, &[0, 1]);
+    world.set_routing(0, &[0, 1]);
     assert_eq!(world.run(0, &["DEL", "s"]), ":1\r\n");
     world.pump();
     world.forget();
     world.peers[2].node.keyspace.drop_floors();
     let sums = &world.peers[0].node.keyspace.sums;
     assert_eq!(sums.forgotten.load(Relaxed), 1);
-    world.set_view(0, &[0, 1, 2]);
+    world.set_routing(0, &[0, 1, 2]);
     add(&mut world, "new");
     let reply = world.run(2, &["SCARD", "s"]);
     assert_eq!(reply, "-NOQUORUM R=2 not met (answered 1)\r\n");
@@ -90,7 +90,7 @@ fn a_read_does_not_wait_for_stale_replicas() {
     fill(&mut world);
     world.cut.insert((0, 2));
     assert_eq!(world.run(0, &["SADD", "s", "late"]), ":1\r\n");
-    world.set_view(0, &[0, 2]);
+    world.set_routing(0, &[0, 2]);
     world.cut.clear();
     world.cut.extend([(0, 1), (1, 0)]);
     let mut running = Running::new(None, &["SCARD", "s"]);

@@ -51,7 +51,13 @@ fn a_merkle_comparison_skips_the_held_partition() {
         ];
         let (peer, mut output) = (&mut world.peers[0], Vec::new());
         let mut reply = Reply::new(&mut output, peer.session.protocol);
-        rpc::answer(&node, &mut peer.stage, Database(0), &words, &mut reply);
+        rpc::answer(
+            &node,
+            &mut peer.write_batch,
+            Database(0),
+            &words,
+            &mut reply,
+        );
         drop(reply);
         let floors = rpc::take_floors(&node, rpc::bulk(&output).expect("a bulk string"));
         assert!(floors.expect("floors").keys().eq([&free]));

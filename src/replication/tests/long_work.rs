@@ -70,7 +70,7 @@ fn the_wait_ends_when_the_peers_are_marked_down() {
         let mut world = World::of_three();
         let mut running = begin(&mut world, at, command);
         assert!(!ends(&mut world.peers[at], &mut running, LATE));
-        world.set_view(at, &[at]);
+        world.set_routing(at, &[at]);
         assert!(ends(&mut world.peers[at], &mut running, 2 * LATE));
     }
 }

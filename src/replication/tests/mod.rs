@@ -53,7 +53,7 @@ use crate::types::{ClusterId, Database, Hlc, MonoMs, NodeId, PartitionId, WallMs
 struct Peer {
     node: Arc<Node>,
     plane: DataPlane,
-    stage: WriteBatch,
+    write_batch: WriteBatch,
     stats: WorkerStats,
     session: Session,
     /// Indexed by the requesting peer.
@@ -182,7 +182,7 @@ impl World {
     fn of_three() -> Self {
         let mut world = Self::empty();
         for me in 0..3 {
-            world.set_view(me, &[0, 1, 2]);
+            world.set_routing(me, &[0, 1, 2]);
         }
         world.connect();
         world.pump();
@@ -270,7 +270,7 @@ impl World {
         peer.published += 1;
         let up = peer.up.clone();
         let seats = peer.seating.map();
-        let before = peer.node.view.load_full();
+        let before = peer.node.shared_routing();
         let sources = Sources {
             before: None,
             members: &Members::default(),
@@ -357,7 +357,7 @@ impl World {
     }
 
     /// Gives `me` a routing table in which the nodes in `up` are reachable.
-    fn set_view(&mut self, me: usize, up: &[usize]) {
+    fn set_routing(&mut self, me: usize, up: &[usize]) {
         let known = |id: usize| NodeInfo {
             id: NodeId(id as u128 + 1),
             name: format!("n{id}"),
@@ -400,7 +400,7 @@ impl World {
             ..Route::default()
         };
         let peer = &mut self.peers[me];
-        let view = RoutingTable {
+        let routing = RoutingTable {
             number: peer.plane.view.number + 1,
             layout: 2,
             written: 2,
@@ -421,8 +421,8 @@ impl World {
             gathered_on: None,
             capabilities: crate::membership::Capabilities::all(),
         };
-        peer.node.view.store(Arc::new(view));
-        peer.plane.refresh(&mut peer.stage);
+        peer.node.view.store(Arc::new(routing));
+        peer.plane.refresh(&mut peer.write_batch);
     }
 
     /// Runs a command at a node, and returns its reply once it settles or times out.
@@ -481,8 +481,8 @@ impl World {
     fn carry(&mut self, me: usize, other: usize) {
         let to = index(me, other);
         let peer = &mut self.peers[me];
-        peer.plane.refresh(&mut peer.stage);
-        peer.plane.flush(&mut peer.stage);
+        peer.plane.refresh(&mut peer.write_batch);
+        peer.plane.flush(&mut peer.write_batch);
         peer.plane.own_leaving();
         peer.plane.own_committed();
         if self.cut.contains(&(me, other)) {
@@ -496,7 +496,7 @@ impl World {
         let peer = &mut self.peers[me];
         let mut frames = arrived(&answers);
         while let Some(frame) = frames.next_frame().expect("what a node answers parses") {
-            let received = peer.plane.received(to, &frame, &mut peer.stage);
+            let received = peer.plane.received(to, &frame, &mut peer.write_batch);
             received.expect("what a node answers parses");
         }
     }
@@ -601,8 +601,8 @@ impl Peer {
             has_copies: true,
         };
         let node = Node::open_as(&identity, config, Clock::System, part).expect("opens");
-        let mut stage = WriteBatch::unlogged();
-        stage.fanout = Some(Box::new(Fanout::new(node.view.load_full())));
+        let mut write_batch = WriteBatch::unlogged();
+        write_batch.fanout = Some(Box::new(Fanout::new(node.shared_routing())));
         let mut indexes = Indexes::new(node_id);
         for other in 0..3 {
             indexes.of(NodeId(other + 1));
@@ -610,7 +610,7 @@ impl Peer {
         Self {
             plane: DataPlane::new(Arc::clone(&node), 32 << 20),
             node,
-            stage,
+            write_batch,
             stats: WorkerStats::new(Registry::get().len()),
             session: session(),
             served: (0..3).map(|peer| Served::of(NodeId(peer + 1))).collect(),
@@ -642,7 +642,7 @@ impl Peer {
         consulted: &mut Consulted,
         output: &mut Vec<u8>,
     ) -> Ended {
-        self.plane.refresh(&mut self.stage);
+        self.plane.refresh(&mut self.write_batch);
         let argv = OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
         let start = output.len();
         let mut nothing = PendingReplies::default();
@@ -655,10 +655,10 @@ impl Peer {
         };
         router.set_consulted(std::mem::take(consulted));
         router.set_compared(std::mem::take(&mut self.compared));
-        self.stage.fanout.as_mut().expect("several nodes").on = true;
+        self.write_batch.fanout.as_mut().expect("several nodes").on = true;
         let mut dispatch = Dispatch {
             node: &self.node,
-            stage: &mut self.stage,
+            stage: &mut self.write_batch,
             stats: &self.stats,
             elsewhere: routed.then_some(&mut router),
             now: self.node.clock.wall(),
@@ -673,7 +673,7 @@ impl Peer {
             ..Span::default()
         });
         pending.send_reads(&mut self.plane);
-        self.stage.fanout.as_mut().expect("several nodes").on = false;
+        self.write_batch.fanout.as_mut().expect("several nodes").on = false;
         ended
     }
 
@@ -766,7 +766,8 @@ impl Peer {
         let mut asks = Vec::new();
         let mut frames = arrived(bytes);
         while let Some(frame) = frames.next_frame().expect("what a node sends parses") {
-            let received = served.received(&mut self.plane, &frame, &mut self.stage, &mut asks);
+            let received =
+                served.received(&mut self.plane, &frame, &mut self.write_batch, &mut asks);
             received.expect("what a node sends parses");
         }
         let merged = served.merged();
@@ -782,7 +783,7 @@ impl Peer {
                 let mut reply = Reply::new(&mut output, crate::resp::Protocol::Resp2);
                 rpc::answer(
                     &self.node,
-                    &mut self.stage,
+                    &mut self.write_batch,
                     ask.database,
                     &words,
                     &mut reply,
@@ -809,7 +810,7 @@ impl Peer {
             items: usize::MAX,
             databases: 16,
         };
-        let page = self.node.held_now(&wanted, &mut self.stage);
+        let page = self.node.held_now(&wanted, &mut self.write_batch);
         page.expect("there is no tree to fail")
     }
 
@@ -818,7 +819,7 @@ impl Peer {
             let database = place.database;
             let token = place.token;
             let now = self.node.clock.wall();
-            let mut locked = Locked::new(&self.node.keyspace, database, now, &mut self.stage);
+            let mut locked = Locked::new(&self.node.keyspace, database, now, &mut self.write_batch);
             locked.lock_at(partition);
             let place = crate::node::Place { partition, token };
             let record = locked

@@ -39,8 +39,7 @@ impl Cluster {
     fn epoch(&self, at: usize) -> Epoch {
         self.world.peers[at]
             .node
-            .view
-            .load()
+            .routing()
             .seats
             .promised(self.partition)
     }
@@ -58,10 +57,10 @@ impl Cluster {
         let (partition, epoch) = (self.partition, self.epoch(at));
         let mut pending = PendingReplies::default();
         let peer = &mut self.world.peers[at];
-        peer.plane.refresh(&mut peer.stage);
+        peer.plane.refresh(&mut peer.write_batch);
         let context = StepContext {
             plane: &mut peer.plane,
-            stage: &mut peer.stage,
+            write_batch: &mut peer.write_batch,
             stats: &peer.stats,
             pending: &mut pending,
         };

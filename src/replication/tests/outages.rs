@@ -28,9 +28,9 @@ fn a_read_overtaken_by_a_replicated_write_runs_again() {
 fn the_first_view_of_a_worker_fans_out_too() {
     let world = World::of_three();
     let node = Arc::clone(&world.peers[0].node);
-    let (mut plane, mut stage) = (DataPlane::new(node, 32 << 20), WriteBatch::unlogged());
-    plane.refresh(&mut stage);
-    let fanout = stage.fanout.expect("its writes go to others");
+    let (mut plane, mut write_batch) = (DataPlane::new(node, 32 << 20), WriteBatch::unlogged());
+    plane.refresh(&mut write_batch);
+    let fanout = write_batch.fanout.expect("its writes go to others");
     assert!(!fanout.view.alone);
 }
 
@@ -45,9 +45,9 @@ fn an_abandoned_operation_never_counts() {
     for other in [1, 2] {
         world.peers[0].plane.disconnected(index(0, other));
     }
-    world.set_view(0, &[0]);
+    world.set_routing(0, &[0]);
     world.pump();
-    world.set_view(0, &[0, 1, 2]);
+    world.set_routing(0, &[0, 1, 2]);
     for other in [1, 2] {
         world.peers[0].plane.connected(index(0, other));
     }
@@ -66,7 +66,7 @@ fn an_abandoned_operation_never_counts() {
 #[test]
 fn a_peer_that_is_believed_down_is_not_asked() {
     let mut world = World::of_three();
-    world.set_view(0, &[0, 2]);
+    world.set_routing(0, &[0, 2]);
     world.cut.extend([(0, 1), (1, 0)]);
     assert!(!world.peers[0].plane.is_up(index(0, 1)));
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
@@ -92,7 +92,7 @@ fn a_lost_read_is_not_retried_after_a_later_write() {
         let ended = peer.execute(words, Some(&mut pending), &mut Vec::new());
         assert_eq!(ended, Ended::Sent);
     }
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     peer.plane.disconnected(index(1, 0));
     peer.pass_deadlines();
     assert!(pending.advance(&mut peer.plane, false));
@@ -204,7 +204,7 @@ fn a_forwarded_exec_that_does_not_run_selects_no_database() {
 #[test]
 fn an_exec_that_is_refused_leaves_nothing_queued() {
     let mut world = World::of_three();
-    world.set_view(1, &[]);
+    world.set_routing(1, &[]);
     let peer = &mut world.peers[1];
     for words in [&["MULTI"][..], &["SET", "k", "v"], &["EXEC"]] {
         peer.execute(words, Some(&mut PendingReplies::default()), &mut Vec::new());

@@ -9,8 +9,8 @@ fn write(world: &mut World, key: &str, part: &str) -> usize {
     let mut running = Running::new(None, &words);
     let peer = &mut world.peers[0];
     peer.advance(&mut running, false);
-    peer.plane.refresh(&mut peer.stage);
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.refresh(&mut peer.write_batch);
+    peer.plane.flush(&mut peer.write_batch);
     let bytes = peer.plane.link(index(0, 1)).out.len();
     for _ in 0..5 {
         world.pump();
@@ -35,7 +35,7 @@ fn replicas_get_a_patch_and_then_the_full_value_after_a_refusal() {
     // One replica gets a different value.
     let peer = &mut world.peers[2];
     let now = peer.node.clock.wall();
-    let mut locked = Locked::new(&peer.node.keyspace, Database(0), now, &mut peer.stage);
+    let mut locked = Locked::new(&peer.node.keyspace, Database(0), now, &mut peer.write_batch);
     locked.lock_one(key.as_bytes());
     let done = locked.set(key.as_bytes(), b"other", Deadline::Never);
     done.expect("sets");

@@ -14,10 +14,10 @@ fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
     policies.set_text(b"strong:", "strong", Conflict::Lww);
     policies.set_text(b"local:", "writes=local", Conflict::Lww);
     peer.node.keyspace.policies.store(Arc::new(policies));
-    let mut view = RoutingTable::clone(&peer.node.view.load());
-    let (routes, seats) = (view.routes.to_vec(), Arc::clone(&view.seats));
-    view.zone = Some(Arc::new(ZoneTable { routes, seats }));
-    view.capabilities = Capabilities::all();
+    let mut routing = RoutingTable::clone(&peer.node.routing());
+    let (routes, seats) = (routing.routes.to_vec(), Arc::clone(&routing.seats));
+    routing.zone = Some(Arc::new(ZoneTable { routes, seats }));
+    routing.capabilities = Capabilities::all();
     let mut forwarded = None;
     match situation {
         "" | "compared" | "refused" => {}
@@ -29,18 +29,18 @@ fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
         }
         "consumer" => peer.session.consumer_writes = 1,
         "woken" => peer.session.again = true,
-        "old peer" => view.capabilities = Capabilities::default(),
-        "isolated" => view.nodes[1..]
+        "old peer" => routing.capabilities = Capabilities::default(),
+        "isolated" => routing.nodes[1..]
             .iter_mut()
             .for_each(|it| it.reachable = false),
-        "no seat" => view.routes = vec![Route::default(); view.routes.len()].into(),
+        "no seat" => routing.routes = vec![Route::default(); routing.routes.len()].into(),
         "first local session" => {
-            (view.zone, peer.session.quorum.writes) = (None, Some(Writes::Local));
+            (routing.zone, peer.session.quorum.writes) = (None, Some(Writes::Local));
         }
         unknown => panic!("no such situation: {unknown}"),
     }
-    peer.node.view.store(Arc::new(view));
-    peer.plane.refresh(&mut peer.stage);
+    peer.node.view.store(Arc::new(routing));
+    peer.plane.refresh(&mut peer.write_batch);
     forwarded
 }
 

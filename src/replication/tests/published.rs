@@ -9,10 +9,10 @@ const MESSAGE: &[u8] = b"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$2\r\nhi\r\n";
 fn without_transactions() -> World {
     let mut world = World::of_three();
     for peer in &mut world.peers {
-        let mut view = RoutingTable::clone(&peer.node.view.load());
-        view.capabilities = crate::membership::Capabilities::default();
-        peer.node.view.store(Arc::new(view));
-        peer.plane.refresh(&mut peer.stage);
+        let mut routing = RoutingTable::clone(&peer.node.routing());
+        routing.capabilities = crate::membership::Capabilities::default();
+        peer.node.view.store(Arc::new(routing));
+        peer.plane.refresh(&mut peer.write_batch);
     }
     world
 }

@@ -36,7 +36,7 @@ fn without_w_nodes_the_outcome_is_unknown_and_says_so() {
 #[test]
 fn a_write_that_cannot_have_w_copies_is_refused_at_once() {
     let mut world = World::of_three();
-    world.set_view(0, &[0]);
+    world.set_routing(0, &[0]);
     let refused = "-CLUSTERDOWN W=2 cannot be met (reachable 1); nothing was written\r\n";
     assert_eq!(world.run(0, &["SET", "k", "v"]), refused);
     world.run(0, &["MULTI"]);
@@ -73,7 +73,7 @@ fn writes_are_refused_when_a_peers_link_is_full() {
 #[test]
 fn the_precheck_uses_the_w_of_the_policy_or_client() {
     let mut world = World::of_three();
-    world.set_view(0, &[0, 1]);
+    world.set_routing(0, &[0, 1]);
     let policy = ["POLICY", "SET", "all:", "LWW", "W", "3"];
     world.peers[0].execute(&policy, None, &mut Vec::new());
     let refused = "-CLUSTERDOWN W=3 cannot be met (reachable 2); nothing was written\r\n";
@@ -155,7 +155,7 @@ fn a_read_waits_for_its_evicted_key_before_comparing() {
     world.cut.insert((0, 2));
     assert_eq!(world.run(0, &["SET", "k", "new"]), "+OK\r\n");
     // The third node asks the second, which has it.
-    world.set_view(2, &[1, 2]);
+    world.set_routing(2, &[1, 2]);
     let mut running = Running::new(None, &["GET", "k"]);
     world.peers[2].advance(&mut running, false);
     assert_eq!(running.output, b"$3\r\nold\r\n", "what it has itself");
@@ -179,7 +179,7 @@ fn a_read_waits_for_its_evicted_key_before_comparing() {
     }
     let (peer, from) = (&mut world.peers[2], index(2, 1));
     for late in peer.plane.take_late(from) {
-        assert!(peer.plane.answer_late(from, &late, &mut peer.stage));
+        assert!(peer.plane.answer_late(from, &late, &mut peer.write_batch));
     }
     for _ in 0..ROUNDS {
         world.pump();
@@ -192,7 +192,7 @@ fn a_read_waits_for_its_evicted_key_before_comparing() {
 fn one_copy(world: &mut World, at: usize) {
     let peer = &mut world.peers[at];
     peer.execute(&["SET", "k", "v"], None, &mut Vec::new());
-    let fanout = peer.stage.fanout.as_mut().expect("several nodes");
+    let fanout = peer.write_batch.fanout.as_mut().expect("several nodes");
     for to in std::mem::take(&mut fanout.filled) {
         drop(fanout.batch(to).take());
     }
@@ -277,9 +277,9 @@ fn too_few_owners_refuse_a_read() {
 fn both_sides_of_a_partition_are_kept_as_siblings() {
     let mut world = World::of_three();
     world.cut.extend([(0, 1), (0, 2), (1, 0), (2, 0)]);
-    world.set_view(0, &[0]);
-    world.set_view(1, &[1, 2]);
-    world.set_view(2, &[1, 2]);
+    world.set_routing(0, &[0]);
+    world.set_routing(1, &[1, 2]);
+    world.set_routing(2, &[1, 2]);
     world.run(0, &["QUORUM", "ONCE", "W", "1"]);
     let alone = world.run(0, &["PUTCTX", "cart", "", "milk"]);
     assert!(alone.starts_with("*2"), "{alone}");
@@ -291,7 +291,7 @@ fn both_sides_of_a_partition_are_kept_as_siblings() {
     );
     world.cut.clear();
     for me in 0..3 {
-        world.set_view(me, &[0, 1, 2]);
+        world.set_routing(me, &[0, 1, 2]);
     }
     // Reads find the difference and merge it.
     for at in [0, 1, 2, 0, 1, 2] {
@@ -324,7 +324,7 @@ fn a_refused_operation_does_not_count() {
     let mut output = Vec::new();
     world.peers[0].execute(&["SET", "k", "v"], Some(&mut pending), &mut output);
     let peer = &mut world.peers[0];
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let refusing = operations::Acknowledged {
         committed: 1,
         refused: vec![1],
@@ -333,14 +333,16 @@ fn a_refused_operation_does_not_count() {
     operations::put_ack(&header, &mut ack, &refusing);
     let mut frames = arrived(&ack);
     let frame = frames.next_frame().expect("parses").expect("a frame");
-    let received = peer.plane.received(index(0, 1), &frame, &mut peer.stage);
+    let received = peer
+        .plane
+        .received(index(0, 1), &frame, &mut peer.write_batch);
     received.expect("parses");
     assert!(
         !pending.advance(&mut peer.plane, false),
         "refused is not acknowledged"
     );
     // The refused write is added to that owner's missed list.
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let (_, missed) = peer.node.keyspace.handoff.metrics(Hlc(0));
     assert_eq!(missed.keys, 1);
     let mut other = Vec::new();
@@ -351,7 +353,9 @@ fn a_refused_operation_does_not_count() {
     operations::put_ack(&header, &mut other, &taking);
     let mut frames = arrived(&other);
     let frame = frames.next_frame().expect("parses").expect("a frame");
-    let received = peer.plane.received(index(0, 2), &frame, &mut peer.stage);
+    let received = peer
+        .plane
+        .received(index(0, 2), &frame, &mut peer.write_batch);
     received.expect("parses");
     assert!(
         pending.advance(&mut peer.plane, false),
@@ -374,7 +378,7 @@ fn a_forwarded_write_is_not_sent_twice() {
     let mut pending = PendingReplies::default();
     world.peers[1].execute(&["SET", "k", "v"], Some(&mut pending), &mut Vec::new());
     let peer = &mut world.peers[1];
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     peer.plane.disconnected(index(1, 0));
     peer.pass_deadlines();
     assert!(pending.advance(&mut peer.plane, false));
@@ -391,7 +395,7 @@ fn an_internal_request_is_unsent_after_a_farewell_but_not_after_a_crash() {
         peer.plane
             .inquire(to, [b"txn".as_slice()].into_iter(), &mut pending);
     }
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     peer.plane.disconnected(crashes);
     peer.plane.link(stops).handle_farewell();
     assert!(pending.advance(&mut peer.plane, false));
@@ -405,7 +409,7 @@ fn third_is_behind() -> World {
     let ahead = Hlc::from_wall(WallMs(world.peers[0].node.clock.wall().0 + 600_000));
     assert!(world.peers[0].node.observe(ahead));
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
-    world.set_view(2, &[2, 1]);
+    world.set_routing(2, &[2, 1]);
     world
 }
 
@@ -490,7 +494,7 @@ fn restamping_keeps_siblings_and_skips_writes_with_a_context() {
     assert!(world.peers[0].node.observe(ahead));
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
     assert_eq!(world.run(0, &["SET", "c", "v1"]), "+OK\r\n");
-    world.set_view(2, &[2, 1]);
+    world.set_routing(2, &[2, 1]);
     assert_eq!(world.run(2, &["SET", "k", "v2"]), "+OK\r\n");
     let minted = world.peers[2]
         .node
@@ -719,19 +723,19 @@ fn a_local_read_delays_no_write() {
 fn a_fallback_answers_only_for_keys_that_it_holds() {
     let mut world = World::of_three();
     let peer = &mut world.peers[0];
-    let mut view = RoutingTable::clone(&peer.node.view.load());
+    let mut routing = RoutingTable::clone(&peer.node.routing());
     let dead = index(0, 1);
-    view.number += 1;
-    (view.n, view.widest, view.r, view.w) = (1, 1, 1, 1);
-    view.nodes[usize::from(dead.0)].reachable = false;
+    routing.number += 1;
+    (routing.n, routing.widest, routing.r, routing.w) = (1, 1, 1, 1);
+    routing.nodes[usize::from(dead.0)].reachable = false;
     let route = Route {
         owners: [dead].into_iter().collect(),
         missed: [dead].into_iter().collect(),
         seat: Some(NodeIndex::ME),
         ..Route::default()
     };
-    view.routes = vec![route; usize::from(PARTITIONS)].into();
-    peer.node.view.store(Arc::new(view));
+    routing.routes = vec![route; usize::from(PARTITIONS)].into();
+    peer.node.view.store(Arc::new(routing));
     let unmet = "-NOQUORUM R=1 not met (answered 0)\r\n";
     assert_eq!(world.run(0, &["GET", "k"]), unmet);
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");

@@ -78,9 +78,9 @@ fn one_request_and_one_round_confirm_64_keys() {
 #[test]
 fn an_older_member_or_a_higher_quorum_needs_a_request_for_each_key() {
     let mut world = stored(World::of_three(), &[0, 1, 2]);
-    let mut view = RoutingTable::clone(&world.peers[1].plane.view);
-    view.capabilities = Capabilities::default();
-    world.peers[1].node.view.store(Arc::new(view));
+    let mut routing = RoutingTable::clone(&world.peers[1].plane.view);
+    routing.capabilities = Capabilities::default();
+    world.peers[1].node.view.store(Arc::new(routing));
     assert_eq!(start(&mut world, 1, &MGET).1, 2);
     assert_eq!(world.run(2, &["QUORUM", "R", "3"]), "+OK\r\n");
     assert_eq!(start(&mut world, 2, &MGET).1, 4);
@@ -103,7 +103,7 @@ fn a_stale_reader_shows_the_acknowledged_write() {
 fn a_stale_replica_is_repaired() {
     let mut world = stored(World::of_three(), &[0, 1, 2]);
     write_past_node_2(&mut world);
-    world.set_view(0, &[0, 2]);
+    world.set_routing(0, &[0, 2]);
     assert_eq!(world.run(0, &MGET), NEW);
     world.pump();
     assert_eq!(world.peers[2].own("{k}a"), "$3\r\nnew\r\n");
@@ -223,14 +223,14 @@ fn a_write_waits_for_a_read_that_follows_a_witnessed_one_indirectly() {
     ] {
         let mut world = World::of_three();
         let peer = &mut world.peers[0];
-        let mut view = RoutingTable::clone(&peer.plane.view);
+        let mut routing = RoutingTable::clone(&peer.plane.view);
         let elsewhere = Route {
             owners: [index(0, 1), index(0, 2)].into_iter().collect(),
             seat: Some(index(0, 1)),
             ..Route::default()
         };
-        view.routes = vec![elsewhere; view.routes.len()].into();
-        peer.node.view.store(Arc::new(view));
+        routing.routes = vec![elsewhere; routing.routes.len()].into();
+        peer.node.view.store(Arc::new(routing));
         let mut pending = PendingReplies::default();
         let mut run = |words: &[&str]| peer.execute(words, Some(&mut pending), &mut Vec::new());
         // Only a read of one key has a witness.

@@ -35,8 +35,8 @@ fn each_partition_has_one_seat_its_first_owner_and_no_write_carries_an_epoch() {
         }
     }
     for peer in &world.peers {
-        let view = peer.node.view.load();
-        assert!(view.nodes.iter().all(|known| !known.unpromised));
+        let routing = peer.node.routing();
+        assert!(routing.nodes.iter().all(|known| !known.unpromised));
     }
 }
 
@@ -130,14 +130,14 @@ fn records_and_deltas_of_a_new_seat_carry_its_epoch() {
     world.isolate(0);
     world.cut.insert((heir, third));
     world.detect(0, false);
-    let view = world.peers[heir].node.view.load_full();
+    let routing = world.peers[heir].node.shared_routing();
     let Place { partition, token } = world.peers[heir].node.keyspace.place(key.as_bytes());
     let (of, key) = ((partition, Database(0), token), key.as_bytes());
     let (mut record, mut delta) = (Vec::new(), Vec::new());
     append_record_head(&mut record, 0, of, key, 0);
     append_delta(&mut delta, 0, of, key, b"");
     for ops in [record, delta] {
-        let stamps = stamps(&view, index(heir, third), &ops);
+        let stamps = stamps(&routing, index(heir, third), &ops);
         assert_eq!(stamps.first().map(|(of, _)| *of), Some(partition));
     }
 }
@@ -504,7 +504,7 @@ fn postponed(peer: &mut Peer, words: &[&str]) -> PendingReplies {
     let mut pending = PendingReplies::default();
     let argv = OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
     let command = Registry::get().find(words[0].as_bytes());
-    peer.plane.refresh(&mut peer.stage);
+    peer.plane.refresh(&mut peer.write_batch);
     let mut router = Router::new(&mut peer.plane, &mut pending);
     let routed = router.route(&peer.session, command.expect("a command"), argv.argv());
     assert_eq!(routed, Routed::Here);

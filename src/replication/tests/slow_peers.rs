@@ -31,9 +31,9 @@ fn an_impaired_replica_that_is_far_behind_misses_writes_instead_of_stopping_them
     let mut world = World::of_three();
     let (peer, slow) = (&mut world.peers[0], index(0, 1));
     peer.plane.in_flight_bytes_max = 1_000;
-    let mut view = RoutingTable::clone(&peer.plane.view);
-    view.nodes[usize::from(slow.0)].condition.impairment = Some(Impairment::Disk);
-    peer.node.view.store(Arc::new(view));
+    let mut routing = RoutingTable::clone(&peer.plane.view);
+    routing.nodes[usize::from(slow.0)].condition.impairment = Some(Impairment::Disk);
+    peer.node.view.store(Arc::new(routing));
     world.cut.insert((0, 1));
     for number in 0..20 {
         let set = ["SET", &format!("k{number}"), &"v".repeat(200)];

@@ -69,10 +69,10 @@ impl RunningStep {
     /// Tries the step, and returns its requests to the other replicas.
     pub(super) fn attempt(&mut self, world: &mut World) -> PendingReplies {
         let (peer, mut pending) = (&mut world.peers[self.at], PendingReplies::default());
-        peer.plane.refresh(&mut peer.stage);
+        peer.plane.refresh(&mut peer.write_batch);
         let context = StepContext {
             plane: &mut peer.plane,
-            stage: &mut peer.stage,
+            write_batch: &mut peer.write_batch,
             stats: &peer.stats,
             pending: &mut pending,
         };

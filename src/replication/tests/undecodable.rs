@@ -24,7 +24,7 @@ impl Damaged {
         let peer = &mut world.peers[0];
         let keyspace = &peer.plane.node.keyspace;
         let partition = keyspace.partition_of(&key.name);
-        let mut keys = Locked::new(keyspace, Database(0), WallMs(1), &mut peer.stage);
+        let mut keys = Locked::new(keyspace, Database(0), WallMs(1), &mut peer.write_batch);
         keys.lock_at(partition);
         Ledger::new(&mut keys, partition)
             .put(field, &9_u64)
@@ -87,8 +87,8 @@ fn a_field_with_an_undecodable_name_makes_its_ledger_unreadable() {
     let mut seat = Damaged::new(Field::conclusion(ordinary_terms(2).owner.id));
     assert_eq!(seat.run(COMMIT), Answer::DONE);
     let node = Arc::clone(&seat.world.peers[0].node);
-    let (at, stage) = (seat.partition, &mut seat.world.peers[0].stage);
-    let mut keys = Locked::new(&node.keyspace, Database::INTERNAL, WallMs(1), stage);
+    let (at, write_batch) = (seat.partition, &mut seat.world.peers[0].write_batch);
+    let mut keys = Locked::new(&node.keyspace, Database::INTERNAL, WallMs(1), write_batch);
     keys.lock_at(at);
     let locks = &node.transactions.locks;
     let is_locked = |keys: &Locked<'_>| locks.blocks(keys, at, &Scope::Partition, MonoMs(0));

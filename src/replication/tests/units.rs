@@ -24,7 +24,7 @@ fn an_owner_shows_all_of_a_command_or_nothing() {
     assert_eq!(peer.own("{t}a"), before);
     assert_eq!(peer.served[0].cold(), Some((Database(0), &b"{t}b"[..])));
     node.keyspace.lock(partition).complete = true;
-    peer.served[0].warmed(&node, &mut peer.stage);
+    peer.served[0].warmed(&node, &mut peer.write_batch);
     assert_eq!(peer.served[0].cold(), None);
     for key in ["{t}a", "{t}b"] {
         assert_eq!(world.peers[1].own(key), world.peers[0].own(key));
@@ -46,7 +46,7 @@ fn a_long_group_is_cut_between_commands() {
         );
     }
     let mut counts = Vec::new();
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     peer.plane.write(|_, out| {
         let mut frames = arrived(&std::mem::take(out));
         while let Some(frame) = frames.next_frame().expect("what a node sends parses") {
@@ -77,7 +77,7 @@ fn an_atomic_batch_waits_for_its_incremental_delete() {
     assert_eq!(peer.served[0].cold(), Some((Database(0), &b"{t}s"[..])));
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     (runtime.expect("a runtime")).block_on(node.load(Database(0), b"{t}s"));
-    peer.served[0].warmed(&node, &mut peer.stage);
+    peer.served[0].warmed(&node, &mut peer.write_batch);
     let mut left = Vec::new();
     peer.execute(&["SCARD", "{t}s"], None, &mut left);
     assert_eq!((&*peer.own("{t}a"), &*left), ("$-1\r\n", &b":1\r\n"[..]));

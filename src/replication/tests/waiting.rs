@@ -51,7 +51,7 @@ fn wait(peer: &mut Peer, pending: &mut PendingReplies) -> Arc<Woken> {
 fn receive(peer: &mut Peer, from: NodeIndex, bytes: &[u8]) {
     let mut frames = arrived(bytes);
     while let Some(frame) = frames.next_frame().expect("parses") {
-        let received = peer.plane.received(from, &frame, &mut peer.stage);
+        let received = peer.plane.received(from, &frame, &mut peer.write_batch);
         received.expect("parses");
     }
     peer.plane.wake_concerned();
@@ -64,7 +64,7 @@ fn an_answer_wakes_only_its_waiter() {
     let peer = &mut world.peers[1];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "k", "2"], Some(&mut second), &mut Vec::new());
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let (a, b) = (wait(peer, &mut first), wait(peer, &mut second));
     let mut answers = Vec::new();
     let reply = b"+OK\r\n".as_slice();
@@ -92,7 +92,7 @@ fn a_delayed_command_is_forwarded_with_its_remaining_timeout() {
         let routed = router.route(&peer.session, command, argv.argv());
         assert_eq!(routed, Routed::Sent);
     }
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let mut frames = arrived(&peer.plane.link(index(1, 0)).out);
     let mut asks = Vec::new();
     while let Some(frame) = frames.next_frame().expect("parses") {
@@ -113,7 +113,7 @@ fn a_tick_wakes_only_waiters_that_are_due() {
     let peer = &mut world.peers[1];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "k", "2"], Some(&mut second), &mut Vec::new());
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let now = peer.node.clock.now();
     let at = |ms| now + Duration::from_millis(ms);
     let a = wait_until(peer, &mut first, (now, at(100)));
@@ -131,7 +131,7 @@ fn a_tick_handles_hedges_and_abandoned_links() {
     let (mut forwarded, mut read) = (PendingReplies::default(), PendingReplies::default());
     let peer = &mut world.peers[1];
     peer.execute(&["SET", "k", "1"], Some(&mut forwarded), &mut Vec::new());
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     peer.execute(&["GET", "k"], Some(&mut read), &mut Vec::new());
     let (a, b) = (wait(peer, &mut forwarded), wait(peer, &mut read));
     let now = peer.node.clock.now();
@@ -151,7 +151,7 @@ fn a_read_answer_wakes_only_its_waiter() {
     let peer = &mut world.peers[0];
     peer.execute(&["GET", "k"], Some(&mut first), &mut Vec::new());
     let a = wait(peer, &mut first);
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let asked = std::mem::take(&mut peer.plane.link(index(0, 1)).out);
     // This read has not been sent.
     peer.execute(&["GET", "k"], Some(&mut second), &mut Vec::new());
@@ -187,7 +187,7 @@ fn an_acknowledgement_wakes_only_its_waiter() {
     let peer = &mut world.peers[0];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "k", "2"], Some(&mut second), &mut Vec::new());
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let (a, b) = (wait(peer, &mut first), wait(peer, &mut second));
     for (committed, woken) in [(1, (1, 0)), (2, (1, 1))] {
         let mut ack = Vec::new();
@@ -211,7 +211,7 @@ fn a_restamp_wakes_no_other_waiter() {
     let peer = &mut world.peers[0];
     peer.execute(&["SET", "k", "1"], Some(&mut first), &mut Vec::new());
     peer.execute(&["SET", "other", "2"], Some(&mut second), &mut Vec::new());
-    peer.plane.flush(&mut peer.stage);
+    peer.plane.flush(&mut peer.write_batch);
     let (a, b) = (wait(peer, &mut first), wait(peer, &mut second));
     for (committed, hidden) in [(1, vec![1]), (1, Vec::new())] {
         let mut ack = Vec::new();
@@ -222,7 +222,7 @@ fn a_restamp_wakes_no_other_waiter() {
         };
         operations::put_ack(&header, &mut ack, &taken);
         receive(peer, index(0, 1), &ack);
-        peer.plane.flush(&mut peer.stage);
+        peer.plane.flush(&mut peer.write_batch);
     }
     assert_eq!((a.times(), b.times()), (1, 0));
 }

@@ -35,7 +35,7 @@ type Tried = Result<Answer, Wait>;
 /// The node that carries a step out.
 pub(super) struct Seat<'a> {
     pub(super) node: &'a Arc<Node>,
-    pub(super) view: &'a RoutingTable,
+    pub(super) routing: &'a RoutingTable,
     pub(super) stats: &'a WorkerStats,
     pub(super) terms: &'a Terms,
 }
@@ -59,9 +59,9 @@ impl<'a> Seat<'a> {
         }
         let partition = one.partition;
         // `check_strong` has applied a stricter test.
-        let is_seated = self.terms.is_strong || is_seated(self.view, partition);
+        let is_seated = self.terms.is_strong || is_seated(self.routing, partition);
         // A decision counts only if this node still has this claim when the replicas have replied.
-        let tenure = Some(Tenure::of(self.view, partition));
+        let tenure = Some(Tenure::of(self.routing, partition));
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
                 return self.lock(&mut keys, partition, &mut one.ticket, wanted);
@@ -73,7 +73,7 @@ impl<'a> Seat<'a> {
                 }
                 if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
                     debug_assert!(
-                        !self.terms.is_strong || self.view.alone || one.confirmation.is_pending,
+                        !self.terms.is_strong || self.routing.alone || one.confirmation.is_pending,
                         "a strong read waits for a majority to confirm the epoch"
                     );
                 }
@@ -166,7 +166,7 @@ impl<'a> Seat<'a> {
     }
 
     fn replicate(&self, keys: &mut Locked<'_>, router: &mut Router<'_>) {
-        if self.terms.is_strong && !self.view.alone {
+        if self.terms.is_strong && !self.routing.alone {
             return router.wrote_strong(keys, self.terms.w, self.terms.dw);
         }
         router.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
@@ -307,7 +307,7 @@ impl<'a> Seat<'a> {
         }
         if !is_planted(Wrong::StrongCommitsInOnePhase) {
             debug_assert!(
-                !self.terms.is_strong || self.view.alone,
+                !self.terms.is_strong || self.routing.alone,
                 "only decided writes enter a strong record"
             );
         }
@@ -345,12 +345,12 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         effects: &[Effect],
     ) -> Tried {
-        let (partition, view) = (one.partition, self.view);
+        let (partition, routing) = (one.partition, self.routing);
         let popped = || effects.iter().map(|effect| &effect.key);
-        let reachable = view.owners_up(view.route(partition)) as u8;
+        let reachable = routing.owners_up(routing.route(partition)) as u8;
         // It needs a write quorum, or the N − W + 1 owners that overlap one. With fewer, this node may lack the
         // elements, or the pop may be on the other side of a network partition.
-        if reachable < view.w.min(view.n.saturating_sub(view.w) + 1) {
+        if reachable < routing.w.min(routing.n.saturating_sub(routing.w) + 1) {
             return Ok(Answer::retry(SEAT_MOVING));
         }
         self.acquire(keys, partition, &mut one.ticket, popped())?;
@@ -406,7 +406,7 @@ impl<'a> Seat<'a> {
     }
 
     fn decision_field(&self, partition: PartitionId) -> Field {
-        let (id, epoch) = (self.id(), self.view.seats.promised(partition));
+        let (id, epoch) = (self.id(), self.routing.seats.promised(partition));
         Field::Decision { id, epoch }
     }
 }

@@ -54,16 +54,16 @@ impl Seat<'_> {
                 None
             };
         }
-        if self.view.alone {
+        if self.routing.alone {
             // The commands of a single node wait only for the intents that exist already.
             return matches!(one.step, Step::Prepare { .. })
                 .then(|| Ok(Answer::refused(SEAT_MOVING)));
         }
-        if !self.view.reaches_majority(partition) {
+        if !self.routing.reaches_majority(partition) {
             return retry(NO_MAJORITY);
         }
         let transactions = &self.node.transactions;
-        let Some(epoch) = self.view.seats.strong_epoch(partition) else {
+        let Some(epoch) = self.routing.seats.strong_epoch(partition) else {
             transactions.has_refused_strong.store(true, Relaxed);
             return retry(SEAT_MOVING);
         };

@@ -18,11 +18,11 @@ use crate::replication::{DataPlane, PendingReplies};
 use crate::types::{Database, NodeId, PartitionId};
 
 /// The epoch under which this node may write a partition's term.
-pub(crate) fn term_epoch(view: &RoutingTable, partition: PartitionId) -> Option<Epoch> {
-    if view.alone {
-        return Some(view.seats.promised(partition));
+pub(crate) fn term_epoch(routing: &RoutingTable, partition: PartitionId) -> Option<Epoch> {
+    if routing.alone {
+        return Some(routing.seats.promised(partition));
     }
-    view.seats.strong_epoch(partition)
+    routing.seats.strong_epoch(partition)
 }
 
 /// Why a write to a term has not finished. Every such write can be repeated.
@@ -69,12 +69,17 @@ impl StepContext<'_> {
         urgency: Urgency,
         write: impl FnOnce(&mut Term<'_, '_>) -> Result<T, Halt>,
     ) -> Result<T, Halt> {
-        let (node, view) = (Arc::clone(&self.plane.node), Arc::clone(&self.plane.view));
-        let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), self.stage);
+        let (node, routing) = (Arc::clone(&self.plane.node), Arc::clone(&self.plane.view));
+        let mut keys = Locked::new(
+            &node.keyspace,
+            Database(0),
+            node.clock.wall(),
+            self.write_batch,
+        );
         keys.lock_unless_stuck(partition)
             .map_err(|_| Halt::Unable)?;
-        if term_epoch(&view, partition) != Some(epoch)
-            || term_epoch(&node.view.load(), partition) != Some(epoch)
+        if term_epoch(&routing, partition) != Some(epoch)
+            || term_epoch(&node.routing(), partition) != Some(epoch)
             || node.refuses_writes() && !node.may_merge_removal()
         {
             return Err(Halt::Unable);
@@ -97,7 +102,7 @@ impl StepContext<'_> {
             epoch,
         });
         let mut router = Router::new(self.plane, self.pending);
-        if urgency == Urgency::Durable && !view.alone {
+        if urgency == Urgency::Durable && !routing.alone {
             router.await_majority(&mut keys, epoch, true);
         } else {
             router.wrote(&mut keys, Some(1), Some(0));

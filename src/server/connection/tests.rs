@@ -215,14 +215,14 @@ fn a_scan_stops_when_its_client_is_killed() {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut connection, _client) = holding_the_cache(directory.path()).await;
         let node = Arc::clone(&connection.worker.node);
-        let (now, mut stage) = (node.clock.wall(), node.keyspace.stage(true));
+        let (now, mut write_batch) = (node.clock.wall(), node.keyspace.write_batch(true));
         // More than one step.
         for key in (0..1_500_u32).map(u32::to_be_bytes) {
-            let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+            let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
             locked.lock_one(&key);
             locked.set(&key, b"v", Deadline::Unset).expect("sets");
         }
-        assert_eq!(node.commit(&mut stage).await, Committed::Yes);
+        assert_eq!(node.commit(&mut write_batch).await, Committed::Yes);
         for (killed, reply) in [(false, "*1500\r\n"), (true, "-ERR ")] {
             if killed {
                 connection.session.handle.kill();

@@ -106,8 +106,8 @@ impl<'a> Remover<'a> {
             while let Some(mut page) = self.page(id, &mut from).await {
                 page.tombstones.retain(|it| cutoff.takes(it.rank, it.bytes));
                 let keys = page.tombstones.into_iter().map(|it| it.key).collect();
-                self.remove(keys, |stage, _, key| {
-                    drop_tombstone(&node.keyspace, stage, key, until, node.clock.wall())
+                self.remove(keys, |write_batch, _, key| {
+                    drop_tombstone(&node.keyspace, write_batch, key, until, node.clock.wall())
                 })
                 .await;
             }
@@ -122,8 +122,8 @@ impl<'a> Remover<'a> {
         self.read_from_owners(&stale.map(|it| &it.key).collect::<Vec<_>>())
             .await;
         let keys = victims.into_iter().map(|it| it.key).collect();
-        self.remove(keys, |stage, view, key| {
-            evict_stored(node, stage, view, key, role)
+        self.remove(keys, |write_batch, routing, key| {
+            evict_stored(node, write_batch, routing, key, role)
         })
         .await;
     }
@@ -139,13 +139,13 @@ impl<'a> Remover<'a> {
             .await;
         let mut pending = PendingReplies::default();
         {
-            let stage = &mut *worker.stage.borrow_mut();
+            let write_batch = &mut *worker.write_batch.borrow_mut();
             let plane = &mut *worker.plane.borrow_mut();
-            plane.refresh(stage);
+            plane.refresh(write_batch);
             let mut router = Router::new(plane, &mut pending);
             for key in keys {
                 let mut locked =
-                    Locked::new(&node.keyspace, key.database, node.clock.wall(), stage);
+                    Locked::new(&node.keyspace, key.database, node.clock.wall(), write_batch);
                 if locked.try_lock_one(&key.name, None).is_ok() {
                     router.read_for_watch(&mut locked, &key.name);
                 }
@@ -176,11 +176,11 @@ impl<'a> Remover<'a> {
             node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
                 .await;
             {
-                let view = Arc::clone(&worker.refreshed().view);
-                let stage = &mut *worker.stage.borrow_mut();
-                keys.retain(|key| !remove(stage, &view, key));
-                worker.add_sums(stage);
-                if stage.is_empty() {
+                let routing = Arc::clone(&worker.refreshed().view);
+                let write_batch = &mut *worker.write_batch.borrow_mut();
+                keys.retain(|key| !remove(write_batch, &routing, key));
+                worker.add_sums(write_batch);
+                if write_batch.is_empty() {
                     continue;
                 }
             }
@@ -196,7 +196,7 @@ impl<'a> Remover<'a> {
     }
 
     fn timeout(&self) -> Duration {
-        Duration::from_millis(self.worker.node.view.load().request_timeout_ms)
+        Duration::from_millis(self.worker.node.routing().request_timeout_ms)
     }
 
     /// Reads the page at the cursor on a reader thread, and advances the cursor.

@@ -69,8 +69,8 @@ impl Batch {
     }
 
     /// Whether the batch must be answered before more commands run.
-    pub(super) fn is_long(&self, stage: &WriteBatch) -> bool {
-        self.output.len() >= ANSWER_EARLY_BYTES || self.wrote && stage.is_long()
+    pub(super) fn is_long(&self, write_batch: &WriteBatch) -> bool {
+        self.output.len() >= ANSWER_EARLY_BYTES || self.wrote && write_batch.is_long()
     }
 
     /// Records the result of the command at index `place`.

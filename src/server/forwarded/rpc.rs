@@ -56,10 +56,10 @@ impl Forwarded {
     pub(super) fn inner(
         &self,
         ask: &ForwardedRequest,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         output: &mut Vec<u8>,
     ) -> Ran {
-        let entries = stage.entries;
+        let entries = write_batch.entries;
         let mut reply = Reply::new(output, protocol_of(ask));
         let argv = ask.words.argv();
         let cold = if is_push(ask)
@@ -69,7 +69,13 @@ impl Forwarded {
             None
         } else {
             let words: Vec<Box<[u8]>> = argv.iter().map(Box::from).collect();
-            rpc::answer(&self.worker.node, stage, ask.database, &words, &mut reply)
+            rpc::answer(
+                &self.worker.node,
+                write_batch,
+                ask.database,
+                &words,
+                &mut reply,
+            )
         };
         let ended = match cold {
             Some((database, key)) => Ended::Load(database, key),
@@ -78,7 +84,7 @@ impl Forwarded {
         Ran {
             digest: None,
             ended,
-            wrote: stage.entries != entries,
+            wrote: write_batch.entries != entries,
             refused: false,
         }
     }
@@ -122,7 +128,7 @@ impl Forwarded {
     /// The large handlers are boxed, so that the task of a transaction step stays small.
     async fn serve(&self, ask: &ForwardedRequest, out: &mut Reply<'_>) -> Result<(), RepairError> {
         let (worker, node) = (&self.worker, &self.worker.node);
-        let timeout_ms = node.view.load().request_timeout_ms;
+        let timeout_ms = node.routing().request_timeout_ms;
         let request = Request::decode(&words(ask))?;
         match request {
             Request::Transaction((terms, steps)) => {
@@ -174,7 +180,7 @@ impl Forwarded {
     async fn load_and_answer(&self, ask: &ForwardedRequest) -> Vec<u8> {
         let mut output = Vec::new();
         while let Ended::Load(database, key) =
-            self.with_tools(|tools| self.inner(ask, tools.stage, &mut output).ended)
+            self.with_tools(|tools| self.inner(ask, tools.write_batch, &mut output).ended)
         {
             self.worker.node.load(database, &key).await;
         }

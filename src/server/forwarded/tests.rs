@@ -147,7 +147,7 @@ fn passed_on_commands_are_sent_in_one_piece() {
             );
             let mut left = (0..100).map(|_| ask(&["GET", "k"])).collect();
             let has_parted = forwarded.with_tools(|tools| {
-                worker.is_piece_due(tools.stage, tools.instant);
+                worker.is_piece_due(tools.write_batch, tools.instant);
                 tools.instant += Duration::from_secs(1);
                 forwarded.run_piece(&mut left, &mut batch, tools)
             });

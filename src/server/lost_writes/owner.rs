@@ -21,7 +21,7 @@ impl Inquiry {
         let sent_us = node.mono_us().saturating_sub(self.age_us);
         let reports = node
             .receipts
-            .report(&self.ids, self.seat, sent_us, node.view.load().written);
+            .report(&self.ids, self.seat, sent_us, node.routing().written);
         if self.spreads {
             self.spread(worker, reports.iter().map(|it| it.w).max()?)
                 .await?;
@@ -32,12 +32,12 @@ impl Inquiry {
     /// Sends the written keys to the other reachable owners, except the failed seat. Fails unless at least `w` owners
     /// then have each key.
     async fn spread(&self, worker: &Worker, w: u8) -> Option<()> {
-        let (node, view) = (&worker.node, worker.node.view.load_full());
-        let seat = view.index_of(self.seat);
+        let (node, routing) = (&worker.node, worker.node.shared_routing());
+        let seat = routing.index_of(self.seat);
         let others = |partition: PartitionId| {
             let mut owners = worker.refreshed().owners_up(partition);
             owners.retain(|owner| *owner != NodeIndex::ME && Some(*owner) != seat);
-            (view.route(partition).mine && owners.len() + 1 >= usize::from(w)).then_some(owners)
+            (routing.route(partition).mine && owners.len() + 1 >= usize::from(w)).then_some(owners)
         };
         let mut wanted: BTreeMap<NodeIndex, Vec<MissedKey>> = BTreeMap::new();
         for (database, key) in node.receipts.keys_of(&self.ids)? {
@@ -66,7 +66,7 @@ impl Inquiry {
 /// Answers another node's inquiry.
 pub(in crate::server) async fn serve(worker: &Worker, inquiry: &Inquiry) -> Option<Vec<Report>> {
     // After this time, the entry node has stopped waiting for the answer.
-    let limit = Duration::from_millis(2 * worker.node.view.load().request_timeout_ms);
+    let limit = Duration::from_millis(2 * worker.node.routing().request_timeout_ms);
     let reports = tokio::time::timeout(limit, inquiry.answer(worker)).await;
     reports.ok()?
 }

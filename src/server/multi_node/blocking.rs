@@ -96,13 +96,13 @@ fn has_backlog(sub: &Subrequests<'_>, awaited: &Awaited) -> bool {
     let Some(key) = awaited.keys.first().filter(|_| !is_alone(sub)) else {
         return false;
     };
-    let (node, stage) = (&sub.worker.node, &mut *sub.worker.stage.borrow_mut());
-    let plenty = BACKLOG_MIN + node.clients.len() * node.view.load().nodes.len();
+    let (node, write_batch) = (&sub.worker.node, &mut *sub.worker.write_batch.borrow_mut());
+    let plenty = BACKLOG_MIN + node.clients.len() * node.routing().nodes.len();
     let mut locked = Locked::new(
         &node.keyspace,
         sub.session.database,
         node.clock.wall(),
-        stage,
+        write_batch,
     );
     if locked.try_lock_one(key, None).is_err() || locked.lacks_cells(key, std::iter::empty()) {
         return false;
@@ -126,7 +126,7 @@ async fn wait_for_scripts(sub: &Subrequests<'_>, awaited: &Awaited) {
 }
 
 fn is_alone(sub: &Subrequests<'_>) -> bool {
-    sub.worker.node.view.load().alone
+    sub.worker.node.routing().alone
 }
 
 /// Runs the command once, without blocking.
@@ -282,15 +282,15 @@ fn leave(sub: &mut Subrequests<'_>, awaited: &Awaited) {
     let requests = seat_requests(sub, rpc::Leave::call, awaited, None);
     {
         // This node may have been the seat when the wait began.
-        let stage = &mut *worker.stage.borrow_mut();
+        let write_batch = &mut *worker.write_batch.borrow_mut();
         let (keyspace, now) = (&worker.node.keyspace, worker.node.clock.wall());
-        let mut locked = Locked::new(keyspace, sub.session.database, now, stage);
+        let mut locked = Locked::new(keyspace, sub.session.database, now, write_batch);
         for key in &awaited.keys {
             locked.lock_one(key);
             locked.leave_line(key, waiter);
         }
         drop(locked);
-        worker.invite(stage, &turn.unwrap_or_else(Turn::unawaited));
+        worker.invite(write_batch, &turn.unwrap_or_else(Turn::unawaited));
     }
     let mut plane = worker.plane.borrow_mut();
     for (to, call) in requests.iter().filter(|(to, _)| *to != NodeIndex::ME) {

@@ -103,7 +103,7 @@ async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value
         return error(refusal);
     }
     let mut sub = sub.with_default_timeout(REPORT_TIMEOUT_MS);
-    let view = Arc::clone(&sub.worker.plane.borrow().view);
+    let routing = Arc::clone(&sub.worker.plane.borrow().view);
     let mut nodes = sub.worker.plane.borrow().members();
     nodes.up.retain(|to| *to != NodeIndex::ME);
     let replies = sub.ask_each(&nodes.up, report.iter()).await;
@@ -113,7 +113,7 @@ async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value
     let down = nodes.down.iter().map(|to| (to, error("ERR unreachable")));
     let all = nodes.up.iter().zip(replies).chain(down);
     let named = all.filter_map(|(to, reply)| {
-        let known = view.node(*to).filter(|known| !known.gone)?;
+        let known = routing.node(*to).filter(|known| !known.gone)?;
         Some((Value::Bulk(name(known).into_bytes()), reply))
     });
     Value::Map(named.collect())

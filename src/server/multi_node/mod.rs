@@ -109,11 +109,11 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>)
         Split::Transaction => return transaction::run(sub, argv).await,
         Split::Subrequests => {}
     }
-    let view = &sub.worker.node.view;
+    let routing = &sub.worker.node.view;
     let value = match command.spec.plan {
         Plan::PerKey(join) => return per_key::run(sub, command, argv, join).await,
         Plan::Scan(Scan::Page) => scan::page(sub, Listing::Keys, argv).await,
-        Plan::Scan(Scan::Conflicts) => match view.load_full().require(Capability::Conflicts) {
+        Plan::Scan(Scan::Conflicts) => match routing.load_full().require(Capability::Conflicts) {
             Ok(()) => scan::page(sub, Listing::Conflicts, argv).await,
             Err(refusal) => error(refusal),
         },
@@ -139,8 +139,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>)
 /// Whether a seat in this zone coordinates the key for this client.
 fn is_local(sub: &Subrequests<'_>, key: &[u8]) -> bool {
     let node = &sub.worker.node;
-    node.view
-        .load()
+    node.routing()
         .is_local(&node.keyspace, key, sub.session.writes())
 }
 

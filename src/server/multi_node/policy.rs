@@ -54,14 +54,14 @@ fn is_strong(worker: &Worker, prefix: &[u8]) -> bool {
 }
 
 fn name_of(worker: &Worker, id: NodeId) -> String {
-    let view = worker.node.view.load();
-    let known = view.nodes.iter().find(|it| it.id == id);
+    let routing = worker.node.routing();
+    let known = routing.nodes.iter().find(|it| it.id == id);
     known.map_or_else(|| id.to_string(), name)
 }
 
 /// Checks that every member can keep strong keys. Once the policy exists, the others would be disconnected.
 async fn check_members(worker: &Worker) -> Result<(), String> {
-    worker.node.view.load().require(Capability::Strong)?;
+    worker.node.routing().require(Capability::Strong)?;
     worker.node.policy_rules().require_all_members()?;
     let (basis, reports) = poll(worker, None).await;
     basis.members.iter().try_for_each(|id| {

@@ -92,7 +92,7 @@ fn partition_count(sub: &Subrequests<'_>) -> u16 {
 /// it sees only this node's slots.
 fn shows(sub: &Subrequests<'_>, partition: PartitionId) -> bool {
     !sub.session.handle.is_cluster_client
-        || SlotMap(&sub.worker.node.view.load()).primary(partition) == NodeIndex::ME
+        || SlotMap(&sub.worker.node.routing()).primary(partition) == NodeIndex::ME
 }
 
 fn owners_up(sub: &Subrequests<'_>, partition: PartitionId) -> Vec<NodeIndex> {
@@ -159,11 +159,12 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
 
 /// The client's R. A scan that can list only local keys does without the unreachable owners of other zones.
 fn read_quorum(sub: &Subrequests<'_>, partition: PartitionId, options: &[&[u8]]) -> usize {
-    let (view, quorum) = (&sub.worker.plane.borrow().view, &sub.session.quorum);
-    let mut r = usize::from(quorum.r.unwrap_or(view.r).min(view.n));
+    let (routing, quorum) = (&sub.worker.plane.borrow().view, &sub.session.quorum);
+    let mut r = usize::from(quorum.r.unwrap_or(routing.r).min(routing.n));
     let policies = sub.worker.node.keyspace.policies.load();
-    if view.may_be_local(quorum.writes) && policies.are_local(prefix_of(options), quorum.writes) {
-        let in_zone = view.route_for(Writes::Local, partition).owners.len();
+    if routing.may_be_local(quorum.writes) && policies.are_local(prefix_of(options), quorum.writes)
+    {
+        let in_zone = routing.route_for(Writes::Local, partition).owners.len();
         r = r.min(owners_up(sub, partition).len().max(in_zone));
     }
     r.max(1)

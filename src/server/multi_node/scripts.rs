@@ -131,7 +131,7 @@ fn separate(
     let writes = writes.iter().zip(requests);
     let writes = writes.map(|((command, at), request)| (*command, request.words.argv(), *at));
     let may_part = positions.len() > 1
-        && node.view.load().supports(Capability::OneRound)
+        && node.routing().supports(Capability::OneRound)
         && are_concurrent(node, writes);
     may_part.then_some(positions)
 }

@@ -95,7 +95,7 @@ async fn instant(sub: &Subrequests<'_>) -> Result<Option<WallMs>, String> {
     if sub.session.snapshot.wants_no_keys {
         return Ok(None);
     }
-    sub.worker.node.view.load().require(Capability::Snapshots)?;
+    sub.worker.node.routing().require(Capability::Snapshots)?;
     Ok(Some(take(&sub.worker, sub.session.handle.id).await?.time))
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
     };
     let node = Arc::clone(&sub.worker.node);
     let deadline = timeout.and_then(|timeout| node.clock.now().checked_add(timeout));
-    let view = node.view.load_full();
+    let routing = node.shared_routing();
     // Each node has its own durability setting, so an acknowledgement says nothing about its disk.
     let sure = if on_disk {
         1
@@ -36,11 +36,15 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
         let policies = node.keyspace.policies.load();
         let may_be_local = policies.has_local() || sub.session.write_window.has_chosen_local;
         // The W of a local write is capped at the owners in its zone.
-        let routes = view.zone_routes().filter(|_| may_be_local);
+        let routes = routing.zone_routes().filter(|_| may_be_local);
         let owners = routes.map(|route| route.owners.len() as u8);
-        lowest_w(owners.fold(sub.session.least_w, u8::min), &policies, &view)
+        lowest_w(
+            owners.fold(sub.session.least_w, u8::min),
+            &policies,
+            &routing,
+        )
     };
-    let (mut copies, all) = (u64::from(sure), u64::from(view.n));
+    let (mut copies, all) = (u64::from(sure), u64::from(routing.n));
     let mut counter = CopyCounter::new(sub.session.write_window.close(), node.clock.now());
     loop {
         let left = deadline.map(|at| at.saturating_duration_since(node.clock.now()));
@@ -78,11 +82,11 @@ async fn confirmed(
 ) -> Option<u64> {
     let timeout = sub.parent.timeout(sub.session);
     let timeout = left.map_or(timeout, |left| left.min(timeout));
-    let (barrier, view) = (Barrier(&sub.worker), sub.worker.node.view.load_full());
-    let copies = if view.has_sites() {
+    let (barrier, routing) = (Barrier(&sub.worker), sub.worker.node.shared_routing());
+    let copies = if routing.has_sites() {
         counter.count(&sub.worker, timeout).await?
     } else if barrier.is_everywhere(timeout).await {
-        view.n.into()
+        routing.n.into()
     } else {
         0
     };
@@ -91,9 +95,9 @@ async fn confirmed(
 }
 
 /// The lowest W that an acknowledged write may have had. `chosen` is the lowest that the client asked for.
-fn lowest_w(chosen: u8, policies: &Policies, view: &RoutingTable) -> u8 {
+fn lowest_w(chosen: u8, policies: &Policies, routing: &RoutingTable) -> u8 {
     let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
-    let least = by_policy.fold(chosen.min(view.w).min(view.n), u8::min);
+    let least = by_policy.fold(chosen.min(routing.w).min(routing.n), u8::min);
     least.max(1)
 }
 
@@ -107,11 +111,11 @@ mod tests {
 
     #[test]
     fn only_the_lowest_w_is_guaranteed() {
-        let mut view = RoutingTable::alone(NodeId(1), 64);
-        (view.n, view.w) = (3, 2);
+        let mut routing = RoutingTable::alone(NodeId(1), 64);
+        (routing.n, routing.w) = (3, 2);
         let mut policies = Policies::default();
         for (chosen, copies) in [(u8::MAX, 2), (3, 2), (1, 1)] {
-            let least = lowest_w(chosen, &policies, &view);
+            let least = lowest_w(chosen, &policies, &routing);
             assert_eq!(least, copies, "W {chosen}");
         }
         for (w, copies) in [(None, 2), (Some(3), 2), (Some(1), 1)] {
@@ -120,7 +124,7 @@ mod tests {
                 ..Policy::default()
             };
             policies.set(b"cache:", policy);
-            let least = lowest_w(u8::MAX, &policies, &view);
+            let least = lowest_w(u8::MAX, &policies, &routing);
             assert_eq!(least, copies, "{policy}");
         }
     }
@@ -134,9 +138,9 @@ mod tests {
             let mut config = node.config.load().as_ref().clone();
             config.storage.durability = Durability::Always;
             node.config.store(Arc::new(config));
-            let mut view = RoutingTable::alone(node.id, 64);
-            (view.n, view.w) = (3, 2);
-            node.view.store(Arc::new(view));
+            let mut routing = RoutingTable::alone(node.id, 64);
+            (routing.n, routing.w) = (3, 2);
+            node.view.store(Arc::new(routing));
             let timeout = Some(Duration::ZERO);
             let copies = Wait::Replicas { count: 1, timeout };
             assert_eq!(super::copies(sub, &copies).await, 1);

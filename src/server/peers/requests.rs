@@ -84,7 +84,7 @@ impl<'a> Requests<'a> {
             let others = self.served.cold_keys(&worker.node);
             worker.node.load_with(database, &key, others).await;
             self.served
-                .warmed(&worker.node, &mut worker.stage.borrow_mut());
+                .warmed(&worker.node, &mut worker.write_batch.borrow_mut());
             self.acknowledge().await?;
         }
         self.answer_cold_reads().await;
@@ -100,22 +100,22 @@ impl<'a> Requests<'a> {
     fn handle_frames(&mut self) -> Result<(), Broken> {
         let worker = self.worker;
         let mut plane = worker.plane.borrow_mut();
-        let mut stage = worker.stage.borrow_mut();
-        plane.refresh(&mut stage);
+        let mut write_batch = worker.write_batch.borrow_mut();
+        plane.refresh(&mut write_batch);
         let mut asks = Vec::new();
         each(&mut self.reader, |frame| {
             if let Some(from) = self.from {
                 worker.node.pulses.heard_at(from, frame.header.hlc);
             }
             self.served
-                .received(&mut plane, frame, &mut stage, &mut asks)
+                .received(&mut plane, frame, &mut write_batch, &mut asks)
         })?;
         if let Err(skipped) = admit(&worker.node, &mut self.reader) {
             self.served
                 .refuse_frame(&plane, &skipped.start()?, &skipped.reason)?;
         }
-        worker.add_sums(&mut stage);
-        drop((plane, stage));
+        worker.add_sums(&mut write_batch);
+        drop((plane, write_batch));
         if !asks.is_empty() && !*worker.node.parting.borrow() {
             let served = &worker.node.stats.peers.served;
             served.fetch_add(asks.iter().filter(|ask| !ask.inner).count() as u64, Relaxed);
@@ -138,7 +138,7 @@ impl<'a> Requests<'a> {
             worker.node.load_each(&keys).await;
             served.read_again(
                 &mut worker.plane.borrow_mut(),
-                &mut worker.stage.borrow_mut(),
+                &mut worker.write_batch.borrow_mut(),
             );
             self.wire.send(&mut served.out);
             if hold.is_none() && !served.unread().is_empty() {

@@ -95,12 +95,12 @@ impl Pipeline {
     async fn sync_alone(&mut self, session: &mut Session) -> bool {
         let once = std::mem::take(&mut self.once_wants_disk);
         let wants_disk = {
-            let view = &self.worker.plane.borrow().view;
+            let routing = &self.worker.plane.borrow().view;
             let by_policy = || {
                 let policies = self.worker.node.keyspace.policies.load();
                 policies.iter().any(|(_, policy)| policy.dw > Some(0))
             };
-            view.alone && (once || session.quorum.dw.unwrap_or(view.dw) > 0 || by_policy())
+            routing.alone && (once || session.quorum.dw.unwrap_or(routing.dw) > 0 || by_policy())
         };
         if !wants_disk {
             return true;
@@ -173,10 +173,10 @@ impl Pipeline {
             return None;
         };
         let start = out.len();
-        let stage = &mut *worker.stage.borrow_mut();
+        let write_batch = &mut *worker.write_batch.borrow_mut();
         let mut plane = worker.plane.borrow_mut();
-        plane.refresh(stage);
-        stage.fan_out(true);
+        plane.refresh(write_batch);
+        write_batch.fan_out(true);
         let mut pending = std::mem::take(&mut self.pending);
         let repeat = how.asked.repeat.clone();
         let unknown = repeat.is_some().then(|| plane.unknown_outcome());
@@ -190,7 +190,7 @@ impl Pipeline {
         router.set_left(deadline.saturating_duration_since(instant));
         let mut dispatch = Dispatch {
             node: &worker.node,
-            stage,
+            stage: write_batch,
             stats: &worker.stats,
             elsewhere: Some(&mut router),
             now: worker.node.clock.wall(),
@@ -207,8 +207,8 @@ impl Pipeline {
             // No later request has run, so a SELECT in this EXEC takes effect.
             session.database = left.database;
         }
-        stage.fan_out(false);
-        stage.notices.publish();
+        write_batch.fan_out(false);
+        write_batch.notices.publish();
         // If a lost write is repeated and cannot run, the outcome of its first run is still unknown.
         if let Some(error) = unknown
             && (router.declines_repeat() || ended == Ended::Split || out.get(start) == Some(&b'-'))

@@ -374,7 +374,7 @@ impl Attempt {
             now: workspace.now(),
             is_sloppy: self.terms.is_sloppy,
             is_strong: self.terms.is_strong,
-            may_revoke: worker.node.view.load().supports(Capability::RevocablePops),
+            may_revoke: worker.node.routing().supports(Capability::RevocablePops),
             ..plan
         };
         for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
@@ -545,7 +545,7 @@ async fn count_subscribers(
     for to in nodes.into_iter().filter(|to| *to != NodeIndex::ME) {
         calls.send(worker, to, &call);
     }
-    let round_trip = Duration::from_millis(worker.node.view.load().round_trip_ms());
+    let round_trip = Duration::from_millis(worker.node.routing().round_trip_ms());
     let deadline = worker.node.clock.now() + SUBSCRIBER_COUNT_TIMEOUT + round_trip;
     for theirs in calls.replies(worker, deadline).await.into_iter().flatten() {
         for (count, more) in counts.values_mut().zip(theirs) {

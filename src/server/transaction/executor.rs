@@ -121,22 +121,19 @@ async fn count_result(
 
 /// The quorums that the client asks for, or else the strictest among the policies of the declared keys.
 fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
-    let (view, policies) = (
-        worker.node.view.load(),
-        worker.node.keyspace.policies.load(),
-    );
+    let (routing, policies) = (worker.node.routing(), worker.node.keyspace.policies.load());
     let is_strong = keys.iter().any(|key| policies.is_strong(&key.name));
     // A strong key needs a majority instead of `cluster.w`.
     let default_w = |key: &Key| {
         if policies.is_strong(&key.name) {
             1
         } else {
-            view.w
+            routing.w
         }
     };
     let policies = || keys.iter().map(|key| policies.of(&key.name));
     let r = keys.iter().zip(policies()).map(|(key, policy)| {
-        let r = asked.r.or(policy.r).unwrap_or(view.r);
+        let r = asked.r.or(policy.r).unwrap_or(routing.r);
         (
             key,
             r,
@@ -149,12 +146,14 @@ fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
         .zip(policies())
         .map(|(key, policy)| policy.w.unwrap_or_else(|| default_w(key)))
         .max();
-    let dw = policies().map(|policy| policy.dw.unwrap_or(view.dw)).max();
+    let dw = policies()
+        .map(|policy| policy.dw.unwrap_or(routing.dw))
+        .max();
     Quorums {
-        r: r.or(asked.r).unwrap_or(view.r),
-        w: asked.w.or(w).unwrap_or(view.w),
-        dw: asked.dw.or(dw).unwrap_or(view.dw),
-        request_timeout_ms: asked.timeout_ms.unwrap_or(view.request_timeout_ms),
+        r: r.or(asked.r).unwrap_or(routing.r),
+        w: asked.w.or(w).unwrap_or(routing.w),
+        dw: asked.dw.or(dw).unwrap_or(routing.dw),
+        request_timeout_ms: asked.timeout_ms.unwrap_or(routing.request_timeout_ms),
         is_strong,
     }
 }
@@ -168,9 +167,9 @@ fn read_quorum<'k>(
     if !keys.clone().all(|(.., is_available)| is_available) {
         return Some(r);
     }
-    let (view, keyspace) = (worker.node.view.load(), &worker.node.keyspace);
+    let (routing, keyspace) = (worker.node.routing(), &worker.node.keyspace);
     let reachable =
-        keys.map(|(key, ..)| view.owners_up(view.route(keyspace.partition_of(&key.name))));
+        keys.map(|(key, ..)| routing.owners_up(routing.route(keyspace.partition_of(&key.name))));
     Some(reachable.fold(r, |r, owners| r.min(owners.max(1) as u8)))
 }
 
@@ -229,7 +228,7 @@ async fn run(
 ) {
     let (worker, node) = (&running.worker, &running.worker.node);
     // A lock must last until the prepare arrives, which may be passed on.
-    let mut lease_ms = LEASE_MS + 3 * node.view.load().round_trip_ms();
+    let mut lease_ms = LEASE_MS + 3 * node.routing().round_trip_ms();
     let (mut error, mut is_sloppy) = (CONTENDED.to_owned(), false);
     let mut wait_max_ms = if jobs.len() > 1 {
         first_wait_ms
@@ -280,7 +279,7 @@ async fn run(
                     && !attempt
                         .failed_partitions
                         .iter()
-                        .all(|at| node.view.load().reaches_majority(*at)) =>
+                        .all(|at| node.routing().reaches_majority(*at)) =>
             {
                 return refuse(running, jobs, NO_MAJORITY);
             }
@@ -320,7 +319,7 @@ async fn run(
 /// The client's error if the executor has got no verdict.
 pub(super) fn in_doubt(node: &Node, terms: &Terms) -> String {
     let w = if terms.is_strong {
-        terms.w.max(node.view.load().n / 2 + 1)
+        terms.w.max(node.routing().n / 2 + 1)
     } else {
         terms.w
     };
@@ -330,8 +329,8 @@ pub(super) fn in_doubt(node: &Node, terms: &Terms) -> String {
 /// Fails the jobs whose strong keys have no reachable majority. The others get their grace, because they cannot run
 /// while a partition has no seat.
 fn admit_strong(node: &Node, jobs: &mut Vec<Queued>) {
-    let view = node.view.load();
-    let is_cut_off = |key: &Key| !view.reaches_majority(node.keyspace.partition_of(&key.name));
+    let routing = node.routing();
+    let is_cut_off = |key: &Key| !routing.reaches_majority(node.keyspace.partition_of(&key.name));
     for queued in jobs.extract_if(.., |it| {
         it.quorums.is_strong && it.keys.iter().any(is_cut_off)
     }) {
@@ -345,14 +344,14 @@ fn admit_strong(node: &Node, jobs: &mut Vec<Queued>) {
 
 /// Whether safe writes should wait for a claim that can succeed, because a sloppy commit would run in place.
 fn awaits_seats(node: &Node, jobs: &[Queued], partitions: &BTreeSet<PartitionId>) -> bool {
-    let (view, now) = (node.view.load(), node.clock.now());
+    let (routing, now) = (node.routing(), node.clock.now());
     let has_time =
         |it: &Queued| now + Duration::from_millis(it.quorums.request_timeout_ms / 2) < it.deadline;
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
     node.has_only_safe_writes()
         && Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE
         && jobs.iter().all(has_time)
-        && partitions.iter().all(|at| view.reaches_majority(*at))
+        && partitions.iter().all(|at| routing.reaches_majority(*at))
 }
 
 /// Gives the jobs their grace if routes have changed lately.
@@ -379,10 +378,10 @@ fn is_transient_refusal(
         ErrorCode::NoReadQuorum => r,
         _ => return false,
     };
-    let view = node.view.load();
+    let routing = node.routing();
     failed_partitions
         .iter()
-        .all(|at| view.owners_up(view.route(*at)) >= usize::from(needed.min(view.n)))
+        .all(|at| routing.owners_up(routing.route(*at)) >= usize::from(needed.min(routing.n)))
 }
 
 /// Fails a single job with `error`. Several jobs are retried separately, because only one may have caused the refusal.

@@ -79,7 +79,7 @@ async fn expire(worker: &Rc<Worker>, keys: &[Key]) {
             operations: vec![operation],
         });
     }
-    let timeout_ms = node.view.load().request_timeout_ms;
+    let timeout_ms = node.routing().request_timeout_ms;
     let terms = Terms {
         owner: new_owner(node, age(node)),
         r: 1,
@@ -107,12 +107,11 @@ async fn expire(worker: &Rc<Worker>, keys: &[Key]) {
 
 /// The fingerprint of a key whose seat is this node, and what has expired of it.
 fn inspect(worker: &Worker, key: &Key, fields_max: usize) -> Option<(u64, Expired)> {
-    let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
-    node.view
-        .load()
+    let (node, write_batch) = (&worker.node, &mut *worker.write_batch.borrow_mut());
+    node.routing()
         .seats
         .strong_epoch(node.keyspace.partition_of(&key.name))?;
-    let mut keys = Locked::new(&node.keyspace, key.database, node.clock.wall(), stage);
+    let mut keys = Locked::new(&node.keyspace, key.database, node.clock.wall(), write_batch);
     keys.try_lock_one(&key.name, None).ok()?;
     match keys.expired_part(&key.name, fields_max)? {
         Expired::Cold => Some((0, Expired::Cold)),

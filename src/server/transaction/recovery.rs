@@ -50,8 +50,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
         }
         let now = MonoMs(node.mono_ms());
         if node
-            .view
-            .load()
+            .routing()
             .nodes
             .iter()
             .skip(1)
@@ -91,12 +90,12 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
 }
 
 fn keep_bases(worker: &Worker, bases: &mut BaseUpkeep, now: MonoMs) {
-    let stage = &mut *worker.stage.borrow_mut();
-    let writes = stage.writes;
-    worker.plane.borrow_mut().refresh(stage);
-    bases.run(&worker.node, stage, now);
-    if stage.writes != writes {
-        worker.add_sums(stage);
+    let write_batch = &mut *worker.write_batch.borrow_mut();
+    let writes = write_batch.writes;
+    worker.plane.borrow_mut().refresh(write_batch);
+    bases.run(&worker.node, write_batch, now);
+    if write_batch.writes != writes {
+        worker.add_sums(write_batch);
         worker.want_fan_out();
     }
 }
@@ -104,13 +103,13 @@ fn keep_bases(worker: &Worker, bases: &mut BaseUpkeep, now: MonoMs) {
 /// Collects the orphaned intents and the decisions in the ledgers that this node coordinates, and drops abandoned
 /// locks. Fails if a long script holds a partition.
 fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, DueWork), Busy> {
-    let (view, keyspace, locks) = (node.view.load(), &node.keyspace, &node.transactions.locks);
+    let (routing, keyspace, locks) = (node.routing(), &node.keyspace, &node.transactions.locks);
     let (mut entries, mut pending) = (Entries::new(), 0);
     let mut due = DueWork::default();
     for at in keyspace.partition_ids() {
         let mut intents = Vec::new();
         let mut partition = keyspace.lock_unless_busy(at)?;
-        let ledger = match view.route(at).seat {
+        let ledger = match routing.route(at).seat {
             Some(NodeIndex::ME) => LedgerView::of(keyspace, at, &partition),
             _ => LedgerView::Empty,
         };
@@ -119,8 +118,8 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, DueWork), Busy> {
             node.load_soon(Database::INTERNAL, keyspace.ledger_key(at));
             continue;
         }
-        let (term, own) = (&partition.term, view.seats.promised(at));
-        if term.is_sealing && view.route(at).seat == Some(NodeIndex::ME)
+        let (term, own) = (&partition.term, routing.seats.promised(at));
+        if term.is_sealing && routing.route(at).seat == Some(NodeIndex::ME)
             || ledger
                 .entries()
                 .any(|(field, _)| field.term().is_some_and(|it| it != own))
@@ -141,7 +140,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, DueWork), Busy> {
                 Field::Record { id, .. } => {
                     intents.push(id);
                     if !locks.is_active(id.at(at), now) && !term.expects_finish(id, now) {
-                        let is_cut_off = !view.alone && !view.reaches_majority(at);
+                        let is_cut_off = !routing.alone && !routing.reaches_majority(at);
                         entries.push((id.at(at), Entry::Record { is_cut_off }));
                         due.takeovers.insert(at);
                     }
@@ -149,7 +148,7 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, DueWork), Busy> {
                 Field::Intent { id } => {
                     intents.push(id);
                     if !locks.is_active(id.at(at), now) && !term.expects_finish(id, now) {
-                        entries.push((id.at(at), orphan(&view, at, value)));
+                        entries.push((id.at(at), orphan(&routing, at, value)));
                     }
                 }
                 Field::Decision { id, .. } => {
@@ -170,15 +169,15 @@ fn sweep(node: &Node, now: MonoMs) -> Result<(Entries, DueWork), Busy> {
     Ok((entries, due))
 }
 
-fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entry {
+fn orphan(routing: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entry {
     let Ok(Intent { participants, .. }) = codec::decode(intent) else {
         return Entry::UndecodableIntent;
     };
     // A seat needs W replicas, and a new one has to hear from N − W + 1.
-    let needed = usize::from(view.w.max((view.n + 1).saturating_sub(view.w)));
+    let needed = usize::from(routing.w.max((routing.n + 1).saturating_sub(routing.w)));
     let is_cut_off = [partition, participants.home].iter().any(|at| {
-        let route = view.routes.get(usize::from(at.0));
-        route.is_none_or(|route| view.owners_up(route) < needed)
+        let route = routing.routes.get(usize::from(at.0));
+        route.is_none_or(|route| routing.owners_up(route) < needed)
     });
     Entry::Orphan {
         participants,
@@ -189,14 +188,14 @@ fn orphan(view: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entry {
 /// Gets the verdict by proposing "abort" at the home. Then resolves the orphan or, for a delivery, resolves all
 /// partitions and deletes the decision.
 async fn act(worker: &Rc<Worker>, Branch { partition, id }: Branch, action: Action) {
-    let view = worker.node.view.load_full();
+    let routing = worker.node.shared_routing();
     let mut terms = Terms {
         owner: Owner { since: Hlc(0), id },
-        r: view.r,
-        w: view.w,
-        dw: view.dw,
-        lease_ms: view.request_timeout_ms,
-        wait_ms: view.request_timeout_ms,
+        r: routing.r,
+        w: routing.w,
+        dw: routing.dw,
+        lease_ms: routing.request_timeout_ms,
+        wait_ms: routing.request_timeout_ms,
         hops: 0,
         is_sloppy: false,
         is_strong: false,

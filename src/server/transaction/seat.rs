@@ -55,12 +55,12 @@ pub(super) async fn carry_out(
         let only_removes =
             !terms.is_strong && !terms.is_recovery() && all.iter().all(Participant::has_result);
         let wrote = {
-            let (stage, plane) = (
-                &mut *worker.stage.borrow_mut(),
+            let (write_batch, plane) = (
+                &mut *worker.write_batch.borrow_mut(),
                 &mut *worker.plane.borrow_mut(),
             );
-            plane.refresh(stage);
-            let writes = stage.writes;
+            plane.refresh(write_batch);
+            let writes = write_batch.writes;
             for (index, one) in all
                 .iter_mut()
                 .enumerate()
@@ -68,7 +68,7 @@ pub(super) async fn carry_out(
             {
                 let step_context = StepContext {
                     plane,
-                    stage,
+                    write_batch,
                     stats: &worker.stats,
                     pending: &mut pending,
                 };
@@ -80,11 +80,11 @@ pub(super) async fn carry_out(
                 if let Some(id) = id
                     && let Some(reply) = one.commit_reply()
                 {
-                    pending.issue_receipt(stage, index, id, &reply);
+                    pending.issue_receipt(write_batch, index, id, &reply);
                 }
             }
-            worker.add_sums(stage);
-            stage.writes != writes
+            worker.add_sums(write_batch);
+            write_batch.writes != writes
         };
         let mut is_logged = true;
         if wrote && only_removes && pending.is_empty() {

@@ -51,15 +51,15 @@ impl<'w> TermWriter<'w> {
     ) -> Result<PendingReplies, Halt> {
         let worker = self.worker;
         let (plane, mut pending) = (&mut *worker.refreshed(), PendingReplies::default());
-        let stage = &mut *worker.stage.borrow_mut();
+        let write_batch = &mut *worker.write_batch.borrow_mut();
         let context = StepContext {
             plane,
-            stage,
+            write_batch,
             stats: &worker.stats,
             pending: &mut pending,
         };
         let result = context.write_term(self.partition, self.epoch, urgency, change);
-        worker.add_sums(stage);
+        worker.add_sums(write_batch);
         worker.want_fan_out();
         result.map(|_| pending)
     }
@@ -86,7 +86,7 @@ impl<'w> TermWriter<'w> {
 /// A merge may have found its deltas in another worker's write batch, so this node's copy counts only once all of those
 /// are fsynced.
 async fn await_majorities(worker: &Worker, pending: &mut PendingReplies) -> bool {
-    let timeout = Duration::from_millis(worker.node.view.load().request_timeout_ms);
+    let timeout = Duration::from_millis(worker.node.routing().request_timeout_ms);
     if pending.is_empty() {
         return true;
     }

@@ -62,7 +62,7 @@ async fn relay(
     let mut time_limit = Duration::ZERO;
     {
         let plane = &mut *worker.plane.borrow_mut();
-        plane.refresh(&mut worker.stage.borrow_mut());
+        plane.refresh(&mut worker.write_batch.borrow_mut());
         let mut remote: BTreeMap<NodeIndex, Steps> = BTreeMap::new();
         for (partition, step) in steps {
             match plane

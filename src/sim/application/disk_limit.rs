@@ -194,7 +194,7 @@ impl Clients<'_> {
                 .iter()
                 .filter_map(Machine::node)
                 .collect::<Vec<_>>();
-            nodes.retain(|node| node.view.load().unseated || node.holds(true, false));
+            nodes.retain(|node| node.routing().unseated || node.holds(true, false));
             if nodes.is_empty() {
                 Ok(())
             } else {

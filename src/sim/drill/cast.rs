@@ -35,9 +35,9 @@ impl Drill<'_> {
     pub(super) fn cast(&mut self) -> Option<Cast> {
         let tag = self.fresh("p").into_iter().next()?;
         let owners = self.at(self.first, |node| {
-            let view = node.view.load();
-            let route = view.route(node.keyspace.partition_of(tag.as_bytes()));
-            let host = |owner| view.node(owner)?.name.strip_prefix('n')?.parse().ok();
+            let routing = node.routing();
+            let route = routing.route(node.keyspace.partition_of(tag.as_bytes()));
+            let host = |owner| routing.node(owner)?.name.strip_prefix('n')?.parse().ok();
             route.owners.iter().copied().filter_map(host).collect()
         });
         let owners: Vec<Host> = owners?;

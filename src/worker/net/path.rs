@@ -48,8 +48,8 @@ pub(crate) fn local_of(node: &Node) -> Local {
 }
 
 fn look_up<T: Default>(node: &Node, id: NodeId, read: impl FnOnce(&NodeInfo) -> T) -> T {
-    let view = node.view.load();
-    let known = view.index_of(id).and_then(|index| view.node(index));
+    let routing = node.routing();
+    let known = routing.index_of(id).and_then(|index| routing.node(index));
     known.map(read).unwrap_or_default()
 }
 
@@ -152,10 +152,10 @@ impl Worker {
         loop {
             let purpose = (self.class(), self.spread.number_for_peers(self.number));
             let next = successor(node, current, purpose).await;
-            let drain_timeout_ms = DRAIN_MS + 2 * node.view.load().round_trip_ms();
+            let drain_timeout_ms = DRAIN_MS + 2 * node.routing().round_trip_ms();
             let until_ms = node.mono_ms() + drain_timeout_ms;
             while node.mono_ms() < until_ms {
-                if self.plane.borrow_mut().link(to).drain() || !node.view.load().is_reachable(to) {
+                if self.plane.borrow_mut().link(to).drain() || !node.routing().is_reachable(to) {
                     return next;
                 }
                 sleep(POLL).await;

@@ -26,14 +26,14 @@ struct Sign {
 }
 
 fn sign(node: &Node, id: NodeId) -> Sign {
-    let view = node.view.load();
-    let index = view.index_of(id);
+    let routing = node.routing();
+    let index = routing.index_of(id);
     Sign {
-        reachable: index.is_some_and(|index| view.is_reachable(index)),
+        reachable: index.is_some_and(|index| routing.is_reachable(index)),
         life: index
             .and_then(|index| node.pulses.minted(index))
             .map(|(life, _)| life),
-        path: index.and_then(|index| view.condition(index).via),
+        path: index.and_then(|index| routing.condition(index).via),
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn silent(worker: &Worker, peer: NodeIndex) {
     loop {
         // Subscribe before the check, so that no update is missed.
         let viewed = node.viewed.notified();
-        if node.view.load().is_reachable(peer) {
+        if node.routing().is_reachable(peer) {
             down = 0;
             viewed.await;
         } else if down >= POLLS_MAX && !is_responsive() {
@@ -72,8 +72,7 @@ pub(crate) async fn answering(node: &Node, peer: NodeIndex) {
         // Subscribe before the check, so that no update is missed.
         let viewed = node.viewed.notified();
         let is_silent = node
-            .view
-            .load()
+            .routing()
             .node(peer)
             .is_some_and(|known| known.linked && !known.reachable);
         if !is_silent {
@@ -115,18 +114,18 @@ mod tests {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
-        let mut view = RoutingTable::alone(node.id, 4);
-        view.nodes.push(NodeInfo {
+        let mut routing = RoutingTable::alone(node.id, 4);
+        routing.nodes.push(NodeInfo {
             id: NodeId(2),
             reachable: false,
-            ..view.nodes[0].clone()
+            ..routing.nodes[0].clone()
         });
-        node.view.store(Arc::new(view.clone()));
+        node.view.store(Arc::new(routing.clone()));
         let mut waits = pin!(answering(&node, NodeIndex(1)));
         let mut context = Context::from_waker(Waker::noop());
         assert!(waits.as_mut().poll(&mut context).is_pending());
-        view.nodes[1].reachable = true;
-        node.view.store(Arc::new(view));
+        routing.nodes[1].reachable = true;
+        node.view.store(Arc::new(routing));
         node.viewed.notify_waiters();
         assert!(waits.as_mut().poll(&mut context).is_ready());
     }

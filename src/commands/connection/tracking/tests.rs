@@ -18,9 +18,9 @@ impl Fixture {
     }
 
     fn of(mut bench: Bench, options: &str) -> Self {
-        let logged = bench.stage.logged;
-        bench.stage = bench.node.keyspace.stage(false);
-        bench.stage.logged = logged;
+        let logged = bench.write_batch.logged;
+        bench.write_batch = bench.node.keyspace.write_batch(false);
+        bench.write_batch.logged = logged;
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = |id| Arc::new(ClientHandle::new(id, nowhere, nowhere, 0, 0));
         let subscriber = handle(2);
@@ -43,12 +43,12 @@ impl Fixture {
         let reply = self.bench.run(line);
         assert!(!reply.starts_with('-'), "{line}: {reply}");
         std::mem::swap(&mut self.bench.session, &mut self.other);
-        self.bench.stage.end_pass();
+        self.bench.write_batch.end_pass();
     }
 
     /// The payloads that the subscriber has, once the tracking connection has written its replies.
     fn heard(&mut self) -> Vec<String> {
-        self.bench.stage.end_pass();
+        self.bench.write_batch.end_pass();
         let handle = &self.bench.session.handle;
         handle.with_tracker(|tracker| tracker.replied(handle));
         let frames = self.subscriber.mailbox.take().into_iter();
@@ -98,7 +98,7 @@ fn a_merge_invalidates_and_so_does_the_expiry_of_one_sibling() {
     fixture.bench.check(&[("GET k", "lasting")]);
     there.pass(5);
     there.run("SET k brief PX 100");
-    fixture.bench.merge_log(&there.stage.log, &there);
+    fixture.bench.merge_log(&there.write_batch.log, &there);
     assert_eq!(fixture.heard(), ["[k]"]);
     fixture.bench.check(&[("GET k", "brief")]);
     fixture.bench.pass(200);

@@ -38,7 +38,7 @@ impl OnDisk {
         config.storage.durability = Durability::Os;
         (config.storage.cache_bytes, config.storage.reserve_bytes) = (0, 0);
         let mut bench = Bench::of(config);
-        bench.stage = bench.node.keyspace.stage(true);
+        bench.write_batch = bench.node.keyspace.write_batch(true);
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let mut opened = Self {
             durable: bench.node.durable.clone().expect("it is durable"),
@@ -65,10 +65,10 @@ impl OnDisk {
                 (_, out) => break out,
             }
         };
-        let stage = &mut self.bench.stage;
-        let sums = [&mut stage.table_bytes, &mut stage.dirty_bytes].map(std::mem::take);
+        let write_batch = &mut self.bench.write_batch;
+        let sums = [&mut write_batch.table_bytes, &mut write_batch.dirty_bytes].map(std::mem::take);
         self.bench.node.keyspace.add_sums(sums[0], sums[1]);
-        self.runtime.block_on(self.bench.node.commit(stage));
+        self.runtime.block_on(self.bench.node.commit(write_batch));
         out
     }
 

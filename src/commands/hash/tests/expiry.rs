@@ -241,7 +241,7 @@ fn first_difference(seed: u64) -> Option<usize> {
     let mut rng = Sampler::seeded(seed);
     let mut nodes = [(); 3].map(|()| (Bench::new(), Model::default()));
     for (bench, _) in &mut nodes {
-        bench.stage.logged = true;
+        bench.write_batch.logged = true;
     }
     (1..=90).find(|&step| {
         nodes.iter().for_each(|(bench, _)| bench.pass(1));
@@ -250,7 +250,7 @@ fn first_difference(seed: u64) -> Option<usize> {
         let [(bench, model), (other, theirs), _] = &mut nodes;
         match rng.below(8) {
             0 | 1 => {
-                bench.merge_log(&other.stage.log, other);
+                bench.merge_log(&other.write_batch.log, other);
                 model.seen.extend(&theirs.seen);
                 model.replaced.extend(&theirs.replaced);
             }

@@ -10,8 +10,8 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
     let counts = &node.stats.peers;
     let [n, r, w] = report.quorums;
     let pace = node.pacing.report();
-    let view = node.view.load();
-    let host = view.gathered_on.and_then(|host| view.node(host));
+    let routing = node.routing();
+    let host = routing.gathered_on.and_then(|host| routing.node(host));
     lines!(out,
         "members" => report.members,
         "reachable" => report.reachable,
@@ -58,6 +58,6 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "missed_partitions" => report.missed.partitions,
         "missed_delivered" => report.missed.delivered,
         "missed_collapsed" => report.missed.collapsed,
-        "capabilities" => view.capabilities,
+        "capabilities" => routing.capabilities,
     );
 }

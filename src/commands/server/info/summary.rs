@@ -8,12 +8,12 @@ use crate::node::status::cluster_stats::Report;
 use crate::node::{Node, Noticed};
 
 pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
-    let view = node.view.load();
+    let routing = node.routing();
     let (peers, sums) = (&node.stats.peers, &node.keyspace.sums);
-    let members = view.nodes.iter().skip(1).filter(|known| known.member);
+    let members = routing.nodes.iter().skip(1).filter(|known| known.member);
     let others: Vec<_> = members.map(|known| node.others.of(known.id)).collect();
     let is_agreed =
-        view.layout == view.written && others.iter().all(|it| it.layout.0 == view.layout);
+        routing.layout == routing.written && others.iter().all(|it| it.layout.0 == routing.layout);
     let skews = others.iter().filter_map(Noticed::ahead_ms);
     let (reads, writes) = (
         node.stats.sum(|worker| &worker.ran_reads),
@@ -22,10 +22,13 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
     // Count only the commands of this node's own clients.
     let here = (reads + writes).saturating_sub(peers.served.load(Relaxed));
     let local_pct = (100 * here).checked_div(here + peers.forwarded.load(Relaxed));
-    let moving = view.routes.iter().filter(|route| !route.coming.is_empty());
+    let moving = routing
+        .routes
+        .iter()
+        .filter(|route| !route.coming.is_empty());
     let compared = node.repairs.last();
     let compared = compared.iter().filter(|(id, _)| {
-        let known = view.index_of(**id).and_then(|index| view.node(index));
+        let known = routing.index_of(**id).and_then(|index| routing.node(index));
         known.is_some_and(|known| known.member)
     });
     let oldest = compared.map(|(_, compared)| compared.at.0).min();
@@ -46,9 +49,9 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "transaction_whole_copies" => transactions.whole_copies.load(Relaxed),
         "transaction_intents" => transactions.intents.load(Relaxed),
         "transaction_intents_recovered" => transactions.recovered.load(Relaxed),
-        "ring_epoch" => view.layout,
+        "ring_epoch" => routing.layout,
         "ring_agreed" => u8::from(is_agreed),
-        "partitions_total" => view.routes.len(),
+        "partitions_total" => routing.routes.len(),
         "coordinated_reads" => reads,
         "coordinated_writes" => writes,
         "coordinator_local_pct" => local_pct.unwrap_or(100),

@@ -138,11 +138,11 @@ struct History {
 
 impl History {
     fn run(&mut self, node: usize, line: &str) -> String {
-        self.nodes[node].stage.log.clear();
+        self.nodes[node].write_batch.log.clear();
         let reply = self.nodes[node].run(line);
         let others = (0..3).filter(|to| *to != node);
         self.in_flight
-            .extend(others.map(|to| (node, to, self.nodes[node].stage.log.clone())));
+            .extend(others.map(|to| (node, to, self.nodes[node].write_batch.log.clone())));
         reply
     }
 

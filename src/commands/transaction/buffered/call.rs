@@ -88,7 +88,7 @@ pub(in crate::commands) fn call(
 /// Leaves the merge of a backup's record to the seat, because no effect can carry its versions. The copy stays as it
 /// is, so only other such merges may follow in the same job.
 fn restore_at_seat(context: &mut Context<'_>, key: &Key, argv: Argv<'_>) -> Option<u64> {
-    if let Err(error) = context.node.view.load().require(Capability::StrongRestores) {
+    if let Err(error) = context.node.routing().require(Capability::StrongRestores) {
         context.reply.error(&error);
         return None;
     }
@@ -181,15 +181,15 @@ fn replayed_key(
 /// Defers a message until after the commit. Replies with the number of subscribers on all nodes, or on this node for
 /// SPUBLISH. Until the other nodes have been asked, the local number serves as a guess.
 fn publish(context: &mut Context<'_>, argv: Argv<'_>, is_sharded: bool) -> Ended {
-    let (channel, stage) = (argv.get(1).unwrap_or_default(), &mut context.keys.stage);
-    let draft = stage.draft();
+    let (channel, write_batch) = (argv.get(1).unwrap_or_default(), &mut context.keys.stage);
+    let draft = write_batch.draft();
     let guess = || context.node.pubsub.audience(channel) as i64;
     let count = match draft.audiences.get(channel) {
         _ if is_sharded => context.node.pubsub.receivers(channel, true) as i64,
         Some(count) => *count,
         None => *draft.guessed.entry(channel.into()).or_insert_with(guess),
     };
-    stage.published.push(OwnedArgv::from(argv));
+    write_batch.published.push(OwnedArgv::from(argv));
     context.reply.integer(count);
     Ended::Replied
 }

@@ -51,7 +51,7 @@ fn read(bench: &mut Bench, wanted: Vec<Want>) -> BTreeMap<Key, Snapshot> {
     let mut keys = lock(
         &bench.node.keyspace,
         bench.node.clock.wall(),
-        &mut bench.stage,
+        &mut bench.write_batch,
     );
     let read = |want: Want| {
         (
@@ -102,7 +102,7 @@ fn run_until_confirmed(
 
 fn apply<A: Applier>(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usize) -> A) {
     let (now, mut room) = (bench.node.clock.wall(), ReplayRoom::default());
-    let keys = lock(&bench.node.keyspace, now, &mut bench.stage);
+    let keys = lock(&bench.node.keyspace, now, &mut bench.write_batch);
     let effects = effects
         .iter()
         .enumerate()
@@ -379,7 +379,9 @@ fn confirmed_transactions_do_not_make_a_counter_grow() {
     let [mut bench, _] = pair();
     let tags = |bench: &mut Bench| {
         let (keyspace, now) = (&bench.node.keyspace, bench.node.clock.wall());
-        let record = lock(keyspace, now, &mut bench.stage).record(b"n").unwrap();
+        let record = lock(keyspace, now, &mut bench.write_batch)
+            .record(b"n")
+            .unwrap();
         let versions = record.siblings().iter();
         versions.map(|one| one.counts.seen.len()).sum::<usize>()
     };
@@ -400,7 +402,7 @@ fn prepare(
     let jobs = [job(bench, &split(lines))];
     let effects = draft(bench, &jobs).0.effects;
     let (keyspace, now) = (&bench.node.keyspace, bench.node.clock.wall());
-    let mut keys = lock(keyspace, now, &mut bench.stage);
+    let mut keys = lock(keyspace, now, &mut bench.write_batch);
     let histories: Vec<Text> = effects
         .iter()
         .map(|one| history_of(&mut keys, &one.key).unwrap())

@@ -46,7 +46,7 @@ fn f12_a_sum_does_not_depend_on_the_merge_order() {
     let sums = orders.map(|order| {
         let mut reader = Bench::new();
         for writer in order.map(|number: usize| &writers[number]) {
-            reader.merge_log(&writer.stage.log, writer);
+            reader.merge_log(&writer.write_batch.log, writer);
         }
         reader.run("ZSCORE z a")
     });

@@ -259,8 +259,8 @@ impl Node {
 
     /// The peers whose feeds this node must read.
     pub(crate) fn tracked_peers(&self) -> Vec<NodeId> {
-        let view = self.view.load();
-        let linked = view.nodes.iter().skip(1).filter(|known| known.linked);
+        let routing = self.routing();
+        let linked = routing.nodes.iter().skip(1).filter(|known| known.linked);
         linked.map(|known| known.id).collect()
     }
 

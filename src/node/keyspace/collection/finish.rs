@@ -99,8 +99,8 @@ impl Locked<'_> {
             deadline: collection.deadline(|| keyspace.actors.read().clone()),
             is_noted: false,
         };
-        let (partition, stage) = self.partition_and_stage(place.partition);
-        settled.settle(partition, stage, collection, shape);
+        let (partition, write_batch) = self.partition_and_write_batch(place.partition);
+        settled.settle(partition, write_batch, collection, shape);
         self.changed(place, key);
     }
 }
@@ -110,7 +110,7 @@ impl Settled<'_> {
     pub(in crate::node) fn settle(
         &self,
         partition: &mut Partition,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         mut collection: Box<Collection>,
         shape: Shape<'_>,
     ) {
@@ -122,16 +122,16 @@ impl Settled<'_> {
         space.preserve(token, self.key);
         collection.forget_survivors();
         space.newest = space.newest.max(self.last);
-        let (waiting, invited) = (&mut space.waiting, &mut stage.invited);
+        let (waiting, invited) = (&mut space.waiting, &mut write_batch.invited);
         waiting.changed(self.key, &collection, self.now, invited);
         if pack(&mut collection, self.database) {
-            return self.settle_packed(space, stage, collection, shape);
+            return self.settle_packed(space, write_batch, collection, shape);
         }
         space.field_checks.changed(token, &mut collection, self.now);
         if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
-            let change = self.settle_in_place(space, stage, (number, collection), shape);
+            let change = self.settle_in_place(space, write_batch, (number, collection), shape);
             space.keys = space.keys.saturating_add_signed(i64::from(change));
-            return stage.shaped(
+            return write_batch.shaped(
                 (id, self.database, token),
                 self.key,
                 shape,
@@ -140,7 +140,7 @@ impl Settled<'_> {
             );
         }
         let live = collection.has_value();
-        let logged = stage.logged;
+        let logged = write_batch.logged;
         let found = space.table.get(token, self.key);
         let change = i8::from(live) - i8::from(found.is_some_and(|f| f.is(entry::COUNTED)));
         let before = collection.settled_bytes();
@@ -154,9 +154,9 @@ impl Settled<'_> {
         if logged {
             let (Shape::Delta(bytes) | Shape::Record(bytes)) = shape;
             collection.add_dirty(bytes.len());
-            stage.dirty_bytes += bytes.len() as isize;
+            write_batch.dirty_bytes += bytes.len() as isize;
         }
-        let (mark, deadline) = self.entry_bytes(space, stage, (collection, before));
+        let (mark, deadline) = self.entry_bytes(space, write_batch, (collection, before));
         let kind = if mark.first() == record::collection_mark(0).first() {
             entry::COLLECTION
         } else {
@@ -175,7 +175,7 @@ impl Settled<'_> {
                     &mut space.expiring,
                     &mut space.hashes,
                 );
-                drop_collection(beside, &mut space.stale, (found, token), stage);
+                drop_collection(beside, &mut space.stale, (found, token), write_batch);
             } else if self.number.is_none() {
                 space.hashes.toggle(token, found.record());
             }
@@ -184,16 +184,17 @@ impl Settled<'_> {
             found.set_record(mark.len(), fill);
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
-            stage.table_bytes += found.bytes() as isize - before;
+            write_batch.table_bytes += found.bytes() as isize - before;
             if logged {
-                stage.dirty_bytes += found.bytes() as isize - if was_dirty { before } else { 0 };
+                write_batch.dirty_bytes +=
+                    found.bytes() as isize - if was_dirty { before } else { 0 };
             }
         } else {
             let mut entry = Entry::new(self.key, set, mark.len(), fill);
             entry.set_used(self.used.first());
-            stage.table_bytes += entry.bytes() as isize;
+            write_batch.table_bytes += entry.bytes() as isize;
             if logged {
-                stage.dirty_bytes += entry.bytes() as isize;
+                write_batch.dirty_bytes += entry.bytes() as isize;
             }
             space.table.insert(token, entry);
         }
@@ -202,7 +203,7 @@ impl Settled<'_> {
             space.expiring.insert((at, token));
         }
         let at = (id, self.database, token);
-        stage.shaped(at, self.key, shape, change, self.last);
+        write_batch.shaped(at, self.key, shape, change, self.last);
         space.keys = space.keys.saturating_add_signed(i64::from(change));
         if !live {
             space.dead.push(self.last, token);
@@ -213,11 +214,11 @@ impl Settled<'_> {
     fn settle_packed(
         &self,
         space: &mut Space,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         collection: Box<Collection>,
         shape: Shape<'_>,
     ) {
-        let mut record = std::mem::take(&mut stage.packed);
+        let mut record = std::mem::take(&mut write_batch.packed);
         record.clear();
         collection.encode_packed(self.deadline, &mut record);
         // Most writes compute the old Merkle digest when they open a packed record. 0 means that it is unknown.
@@ -240,14 +241,14 @@ impl Settled<'_> {
         let at = (self.place.partition, self.database, self.place.token);
         write.install(
             space,
-            stage,
+            write_batch,
             (content, entry::COLLECTION),
             [old_digest, new_digest],
-            |stage, _, change| {
-                stage.shaped(at, self.key, shape, change, self.last);
+            |write_batch, _, change| {
+                write_batch.shaped(at, self.key, shape, change, self.last);
             },
         );
-        stage.packed = record;
+        write_batch.packed = record;
     }
 
     /// Returns the bytes for the memtable entry: a reference to the slab, or a plain record if there are no elements.
@@ -255,23 +256,23 @@ impl Settled<'_> {
     fn entry_bytes(
         &self,
         space: &mut Space,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         (mut collection, before): (Box<Collection>, usize),
     ) -> (SmallVec<[u8; 32]>, Option<WallMs>) {
         let token = self.place.token;
         if collection.is_plain() {
-            stage.dirty_bytes -= collection.dirty_bytes() as isize;
+            write_batch.dirty_bytes -= collection.dirty_bytes() as isize;
             space.stale |= collection.is_kept();
             if let Some(number) = self.number {
                 space.collections.remove(number);
             }
-            stage.table_bytes -= before as isize;
+            write_batch.table_bytes -= before as isize;
             let (plain, mut encoded) = (collection.into_plain(), Vec::new());
             record::encode(&plain, &mut encoded);
             space.hashes.toggle(token, &encoded);
             (SmallVec::from_vec(encoded), plain.last_expiry())
         } else {
-            stage.table_bytes += collection.settle_bytes() as isize - before as isize;
+            write_batch.table_bytes += collection.settle_bytes() as isize - before as isize;
             space.hashes.enter(token, &mut collection);
             // A collection that already has a slab index goes through `settle_in_place` instead.
             let number = space.collections.add(collection);
@@ -285,11 +286,11 @@ impl Settled<'_> {
     fn settle_in_place(
         &self,
         space: &mut Space,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         (number, mut collection): (u32, Box<Collection>),
         (Shape::Delta(bytes) | Shape::Record(bytes)): Shape<'_>,
     ) -> i8 {
-        let (token, logged) = (self.place.token, stage.logged);
+        let (token, logged) = (self.place.token, write_batch.logged);
         space.hashes.leave(token, &collection);
         space.hashes.enter(token, &mut collection);
         if collection.indexed() != self.deadline {
@@ -301,10 +302,10 @@ impl Settled<'_> {
             }
         }
         let before = collection.settled_bytes();
-        stage.table_bytes += collection.settle_bytes() as isize - before as isize;
+        write_batch.table_bytes += collection.settle_bytes() as isize - before as isize;
         if logged {
             collection.add_dirty(bytes.len());
-            stage.dirty_bytes += bytes.len() as isize;
+            write_batch.dirty_bytes += bytes.len() as isize;
         }
         space.collections.give_back(number, collection);
         if self.is_noted {
@@ -315,7 +316,7 @@ impl Settled<'_> {
         };
         let change = i8::from(!found.is(entry::COUNTED));
         if logged && !found.is(entry::DIRTY) {
-            stage.dirty_bytes += found.bytes() as isize;
+            write_batch.dirty_bytes += found.bytes() as isize;
         }
         let set = changed_state(self.mine, logged);
         self.used.write(found);

@@ -327,8 +327,8 @@ impl Change<'_, '_> {
             deadline: collection.deadline(|| keyspace.actors.read().clone()),
             is_noted: self.is_noted,
         };
-        let (partition, stage) = self.locked.partition_and_stage(self.place.partition);
-        settled.settle(partition, stage, collection, Shape::Delta(&bytes));
+        let (partition, write_batch) = self.locked.partition_and_write_batch(self.place.partition);
+        settled.settle(partition, write_batch, collection, Shape::Delta(&bytes));
         self.locked.changed(self.place, self.key);
     }
 }

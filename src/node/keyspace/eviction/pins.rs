@@ -84,7 +84,7 @@ impl Node {
         let (eviction, floors) = (&self.keyspace.eviction, &self.keyspace.floors);
         let horizon = floors.stable_until(self.clock.wall()).hlc;
         let mut outages = eviction.pressure.outages.lock();
-        let absent = self.view.load().absent_members().map(|it| it.id).collect();
+        let absent = self.routing().absent_members().map(|it| it.id).collect();
         outages.observe(absent, self.keyspace.clock.last(), horizon);
         if eviction.is_on() {
             floors

@@ -95,38 +95,38 @@ impl Verdict {
 /// Evicts keys on one worker. The caller must hold no partition lock, and replicates the write batch afterwards.
 pub(crate) struct Evictor<'a> {
     node: &'a Node,
-    stage: &'a mut WriteBatch,
-    view: Arc<RoutingTable>,
+    write_batch: &'a mut WriteBatch,
+    routing: Arc<RoutingTable>,
     sampler: Sampler,
     limit: u64,
 }
 
 impl<'a> Evictor<'a> {
     /// Returns `None` if this node evicts nothing, or only its own copies.
-    pub(crate) fn new(node: &'a Node, stage: &'a mut WriteBatch) -> Option<Self> {
-        let (eviction, view) = (&node.keyspace.eviction, &stage.fanout.as_ref()?.view);
+    pub(crate) fn new(node: &'a Node, write_batch: &'a mut WriteBatch) -> Option<Self> {
+        let (eviction, routing) = (&node.keyspace.eviction, &write_batch.fanout.as_ref()?.view);
         let applies = eviction.is_on()
             && !node.is_logged()
-            && !view.alone
-            && view.supports(Capability::SeatEviction)
+            && !routing.alone
+            && routing.supports(Capability::SeatEviction)
             && !is_planted(Wrong::SeatEvictsAlone);
-        let view = applies.then(|| Arc::clone(view))?;
+        let routing = applies.then(|| Arc::clone(routing))?;
         let (bound, pinned) = (
             eviction.bound.load(Relaxed),
             eviction.pressure.pinned_bytes.load(Relaxed),
         );
         Some(Self {
             node,
-            view,
-            sampler: Sampler::seeded(stage.sampler.bits()),
-            stage,
+            routing,
+            sampler: Sampler::seeded(write_batch.sampler.bits()),
+            write_batch,
             limit: bound.max(pinned + bound / LIVE_SHARE),
         })
     }
 
     /// The bytes above the limit.
     fn excess(&self) -> u64 {
-        used_bytes(&self.node.keyspace, self.stage).saturating_sub(self.limit)
+        used_bytes(&self.node.keyspace, self.write_batch).saturating_sub(self.limit)
     }
 
     fn overflows(&self) -> bool {
@@ -146,7 +146,7 @@ impl<'a> Evictor<'a> {
         if pressure.is_exhausted.load(Relaxed) && self.choose(1).is_empty() {
             let allowed =
                 keyspace.eviction.bound.load(Relaxed) + pressure.pinned_bytes.load(Relaxed);
-            return if used_bytes(keyspace, self.stage) > allowed {
+            return if used_bytes(keyspace, self.write_batch) > allowed {
                 Room::Full
             } else {
                 Room::Enough
@@ -164,7 +164,7 @@ impl<'a> Evictor<'a> {
             freed += victim.bytes;
             if self.surplus_tombstones() > 0 {
                 let (until, outage) = (self.aged(0), self.node.observe_outage());
-                forget_first(keyspace, self.stage, victim.id, until, outage);
+                forget_first(keyspace, self.write_batch, victim.id, until, outage);
             }
         }
         Room::Growing
@@ -187,7 +187,7 @@ impl<'a> Evictor<'a> {
             0 => 0,
             // The other owners are usually just as full, and nominate their shares.
             excess => {
-                excess.div_ceil(self.view.n.max(1).into())
+                excess.div_ceil(self.routing.n.max(1).into())
                     + (self.limit / SPARE_SHARE).min(SPARE_BYTES_MAX)
             }
         };
@@ -202,7 +202,7 @@ impl<'a> Evictor<'a> {
         pressure.is_exhausted.store(is_exhausted, Relaxed);
         let mut by_seat: BTreeMap<NodeIndex, Vec<Key>> = BTreeMap::new();
         for key in nominees {
-            let route = self.view.route(keyspace.partition_of(&key.name));
+            let route = self.routing.route(keyspace.partition_of(&key.name));
             // The seat's removal reaches only owners, so a node that is not an owner handles its copy itself.
             let seat = route.seat.filter(|_| route.kept());
             by_seat
@@ -237,11 +237,14 @@ impl<'a> Evictor<'a> {
     /// Evicts the nominees of node `from`, as their seat. Only the seat sees the reads from all nodes, so it may
     /// instead evict an idler key that `from` stores.
     pub(crate) fn serve(&mut self, from: NodeId, nominees: &[Key]) -> Vec<Verdict> {
-        let peer = self.view.index_of(from).filter(|it| *it != NodeIndex::ME);
+        let peer = self
+            .routing
+            .index_of(from)
+            .filter(|it| *it != NodeIndex::ME);
         let rivals = peer.map_or_else(Vec::new, |peer| self.seats_shared_with(peer));
         let keyspace = &self.node.keyspace;
         let decide = |key: &Key| {
-            if !is_seat(&self.view, keyspace.partition_of(&key.name)) {
+            if !is_seat(&self.routing, keyspace.partition_of(&key.name)) {
                 return Verdict::Declined;
             }
             let mut search = self.search(&rivals);
@@ -263,8 +266,12 @@ impl<'a> Evictor<'a> {
         match verdict {
             Verdict::Evicted => {
                 // If the seat has spared the key, it is in use elsewhere and must not be nominated in every round.
-                let mut keys =
-                    Locked::new(keyspace, key.database, self.node.clock.wall(), self.stage);
+                let mut keys = Locked::new(
+                    keyspace,
+                    key.database,
+                    self.node.clock.wall(),
+                    self.write_batch,
+                );
                 if keys.try_lock_one(&key.name, Some(place)).is_ok() {
                     keys.note_remote_read(place, &key.name);
                 }
@@ -274,8 +281,8 @@ impl<'a> Evictor<'a> {
             Verdict::Declined | Verdict::Unknown => {
                 keyspace.lock_unless_busy(id).is_ok_and(|mut partition| {
                     let key = (key.database, token, &*key.name);
-                    !is_seat(&self.node.view.load(), id)
-                        && drop_key(keyspace, &mut partition, self.stage, key)
+                    !is_seat(&self.node.routing(), id)
+                        && drop_key(keyspace, &mut partition, self.write_batch, key)
                 })
             }
         }
@@ -285,7 +292,7 @@ impl<'a> Evictor<'a> {
     fn seats_shared_with(&self, owner: NodeIndex) -> Vec<PartitionId> {
         let ids = self.node.keyspace.partition_ids();
         ids.filter(|id| {
-            is_seat(&self.view, *id) && self.view.route(*id).keepers().any(|it| it == owner)
+            is_seat(&self.routing, *id) && self.routing.route(*id).keepers().any(|it| it == owner)
         })
         .collect()
     }
@@ -305,8 +312,8 @@ impl<'a> Evictor<'a> {
     fn evict(&mut self, victim: &Candidate) -> bool {
         evict_everywhere(
             self.node,
-            self.stage,
-            &self.view,
+            self.write_batch,
+            &self.routing,
             (victim.database, &*victim.key),
         )
     }
@@ -334,9 +341,9 @@ impl<'a> Evictor<'a> {
 
     /// The longest time for which a reachable peer has owed an answer. Its outage may have begun unnoticed.
     fn silence_ms(&self) -> u64 {
-        let peers = (1..self.view.nodes.len() as u16).map(NodeIndex);
+        let peers = (1..self.routing.nodes.len() as u16).map(NodeIndex);
         let pulses = peers
-            .filter(|it| self.view.is_reachable(*it))
+            .filter(|it| self.routing.is_reachable(*it))
             .map(|it| self.node.pulses.of(it));
         let owed = pulses.filter(|(asked_us, heard_us)| asked_us > heard_us);
         let silences =
@@ -372,8 +379,8 @@ impl<'a> Evictor<'a> {
             ids.rotate_left(first);
             while dropped < most && !ids.is_empty() {
                 ids.retain(|id| {
-                    let is_dropped =
-                        dropped < most && forget_first(keyspace, self.stage, *id, until, outage);
+                    let is_dropped = dropped < most
+                        && forget_first(keyspace, self.write_batch, *id, until, outage);
                     dropped += u64::from(is_dropped);
                     is_dropped
                 });
@@ -394,14 +401,14 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    pub(crate) fn may_evict(self, view: &RoutingTable, id: PartitionId) -> bool {
+    pub(crate) fn may_evict(self, routing: &RoutingTable, id: PartitionId) -> bool {
         if is_planted(Wrong::OnlySeatsEvict) {
-            return is_seat(view, id);
+            return is_seat(routing, id);
         }
         // Routing table 0 describes a single node even if the node belongs to a cluster.
-        view.number > 0
+        routing.number > 0
             && match self {
-                Self::Coordinator => view.alone || view.route(id).seat == Some(NodeIndex::ME),
+                Self::Coordinator => routing.alone || routing.route(id).seat == Some(NodeIndex::ME),
                 Self::Holder => true,
             }
     }
@@ -411,24 +418,24 @@ impl Role {
 /// loaded.
 pub(crate) fn evict_stored(
     node: &Node,
-    stage: &mut WriteBatch,
-    view: &Arc<RoutingTable>,
+    write_batch: &mut WriteBatch,
+    routing: &Arc<RoutingTable>,
     key: &Key,
     role: Role,
 ) -> bool {
     let id = node.keyspace.partition_of(&key.name);
     // A write from any other node would dispute the seat. The missed lists deliver it as a repair.
-    let was_deferring = stage.defer(!Role::Coordinator.may_evict(view, id));
-    let is_evicted =
-        role.may_evict(view, id) && evict_everywhere(node, stage, view, (key.database, &*key.name));
-    stage.defer(was_deferring);
+    let was_deferring = write_batch.defer(!Role::Coordinator.may_evict(routing, id));
+    let is_evicted = role.may_evict(routing, id)
+        && evict_everywhere(node, write_batch, routing, (key.database, &*key.name));
+    write_batch.defer(was_deferring);
     is_evicted
 }
 
 fn evict_everywhere(
     node: &Node,
-    stage: &mut WriteBatch,
-    view: &Arc<RoutingTable>,
+    write_batch: &mut WriteBatch,
+    routing: &Arc<RoutingTable>,
     (database, key): (Database, &[u8]),
 ) -> bool {
     let keyspace = &node.keyspace;
@@ -436,9 +443,9 @@ fn evict_everywhere(
         partition: id,
         token,
     } = keyspace.place(key);
-    let mut keys = Locked::new(keyspace, database, node.clock.wall(), stage);
+    let mut keys = Locked::new(keyspace, database, node.clock.wall(), write_batch);
     // As for a command, the routing table must be current under the lock.
-    if keys.try_lock_one(key, None).is_err() || !Arc::ptr_eq(&node.view.load(), view) {
+    if keys.try_lock_one(key, None).is_err() || !Arc::ptr_eq(&node.routing(), routing) {
         return false;
     }
     let prepared = LedgerView::of(keyspace, id, keys.partition(id)).prepared_keys();
@@ -462,9 +469,9 @@ fn evict_everywhere(
     is_evicted
 }
 
-fn is_seat(view: &RoutingTable, id: PartitionId) -> bool {
-    view.route(id).seat == Some(NodeIndex::ME)
-        && matches!(view.seats.standing(id), Standing::Seated { .. })
+fn is_seat(routing: &RoutingTable, id: PartitionId) -> bool {
+    routing.route(id).seat == Some(NodeIndex::ME)
+        && matches!(routing.seats.standing(id), Standing::Seated { .. })
 }
 
 impl Search<'_> {

@@ -30,7 +30,7 @@ impl Fixture {
     fn evict_some(&mut self, bound: i64, most: usize) -> Room {
         let mut sampler = Sampler::seeded(3);
         let goal = (bound as u64, most);
-        let room = evict_until(&self.keyspace, &mut self.stage, &mut sampler, goal);
+        let room = evict_until(&self.keyspace, &mut self.write_batch, &mut sampler, goal);
         self.settle();
         room
     }
@@ -261,7 +261,7 @@ fn a_single_node_collects_tombstones_after_an_eviction() {
     fixture.delete("deleted");
     let now = fixture.keyspace.clock.last();
     fixture.keyspace.raise_own_floor(now);
-    forget(&fixture.keyspace, &mut fixture.stage, fixture.now, 10);
+    forget(&fixture.keyspace, &mut fixture.write_batch, fixture.now, 10);
     fixture.settle();
     assert_eq!(fixture.bytes(), 0);
 }
@@ -276,7 +276,7 @@ fn unevictable_bytes_are_those_of_the_keys_without_a_ttl() {
                 fixture.set(&format!("{ttl_ms:?}{i:04}"), &"v".repeat(bytes), ttl_ms);
             }
             fixture.settle();
-            used_bytes(&fixture.keyspace, &fixture.stage)
+            used_bytes(&fixture.keyspace, &fixture.write_batch)
         };
         let expected = fill(kept, None);
         fill(expiring, Some(10_000));
@@ -320,11 +320,11 @@ fn the_disk_limit_drops_only_the_tombstones_of_evictable_keys() {
         assert!(keys.iter().take(3).all(|key| fixture.delete(key)));
         let (until, now) = (keyspace.clock.last(), WallMs(fixture.now.0 + 10));
         fixture.delete("cache:late");
-        let stage = &mut fixture.stage;
-        crate::node::keyspace::expiry::reap_due(&keyspace, stage, now, 10, &mut Vec::new());
+        let write_batch = &mut fixture.write_batch;
+        crate::node::keyspace::expiry::reap_due(&keyspace, write_batch, now, 10, &mut Vec::new());
         keys.retain(|key| {
             let key = Key::new(Database(0), key.as_bytes());
-            tombstones::drop_tombstone(&keyspace, stage, &key, until, now)
+            tombstones::drop_tombstone(&keyspace, write_batch, &key, until, now)
         });
         assert_eq!(keys, expected, "{eviction:?}");
     }

@@ -97,7 +97,7 @@ impl TombstoneRules<'_> {
 /// Drops this node's copy of a tombstone that is no later than `until`. Returns false if it stays or is not loaded.
 pub(crate) fn drop_tombstone(
     keyspace: &Keyspace,
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
     key: &Key,
     until: Hlc,
     now: WallMs,
@@ -120,7 +120,13 @@ pub(crate) fn drop_tombstone(
         now,
     };
     let goes = |dead: &Record| rules.risk(key, dead).is_some();
-    let fate = forget_one(partition.space_mut(database), stage, token, &key.name, goes);
+    let fate = forget_one(
+        partition.space_mut(database),
+        write_batch,
+        token,
+        &key.name,
+        goes,
+    );
     let is_dropped = matches!(fate, Fate::Forgotten);
     if is_dropped {
         partition.tombstones_dropped_until = partition.tombstones_dropped_until.max(until);

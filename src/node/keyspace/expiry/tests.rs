@@ -19,7 +19,13 @@ impl Fixture {
     }
 
     fn reap_and_find(&mut self, budget: usize, overdue: &mut Vec<Overdue>) -> usize {
-        let reaped = reap_due(&self.keyspace, &mut self.stage, self.now, budget, overdue);
+        let reaped = reap_due(
+            &self.keyspace,
+            &mut self.write_batch,
+            self.now,
+            budget,
+            overdue,
+        );
         self.settle();
         reaped
     }
@@ -34,7 +40,7 @@ impl Fixture {
     fn forget(&mut self, budget: usize) -> u64 {
         let forgotten = |fixture: &Self| fixture.keyspace.sums.forgotten.load(Ordering::Relaxed);
         let before = forgotten(self);
-        let looked = forget(&self.keyspace, &mut self.stage, self.now, budget);
+        let looked = forget(&self.keyspace, &mut self.write_batch, self.now, budget);
         assert!(looked <= budget);
         self.settle();
         forgotten(self) - before
@@ -192,16 +198,16 @@ fn with_eviction_a_tombstone_is_collected_once_all_owners_have_it() {
 fn reaping_and_tombstone_gc_mark_the_key_dirty() {
     let mut fixture = Fixture::new(4, true);
     fixture.set("k", "v", Some(1_000));
-    fixture.stage.clear();
+    fixture.write_batch.clear();
     fixture.pass(1_000);
     assert_eq!(fixture.reap(10), 1);
     let changes: Vec<i8> = fixture
-        .stage
+        .write_batch
         .changes
         .iter()
         .map(|change| change.by)
         .collect();
-    assert_eq!((fixture.stage.entries, changes), (1, vec![-1]));
+    assert_eq!((fixture.write_batch.entries, changes), (1, vec![-1]));
     let state = fixture.state_of("k").expect("a stub");
     assert!(state & entry::DIRTY != 0 && state & entry::COUNTED == 0);
     fixture
@@ -209,7 +215,7 @@ fn reaping_and_tombstone_gc_mark_the_key_dirty() {
         .raise_own_floor(fixture.keyspace.clock.last());
     assert_eq!(fixture.forget(10), 1);
     // This is not logged. After a replay, the tombstone is simply collected again.
-    assert_eq!(fixture.stage.entries, 1);
+    assert_eq!(fixture.write_batch.entries, 1);
     assert_eq!(fixture.state_of("k"), Some(entry::ABSENT | entry::DIRTY));
     let dirty = fixture.keyspace.sums.dirty_bytes.load(Ordering::Relaxed);
     assert_eq!(
@@ -310,7 +316,7 @@ fn a_repeatedly_deleted_key_is_queued_once() {
         fixture.keyspace.sums.dead.load(Ordering::Relaxed)
     };
     let look =
-        |fixture: &mut Fixture| forget(&fixture.keyspace, &mut fixture.stage, fixture.now, 8);
+        |fixture: &mut Fixture| forget(&fixture.keyspace, &mut fixture.write_batch, fixture.now, 8);
     assert_eq!((look(&mut fixture), dead(&fixture)), (0, 20));
     // The floor covers the keys' first deletes, but not their last.
     let early = fixture.keyspace.clock.last().0 - 40;

@@ -202,7 +202,13 @@ mod tests {
         let (place, now) = (here.keyspace.place(b"k"), here.now);
         here.set("k", "v", Some(3_600_000));
         let ahead = WallMs(now.0 + 7_200_000);
-        reap_due(&here.keyspace, &mut here.stage, ahead, 10, &mut Vec::new());
+        reap_due(
+            &here.keyspace,
+            &mut here.write_batch,
+            ahead,
+            10,
+            &mut Vec::new(),
+        );
         here.keyspace.raise_own_floor(here.keyspace.clock.last());
         assert!(here.run(|l| l.has_versions(place, b"k")));
         let nothing = Incoming {
@@ -226,7 +232,7 @@ mod tests {
         let old = here.run(|l| l.spelled_at(place, b"k"));
         here.delete("k");
         here.keyspace.raise_own_floor(here.keyspace.clock.last());
-        forget(&here.keyspace, &mut here.stage, here.now, 10);
+        forget(&here.keyspace, &mut here.write_batch, here.now, 10);
         assert!(here.run(|l| l.encoded_at(place, b"k").is_none()));
         let told = here.run(|l| l.spelled_at(place, b"k"));
         let (actor, _) = there.keyspace.actors.lock().intern(Actor(1));

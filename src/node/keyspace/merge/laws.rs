@@ -66,7 +66,7 @@ fn write(l: &mut Locked<'_>, key: &[u8], what: u8, text: &str) -> Result<(), Ref
 
 /// What a node has staged for others since the last time.
 fn staged(fixture: &mut Fixture) -> Vec<Heard> {
-    let log = std::mem::take(&mut fixture.stage.log);
+    let log = std::mem::take(&mut fixture.write_batch.log);
     let actors = fixture.keyspace.actors.lock().entries().to_vec();
     let heard = |entry: Result<_, _>| {
         let entry: crate::store::log::EntryRef<'_> = entry.expect("what was staged");
@@ -127,7 +127,7 @@ fn hear(fixture: &mut Fixture, heard: &Heard) {
         }
     }
     // Merged data is not sent on.
-    fixture.stage.log.clear();
+    fixture.write_batch.log.clear();
 }
 
 /// All cells of all keys, with actor IDs instead of indexes.
@@ -296,8 +296,8 @@ fn what_is_removed_after_a_flush_stays_removed_in_any_order() {
 /// A node in a cluster.
 fn owner(name: u64) -> Fixture {
     let mut fixture = Fixture::of(Actor(name), 2, true);
-    let view = RoutingTable::alone(NodeId(name.into()), 2);
-    fixture.stage.fanout = Some(Box::new(Fanout::new(Arc::new(view))));
+    let routing = RoutingTable::alone(NodeId(name.into()), 2);
+    fixture.write_batch.fanout = Some(Box::new(Fanout::new(Arc::new(routing))));
     fixture
 }
 
@@ -313,7 +313,7 @@ fn forget(node: &mut Fixture) {
     node.now.0 += 1;
     let own = (node.keyspace.actor(), node.keyspace.tick(node.now));
     know(node, &[own].into_iter().collect());
-    expiry::forget(&node.keyspace, &mut node.stage, node.now, 10);
+    expiry::forget(&node.keyspace, &mut node.write_batch, node.now, 10);
 }
 
 /// Exchanges all writes, and raises both floors to cover them.
@@ -450,10 +450,10 @@ fn increments_count_when_both_sides_resolve_the_same_siblings() {
         sides.run(1, &[conflict]);
         sides.run(2, &[INCR]);
         // Node 2 gets the siblings, but the others miss its increment.
-        let unsent = std::mem::take(&mut sides.0[2].stage.log);
+        let unsent = std::mem::take(&mut sides.0[2].write_batch.log);
         sides.run(0, &[INCR]);
         sides.exchange();
-        sides.0[2].stage.log = unsent;
+        sides.0[2].write_batch.log = unsent;
         sides.run(2, &[INCR]);
         sides.run(1, &[INCR]);
         sides.exchange();

@@ -17,7 +17,7 @@ fn scan(fixture: &mut Fixture, cursor: u64, count: usize) -> Scanned {
         &fixture.keyspace,
         Database(0),
         fixture.now,
-        &mut fixture.stage,
+        &mut fixture.write_batch,
     );
     locked.scan(cursor, count, None)
 }

@@ -69,17 +69,17 @@ impl Write<'_> {
     pub(in crate::node) fn apply(
         &self,
         partition: &mut Partition,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         content: impl NewRecord,
     ) {
         let space = partition.space_mut(self.database);
         self.install(
             space,
-            stage,
+            write_batch,
             (content, 0),
             [None; 2],
-            |stage, entry, change| {
-                self.note(stage, entry, change);
+            |write_batch, entry, change| {
+                self.note(write_batch, entry, change);
             },
         );
     }
@@ -91,7 +91,7 @@ impl Write<'_> {
     pub(in crate::node::keyspace) fn install(
         &self,
         space: &mut Space,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
         (content, state): (impl NewRecord, u8),
         [old_digest, new_digest]: [Option<u64>; 2],
         note: impl FnOnce(&mut WriteBatch, &Entry, i8),
@@ -101,11 +101,11 @@ impl Write<'_> {
         space.newest = space.newest.max(self.hlc);
         let counted = if self.live { entry::COUNTED } else { 0 };
         let mine = if self.mine { entry::MINE } else { 0 };
-        let set = state | mine | if stage.logged { entry::DIRTY } else { 0 } | counted;
+        let set = state | mine | if write_batch.logged { entry::DIRTY } else { 0 } | counted;
         let mut change = i8::from(self.live);
         // A search of the expiry index misses the CPU cache at each level, so an unchanged deadline avoids it.
         let mut keeps_expiry = false;
-        if let Some(found) = space.table.get_mut(token, self.key, stage.logged) {
+        if let Some(found) = space.table.get_mut(token, self.key, write_batch.logged) {
             let before = found.bytes();
             change -= i8::from(found.is(entry::COUNTED));
             keeps_expiry = self.live
@@ -122,10 +122,13 @@ impl Write<'_> {
                     &mut space.expiring,
                     &mut space.hashes,
                 );
-                drop_collection(beside, &mut space.stale, (found, token), stage);
-                space
-                    .waiting
-                    .stream_changed(self.key, || 0, self.hlc.wall(), &mut stage.invited);
+                drop_collection(beside, &mut space.stale, (found, token), write_batch);
+                space.waiting.stream_changed(
+                    self.key,
+                    || 0,
+                    self.hlc.wall(),
+                    &mut write_batch.invited,
+                );
             } else {
                 space.hashes.toggle_known(token, found.record(), old_digest);
             }
@@ -134,21 +137,21 @@ impl Write<'_> {
             space.hashes.toggle_known(token, found.record(), new_digest);
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
-            stage.table_bytes += found.bytes() as isize - before as isize;
-            if stage.logged {
+            write_batch.table_bytes += found.bytes() as isize - before as isize;
+            if write_batch.logged {
                 let dirty_before = if was_dirty { before } else { 0 };
-                stage.dirty_bytes += found.bytes() as isize - dirty_before as isize;
+                write_batch.dirty_bytes += found.bytes() as isize - dirty_before as isize;
             }
-            note(stage, found, change);
+            note(write_batch, found, change);
         } else {
             let mut entry = content.into_entry(self.key, set);
             entry.set_used(self.used.first());
             space.hashes.toggle_known(token, entry.record(), new_digest);
-            stage.table_bytes += entry.bytes() as isize;
-            if stage.logged {
-                stage.dirty_bytes += entry.bytes() as isize;
+            write_batch.table_bytes += entry.bytes() as isize;
+            if write_batch.logged {
+                write_batch.dirty_bytes += entry.bytes() as isize;
             }
-            note(stage, &entry, change);
+            note(write_batch, &entry, change);
             space.table.insert(token, entry);
         }
         self.index(space, change, keeps_expiry);
@@ -156,14 +159,14 @@ impl Write<'_> {
 
     /// Adds the record to the write batch.
     #[inline]
-    fn note(&self, stage: &mut WriteBatch, entry: &Entry, change: i8) {
+    fn note(&self, write_batch: &mut WriteBatch, entry: &Entry, change: i8) {
         let (Place { partition, token }, database) = (self.place, self.database);
         if let Some(record) = entry.shared().filter(|it| it.len() > AHEAD_BYTES) {
             let place = (partition, database, token);
-            return stage.shared(place, self.key, record, change, self.hlc);
+            return write_batch.shared(place, self.key, record, change, self.hlc);
         }
         let record = entry.record();
-        stage.record(
+        write_batch.record(
             partition, database, token, self.key, record, change, self.hlc,
         );
     }
@@ -194,14 +197,14 @@ pub(in crate::node) fn drop_collection(
     (collections, expiring, hashes): (&mut Collections, &mut Deadlines, &mut Hashes),
     stale: &mut bool,
     (found, token): (&Entry, Token),
-    stage: &mut WriteBatch,
+    write_batch: &mut WriteBatch,
 ) {
     if let Ok(Peek::Collection(number)) = record::peek(found.record())
         && let Some(gone) = collections.remove(number)
     {
         hashes.leave(token, &gone);
-        stage.table_bytes -= gone.settled_bytes() as isize;
-        stage.dirty_bytes -= gone.dirty_bytes() as isize;
+        write_batch.table_bytes -= gone.settled_bytes() as isize;
+        write_batch.dirty_bytes -= gone.dirty_bytes() as isize;
         *stale |= gone.is_kept();
         if let Some(at) = gone.indexed() {
             expiring.remove(&(at, token));

@@ -118,7 +118,12 @@ fn happen(fixture: &mut Fixture, chance: &mut Sampler) {
             fixture
                 .keyspace
                 .raise_own_floor(fixture.keyspace.clock.last());
-            forget(&fixture.keyspace, &mut fixture.stage, fixture.now, 100);
+            forget(
+                &fixture.keyspace,
+                &mut fixture.write_batch,
+                fixture.now,
+                100,
+            );
             fixture.settle();
         }
         _ => {
@@ -128,7 +133,7 @@ fn happen(fixture: &mut Fixture, chance: &mut Sampler) {
                 .set_policy(EvictionPolicy::AllKeysRandom);
             let bound = fixture.bytes().saturating_sub(200) as u64;
             let goal = (bound, usize::MAX);
-            evict_until(&fixture.keyspace, &mut fixture.stage, chance, goal);
+            evict_until(&fixture.keyspace, &mut fixture.write_batch, chance, goal);
             fixture.settle();
         }
     }
@@ -272,7 +277,7 @@ fn cost_of_a_write() {
     let mut chance = Sampler::seeded(1);
     let mut write = |fixture: &mut Fixture, keys: Option<usize>| {
         let (keyspace, began) = (&fixture.keyspace, std::time::Instant::now());
-        let mut locked = Locked::new(keyspace, Database(0), fixture.now, &mut fixture.stage);
+        let mut locked = Locked::new(keyspace, Database(0), fixture.now, &mut fixture.write_batch);
         for first in (0..keys.unwrap_or(KEYS)).step_by(TOGETHER) {
             // As in a pipeline.
             let keys: [_; TOGETHER] = std::array::from_fn(|at| {

@@ -92,9 +92,9 @@ impl RoutingTable {
 
 impl Node {
     /// Whether the unreachable members are enough to acknowledge a write. Any W nodes are, through fallbacks.
-    pub(crate) fn is_split(&self, view: &RoutingTable) -> bool {
+    pub(crate) fn is_split(&self, routing: &RoutingTable) -> bool {
         // Routing table 0 describes a single node even if the node belongs to a cluster.
-        if view.number == 0 || !view.has_layout() {
+        if routing.number == 0 || !routing.has_layout() {
             return true;
         }
         let policies = self.keyspace.policies.load();
@@ -105,9 +105,9 @@ impl Node {
             policies
                 .iter()
                 .filter_map(|(_, policy)| policy.w)
-                .fold(view.w.min(chosen), u8::min)
+                .fold(routing.w.min(chosen), u8::min)
         };
-        let absent = view.absent_members();
+        let absent = routing.absent_members();
         let announced = self.keyspace.floors.announced_ws.lock();
         let theirs = absent
             .clone()
@@ -126,15 +126,15 @@ impl Node {
 
     /// Tells the horizon about the current routing table.
     pub(crate) fn observe_horizon(&self) {
-        let view = self.view.load();
-        let is_split = self.is_split(&view);
+        let routing = self.routing();
+        let is_split = self.is_split(&routing);
         let now = Time {
             hlc: self.keyspace.clock.last(),
             wall: self.clock.wall(),
         };
         let floors = &self.keyspace.floors;
         floors.observe_split(self.mono_ms(), is_split, now.hlc);
-        if view.alone && !is_split {
+        if routing.alone && !is_split {
             floors.horizon.lock().advance(now);
         }
     }
@@ -154,14 +154,15 @@ mod tests {
         let node = Node::open(config, Clock::Manual(std::sync::Arc::default())).expect("it opens");
         let splits = || {
             [0, 1, 2].map(|absent| {
-                let mut view = RoutingTable::alone(node.id, 1);
-                (view.number, view.w) = (1, 2);
-                view.nodes = vec![view.nodes[0].clone(); 3];
-                view.nodes
+                let mut routing = RoutingTable::alone(node.id, 1);
+                (routing.number, routing.w) = (1, 2);
+                routing.nodes = vec![routing.nodes[0].clone(); 3];
+                routing
+                    .nodes
                     .iter_mut()
                     .skip(3 - absent)
                     .for_each(|it| it.reachable = false);
-                node.is_split(&view)
+                node.is_split(&routing)
             })
         };
         for (policy, is_one_enough) in [

@@ -123,7 +123,7 @@ impl Node {
             actor,
             connected,
             clock: keyspace.tick(self.clock.wall()),
-            layout: self.view.load().written,
+            layout: self.routing().written,
             restored: retirement.restored.load(Relaxed),
         })
     }
@@ -133,19 +133,20 @@ impl Locked<'_> {
     /// The retired actors whose increments a counter in this partition may fold together, each up to a time. `None` if
     /// folding is not safe now.
     pub(in crate::node) fn retired(&self, partition: PartitionId) -> Option<Arc<Floor>> {
-        let (floors, view) = (&self.keyspace.floors, &self.stage.fanout.as_ref()?.view);
+        let (floors, routing) = (&self.keyspace.floors, &self.stage.fanout.as_ref()?.view);
         let guard = floors.retirement.retired.load();
         let retired = guard.as_deref()?;
         // An owner that is down or stopping may return with an older release, whose merge would prefer the unfolded
         // form of the counter.
-        let is_staying =
-            |owner| view.is_reachable(owner) && view.node(owner).is_some_and(|it| !it.drained);
-        let are_all_there = view.route(partition).keepers().all(is_staying);
+        let is_staying = |owner| {
+            routing.is_reachable(owner) && routing.node(owner).is_some_and(|it| !it.drained)
+        };
+        let are_all_there = routing.route(partition).keepers().all(is_staying);
         inject!(Wrong::UnreachableIsDead, are_all_there = true);
         let holds = are_all_there
             && retired.lost == floors.lost()
             && retired.partitions.contains(partition)
-            && view.supports(Capability::Retirement);
+            && routing.supports(Capability::Retirement);
         holds.then(|| Arc::clone(&retired.actors))
     }
 }

@@ -43,10 +43,10 @@ fn members(writes: std::ops::Range<u64>) -> Hint {
 /// It is called every few milliseconds, under the lock that writes need.
 #[test]
 fn is_empty_does_not_merge_pending_deltas() {
-    let (handoff, mut stage) = (Handoff::default(), WriteBatch::unlogged());
+    let (handoff, mut write_batch) = (Handoff::default(), WriteBatch::unlogged());
     assert!(handoff.is_empty());
-    assert!(handoff.take(members(1..100), &mut stage));
-    assert!(handoff.take(members(100..101), &mut stage));
+    assert!(handoff.take(members(1..100), &mut write_batch));
+    assert!(handoff.take(members(100..101), &mut write_batch));
     let bytes = || handoff.metrics(Hlc(1)).0.bytes;
     let apart = bytes();
     assert!(!handoff.is_empty());

@@ -196,33 +196,33 @@ pub struct Machine {
 impl Facts {
     /// Collects the current facts.
     pub fn of(node: &Node) -> Self {
-        let view = node.view.load_full();
+        let routing = node.shared_routing();
         let now = node.clock.wall();
-        let members = || view.nodes.iter().filter(|known| known.member);
-        let reachable = || view.nodes.iter().filter(|known| known.reachable);
+        let members = || routing.nodes.iter().filter(|known| known.member);
+        let reachable = || routing.nodes.iter().filter(|known| known.reachable);
         let zones: BTreeSet<&str> = members().map(|known| known.zone.as_str()).collect();
         let (hints, _) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
-        let me = view.node(NodeIndex::ME);
+        let me = routing.node(NodeIndex::ME);
         Self {
             node: me.map_or_else(String::new, name),
             is_placed: me.is_some_and(|me| me.member),
             drained: me.is_some_and(|me| me.drained),
-            layout: view.written,
+            layout: routing.written,
             replicas: Replicas {
                 n: node.config.load().cluster.n,
                 members: members().count() as u64,
                 zones: zones.len() as u64,
             },
-            quorums: [view.n, view.r, view.w],
-            sites: Sites::of(node, &view),
-            ring: ring(node, &view),
-            others: others(node, &view, now),
-            outdated: outdated(&view),
+            quorums: [routing.n, routing.r, routing.w],
+            sites: Sites::of(node, &routing),
+            ring: ring(node, &routing),
+            others: others(node, &routing, now),
+            outdated: outdated(&routing),
             impaired: reachable()
                 .filter_map(|it| Some((name(it), it.condition.impairment?)))
                 .collect(),
             relayed: reachable()
-                .filter_map(|it| Some((name(it), named(&view, &it.condition.via?))))
+                .filter_map(|it| Some((name(it), named(&routing, &it.condition.via?))))
                 .collect(),
             second_clusters: node.others.clusters.recent(node.mono_ms()),
             orphaned_intents: (
@@ -234,16 +234,16 @@ impl Facts {
             policy_mistakes: node.policy_mistakes(),
             unprotected_claims: node.unprotected_claims(),
             not_imported: node.stats.redis_files.advice(node.cluster),
-            failing_jobs: failing_jobs(node, &view, now),
+            failing_jobs: failing_jobs(node, &routing, now),
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.ignored_strong_prefixes(),
             untagged: node.stats.untagged.frequent(node.mono_ms()),
             gc_held_ms: node.keyspace.floors.held_ms(),
             dead: node.keyspace.sums.dead.load(Relaxed),
             hint_bytes: (hints.bytes, HintLimits::default().max_bytes),
-            change: change(node, &view),
+            change: change(node, &routing),
             held: node.transfers.held().map(|held| {
-                let named = |ids: &[NodeId]| ids.iter().map(|id| named(&view, id)).collect();
+                let named = |ids: &[NodeId]| ids.iter().map(|id| named(&routing, id)).collect();
                 (named(&held.waiting), named(&held.silent))
             }),
             joins: me.is_some_and(|me| me.linked) || node.config.load().cluster.auto_join,
@@ -262,16 +262,18 @@ fn name(known: &NodeInfo) -> String {
     }
 }
 
-fn named(view: &RoutingTable, id: &NodeId) -> String {
-    let known = view.nodes.iter().find(|known| known.id == *id);
+fn named(routing: &RoutingTable, id: &NodeId) -> String {
+    let known = routing.nodes.iter().find(|known| known.id == *id);
     known.map_or_else(|| id.to_string(), name)
 }
 
-fn failing_jobs(node: &Node, view: &RoutingTable, now: WallMs) -> Vec<String> {
+fn failing_jobs(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<String> {
     let now_ms = node.mono_ms();
     let describe = |job: JobReport| {
         let (scope, streak) = job.failing?;
-        let peer = scope.peer.map(|it| format!(" with {}", named(view, &it)));
+        let peer = scope
+            .peer
+            .map(|it| format!(" with {}", named(routing, &it)));
         let partition = scope.partition.map(|it| format!(" on partition {}", it.0));
         let ago = |at: WallMs| format!("{} ago", span(now.0.saturating_sub(at.0)));
         Some(format!(
@@ -288,8 +290,8 @@ fn failing_jobs(node: &Node, view: &RoutingTable, now: WallMs) -> Vec<String> {
     jobs.into_iter().filter_map(describe).collect()
 }
 
-fn outdated(view: &RoutingTable) -> Vec<(String, Vec<String>)> {
-    let present = view
+fn outdated(routing: &RoutingTable) -> Vec<(String, Vec<String>)> {
+    let present = routing
         .nodes
         .iter()
         .filter(|it| !it.gone && !it.name.is_empty());
@@ -305,28 +307,33 @@ fn outdated(view: &RoutingTable) -> Vec<(String, Vec<String>)> {
     with_missing.collect()
 }
 
-fn ring(node: &Node, view: &RoutingTable) -> Ring {
-    let quorum = usize::from(view.r.max(view.w));
-    let up = |route: &Route| view.owners_up(route);
-    let owned = || view.routes.iter().filter(|route| !route.owners.is_empty());
+fn ring(node: &Node, routing: &RoutingTable) -> Ring {
+    let quorum = usize::from(routing.r.max(routing.w));
+    let up = |route: &Route| routing.owners_up(route);
+    let owned = || {
+        routing
+            .routes
+            .iter()
+            .filter(|route| !route.owners.is_empty())
+    };
     let count =
         |those: &dyn Fn(&Route) -> bool| owned().filter(|route| those(route)).count() as u64;
     Ring {
-        partitions: view.routes.len() as u64,
+        partitions: routing.routes.len() as u64,
         owned: count(&|route| route.mine),
-        lacking: node.wholeness.lacking(view).len() as u64,
+        lacking: node.wholeness.lacking(routing).len() as u64,
         unowned: count(&|route| up(route) == 0),
         below_quorum: count(&|route| (1..quorum.min(route.owners.len())).contains(&up(route))),
     }
 }
 
-fn others(node: &Node, view: &RoutingTable, now: WallMs) -> Vec<Other> {
+fn others(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<Other> {
     let kept = node.keyspace.handoff.kept();
     let mono_ms = node.mono_ms();
     let ago = |at: MonoMs| mono_ms.saturating_sub(at.0);
     let age = |taken: Hlc| now.0.saturating_sub(taken.wall().0);
     // Do not advise restarting a node that was declared lost.
-    let members = view.nodes.iter().skip(1);
+    let members = routing.nodes.iter().skip(1);
     let members = members.filter(|known| known.member && !known.gone);
     members
         .map(|known| {
@@ -349,18 +356,22 @@ fn others(node: &Node, view: &RoutingTable, now: WallMs) -> Vec<Other> {
         .collect()
 }
 
-fn change(node: &Node, view: &RoutingTable) -> Option<Change> {
+fn change(node: &Node, routing: &RoutingTable) -> Option<Change> {
     let (report, still_ms) = node.transfers.stands_since(node.mono_ms())?;
     let answers = |id: &&NodeId| {
-        let known = view.nodes.iter().find(|known| known.id == **id);
+        let known = routing.nodes.iter().find(|known| known.id == **id);
         known.is_some_and(|known| known.reachable)
     };
     let silent = report.waits_for.iter().filter(|id| !answers(id));
     Some(Change {
         to: report.to,
         step: report.step,
-        waits_for: report.waits_for.iter().map(|id| named(view, id)).collect(),
-        silent: silent.map(|id| named(view, id)).collect(),
+        waits_for: report
+            .waits_for
+            .iter()
+            .map(|id| named(routing, id))
+            .collect(),
+        silent: silent.map(|id| named(routing, id)).collect(),
         still_ms,
         moves: node.transfers.running(node.mono_ms()).len() as u64,
     })

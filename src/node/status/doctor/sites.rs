@@ -27,23 +27,26 @@ pub(crate) struct Sites {
 }
 
 impl Sites {
-    pub(super) fn of(node: &Node, view: &RoutingTable) -> Self {
-        let members = view.nodes.iter().filter(|it| it.member);
+    pub(super) fn of(node: &Node, routing: &RoutingTable) -> Self {
+        let members = routing.nodes.iter().filter(|it| it.member);
         let zones: BTreeSet<&str> = members.map(|it| it.zone.as_str()).collect();
         let here = |route: &Route| {
             route
                 .owners
                 .iter()
-                .filter(|it| !view.condition(**it).is_in_other_zone)
+                .filter(|it| !routing.condition(**it).is_in_other_zone)
                 .count()
         };
         Self {
-            zone: view.own_zone().to_owned(),
+            zone: routing.own_zone().to_owned(),
             are_two: zones.len() == 2
-                && view.routes.iter().all(|it| 2 * here(it) == it.owners.len()),
+                && routing
+                    .routes
+                    .iter()
+                    .all(|it| 2 * here(it) == it.owners.len()),
             has_local: node.keyspace.policies.load().has_local(),
-            serves_local: view.serves_zone,
-            unowned: view.routes.iter().filter(|it| here(it) == 0).count(),
+            serves_local: routing.serves_zone,
+            unowned: routing.routes.iter().filter(|it| here(it) == 0).count(),
             lags: node.zone_lags(),
         }
     }

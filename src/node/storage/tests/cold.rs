@@ -35,9 +35,9 @@ impl Store {
     }
 
     fn is_resident(&self, key: &str) -> bool {
-        let mut stage = self.keyspace.stage(true);
+        let mut write_batch = self.keyspace.write_batch(true);
         let now = self.clock.wall();
-        let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut stage);
+        let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut write_batch);
         locked.lock_one(key.as_bytes());
         locked.first_cold(std::iter::once(key.as_bytes())).is_none()
     }
@@ -186,9 +186,9 @@ fn g6_a_read_overtaken_by_flushall_installs_nothing() {
     let loader = &store.durable.loader;
     let begun = loader.join_or_begin(&store.keyspace, Database(0), key.as_bytes());
     let (_, job) = begun.expect("it is not here");
-    let mut stage = store.keyspace.stage(true);
+    let mut write_batch = store.keyspace.write_batch(true);
     let now = store.clock.wall();
-    let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut stage);
+    let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut write_batch);
     locked.flush(&[Database(0)], true);
     store
         .durable
@@ -197,7 +197,7 @@ fn g6_a_read_overtaken_by_flushall_installs_nothing() {
     drop(locked);
     store
         .keyspace
-        .add_sums(stage.table_bytes, stage.dirty_bytes);
+        .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
     store.set(key, "after");
     job.expect("the first reads")();
     assert_eq!(store.get(key).as_deref(), Some("after"));
@@ -244,9 +244,9 @@ fn g6_scan_returns_a_key_that_is_loading_when_warming_ends() {
     let (_, job) = begun.expect("it is not here");
     let place = store.keyspace.place(b"{tag}0");
     store.keyspace.lock(place.partition).complete = true;
-    let mut stage = store.keyspace.stage(true);
+    let mut write_batch = store.keyspace.write_batch(true);
     let now = store.clock.wall();
-    let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut stage);
+    let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut write_batch);
     let found = locked.scan(0, 10, Some(&store.durable));
     assert_eq!(found.keys, [(b"{tag}0".to_vec(), Kind::String)]);
     drop(locked);
@@ -267,9 +267,9 @@ fn g6_scan_returns_keys_that_move_between_memtable_and_tree() {
         let walks = scope.spawn(|| {
             let mut walks = 0;
             while !done.load(Ordering::Relaxed) || walks == 0 {
-                let mut stage = keyspace.stage(true);
+                let mut write_batch = keyspace.write_batch(true);
                 let now = Clock::System.wall();
-                let mut locked = Locked::new(&keyspace, Database(0), now, &mut stage);
+                let mut locked = Locked::new(&keyspace, Database(0), now, &mut write_batch);
                 let (mut cursor, mut found) = (0, BTreeSet::new());
                 loop {
                     let step = locked.scan(cursor, 7, Some(&durable));

@@ -112,8 +112,8 @@ fn a_collection_deleted_after_flushdb_stays_deleted() {
     let store = Store::open(&config(directory.path()));
     {
         let now = store.clock.wall();
-        let mut stage = store.keyspace.stage(true);
-        let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut stage);
+        let mut write_batch = store.keyspace.write_batch(true);
+        let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut write_batch);
         locked.flush(&[Database(0)], true);
         let logged = store.durable.log_flush(&[Database(0)], &[]);
         assert!(logged.is_ok());
@@ -249,9 +249,9 @@ fn scan_returns_only_live_cold_collections() {
     cold.cache_bytes = 0;
     let store = Store::open(&cold);
     std::thread::sleep(Duration::from_millis(2));
-    let mut stage = store.keyspace.stage(true);
+    let mut write_batch = store.keyspace.write_batch(true);
     let now = store.clock.wall();
-    let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut stage);
+    let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut write_batch);
     let found = locked.scan(0, 100, Some(&store.durable));
     assert_eq!(found.keys, [(b"there".to_vec(), Kind::Set)]);
 }
@@ -266,14 +266,14 @@ fn cells_ingested_without_metadata_are_swept() {
     let (keyspace, durable) = (Arc::clone(&store.keyspace), Arc::clone(&store.durable));
     let now = store.clock.wall();
     *halfway.lock() = Some(Box::new(move || {
-        let mut stage = keyspace.stage(true);
-        let mut locked = Locked::new(&keyspace, Database(0), now, &mut stage);
+        let mut write_batch = keyspace.write_batch(true);
+        let mut locked = Locked::new(&keyspace, Database(0), now, &mut write_batch);
         for key in [b"{s}".as_slice(), b"{s}other"] {
             locked.lock_one(key);
             locked.set(key, b"a string", Deadline::Unset).expect("sets");
         }
         drop(locked);
-        let committed = runtime().block_on(durable.commit(&mut stage));
+        let committed = runtime().block_on(durable.commit(&mut write_batch));
         assert_eq!(committed, Committed::Yes);
         Err(TreeError::Failed("killed".into()))
     }));

@@ -37,12 +37,18 @@ impl Store {
     }
 
     fn flush_all(&self) {
-        let mut stage = self.keyspace.stage(true);
-        let mut locked = Locked::new(&self.keyspace, Database(0), self.clock.wall(), &mut stage);
+        let mut write_batch = self.keyspace.write_batch(true);
+        let mut locked = Locked::new(
+            &self.keyspace,
+            Database(0),
+            self.clock.wall(),
+            &mut write_batch,
+        );
         locked.flush(&[Database(0)], true);
         self.durable.log_flush(&[Database(0)], &[]).expect("logged");
         drop(locked);
-        self.keyspace.add_sums(stage.table_bytes, stage.dirty_bytes);
+        self.keyspace
+            .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
     }
 }
 

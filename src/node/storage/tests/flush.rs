@@ -66,8 +66,13 @@ fn dots(store: &Store) -> Vec<Dot> {
 
 /// Applies a marker without committing the write batch. The logged marker must suffice.
 fn hear_marker(store: &Store, marker: Floor) {
-    let mut stage = store.keyspace.stage(true);
-    let mut locked = Locked::new(&store.keyspace, Database(0), store.clock.wall(), &mut stage);
+    let mut write_batch = store.keyspace.write_batch(true);
+    let mut locked = Locked::new(
+        &store.keyspace,
+        Database(0),
+        store.clock.wall(),
+        &mut write_batch,
+    );
     locked.lock_all();
     let left = locked.flush_below(&[(Database(0), marker)]);
     store
@@ -77,7 +82,7 @@ fn hear_marker(store: &Store, marker: Floor) {
     drop(locked);
     store
         .keyspace
-        .add_sums(stage.table_bytes, stage.dirty_bytes);
+        .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
 }
 
 /// Writes a key, runs `later`, and then delivers a marker that covers only the first write. Passes the record from

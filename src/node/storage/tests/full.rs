@@ -20,15 +20,20 @@ fn writes_resume_after_a_full_disk_and_the_log_has_all_of_them() {
         let durable = &store.durable;
         store.set("before", "v");
         let value = "v".repeat(length);
-        let mut stage = store.keyspace.stage(true);
-        let mut locked = Locked::new(&store.keyspace, Database(0), store.clock.wall(), &mut stage);
+        let mut write_batch = store.keyspace.write_batch(true);
+        let mut locked = Locked::new(
+            &store.keyspace,
+            Database(0),
+            store.clock.wall(),
+            &mut write_batch,
+        );
         locked.lock_one(b"during");
         let set = locked.set(b"during", value.as_bytes(), Deadline::Unset);
         set.expect("sets");
         drop(locked);
 
         disk.set_capacity(Some(durable.report().log_bytes + 10));
-        let committed = store.runtime.block_on(durable.commit(&mut stage));
+        let committed = store.runtime.block_on(durable.commit(&mut write_batch));
         assert_eq!(committed, Committed::No);
         assert!(durable.log_policies().is_err(), "it is not acknowledged");
         let peer_time = Hlc::from_wall(WallMs(store.clock.wall().0 + 3_600_000));

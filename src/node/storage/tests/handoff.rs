@@ -26,9 +26,9 @@ impl Store {
             layout: 1,
             taken: self.keyspace.clock.last(),
         };
-        let mut stage = self.keyspace.stage(true);
-        assert!(self.keyspace.handoff.take(hint, &mut stage));
-        let committed = self.runtime.block_on(self.durable.commit(&mut stage));
+        let mut write_batch = self.keyspace.write_batch(true);
+        assert!(self.keyspace.handoff.take(hint, &mut write_batch));
+        let committed = self.runtime.block_on(self.durable.commit(&mut write_batch));
         assert_eq!(committed, Committed::Yes);
     }
 

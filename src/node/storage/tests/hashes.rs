@@ -173,12 +173,12 @@ fn a_merkle_tree_is_not_saved_while_tombstone_gc_is_unflushed() {
     keyspace.raise_own_floor(keyspace.clock.last());
     keyspace.floors.have_company();
     keyspace.floors.horizon.lock().advance(Time::END);
-    let mut stage = store.keyspace.stage(true);
+    let mut write_batch = store.keyspace.write_batch(true);
     let later = WallMs(store.clock.wall().0 + 1_000_000);
-    assert!(forget(&store.keyspace, &mut stage, later, 10) > 0);
+    assert!(forget(&store.keyspace, &mut write_batch, later, 10) > 0);
     store
         .keyspace
-        .add_sums(stage.table_bytes, stage.dirty_bytes);
+        .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
     assert_eq!(store.durable.log_hashes(2).expect("logs"), partitions - 1);
     store.drain();
     assert_eq!(store.durable.log_hashes(2).expect("logs"), partitions);
@@ -188,8 +188,8 @@ fn a_merkle_tree_is_not_saved_while_tombstone_gc_is_unflushed() {
 /// Concatenates all pages of a range.
 fn held(store: &Store, mut stretch: Stretch, items: usize) -> HeldPage {
     let actors = store.keyspace.actors.lock().entries().to_vec();
-    let mut stage = WriteBatch::unlogged();
-    let mut locked = Locked::new(&store.keyspace, Database(0), WallMs(0), &mut stage);
+    let mut write_batch = WriteBatch::unlogged();
+    let mut locked = Locked::new(&store.keyspace, Database(0), WallMs(0), &mut write_batch);
     let mut all = HeldPage::default();
     loop {
         let wanted = Wanted {

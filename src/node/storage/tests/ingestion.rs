@@ -45,13 +45,13 @@ fn the_log_is_fsynced_before_an_ingestion_commits() {
     let appended = Arc::new(AtomicU64::new(0));
     let noted = Arc::clone(&appended);
     *meanwhile.lock() = Some(Box::new(move || {
-        let mut stage = keyspace.stage(true);
-        let mut locked = Locked::new(&keyspace, Database(0), now, &mut stage);
+        let mut write_batch = keyspace.write_batch(true);
+        let mut locked = Locked::new(&keyspace, Database(0), now, &mut write_batch);
         locked.lock_one(b"b");
         locked.set(b"b", b"v", Deadline::Unset).expect("sets");
         drop(locked);
         assert_eq!(
-            runtime().block_on(durable.commit(&mut stage)),
+            runtime().block_on(durable.commit(&mut write_batch)),
             Committed::Yes
         );
         noted.store(durable.report().log_sequence, Ordering::Relaxed);

@@ -16,17 +16,24 @@ fn open_without_flusher(directory: &Path) -> Store {
 }
 
 fn set_all(store: &Store, value: &str) {
-    let mut stage = store.keyspace.stage(true);
+    let mut write_batch = store.keyspace.write_batch(true);
     for key in (0..KEYS).map(|n| format!("k{n}")) {
-        let mut locked = Locked::new(&store.keyspace, Database(0), store.clock.wall(), &mut stage);
+        let mut locked = Locked::new(
+            &store.keyspace,
+            Database(0),
+            store.clock.wall(),
+            &mut write_batch,
+        );
         locked.lock_one(key.as_bytes());
         let set = locked.set(key.as_bytes(), value.as_bytes(), Deadline::Unset);
         set.expect("sets");
     }
     store
         .keyspace
-        .add_sums(stage.table_bytes, stage.dirty_bytes);
-    let committed = store.runtime.block_on(store.durable.commit(&mut stage));
+        .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
+    let committed = store
+        .runtime
+        .block_on(store.durable.commit(&mut write_batch));
     assert_eq!(committed, Committed::Yes);
 }
 

@@ -10,7 +10,7 @@ use crate::node::keyspace::expiry::forget;
 
 /// A worker's uncommitted writes.
 pub(super) struct Worker {
-    stage: WriteBatch,
+    write_batch: WriteBatch,
     /// For each write, the key's index and the index in its list of states.
     wrote: Vec<(usize, usize)>,
 }
@@ -18,7 +18,7 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn of(store: &Store) -> Self {
         Self {
-            stage: store.keyspace.stage(true),
+            write_batch: store.keyspace.write_batch(true),
             wrote: Vec::new(),
         }
     }
@@ -26,7 +26,7 @@ impl Worker {
 
 impl Store {
     /// Writes, as a worker does, and leaves the group to be committed later.
-    pub(super) fn stage<T>(
+    pub(super) fn write_batch<T>(
         &self,
         worker: &mut Worker,
         key: &str,
@@ -34,21 +34,21 @@ impl Store {
     ) -> T {
         let load = self.durable.load(Database(0), key.as_bytes());
         self.runtime.block_on(load);
-        let stage = &mut worker.stage;
-        let mut locked = Locked::new(&self.keyspace, Database(0), self.clock.wall(), stage);
+        let write_batch = &mut worker.write_batch;
+        let mut locked = Locked::new(&self.keyspace, Database(0), self.clock.wall(), write_batch);
         locked.lock_one(key.as_bytes());
         let result = act(&mut locked);
         drop(locked);
-        let (table, dirty) = (&mut stage.table_bytes, &mut stage.dirty_bytes);
+        let (table, dirty) = (&mut write_batch.table_bytes, &mut write_batch.dirty_bytes);
         self.keyspace
             .add_sums(std::mem::take(table), std::mem::take(dirty));
         result
     }
 
     pub(super) fn commit(&self, worker: &mut Worker) {
-        let commit = self.durable.commit(&mut worker.stage);
+        let commit = self.durable.commit(&mut worker.write_batch);
         assert_eq!(self.runtime.block_on(commit), Committed::Yes);
-        worker.stage.clear();
+        worker.write_batch.clear();
     }
 
     fn siblings(&self, key: &str) -> usize {
@@ -65,7 +65,7 @@ fn a_late_group_does_not_override_a_newer_write() {
     let mut late = Worker::of(&store);
     for key in ["set", "deleted"] {
         let set = |l: &mut Locked<'_>| l.set(key.as_bytes(), b"older", Deadline::Unset);
-        store.stage(&mut late, key, set).expect("sets");
+        store.write_batch(&mut late, key, set).expect("sets");
     }
     store.set("set", "newer");
     assert!(store.delete("deleted"));
@@ -96,7 +96,7 @@ fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
         let moment = keyspace.moment();
         assert!(store.durable.log_own(&moment).expect("logs"));
         keyspace.raise_own_floor(moment.at);
-        forget(keyspace, &mut keyspace.stage(true), now, 10);
+        forget(keyspace, &mut keyspace.write_batch(true), now, 10);
         keyspace
             .sums
             .forgotten
@@ -105,7 +105,7 @@ fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
     let mut store = open();
     let mut late = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"older", Deadline::Unset);
-    store.stage(&mut late, "k", set).expect("sets");
+    store.write_batch(&mut late, "k", set).expect("sets");
     assert!(store.delete("k"));
     store.durable.ingest_dirty().expect("flushes");
     store.commit(&mut late);
@@ -208,7 +208,7 @@ fn acknowledged_writes_survive_any_commit_order() {
                         names[key].as_bytes(),
                         format!("{}", life * 100 + step as u64),
                     );
-                    let wrote = store.stage(worker, &names[key], |l| {
+                    let wrote = store.write_batch(worker, &names[key], |l| {
                         if what < 8 {
                             l.delete(name)
                         } else if key.is_multiple_of(2) {

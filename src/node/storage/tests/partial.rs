@@ -46,9 +46,9 @@ impl Store {
     ) -> T {
         let mut act = Some(act);
         loop {
-            let mut stage = self.keyspace.stage(true);
+            let mut write_batch = self.keyspace.write_batch(true);
             let now = self.clock.wall();
-            let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut stage);
+            let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut write_batch);
             locked.lock_one(key.as_bytes());
             if lacks(&mut locked) {
                 drop(locked);
@@ -59,9 +59,10 @@ impl Store {
             let act = act.take().expect("acts once, then returns");
             let result = act(&mut locked);
             drop(locked);
-            self.keyspace.add_sums(stage.table_bytes, stage.dirty_bytes);
-            if !stage.is_empty() {
-                let committed = self.runtime.block_on(self.durable.commit(&mut stage));
+            self.keyspace
+                .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
+            if !write_batch.is_empty() {
+                let committed = self.runtime.block_on(self.durable.commit(&mut write_batch));
                 assert_eq!(committed, Committed::Yes);
             }
             return result;
@@ -345,8 +346,8 @@ fn a_partition_with_a_partly_loaded_set_is_not_complete() {
         };
         space.collections.remove(number);
     }
-    let mut stage = store.keyspace.stage(true);
-    let mut locked = Locked::new(&store.keyspace, Database(0), WallMs(0), &mut stage);
+    let mut write_batch = store.keyspace.write_batch(true);
+    let mut locked = Locked::new(&store.keyspace, Database(0), WallMs(0), &mut write_batch);
     locked.lock_one(b"s");
     assert!(locked.lacks_cells(b"s", std::iter::empty()));
     drop(locked);

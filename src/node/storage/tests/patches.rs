@@ -8,7 +8,7 @@ struct Worker(WriteBatch);
 
 impl Worker {
     fn new(store: &Store) -> Self {
-        Self(store.keyspace.stage(true))
+        Self(store.keyspace.write_batch(true))
     }
 
     /// Overwrites part of the string, commits, and returns the number of bytes logged.
@@ -108,9 +108,9 @@ fn flushdb_covers_a_patch_that_is_logged_late() {
         worker.write(&store, 4_000, b"y");
         let mut marker = Floor::default();
         marker.raise(store.keyspace.actor(), store.keyspace.clock.last());
-        let mut stage = store.keyspace.stage(true);
+        let mut write_batch = store.keyspace.write_batch(true);
         let now = store.clock.wall();
-        let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut stage);
+        let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut write_batch);
         locked.lock_all();
         locked.flush_below(&[(Database(0), marker)]);
         drop(locked);

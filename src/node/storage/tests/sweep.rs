@@ -54,8 +54,8 @@ impl Store {
 }
 
 fn flush(keyspace: &Keyspace, durable: &DiskEngine, now: WallMs) {
-    let mut stage = keyspace.stage(true);
-    let mut locked = Locked::new(keyspace, Database(0), now, &mut stage);
+    let mut write_batch = keyspace.write_batch(true);
+    let mut locked = Locked::new(keyspace, Database(0), now, &mut write_batch);
     locked.flush(&[Database(0)], true);
     durable.log_flush(&[Database(0)], &[]).expect("logs");
 }
@@ -99,12 +99,12 @@ fn a_cold_collection_expires() {
     cold.cache_bytes = 0;
     let store = Store::open(&cold);
     assert_eq!(store.keyspace.count(Database(0)), 1);
-    let mut stage = store.keyspace.stage(true);
+    let mut write_batch = store.keyspace.write_batch(true);
     soon("the expired set still counts", || {
         let (now, mut overdue) = (store.clock.wall(), Vec::new());
-        reap_due(&store.keyspace, &mut stage, now, 100, &mut overdue);
+        reap_due(&store.keyspace, &mut write_batch, now, 100, &mut overdue);
         for one in &overdue {
-            let mut locked = Locked::new(&store.keyspace, one.database, now, &mut stage);
+            let mut locked = Locked::new(&store.keyspace, one.database, now, &mut write_batch);
             locked.lock_at(one.partition);
             assert_eq!(locked.end(one, 0), Ended::Yes);
         }
@@ -122,7 +122,7 @@ fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
     let store = Store::open(&cold);
     let mut late = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"older", Deadline::Unset);
-    store.stage(&mut late, "k", set).expect("sets");
+    store.write_batch(&mut late, "k", set).expect("sets");
     assert!(store.delete("k"));
     store.drain();
     store.commit(&mut late);

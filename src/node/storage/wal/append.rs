@@ -18,15 +18,15 @@ const ROTATION_WAIT: Duration = Duration::from_millis(100);
 
 impl DiskEngine {
     /// Commits one worker's group, as durably as the settings say.
-    pub async fn commit(&self, stage: &mut WriteBatch) -> Committed {
-        let sequence = match self.append(stage) {
+    pub async fn commit(&self, write_batch: &mut WriteBatch) -> Committed {
+        let sequence = match self.append(write_batch) {
             Ok(sequence) => {
-                stage.logged_group();
+                write_batch.logged_group();
                 sequence
             }
             Err(LogError::Full(_)) => {
                 // The group is in the backlog, so every entry that depends on it is logged after it.
-                stage.logged_group();
+                write_batch.logged_group();
                 return Committed::No;
             }
             Err(error) => {
@@ -52,26 +52,28 @@ impl DiskEngine {
     }
 
     /// Appends a group in one write, or in pieces if it is large enough to delay other workers.
-    fn append(&self, stage: &mut WriteBatch) -> Result<u64, LogError> {
-        let omitted = stage.take_omitted();
-        let bytes = stage.log.len() + omitted.bytes();
+    fn append(&self, write_batch: &mut WriteBatch) -> Result<u64, LogError> {
+        let omitted = write_batch.take_omitted();
+        let bytes = write_batch.log.len() + omitted.bytes();
         let mut sequence = None;
         if bytes > LARGE_GROUP_BYTES
             && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATION_WAIT)
         {
-            let mut pieces = pieces_of(omitted.parts(&stage.log)).peekable();
+            let mut pieces = pieces_of(omitted.parts(&write_batch.log)).peekable();
             while let Some(piece) = pieces.next() {
                 // The group takes effect with its last piece.
                 let is_last = pieces.peek().is_none();
-                let changes = if is_last { &*stage.changes } else { &[] };
+                let changes = if is_last { &*write_batch.changes } else { &[] };
                 sequence = Some(self.append_group(1, &piece, changes)?);
             }
         }
         let (sequence, is_written) = match sequence {
             Some(sequence) => sequence,
-            None => {
-                self.append_group(stage.entries, &omitted.joined(&stage.log), &stage.changes)?
-            }
+            None => self.append_group(
+                write_batch.entries,
+                &omitted.joined(&write_batch.log),
+                &write_batch.changes,
+            )?,
         };
         self.appended.fetch_max(sequence, Ordering::AcqRel);
         self.applier.note(bytes);

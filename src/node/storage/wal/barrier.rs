@@ -111,14 +111,20 @@ impl Moment {
 }
 
 impl Keyspace {
-    /// Creates a write batch. If `logged`, its entries go to the commit log.
+    /// The released name of [`Self::write_batch`].
+    #[doc(hidden)]
     pub fn stage(&self, logged: bool) -> WriteBatch {
-        let mut stage = WriteBatch::unlogged();
-        stage.notices = Notices::of(&self.tracking);
+        self.write_batch(logged)
+    }
+
+    /// Creates a write batch. If `logged`, its entries go to the commit log.
+    pub fn write_batch(&self, logged: bool) -> WriteBatch {
+        let mut write_batch = WriteBatch::unlogged();
+        write_batch.notices = Notices::of(&self.tracking);
         if logged {
-            stage.log_as(self.staged.join());
+            write_batch.log_as(self.staged.join());
         }
-        stage
+        write_batch
     }
 
     /// The current moment. The caller must hold no partition lock.
@@ -170,12 +176,12 @@ mod tests {
         let moment = fixture.keyspace.moment();
         assert_eq!(moment.at, fixture.keyspace.clock.last());
         assert!(moment.groups > before.groups && !moment.is_logged());
-        let mut other = fixture.keyspace.stage(true);
+        let mut other = fixture.keyspace.write_batch(true);
         other.own(crate::store::log::EntryKind::HINT, b"h");
         other.logged_group();
         assert!(!moment.is_logged(), "another worker's group says nothing");
-        fixture.stage.logged_group();
-        fixture.stage.clear();
+        fixture.write_batch.logged_group();
+        fixture.write_batch.clear();
         fixture.set("k", "w", None);
         // The moment does not wait for the next group.
         assert!(moment.is_logged() && !fixture.keyspace.moment().is_logged());
@@ -184,11 +190,11 @@ mod tests {
     #[test]
     fn a_dropped_open_group_never_counts_as_logged() {
         let fixture = Fixture::new(4, true);
-        let mut lost = fixture.keyspace.stage(true);
+        let mut lost = fixture.keyspace.write_batch(true);
         lost.own(crate::store::log::EntryKind::HINT, b"h");
         drop(lost);
         for _ in 0..3 {
-            drop(fixture.keyspace.stage(true));
+            drop(fixture.keyspace.write_batch(true));
             assert!(!fixture.keyspace.moment().is_logged());
         }
     }

@@ -134,10 +134,10 @@ impl Node {
     }
 
     /// Commits a worker's group.
-    pub async fn commit(&self, stage: &mut WriteBatch) -> Committed {
+    pub async fn commit(&self, write_batch: &mut WriteBatch) -> Committed {
         match &self.durable {
-            Some(durable) if !stage.is_empty() => {
-                let committed = durable.commit(stage).await;
+            Some(durable) if !write_batch.is_empty() => {
+                let committed = durable.commit(write_batch).await;
                 #[cfg(feature = "simulation")]
                 crate::node::sim_hooks::slow_disk::fsync(self.id).await;
                 committed
@@ -241,26 +241,27 @@ impl Node {
 
     /// Evicts a limited number of keys if the memory engine is above its limit.
     #[inline]
-    pub fn make_room(&self, stage: &mut WriteBatch) -> Room {
-        self.make_room_for(0, stage)
+    pub fn make_room(&self, write_batch: &mut WriteBatch) -> Room {
+        self.make_room_for(0, write_batch)
     }
 
     /// Like [`Self::make_room`], before a write of `length` bytes.
     #[inline]
-    fn make_room_for(&self, length: usize, stage: &mut WriteBatch) -> Room {
+    fn make_room_for(&self, length: usize, write_batch: &mut WriteBatch) -> Room {
         /// This many evictions take well under a millisecond.
         const MOST: usize = 500;
         let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
-        if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, stage) <= bound {
+        if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, write_batch) <= bound
+        {
             return Room::Enough;
         }
-        if let Some(mut evictor) = Evictor::new(self, stage) {
+        if let Some(mut evictor) = Evictor::new(self, write_batch) {
             return evictor.admit(length);
         }
-        let WriteBatch { sampler, .. } = stage;
+        let WriteBatch { sampler, .. } = write_batch;
         let mut sampler = std::mem::replace(sampler, Sampler::seeded(0));
-        let room = evict_until(&self.keyspace, stage, &mut sampler, (bound, MOST));
-        stage.sampler = sampler;
+        let room = evict_until(&self.keyspace, write_batch, &mut sampler, (bound, MOST));
+        write_batch.sampler = sampler;
         room
     }
 
@@ -271,14 +272,14 @@ impl Node {
         &self,
         denyoom: bool,
         length: usize,
-        stage: &mut WriteBatch,
+        write_batch: &mut WriteBatch,
     ) -> Result<(), &'static str> {
         self.check_process_memory(denyoom)?;
         if let Some(durable) = &self.durable {
             return durable.admit(denyoom, length);
         }
-        stage.is_full = self.make_room_for(length, stage) == Room::Full;
-        has_room(denyoom, stage)
+        write_batch.is_full = self.make_room_for(length, write_batch) == Room::Full;
+        has_room(denyoom, write_batch)
     }
 
     /// Admits a write inside a script. Eviction ran before the script: it may lock any partition, and the script
@@ -286,12 +287,12 @@ impl Node {
     pub fn may_write_in_script(
         &self,
         denyoom: bool,
-        stage: &WriteBatch,
+        write_batch: &WriteBatch,
     ) -> Result<(), &'static str> {
         self.check_process_memory(denyoom)?;
         match &self.durable {
             Some(durable) => durable.admit(denyoom, 0),
-            None => has_room(denyoom, stage),
+            None => has_room(denyoom, write_batch),
         }
     }
 
@@ -305,10 +306,14 @@ impl Node {
     }
 
     /// Admits a write of `length` bytes from a peer.
-    pub fn may_merge(&self, length: usize, stage: &mut WriteBatch) -> Result<(), &'static str> {
+    pub fn may_merge(
+        &self,
+        length: usize,
+        write_batch: &mut WriteBatch,
+    ) -> Result<(), &'static str> {
         match &self.durable {
             Some(durable) => durable.may_merge(length),
-            None => self.may_write(false, length, stage),
+            None => self.may_write(false, length, write_batch),
         }
     }
 
@@ -374,8 +379,8 @@ impl Node {
     pub async fn held(self: &Arc<Self>, wanted: Wanted) -> Option<HeldPage> {
         let node = Arc::clone(self);
         let job = move || {
-            let mut stage = WriteBatch::unlogged();
-            node.held_now(&wanted, &mut stage)
+            let mut write_batch = WriteBatch::unlogged();
+            node.held_now(&wanted, &mut write_batch)
         };
         match self.durable.as_ref().filter(|_| self.may_be_cold()) {
             Some(durable) => durable.run_blocking(job).await.flatten(),
@@ -385,10 +390,15 @@ impl Node {
     }
 
     /// Like [`Self::held`], on the calling thread. Keys evicted before the partition is locked are read from the tree.
-    pub fn held_now(&self, wanted: &Wanted, stage: &mut WriteBatch) -> Option<HeldPage> {
+    pub fn held_now(&self, wanted: &Wanted, write_batch: &mut WriteBatch) -> Option<HeldPage> {
         let actors = self.keyspace.actors.lock().entries().to_vec();
         let now = self.clock.wall();
-        let mut locked = Locked::new(&self.keyspace, wanted.stretch.from.database, now, stage);
+        let mut locked = Locked::new(
+            &self.keyspace,
+            wanted.stretch.from.database,
+            now,
+            write_batch,
+        );
         locked.held(wanted, self.durable.as_deref(), &actors)
     }
 
@@ -415,8 +425,8 @@ impl Node {
     }
 }
 
-fn has_room(denyoom: bool, stage: &WriteBatch) -> Result<(), &'static str> {
-    if denyoom && stage.is_full {
+fn has_room(denyoom: bool, write_batch: &WriteBatch) -> Result<(), &'static str> {
+    if denyoom && write_batch.is_full {
         return Err("OOM command not allowed when used memory > 'maxmemory'.");
     }
     Ok(())

@@ -72,7 +72,7 @@ impl<'a> Seat<'a> {
             return Ok(Answer::retry(CONTENDED));
         }
         // The prepare counts only if this node still has this claim when the replicas have replied.
-        one.tenure = Some(Tenure::of(self.view, at));
+        one.tenure = Some(Tenure::of(self.routing, at));
         self.prepare(keys, room, router, at, writes, participants)
     }
 
@@ -86,7 +86,7 @@ impl<'a> Seat<'a> {
         writes: &mut Writes,
         participants: &Participants,
     ) -> Tried {
-        let (id, tenure) = (self.id(), Tenure::of(self.view, partition));
+        let (id, tenure) = (self.id(), Tenure::of(self.routing, partition));
         let mut intent = Intent {
             locks: writes
                 .effects
@@ -131,7 +131,7 @@ impl<'a> Seat<'a> {
         if bugs.into_iter().any(is_planted) {
             return false;
         }
-        self.view.supports(Capability::DeltaIntents)
+        self.routing.supports(Capability::DeltaIntents)
     }
 
     fn store_intent(
@@ -165,7 +165,7 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
-        let (partition, tenure) = (one.partition, Tenure::of(self.view, one.partition));
+        let (partition, tenure) = (one.partition, Tenure::of(self.routing, one.partition));
         let (locks, branch) = (&self.node.transactions.locks, self.terms.branch(partition));
         if let Some(answer) = one.merged.take() {
             debug_assert!(
@@ -222,8 +222,11 @@ impl<'a> Seat<'a> {
         let (terms, now) = (self.terms, MonoMs(self.node.mono_ms()));
         let is_busy = Ledger::new(keys, partition).count_merge(now);
         let may_stay = is_busy
-            && !(terms.is_strong || terms.is_sloppy || terms.is_recovery() || self.view.alone);
-        self.view.seats.strong_epoch(partition).filter(|_| may_stay)
+            && !(terms.is_strong || terms.is_sloppy || terms.is_recovery() || self.routing.alone);
+        self.routing
+            .seats
+            .strong_epoch(partition)
+            .filter(|_| may_stay)
     }
 
     /// Resolves an aborted transaction.
@@ -237,8 +240,8 @@ impl<'a> Seat<'a> {
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
     ) -> Answer {
-        let (partition, view) = (one.partition, self.view);
-        let (branch, tenure) = (self.terms.branch(partition), Tenure::of(view, partition));
+        let (partition, routing) = (one.partition, self.routing);
+        let (branch, tenure) = (self.terms.branch(partition), Tenure::of(routing, partition));
         one.releases = true;
         if !self.terms.is_recovery() {
             Reservations::cancel(keys, branch);
@@ -253,14 +256,14 @@ impl<'a> Seat<'a> {
         if let Err(refusal) = self.drop_intent(keys, partition) {
             return Answer::refused(&refusal);
         }
-        let fallbacks = view
+        let fallbacks = routing
             .route(partition)
             .targets
             .iter()
             .filter(|it| it.stands_for.is_some());
         let w = self.terms.w.saturating_add(fallbacks.count() as u8);
         // A strong step waits for a majority of the owners anyway.
-        let can_confirm = is_here && tenure.is_seated && (w <= view.n || self.terms.is_strong);
+        let can_confirm = is_here && tenure.is_seated && (w <= routing.n || self.terms.is_strong);
         if can_confirm && Reservations::epoch_of(keys, branch) == Some(tenure.epoch) {
             (one.tenure, one.awaited) = (Some(tenure), Some(Awaited::Abort));
         }
@@ -314,8 +317,8 @@ impl Participant {
             }
             Some(Awaited::Merge { .. }) => {
                 // The executor may ask again, unless recovery could finish the step with a lower quorum than it wants.
-                let view = node.view.load();
-                if terms.w <= view.w && terms.dw <= view.dw {
+                let routing = node.routing();
+                if terms.w <= routing.w && terms.dw <= routing.dw {
                     self.answer = Some(Answer::retry(UNANSWERED));
                 }
             }

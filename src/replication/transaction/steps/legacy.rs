@@ -39,14 +39,14 @@ impl UnconfirmedApply {
     pub(in crate::replication::transaction) fn acknowledged(
         self,
         node: &Node,
-        view: &RoutingTable,
+        routing: &RoutingTable,
         partition: PartitionId,
     ) {
         let unconfirmed = &node.keyspace.unconfirmed;
-        let mut targets = view.route(partition).targets.iter();
+        let mut targets = routing.route(partition).targets.iter();
         let may_have_missed_owner = unconfirmed.has_outage_since(self.prepared)
             && targets.any(|it| it.stands_for.is_some());
-        if self.tenure.holds(view, partition) && !may_have_missed_owner {
+        if self.tenure.holds(routing, partition) && !may_have_missed_owner {
             unconfirmed.confirm(self.intent);
         }
     }
@@ -91,7 +91,7 @@ impl<'a> Seat<'a> {
         intent: &Intent,
         has_lease: bool,
     ) -> Tried {
-        let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
+        let (partition, is_seated) = (one.partition, is_seated(self.routing, one.partition));
         let must_read = is_seated && !has_lease && !one.has_asked_replicas;
         inject!(Wrong::LateApplyIsANewWrite, must_read = false);
         if must_read {
@@ -114,7 +114,7 @@ impl<'a> Seat<'a> {
         keys.pin_timestamps();
         let began = keys.tick();
         let age_ms = began.wall().0.saturating_sub(intent.hlc.wall().0);
-        let is_recent = age_ms <= PROMPT_MS + 3 * self.view.round_trip_ms();
+        let is_recent = age_ms <= PROMPT_MS + 3 * self.routing.round_trip_ms();
         let is_first = is_seated && has_lease && !tag.is_permanent;
         let resolution = Resolution {
             tag,
@@ -167,8 +167,8 @@ impl<'a> Seat<'a> {
         let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
         let written = intent.effects.iter().map(|one| &one.effect.key);
         // A seated node reaches W owners. So this lowers the quorum only if 2W ≤ N, where availability comes first.
-        let reachable = self.view.owners_up(self.view.route(partition)) as u8;
-        let quorum = (self.view.n.saturating_sub(self.view.w) + 1).min(reachable);
+        let reachable = self.routing.owners_up(self.routing.route(partition)) as u8;
+        let quorum = (self.routing.n.saturating_sub(self.routing.w) + 1).min(reachable);
         router.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
     }
 
@@ -176,7 +176,7 @@ impl<'a> Seat<'a> {
     /// have applied the intent: this process did not prepare it, or the seat has been claimed since. Otherwise it is
     /// needed only until this write is confirmed, after which no other node will apply the intent.
     fn tag(&self, one: &mut Participant, intent: &Intent) -> IntentTag {
-        let tenure = Tenure::of(self.view, one.partition);
+        let tenure = Tenure::of(self.routing, one.partition);
         let tag = IntentTag {
             intent: IntentId::new(intent.actor, intent.hlc),
             is_permanent: intent.actor != own_actor(&self.node.keyspace)

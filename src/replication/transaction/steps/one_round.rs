@@ -47,7 +47,7 @@ impl<'a> Seat<'a> {
             node: self.node,
             keys,
             partition,
-            epoch: self.view.seats.promised(partition),
+            epoch: self.routing.seats.promised(partition),
         }
     }
 
@@ -58,14 +58,14 @@ impl<'a> Seat<'a> {
         keys: &mut Locked<'_>,
         partition: PartitionId,
     ) -> Result<bool, Wait> {
-        let epoch = self.view.seats.promised(partition);
-        if self.view.alone || is_fenced(keys, partition, epoch) {
+        let epoch = self.routing.seats.promised(partition);
+        if self.routing.alone || is_fenced(keys, partition, epoch) {
             return Ok(true);
         }
         self.node.transactions.orphaned.notify_one();
         let now = MonoMs(self.node.mono_ms());
         let waits = self.terms.is_strong
-            || self.view.reaches_majority(partition)
+            || self.routing.reaches_majority(partition)
                 && self.term(keys, partition).state().awaits_fence(epoch, now);
         if waits { Err(Wait::Hold) } else { Ok(false) }
     }
@@ -77,9 +77,13 @@ impl<'a> Seat<'a> {
         partition: PartitionId,
     ) -> Result<Option<Epoch>, Wait> {
         let is_able = self.await_fence(keys, partition)?
-            && !self.view.alone
-            && self.view.reaches_majority(partition);
-        Ok(self.view.seats.strong_epoch(partition).filter(|_| is_able))
+            && !self.routing.alone
+            && self.routing.reaches_majority(partition);
+        Ok(self
+            .routing
+            .seats
+            .strong_epoch(partition)
+            .filter(|_| is_able))
     }
 
     /// See [`Step::Record`].
@@ -160,7 +164,7 @@ impl<'a> Seat<'a> {
         deadline_us: Option<u64>,
     ) -> Result<Deltas, Answer> {
         let (id, writes, hlc) = (self.id(), &proposal.writes, keys.tick());
-        let epoch = self.view.seats.promised(partition);
+        let epoch = self.routing.seats.promised(partition);
         let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let record = CommitRecord {

@@ -65,12 +65,17 @@ fn a_client_that_finds_nothing_to_move_keeps_its_place() {
         let worker = Rc::clone(&sub.worker);
         // Returns the clients that an action on the key wakes.
         let invited = |part: &dyn Fn(&mut Locked<'_>)| -> Vec<u64> {
-            let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
-            let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
+            let (node, write_batch) = (&worker.node, &mut *worker.write_batch.borrow_mut());
+            let mut locked =
+                Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
             locked.lock_one(b"from");
             part(&mut locked);
             drop(locked);
-            stage.invited.drain(..).map(|one| one.client).collect()
+            write_batch
+                .invited
+                .drain(..)
+                .map(|one| one.client)
+                .collect()
         };
         let node = worker.node.id;
         invited(&|locked| {

@@ -44,9 +44,9 @@ impl Attempt {
     pub(super) fn may_skip_locks(&self, jobs: &[Queued], replica: Option<&Replica>) -> bool {
         // A lost proposal has no verdict on the minority's side of a network partition. A lost request for locks does
         // no harm, and lets an ordinary transaction go on with fallbacks, if the cluster has any.
-        let view = self.worker.node.view.load();
-        let members = view.nodes.iter().filter(|it| it.member && !it.gone);
-        let has_no_fallbacks = members.count() <= usize::from(view.n);
+        let routing = self.worker.node.routing();
+        let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
+        let has_no_fallbacks = members.count() <= usize::from(routing.n);
         let keys = jobs.iter().flat_map(|it| &it.keys);
         let are_few = || {
             keys.clone().count() <= DECLARED_MAX
@@ -62,7 +62,7 @@ impl Attempt {
     fn contended(&self) -> RefMut<'_, BTreeSet<LockId>> {
         let (node, contended) = (&self.worker.node, &self.worker.transactions.contended);
         RefMut::map(contended.borrow_mut(), |it| {
-            it.at(MonoMs(node.mono_ms()), || node.view.load().round_trip_ms())
+            it.at(MonoMs(node.mono_ms()), || node.routing().round_trip_ms())
         })
     }
 
@@ -90,7 +90,7 @@ impl Attempt {
     /// recent, and no other command can have seen a field expire that the run has not.
     pub(super) fn is_current(&self, workspace: &Workspace, ended: Instant) -> bool {
         let node = &self.worker.node;
-        let age_max_ms = CLOCK_AGE_MAX_MS + 2 * node.view.load().round_trip_ms();
+        let age_max_ms = CLOCK_AGE_MAX_MS + 2 * node.routing().round_trip_ms();
         let may_expire = |key| {
             let replica = workspace.replica.as_ref();
             replica.is_none_or(|it| it.may_have_expiring_fields(key, workspace.now()))
@@ -154,7 +154,7 @@ impl Attempt {
             && partitions
                 .next()
                 .is_some_and(|first| partitions.any(|it| it != first))
-            && node.view.load().supports(Capability::OneRound)
+            && node.routing().supports(Capability::OneRound)
     }
 
     /// Takes the guesses about the `unlocked` keys, for their seats.

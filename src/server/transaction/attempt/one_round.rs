@@ -52,16 +52,16 @@ impl Attempt {
         if bugs.into_iter().any(is_planted) {
             return false;
         }
-        let (view, terms) = (self.worker.node.view.load(), &self.terms);
-        let majority = view.widest / 2 + 1;
+        let (routing, terms) = (self.worker.node.routing(), &self.terms);
+        let majority = routing.widest / 2 + 1;
         let fits = if terms.is_strong {
             terms.w.max(terms.dw) <= majority
         } else {
-            [terms.w, view.w, terms.dw] == [majority, majority, 0]
+            [terms.w, routing.w, terms.dw] == [majority, majority, 0]
                 && !terms.is_sloppy
                 && jobs.iter().any(|it| it.job.is_safe())
         };
-        fits && !view.alone && view.supports(Capability::OneRound)
+        fits && !routing.alone && routing.supports(Capability::OneRound)
     }
 
     /// Whether a run can commit in one round. `unlocked` are the keys that it has guessed.
@@ -199,7 +199,7 @@ impl Attempt {
                 verdict: Verdict::Commit,
             } => None,
             Answer::OtherEpoch { epoch } => {
-                let promised = self.worker.node.view.load().seats.promised(at);
+                let promised = self.worker.node.routing().seats.promised(at);
                 self.worker
                     .transactions
                     .epochs
@@ -218,7 +218,7 @@ impl Attempt {
 
     /// The presumed epoch of a partition's seat. An owner has promised it, and any other node learns it from a refusal.
     fn epoch_of(&self, at: PartitionId) -> Epoch {
-        let promised = self.worker.node.view.load().seats.promised(at);
+        let promised = self.worker.node.routing().seats.promised(at);
         match self.worker.transactions.epochs.borrow().get(&at) {
             Some((then, reported)) if *then == promised => *reported,
             _ => promised,

@@ -70,12 +70,12 @@ impl Upkeep {
         worker: &Rc<Worker>,
         mut partitions: BTreeSet<PartitionId>,
     ) {
-        let view = worker.node.view.load_full();
-        partitions.retain(|it| view.alone || view.reaches_majority(*it));
+        let routing = worker.node.shared_routing();
+        partitions.retain(|it| routing.alone || routing.reaches_majority(*it));
         self.is_urgent.set(!partitions.is_empty());
         for partition in partitions {
-            let Some(epoch) = term_epoch(&view, partition) else {
-                if view.w > view.n / 2 + 1 {
+            let Some(epoch) = term_epoch(&routing, partition) else {
+                if routing.w > routing.n / 2 + 1 {
                     // W has been raised since the term began. The claim must meet every majority all the same.
                     let transactions = &worker.node.transactions;
                     transactions.has_refused_strong.store(true, Relaxed);
@@ -109,7 +109,7 @@ impl Upkeep {
     /// Removes the stubs of `ended`, and closes the term if it is idle. A takeover relies on its term, so this leaves a
     /// partition with one to the next sweep.
     fn tidy(&self, worker: &Worker, partition: PartitionId, ended: &[TransactionId]) {
-        if let Some(epoch) = term_epoch(&worker.node.view.load(), partition)
+        if let Some(epoch) = term_epoch(&worker.node.routing(), partition)
             && !self.taking_over.borrow().contains(&partition)
         {
             TermWriter::new(worker, partition, epoch)
@@ -124,9 +124,9 @@ async fn open_attempts(worker: &Worker, executor: NodeId) -> Option<Vec<Transact
         return Some(worker.node.transactions.attempts.all());
     }
     let has_left = || {
-        let view = worker.node.view.load();
-        let known = view.index_of(executor).and_then(|it| view.node(it));
-        known.is_none_or(|it| it.gone || view.alone)
+        let routing = worker.node.routing();
+        let known = routing.index_of(executor).and_then(|it| routing.node(it));
+        known.is_none_or(|it| it.gone || routing.alone)
     };
     if has_left() {
         sleep(DEPARTED_KEPT).await;

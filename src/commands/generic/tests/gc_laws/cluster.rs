@@ -47,7 +47,7 @@ pub(super) struct Cluster {
 impl Bench {
     pub(super) fn with_key<T>(&mut self, action: impl FnOnce(&mut Locked<'_>) -> T) -> T {
         let now = self.node.clock.wall();
-        let mut keys = Locked::new(&self.node.keyspace, Database(0), now, &mut self.stage);
+        let mut keys = Locked::new(&self.node.keyspace, Database(0), now, &mut self.write_batch);
         keys.lock_one(b"k");
         action(&mut keys)
     }
@@ -72,7 +72,7 @@ impl Bench {
             };
             self.with_key(|keys| keys.absorb_at_once(&incoming))
                 .expect("it decodes");
-            self.stage.log.clear();
+            self.write_batch.log.clear();
         }
         if learns {
             let floor = from.with_key(|keys| keys.floor_of(b"k"));
@@ -98,8 +98,8 @@ impl Cluster {
     pub(super) fn new(has_gc: bool) -> Self {
         let replicas = std::array::from_fn(|_| {
             let mut bench = Bench::new();
-            bench.stage.logged = true;
-            bench.stage.fanout = Some(Box::new(Fanout::new(bench.node.view.load_full())));
+            bench.write_batch.logged = true;
+            bench.write_batch.fanout = Some(Box::new(Fanout::new(bench.node.shared_routing())));
             bench.node.keyspace.floors.have_company();
             bench
         });
@@ -130,16 +130,18 @@ impl Cluster {
             Step::Send(from) => self.send(from),
             Step::Sync => self.sync(),
             Step::Collect(at) if self.has_gc => {
-                let Bench { node, stage, .. } = &mut self.replicas[at];
+                let Bench {
+                    node, write_batch, ..
+                } = &mut self.replicas[at];
                 reap_due(
                     &node.keyspace,
-                    stage,
+                    write_batch,
                     node.clock.wall(),
                     10,
                     &mut Vec::new(),
                 );
-                forget(&node.keyspace, stage, node.clock.wall(), 10);
-                stage.log.clear();
+                forget(&node.keyspace, write_batch, node.clock.wall(), 10);
+                write_batch.log.clear();
             }
             Step::Collect(_) => {}
             Step::Restart(at) => self.restart(at),
@@ -198,7 +200,7 @@ impl Cluster {
 
     /// Puts a replica's new writes in flight.
     fn post(&mut self, from: usize) {
-        let log = std::mem::take(&mut self.replicas[from].stage.log);
+        let log = std::mem::take(&mut self.replicas[from].write_batch.log);
         self.in_flight[from]
             .iter_mut()
             .for_each(|link| link.extend(&log));
@@ -215,7 +217,7 @@ impl Cluster {
             let log = std::mem::take(&mut self.in_flight[from][to]);
             let [from, to] = self.replicas.get_disjoint_mut([from, to]).expect("two");
             to.merge_log(&log, from);
-            to.stage.log.clear();
+            to.write_batch.log.clear();
         }
     }
 

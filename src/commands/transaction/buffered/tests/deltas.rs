@@ -59,7 +59,7 @@ fn record(bench: &mut Bench, key: &str) -> Record {
     let mut keys = lock(
         &bench.node.keyspace,
         bench.node.clock.wall(),
-        &mut bench.stage,
+        &mut bench.write_batch,
     );
     keys.record(key.as_bytes()).unwrap()
 }
@@ -72,7 +72,12 @@ fn collect_garbage(bench: &mut Bench) {
         keyspace.raise_floors(&own, keyspace.floors.lost());
     }
     keyspace.floors.horizon.lock().advance(Time::END);
-    forget(keyspace, &mut bench.stage, bench.node.clock.wall(), 100);
+    forget(
+        keyspace,
+        &mut bench.write_batch,
+        bench.node.clock.wall(),
+        100,
+    );
 }
 
 /// Makes `a`, `b` and `c` a hash, a list and a sorted set in tree form. Only the hash keeps its insertion order.
@@ -148,10 +153,10 @@ fn a_prepare_changes_and_logs_nothing() {
     let [mut seat, _] = replicas(&["SET n 1"]);
     let sums = |it: &Bench| {
         (
-            it.stage.log.len(),
-            it.stage.writes,
-            it.stage.table_bytes,
-            it.stage.dirty_bytes,
+            it.write_batch.log.len(),
+            it.write_batch.writes,
+            it.write_batch.table_bytes,
+            it.write_batch.dirty_bytes,
         )
     };
     let before = sums(&seat);
@@ -173,7 +178,7 @@ fn three_seats_apply_an_intent_and_a_removal_at_one_is_final() {
     Bench::meet(&mut pair);
     intents.merge(&mut third);
     for bench in &mut pair {
-        bench.merge_log(&third.stage.log, &third);
+        bench.merge_log(&third.write_batch.log, &third);
         bench.check(&[("EXISTS s l t", ":0"), ("XLEN x", ":0"), ("GET n", "6")]);
     }
 }
@@ -245,7 +250,11 @@ fn an_intent_in_the_ledger_keeps_its_reservation_and_its_actor_alive() {
         effects: Vec::new(),
         deltas: Some(deltas),
     };
-    let mut keys = lock(&seat.node.keyspace, seat.node.clock.wall(), &mut seat.stage);
+    let mut keys = lock(
+        &seat.node.keyspace,
+        seat.node.clock.wall(),
+        &mut seat.write_batch,
+    );
     Ledger::new(&mut keys, at)
         .put(Field::Intent { id }, &intent)
         .unwrap();
@@ -324,7 +333,7 @@ fn concurrent_increments_of_merged_siblings_all_count() {
             bench.run_words(&["FUNCTION", "LOAD", MAX_LIBRARY]);
             run_all(bench, &["POLICY SET k MERGE max", set]);
         }
-        let sets = pair.each_ref().map(|it| it.stage.log.clone());
+        let sets = pair.each_ref().map(|it| it.write_batch.log.clone());
         let [a, b] = &mut pair;
         a.run("INCRBY k 10");
         b.run("INCRBY k 20");
@@ -355,7 +364,7 @@ fn a_late_expire_spares_the_elements_of_a_recreated_collection() {
     for bench in &mut pair {
         intents.merge(bench);
         let keyspace = &bench.node.keyspace;
-        let mut keys = lock(keyspace, bench.node.clock.wall(), &mut bench.stage);
+        let mut keys = lock(keyspace, bench.node.clock.wall(), &mut bench.write_batch);
         let set = keys.shown_collection(b"k").unwrap().unwrap();
         let left = set.past_deadline(&keyspace.actors.lock());
         assert!(matches!(left.cells(), [only] if *only.element == *b"new"));
@@ -391,7 +400,11 @@ fn commits_and_aborts_leave_records_compact() {
 fn a_flush_or_an_expiry_after_the_prepare_follows_the_transaction() {
     let mut seat = Bench::new();
     let intents = Intents::prepare(&mut seat, &WRITES);
-    let mut keys = lock(&seat.node.keyspace, seat.node.clock.wall(), &mut seat.stage);
+    let mut keys = lock(
+        &seat.node.keyspace,
+        seat.node.clock.wall(),
+        &mut seat.write_batch,
+    );
     let marker = seat.node.fix(&mut keys).named;
     seat.node
         .take_markers(&mut keys, &[(Database(0), marker)])

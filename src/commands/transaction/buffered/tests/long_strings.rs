@@ -123,8 +123,8 @@ fn a_holder_applies_a_patch_whatever_has_replaced_its_base() {
             [(); 3].map(|()| Bench::apart().into_iter().next().unwrap());
         seat.run(FILL);
         for bench in [&mut holder, &mut other] {
-            bench.merge_log(&seat.stage.log, &seat);
-            bench.stage.log.clear();
+            bench.merge_log(&seat.write_batch.log, &seat);
+            bench.write_batch.log.clear();
             bench.pass(5);
         }
         seat.pass(50);
@@ -132,7 +132,7 @@ fn a_holder_applies_a_patch_whatever_has_replaced_its_base() {
         intents.store(&mut holder);
         if is_merged {
             run_all(&mut other, write);
-            holder.merge_log(&other.stage.log, &other);
+            holder.merge_log(&other.write_batch.log, &other);
         } else {
             run_all(&mut holder, write);
         }
@@ -189,7 +189,7 @@ fn a_patch_that_extends_a_ttl_outlives_its_base() {
         intents.store(&mut holder);
         holder.pass(9_000);
         let (keyspace, now) = (&holder.node.keyspace, holder.node.clock.wall());
-        reap_due(keyspace, &mut holder.stage, now, 9, &mut Vec::new());
+        reap_due(keyspace, &mut holder.write_batch, now, 9, &mut Vec::new());
         holder.run(write);
         intents.merge(&mut holder);
         holder.check(&[("GETRANGE a -3 -1", "end"), ("TTL a", ":-1")]);

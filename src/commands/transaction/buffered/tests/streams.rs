@@ -115,7 +115,11 @@ fn transactions_continue_the_run_of_the_seat() {
         deltas::commit(&mut seat, &split(&["XADD x * f v", "XADD x * f v"]));
         seat.run("XADD x * f v");
     }
-    let mut keys = lock(&seat.node.keyspace, seat.node.clock.wall(), &mut seat.stage);
+    let mut keys = lock(
+        &seat.node.keyspace,
+        seat.node.clock.wall(),
+        &mut seat.write_batch,
+    );
     assert_eq!(
         keys.stream(b"x").unwrap().unwrap().runs().unwrap().count(),
         1
@@ -130,7 +134,11 @@ fn a_seat_that_has_detected_a_rollback_begins_a_new_run() {
     seat.run("XADD x * f v");
     seat.node.keyspace.has_forgotten();
     seat.run("XADD x * f v");
-    let mut keys = lock(&seat.node.keyspace, seat.node.clock.wall(), &mut seat.stage);
+    let mut keys = lock(
+        &seat.node.keyspace,
+        seat.node.clock.wall(),
+        &mut seat.write_batch,
+    );
     let stream = keys.stream(b"x").unwrap().unwrap();
     assert_eq!(stream.runs().unwrap().count(), 2);
 }

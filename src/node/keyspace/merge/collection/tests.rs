@@ -29,7 +29,7 @@ fn pass(from: &mut Fixture, to: &mut Fixture) {
 }
 
 fn deliver_named(from: &mut Fixture, to: &mut Fixture, actors: &[ActorIndex]) -> Vec<Absorbed> {
-    let log = std::mem::take(&mut from.stage.log);
+    let log = std::mem::take(&mut from.write_batch.log);
     let mut answers = Vec::new();
     for entry in Entries::new(&log) {
         let entry = entry.expect("what was staged");
@@ -88,7 +88,7 @@ fn a_delta_of_another_node_is_merged_and_counted() {
         add(&mut a, &format!("member-{number}"));
     }
     add(&mut b, "own");
-    b.stage.log.clear();
+    b.write_batch.log.clear();
     let answers = deliver(&mut a, &mut b);
     let changed = Absorbed::Changed { hidden: false };
     assert!(answers.iter().all(|answer| *answer == changed));
@@ -102,8 +102,8 @@ fn a_delta_of_another_node_is_merged_and_counted() {
             change.remove(format!("member-{number}").as_bytes());
         }
     });
-    let log = a.stage.log.clone();
-    a.stage.log.clear();
+    let log = a.write_batch.log.clone();
+    a.write_batch.log.clear();
     let index = b.keyspace.actors.lock().intern(Actor(8)).0;
     let entry = Entries::new(&log).next().expect("one").expect("parses");
     let Body::Opaque(bytes) = entry.body else {
@@ -212,13 +212,13 @@ fn f2_a_delete_leaves_an_earlier_add_that_it_has_missed() {
         plant(wrong);
         let [mut a, mut c] = pair();
         add(&mut a, "x");
-        let late = std::mem::take(&mut a.stage.log);
+        let late = std::mem::take(&mut a.write_batch.log);
         add(&mut a, "y");
         pass(&mut a, &mut c);
-        c.stage.log.clear();
+        c.write_batch.log.clear();
         c.delete("s");
         pass(&mut c, &mut a);
-        a.stage.log = late;
+        a.write_batch.log = late;
         pass(&mut a, &mut c);
         let is_kept = members(&mut a) == ["x"] && members(&mut c) == ["x"];
         assert_eq!(is_kept, wrong.is_none());
@@ -262,10 +262,10 @@ fn a_replica_that_missed_persist_does_not_delete_the_set() {
         expire(&mut a, Some(soon));
         pass(&mut a, &mut b);
         expire(&mut a, None);
-        let persisted = std::mem::take(&mut a.stage.log);
+        let persisted = std::mem::take(&mut a.write_batch.log);
         for one in [&mut a, &mut b] {
             one.now.0 += 100_000;
-            one.stage.log.clear();
+            one.write_batch.log.clear();
         }
         let overdue = b.overdue();
         assert_eq!((overdue.len(), a.overdue().len()), (1, 0));
@@ -273,7 +273,7 @@ fn a_replica_that_missed_persist_does_not_delete_the_set() {
         let ended = by_itself && b.run(|l| l.end(&overdue[0], 0)) == Ended::Yes;
         assert_eq!(ended, by_itself);
         pass(&mut b, &mut a);
-        a.stage.log = persisted;
+        a.write_batch.log = persisted;
         pass(&mut a, &mut b);
         let left: &[&str] = if by_itself { &[] } else { &["x"] };
         assert_eq!(members(&mut a), left);
@@ -292,16 +292,16 @@ fn a_deadline_ends_what_it_had_seen_and_what_was_added_under_it() {
         expire(&mut a, Some(soon));
         if knows {
             pass(&mut a, &mut b);
-            b.stage.log.clear();
+            b.write_batch.log.clear();
         }
         add(&mut a, "under it");
         add(&mut b, "y");
-        let theirs = std::mem::take(&mut b.stage.log);
+        let theirs = std::mem::take(&mut b.write_batch.log);
         pass(&mut a, &mut b);
-        b.stage.log = theirs;
+        b.write_batch.log = theirs;
         pass(&mut b, &mut a);
         // A later write does not extend the deadline to the concurrent element.
-        b.stage.log.clear();
+        b.write_batch.log.clear();
         add(&mut b, "w");
         pass(&mut b, &mut a);
         for one in [&mut a, &mut b] {
@@ -311,7 +311,7 @@ fn a_deadline_ends_what_it_had_seen_and_what_was_added_under_it() {
                 Some(Some(soon))
             );
             one.now.0 += 1_000;
-            one.stage.log.clear();
+            one.write_batch.log.clear();
         }
         let left: &[&str] = if knows { &[] } else { &["y", "z"] };
         if knows {
@@ -340,7 +340,7 @@ fn a_deadline_carried_by_a_write_enters_the_history() {
     let soon = WallMs(a.now.0 + 1_000);
     expire(&mut a, Some(soon));
     pass(&mut a, &mut b);
-    b.stage.log.clear();
+    b.write_batch.log.clear();
     add(&mut b, "y");
     let mut c = Fixture::of(Actor(3), 4, true);
     pass(&mut b, &mut c);
@@ -394,11 +394,16 @@ fn eviction_spares_a_recreated_set_without_a_ttl() {
         );
         b.settle();
         b.keyspace.eviction.set_policy(EvictionPolicy::VolatileLru);
-        evict_until(&b.keyspace, &mut b.stage, &mut Sampler::seeded(1), (0, 10));
+        evict_until(
+            &b.keyspace,
+            &mut b.write_batch,
+            &mut Sampler::seeded(1),
+            (0, 10),
+        );
         assert_eq!(b.exists("s"), new.is_some());
         b.now.0 += 2_000;
         for overdue in b.overdue() {
-            drop_overdue(&b.keyspace, &mut b.stage, &overdue);
+            drop_overdue(&b.keyspace, &mut b.write_batch, &overdue);
         }
         assert_eq!(members(&mut b), Vec::from_iter(new));
     }
@@ -436,6 +441,6 @@ fn a_replica_reaps_a_string_that_replaced_a_set() {
     deliver(&mut a, &mut b);
     assert_eq!(b.count(), 1);
     let later = WallMs(a.now.0 + 200);
-    reap_due(&b.keyspace, &mut b.stage, later, 10, &mut Vec::new());
+    reap_due(&b.keyspace, &mut b.write_batch, later, 10, &mut Vec::new());
     assert_eq!(b.count(), 0);
 }
