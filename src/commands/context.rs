@@ -31,9 +31,11 @@ impl Context<'_> {
         self.node.config.load().client.max_bulk_bytes as usize
     }
 
-    /// Whether the command runs on copies of its keys (`scratch`), so that its writes are not stored yet.
+    /// Whether the command runs on copies of its keys (`scratch`), so that its writes are not stored yet. An
+    /// optimistic read counts too, because it may be discarded.
     pub fn is_on_copies(&self) -> bool {
         !std::ptr::eq(self.keys.keyspace(), &raw const *self.node.keyspace)
+            || self.keys.stage.draft.is_some()
     }
 
     /// Replies with `count` or OK. With a `ticket`, the reply waits until the cluster-wide change is persisted.

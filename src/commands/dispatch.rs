@@ -20,7 +20,7 @@ pub(crate) use cold::add_cold_keys;
 pub(in crate::commands) use cold::{Earlier, named, next_cold};
 pub(crate) use count::{report_calls, report_end, report_start, show};
 pub use foresee::{Foreseen, foresee};
-pub(in crate::commands) use locking::busy_error;
+pub(in crate::commands) use locking::{busy_error, lock};
 pub(crate) use tracked::{end_caching, track_request};
 pub(in crate::commands) use unknown::{printed, wrong_subcommand};
 
@@ -284,7 +284,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             stats: self.stats,
         };
         let keys = &mut context.keys;
-        if let Err(busy) = locking::lock(self.node, keys, command, (argv, place)) {
+        if let Err(busy) = lock(self.node, keys, command, (argv, place)) {
             drop(context);
             return match busy_error(self.node, session, busy) {
                 Some(error) => self.refuse(session, (Some(command), argv), &error, out),
@@ -450,7 +450,7 @@ fn run_timed(
     let failed = outcome.is_err();
     let ended = match outcome {
         Ok(Flow::Done) => {
-            if context.session.again {
+            if context.session.again && context.keys.stage.draft.is_none() {
                 blocking::leave_wait_queues(command, context, argv);
             }
             Ended::Replied

@@ -67,7 +67,7 @@ pub use spec::{
 };
 pub(crate) use stream::check_capability as check_stream_capability;
 pub(crate) use transaction::buffered::{
-    Complete, Executed, Footprint, Job, RunResult, Trial, Workspace,
+    Abandoned, Complete, Executed, Footprint, Job, OptimisticRun, RunResult, Trial, Workspace,
 };
 pub(crate) use transaction::effects::{ReplayRoom, apply_effects};
 pub(crate) use transaction::resolve;

@@ -84,6 +84,8 @@ pub(crate) enum Capability {
     ReadBatches = 53,
     /// Numbered pub/sub messages, which a peer can fetch again.
     MessageBacklog = 37,
+    /// Owners that confirm the keys of an optimistic read.
+    OptimisticReads = 45,
 }
 
 impl Capability {
@@ -121,6 +123,7 @@ impl Capability {
         Self::Gathering,
         Self::ReadBatches,
         Self::MessageBacklog,
+        Self::OptimisticReads,
     ];
 
     /// The name that operators see.
@@ -158,6 +161,7 @@ impl Capability {
             Self::Gathering => "gathering",
             Self::ReadBatches => "read-batches",
             Self::MessageBacklog => "message-backlog",
+            Self::OptimisticReads => "optimistic-reads",
         }
     }
 

@@ -34,6 +34,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::codec::{Malformed, put_numbers};
 use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::flushdb::{Fixed, Marker};
+use crate::node::transaction::Checksum;
 use crate::node::{Locked, Node, WriteBatch};
 use crate::resp::Reply;
 use crate::types::{Actor, Database, Hlc, PartitionId};
@@ -82,6 +83,9 @@ fn serve(
                 return Some(key);
             }
             Fingerprint::reply(&(locked.watch(&key) as i64), out);
+        }
+        Request::ConfirmReads(Raw(keys)) => {
+            ConfirmReads::reply(&Checksum::of(node, locked, &keys), out);
         }
         Request::Attempts(()) => Attempts::reply(&node.transactions.attempts.all(), out),
         Request::Audience(channels) => {

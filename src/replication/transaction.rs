@@ -7,6 +7,7 @@
 //! ended, `Participant::settle` makes the answer final, or clears it so that the driver tries again. See
 //! `protocol::transaction` for the terms *intent*, *ledger* and *decision*.
 
+mod confirmation;
 mod steps;
 mod strong;
 pub(crate) mod term;
@@ -14,6 +15,7 @@ pub(crate) mod term;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub(crate) use self::confirmation::Confirmations;
 use super::Consulted;
 use super::data_plane::DataPlane;
 use super::pipeline::fence::{Fence, Role};

@@ -31,6 +31,7 @@ mod lost_writes;
 mod merges;
 mod one_node_fails;
 mod one_partition;
+mod optimistic_reads;
 mod oracle;
 mod partial_failures;
 mod pipeline_order;

@@ -3,7 +3,7 @@
 use dynamo::sim::{Cluster, Wrong, script};
 use dynamo::types::planted::plant;
 
-use super::scenarios::{HANDOVER_MS, key_of};
+use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
 const SEAT: u8 = 0;
 const READER: u8 = 2;
@@ -46,4 +46,41 @@ fn a_read_that_falls_back_sees_no_later_write_of_its_pipeline() {
         let replies = cluster.ask_all(READER, &commands).await;
         assert_eq!(replies, ["OK", "new", "1", "OK", "later"]);
     });
+}
+
+/// KEYS reads a partition at one owner only if a second one has the same Merkle root.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_long_listing_has_the_keys_that_its_node_lacks() {
+    for bug in [None, Some(Wrong::KeysIgnoresRoots)] {
+        plant(bug);
+        let listed = script(3, |cluster| async move {
+            let set = async |keys: &[String]| {
+                let request = format!("MSET {} 1", keys.join(" 1 "));
+                assert_eq!(cluster.ask(SEAT, &request).await, "OK");
+            };
+            let count = async |prefix: &str| {
+                let reply = cluster.ask(READER, &format!("KEYS {prefix}*")).await;
+                reply.matches(prefix).count()
+            };
+            cluster.wait_ms(HANDOVER_MS).await;
+            let fillers: Vec<String> = (0..2_500).map(|it| format!("filler{it}")).collect();
+            for some in fillers.chunks(100) {
+                set(some).await;
+            }
+            cluster.wait_ms(3_000).await;
+            assert_eq!(count("filler").await, fillers.len());
+
+            // The reader compares its roots with those of node 1, which gets the late keys first.
+            let late = (0..).map(|it| format!("late{it}"));
+            let late = late.filter(|key| cluster.owners(key)[0] == SEAT);
+            let late: Vec<String> = late.take(20).collect();
+            cluster.deafen(SEAT, READER);
+            cluster.wait_ms(NOTICED_MS).await;
+            set(&late).await;
+            count("late").await
+        });
+        plant(None);
+        assert_eq!(listed == 20, bug.is_none(), "{listed}");
+    }
 }

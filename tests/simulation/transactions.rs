@@ -182,7 +182,7 @@ impl Workload {
 }
 
 /// Returns a function that draws a number below its argument.
-fn random(mut state: u64) -> impl FnMut(usize) -> usize {
+pub(super) fn random(mut state: u64) -> impl FnMut(usize) -> usize {
     move |limit| {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)

@@ -16,7 +16,7 @@ const BUSY: CommandError = CommandError::text(
 /// Locks the partitions that a command needs. `place` is the prefetched location of its first argument, or of a
 /// script's first key.
 #[inline]
-pub(super) fn lock(
+pub(in crate::commands) fn lock(
     node: &Node,
     keys: &mut Locked<'_>,
     command: &Command,

@@ -200,7 +200,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::Coverage,
         divergence: Some(
             "In a cluster, it reads each partition from R owners and merges the results. It fails with NOQUORUM if \
-             too few are reachable.",
+             too few are reachable. COUNT defaults to 50 there.",
         ),
         plan: Plan::Scan(Scan::Page),
         run: walks::scan,

@@ -85,6 +85,24 @@ pub(in crate::commands) fn is_quick(node: &Node, command: &Command, argv: Argv<'
     traits(node, command, argv).is_some_and(|(_, traits)| traits.pace == Pace::Quick)
 }
 
+/// Whether the script of a call is expected to read many keys, and to write none.
+pub(in crate::commands) fn reads_many(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+    traits(node, command, argv).is_some_and(|(_, traits)| traits.reads_many)
+}
+
+pub(in crate::commands) fn set_reads_many(
+    node: &Node,
+    command: &Command,
+    argv: Argv<'_>,
+    does: bool,
+) {
+    if let Some((name, _)) = traits(node, command, argv) {
+        node.scripts
+            .traits
+            .update(&name, |traits| traits.reads_many = does);
+    }
+}
+
 /// Whether the connection must move to a script worker before this request runs. Also records that in the session.
 #[inline]
 pub(in crate::commands) fn moves(
@@ -190,6 +208,7 @@ pub(crate) fn note_refusal(node: &Node, command: &Command, argv: Argv<'_>) {
         reach,
         is_confined: false,
         pace: Pace::Untried,
+        reads_many: false,
     };
     let cache = &node.scripts.traits;
     if traits(node, command, argv).is_none() {

@@ -10,6 +10,7 @@
 
 mod call;
 mod footprint;
+mod optimistic;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use std::time::{Duration, Instant};
 
 pub(in crate::commands) use self::call::{Interrupt, call};
 pub(crate) use self::footprint::Footprint;
+pub(crate) use self::optimistic::{Abandoned, OptimisticRun};
 use super::exec::{answer_at_once, in_databases, resolve};
 use crate::commands::blocking::is_blocking_pop;
 use crate::commands::dispatch::{Ended, named};

@@ -43,6 +43,8 @@ pub(crate) struct Traits {
     /// It uses no key but its declared ones, so a single node locks only those.
     pub(crate) is_confined: bool,
     pub(crate) pace: Pace,
+    /// Its last transaction made many calls and only read, so the next one tries an optimistic read.
+    pub(crate) reads_many: bool,
 }
 
 /// The traits of all scripts, by name.

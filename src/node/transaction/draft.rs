@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::elements::element_operations;
-use super::{Replica, Sources, StringExcerpt, own_actor, select};
+use super::{ReadSet, Replica, Sources, StringExcerpt, own_actor, select};
 use crate::env::rng::Sampler;
 use crate::node::{Founding, Keyspace, Locked, WriteBatch};
 use crate::protocol::transaction::Key;
@@ -96,6 +96,8 @@ pub(crate) struct Draft {
     keys: BTreeMap<Key, Tracked>,
     effects: Vec<Effect>,
     pub(crate) sources: Sources,
+    /// Set if the run is an optimistic read, which uses the node's own keys instead of copies.
+    pub(crate) read_set: Option<ReadSet>,
     /// Commands that have run since the run became speculative.
     pub(crate) speculative_calls: usize,
     /// Subscribers by channel, on all nodes.

@@ -10,6 +10,7 @@
 //! | `sources` | chooses between those two for each key of a run |
 //! | `string_excerpt` | the copy of a long string |
 //! | `draft` | records what commands do to such copies, and turns it into effects |
+//! | `read_set` | records what an optimistic read has used, and confirms it |
 //! | `apply` | applies effects at the seat |
 //! | `dry_run` | turns effects into the finished deltas of an intent |
 //! | `reservations` | protects the dots that exist only in an intent |
@@ -28,6 +29,7 @@ pub(crate) mod legacy;
 mod locks;
 mod merge;
 mod patches;
+mod read_set;
 mod replica;
 mod reservations;
 mod snapshot;
@@ -50,6 +52,7 @@ pub(crate) use self::ledger::{Ledger, LedgerView};
 pub(crate) use self::legacy::Unconfirmed;
 pub(crate) use self::locks::{Locks, Ticket};
 pub(crate) use self::merge::{Unmerged, merge_deltas};
+pub(crate) use self::read_set::{Checksum, ReadSet};
 pub(crate) use self::replica::{Replica, Writers};
 pub(crate) use self::reservations::Reservations;
 pub(in crate::node) use self::reservations::ReservedDots;
@@ -73,6 +76,8 @@ pub(crate) struct TransactionStats {
     pub(crate) committed: AtomicU64,
     /// Those that have written in one round. A pipeline that shares a commit counts once.
     pub(crate) one_round: AtomicU64,
+    /// Those that were served as optimistic reads.
+    pub(crate) optimistic_reads: AtomicU64,
     /// Times that one of them started again.
     pub(crate) restarts: AtomicU64,
     /// Those that ended with an error of the protocol.

@@ -79,6 +79,8 @@ macro_rules! rpcs {
 rpcs! {
     /// Runs steps of a transaction.
     Transaction "txn": (Terms, Steps) => Answers, Urgent, Transactions;
+    /// Returns the checksum of the keys of an optimistic read, if the receiver vouches for them.
+    ConfirmReads "confirm": Raw => Option<u64>, Batch, OptimisticReads;
     /// Lists the attempts of the receiver's executors that have not ended.
     Attempts "attempts": () => Vec<TransactionId>, Batch, OneRound;
     /// Counts the subscribers of each channel.

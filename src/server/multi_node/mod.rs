@@ -4,9 +4,11 @@
 
 mod blocking;
 mod broadcast;
+mod in_sync;
 mod key_by_key;
 mod listing;
 mod migrate_keys;
+mod optimistic_read;
 mod per_key;
 mod policy;
 mod publish;

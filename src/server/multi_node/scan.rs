@@ -5,10 +5,11 @@
 //!
 //! R owners run each step of SCAN, CONFLICTS and KEYS. So a key that exists throughout is returned, despite failures
 //! and layout changes. A quorum read decides on a key that only some of them list. RANDOMKEY and DBSIZE ask one
-//! owner.
+//! owner, and so does KEYS in a partition that is [in sync](InSync).
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::in_sync::InSync;
 use super::listing::Listing;
 use super::{Subrequests, error};
 use crate::commands::acl::key_filter;
@@ -27,6 +28,9 @@ use crate::types::{PartitionId, Token, Writes};
 
 /// The most steps in one SCAN. An owner's range can be short, and a single step would often return nothing.
 const STEPS_MAX: usize = 32;
+
+/// SCAN's COUNT if the client gives none. Each step costs a round trip between nodes, so it is larger than on one node.
+const SCAN_COUNT: &[u8] = b"50";
 
 /// Keys that KEYS asks for at a time.
 const KEYS_STEP: &[u8] = b"1000";
@@ -157,6 +161,36 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
     }
 }
 
+/// Runs one step of KEYS at this node alone. `None`: the step needs a quorum.
+async fn own_step(
+    sub: &mut Subrequests<'_>,
+    in_sync: &InSync,
+    cursor: u64,
+    options: &[&[u8]],
+) -> Option<Step> {
+    let (first, start) = (partition_of(cursor), cursor.to_string());
+    let partition = in_sync.end_of_run(first);
+    if partition == first || !shows(sub, first) || read_quorum(sub, first, options) > 2 {
+        return None;
+    }
+    let words = [Listing::Keys.command(), start.as_bytes()].into_iter();
+    let words: Vec<_> = words.chain(options.iter().copied()).collect();
+    let reply = sub
+        .ask_each(&[NodeIndex::ME], words.iter().copied())
+        .await
+        .pop()??;
+    let Value::Array(both) = reply else {
+        return None;
+    };
+    let mut page = parse_page(both).filter(|page| page.cursor != cursor)?;
+    let has_overrun = page.cursor == 0 || partition_of(page.cursor) >= partition;
+    if has_overrun && partition.0 < partition_count(sub) {
+        let token = Token(0);
+        page.cursor = cursor_at(Place { partition, token });
+    }
+    Some(join(sub, Listing::Keys, vec![page]).await)
+}
+
 /// The client's R. A scan that can list only local keys does without the unreachable owners of other zones.
 fn read_quorum(sub: &Subrequests<'_>, partition: PartitionId, options: &[&[u8]]) -> usize {
     let (routing, quorum) = (&sub.worker.plane.borrow().view, &sub.session.quorum);
@@ -213,7 +247,13 @@ async fn join(sub: &mut Subrequests<'_>, listing: Listing, pages: Vec<OwnerPage>
 /// SCAN and CONFLICTS.
 pub(super) async fn page(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv<'_>) -> Value {
     let text = argv.get(1).and_then(|text| std::str::from_utf8(text).ok());
-    let options = &argv.from(2).iter().collect::<Vec<_>>();
+    let default: &[&[u8]] = match listing {
+        Listing::Keys => &[b"COUNT", SCAN_COUNT],
+        Listing::Conflicts => &[],
+    };
+    // The last COUNT applies.
+    let options = default.iter().copied().chain(argv.from(2).iter());
+    let options = &options.collect::<Vec<_>>();
     let cursor = match text.map(|text| (text, text.parse::<u64>())) {
         Some((_, Ok(cursor))) => cursor,
         Some(("", _)) => 0,
@@ -246,9 +286,21 @@ pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u
     let pattern = argv.get(1).unwrap_or_default();
     let options: [&[u8]; 4] = [b"MATCH", pattern, b"COUNT", KEYS_STEP];
     let (mut at, mut found) = (0, Found::upto(MAX_REPLY_BYTES));
-    let since = sub.now();
+    let (since, mut in_sync) = (sub.now(), None);
     loop {
-        match step(sub, Listing::Keys, at, &options).await {
+        // One step lists a small keyspace, so it needs no comparison.
+        if at != 0 && in_sync.is_none() {
+            in_sync = Some(InSync::find(sub).await);
+        }
+        let own = match &in_sync {
+            Some(in_sync) => own_step(sub, in_sync, at, &options).await,
+            None => None,
+        };
+        let page = match own {
+            Some(page) => page,
+            None => step(sub, Listing::Keys, at, &options).await,
+        };
+        match page {
             Step::Page { cursor, keys } => {
                 keys.iter().for_each(|key| found.add(key));
                 at = cursor;

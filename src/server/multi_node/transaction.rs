@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::{Subrequests, With, publish};
+use super::{Subrequests, With, optimistic_read, publish};
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
 use crate::commands::{
@@ -161,6 +161,9 @@ pub(super) async fn run_job(
     }
     let worker = Rc::clone(&sub.worker);
     sub.session.consumer_writes = sub.session.consumer_writes.saturating_sub(1);
+    if let Some(executed) = optimistic_read::try_run(sub, &job).await {
+        return Ok(Some(executed));
+    }
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
     let deadline = worker.node.clock.now() + QUERY_TIMEOUTS_MAX * sub.parent.timeout(sub.session);
     // A divisible job of one command was split from a batch of pipelined scripts. That batch has already waited for a
@@ -174,7 +177,9 @@ pub(super) async fn run_job(
         (job, finish) = execute(&worker, job, quorum).await.ok_or(STOPPING)?;
         let (database, words) = match finish {
             Finish::Committed(executed) => {
-                count_wide(&worker.node, &job, executed.as_deref().unwrap_or_default());
+                let all = executed.as_deref().unwrap_or_default();
+                count_wide(&worker.node, &job, all);
+                job.note_reading_scripts(&worker.node, all);
                 return Ok(executed);
             }
             Finish::Failed(error)

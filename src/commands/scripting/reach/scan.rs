@@ -28,6 +28,7 @@ pub(super) fn scan(text: &[u8]) -> Traits {
             reach: ScriptReach::Wide,
             is_confined: false,
             pace: Pace::Untried,
+            reads_many: false,
         };
     }
     let tokens = tokens(text);
@@ -50,6 +51,7 @@ pub(super) fn scan(text: &[u8]) -> Traits {
         reach,
         is_confined,
         pace: if can_loop { Pace::Untried } else { Pace::Quick },
+        reads_many: false,
     }
 }
 

@@ -21,6 +21,7 @@ fn mislead(bench: &Bench, script: &str) {
         reach: ScriptReach::Declared,
         is_confined: true,
         pace: Pace::Quick,
+        reads_many: false,
     };
     let cache = &bench.node.scripts.traits;
     cache.get_or_insert(sha1hex(script.as_bytes()), traits);

@@ -44,6 +44,7 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "transactions_failed" => transactions.failed.load(Relaxed),
         "transaction_restarts" => transactions.restarts.load(Relaxed),
         "transactions_one_round" => transactions.one_round.load(Relaxed),
+        "transactions_optimistic_reads" => transactions.optimistic_reads.load(Relaxed),
         "transaction_lock_waits" => transactions.lock_waits.load(Relaxed),
         "transaction_lock_wait_usec" => transactions.lock_wait_us.load(Relaxed),
         "transaction_whole_copies" => transactions.whole_copies.load(Relaxed),

@@ -3,7 +3,7 @@
 //! The copy of a large collection is an *excerpt*, which has only some elements. The copy of a key that is not locked
 //! yet is a *guess*. The *draft* records what the current run has done and what it still needs.
 
-use super::queries;
+use super::{optimistic, queries};
 use crate::commands::dispatch::{self, Ended, named, next_cold};
 use crate::commands::redact::redacted;
 use crate::commands::{Command, Context, Flag, Group, Trait, is_script, ring, sort};
@@ -35,12 +35,16 @@ pub(in crate::commands) fn call(
 ) -> Result<(Ended, Option<u64>), Interrupt> {
     let (node, database) = (context.node, context.session.database);
     context.keys.database = database;
+    let is_optimistic = context.keys.stage.draft().read_set.is_some();
+    // A script needs only the keys that its commands use.
+    if is_optimistic && !is_script(command) {
+        optimistic::lock_and_note(context, command, argv)?;
+    }
     if let Some(name) = ring::merged_key(command, argv) {
         let replay = restore_at_seat(context, &Key::new(database, name), argv);
         return Ok((Ended::Replied, replay));
     }
-    // A script needs only the keys that its commands use.
-    if !is_script(command) {
+    if !is_optimistic && !is_script(command) {
         supply(context, (command, argv), is_from_script)?;
     }
     let is_shown = is_from_script && node.is_monitored() && !command.spec.has(Flag::SkipMonitor);
@@ -70,6 +74,9 @@ pub(in crate::commands) fn call(
         dispatch::run(command, context, argv, &mut { began })
     };
     context.keys.forget_places();
+    if is_optimistic {
+        context.keys.unlock();
+    }
     let error = context.reply.written_from(from).strip_prefix(b"-");
     let error = error
         .and_then(split_line)

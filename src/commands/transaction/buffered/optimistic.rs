@@ -1,0 +1,146 @@
+//! Runs a job that only reads on this node's replica, without copies and without transaction locks.
+//!
+//! Each command locks its own partitions, so the run can see an inconsistent state. It counts only once other owners
+//! have confirmed its [`ReadSet`] (`server/multi_node/optimistic_read.rs`).
+
+use super::call::{Interrupt, call};
+use super::{Executed, Job, queries};
+use crate::commands::dispatch::{Ended, lock, next_cold};
+use crate::commands::scripting::{reads_many, set_reads_many};
+use crate::commands::{Command, Context, Group, Registry, is_script, sort};
+use crate::node::status::stats::WorkerStats;
+use crate::node::transaction::{Key, ReadSet};
+use crate::node::{Locked, Node, WriteBatch};
+use crate::resp::{Argv, Reply};
+
+/// A read of fewer keys is a transaction. It would save little, and such keys are more often being written.
+const KEYS_MIN: usize = 16;
+
+/// A finished run.
+pub(crate) struct OptimisticRun {
+    pub(crate) executed: Vec<Executed>,
+    pub(crate) read_set: ReadSet,
+}
+
+/// Why a run has stopped.
+#[derive(Debug)]
+pub(crate) enum Abandoned {
+    /// The job can run again once this key is loaded.
+    Cold(Key),
+    NeedsTransaction,
+}
+
+/// Whether a command has no effect, and uses only the keys that it names.
+fn only_reads(command: &Command) -> bool {
+    !(command.write || command.publishes || command.tells || command.waits)
+        && command.spec.group != Group::Dynamo
+        && !queries::is_query(command)
+}
+
+impl Job {
+    /// Whether the job is likely to read many keys, and to do nothing else.
+    pub(crate) fn reads_many(&self, node: &Node) -> bool {
+        let keys = self.commands.iter().try_fold(0, |keys, words| {
+            let (command, argv) = (super::resolve(words.argv())?, words.argv());
+            if is_script(command) {
+                return reads_many(node, command, argv).then_some(KEYS_MIN);
+            }
+            only_reads(command).then(|| keys + command.keys(argv).count())
+        });
+        self.watched.is_empty() && keys.is_some_and(|keys| keys >= KEYS_MIN)
+    }
+
+    /// Marks the job's scripts that have only read, and made many calls.
+    pub(crate) fn note_reading_scripts(&self, node: &Node, executed: &[Executed]) {
+        for (words, one) in self.commands.iter().zip(executed) {
+            let mut calls = one.calls.iter().filter(|call| call.is_from_script);
+            if one.calls.len() > KEYS_MIN
+                && calls.all(|call| {
+                    Registry::get()
+                        .by_number(call.command)
+                        .is_some_and(only_reads)
+                })
+                && let Some(command) = super::resolve(words.argv())
+            {
+                set_reads_many(node, command, words.argv(), true);
+            }
+        }
+    }
+
+    /// Runs the job on this node's replica.
+    pub(crate) fn run_optimistically(
+        &self,
+        node: &Node,
+        stats: &WorkerStats,
+    ) -> Result<OptimisticRun, Abandoned> {
+        let (mut session, now) = (self.session(), node.clock.wall());
+        let mut write_batch = WriteBatch::unlogged();
+        write_batch.draft().read_set = Some(ReadSet::default());
+        let mut executed = Vec::with_capacity(self.commands.len());
+        for (command, argv) in self.planned() {
+            let mut reply = Vec::new();
+            let mut context = Context {
+                keys: Locked::new(&node.keyspace, session.database, now, &mut write_batch),
+                reply: Reply::new(&mut reply, self.protocol),
+                session: &mut session,
+                node,
+                stats,
+            };
+            let ran = call(&mut context, (command, argv), false);
+            drop(context);
+            debug_assert_eq!(write_batch.writes, 0, "nothing logs this batch");
+            let draft = write_batch.draft();
+            let is_alive = draft.read_set.as_ref().is_some_and(|it| !it.is_abandoned);
+            match ran {
+                Ok((Ended::Replied, _)) if is_alive => {}
+                Ok((Ended::Load(database, key), _)) | Err(Interrupt { database, key })
+                    if is_alive =>
+                {
+                    return Err(Abandoned::Cold(Key::new(database, &key)));
+                }
+                _ => {
+                    if is_script(command) {
+                        set_reads_many(node, command, argv, false);
+                    }
+                    return Err(Abandoned::NeedsTransaction);
+                }
+            }
+            executed.push(Executed {
+                calls: std::mem::take(&mut draft.calls),
+                reply,
+                replay: None,
+                published: std::mem::take(&mut write_batch.published),
+            });
+        }
+        let read_set = write_batch.draft().read_set.take();
+        let read_set = read_set.ok_or(Abandoned::NeedsTransaction)?;
+        Ok(OptimisticRun { executed, read_set })
+    }
+}
+
+/// Locks the keys of a command, and adds them to the run's read set. Fails if a key is cold, or the run is abandoned.
+pub(super) fn lock_and_note(
+    context: &mut Context<'_>,
+    command: &Command,
+    argv: Argv<'_>,
+) -> Result<(), Interrupt> {
+    let Context { node, keys, .. } = context;
+    let mut read_set = keys.stage.draft().read_set.take().unwrap_or_default();
+    let is_suitable = only_reads(command)
+        && !sort::names_others(command, argv)
+        && lock(node, keys, command, (argv, None)).is_ok()
+        && keys
+            .partitions()
+            .all(|(id, _)| node.routing().route(id).mine);
+    let cold = (is_suitable && node.may_be_cold()).then(|| next_cold(node, keys, command, argv));
+    let missing = cold.flatten().or_else(|| {
+        let mut names = command.keys(argv);
+        read_set.is_abandoned |=
+            !(is_suitable && names.all(|name| read_set.add(keys, name).is_some()));
+        read_set
+            .is_abandoned
+            .then(|| (keys.database, Box::default()))
+    });
+    keys.stage.draft().read_set = Some(read_set);
+    missing.map_or(Ok(()), |(database, key)| Err(Interrupt { database, key }))
+}

@@ -1,0 +1,214 @@
+//! The keys that an optimistic read has used on this node's replica, and the checksum that confirms them.
+//!
+//! The reader and the confirming owner compute the same checksum over each key's digest and the epoch that they have
+//! promised for its partition. The node that an epoch names also checks that it is seated, and that the key is
+//! unlocked. `docs/internals/transactions.md` has the safety argument.
+
+use std::hash::Hasher as _;
+
+use siphasher::sip::SipHasher13;
+
+use super::is_fenced;
+use crate::node::{Locked, Node, Place};
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::LockId;
+use crate::types::planted::{Wrong, inject};
+use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
+use crate::version::wire::{Reader, put_varint};
+
+/// A larger read is a transaction. The limit bounds the time for which a confirmation holds a partition's lock, and it
+/// stops a script that loops on an inconsistent state.
+const KEYS_MAX: usize = 20_000;
+
+/// A key that was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReadKey<'a> {
+    pub(crate) database: Database,
+    pub(crate) place: Place,
+    pub(crate) name: &'a [u8],
+}
+
+impl<'a> ReadKey<'a> {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.database.0);
+        put_varint(out, u64::from(self.place.partition.0));
+        out.extend_from_slice(&self.place.token.0.to_le_bytes());
+        put_varint(out, self.name.len() as u64);
+        out.extend_from_slice(self.name);
+    }
+
+    fn decode(reader: &mut Reader<'a>, partitions: u16) -> Option<Self> {
+        let database = Database(reader.byte().ok()?);
+        let partition = u16::try_from(reader.varint().ok()?).ok()?;
+        let token = Token(reader.fixed_u64().ok()?);
+        let length = reader.varint().ok()?;
+        let key = Self {
+            database,
+            place: Place {
+                partition: PartitionId(partition),
+                token,
+            },
+            name: reader.bytes(length).ok()?,
+        };
+        (partition < partitions && database != Database::INTERNAL).then_some(key)
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    database: Database,
+    place: Place,
+    digest: u64,
+    /// The offset in `ReadSet::names` after its name.
+    name_end: usize,
+}
+
+/// What one run has read. A key appears once for each use.
+#[derive(Debug, Default)]
+pub(crate) struct ReadSet {
+    entries: Vec<Entry>,
+    names: Vec<u8>,
+    /// The earliest deadline of a key that the run saw alive.
+    expiry: Option<WallMs>,
+    /// The run has met something that needs a transaction.
+    pub(crate) is_abandoned: bool,
+}
+
+impl ReadSet {
+    /// Adds a key that is locked and in memory. `None`: an optimistic read cannot use it.
+    pub(crate) fn add(&mut self, keys: &mut Locked<'_>, name: &[u8]) -> Option<()> {
+        let place = keys.place(name);
+        let digest = keys.digest_at(place, name, keys.keyspace().actors.read().entries())?;
+        if digest != 0 {
+            // A digest does not show that a key or a field has expired.
+            let collection = keys.tree_at(place, name);
+            if collection.is_some_and(|it| it.field_deadlines().is_some()) {
+                return None;
+            }
+            let expiry = keys.expiry_of(name).ok()?.flatten();
+            self.expiry = self.expiry.into_iter().chain(expiry).min();
+        }
+        self.names.extend_from_slice(name);
+        self.entries.push(Entry {
+            database: keys.database,
+            place,
+            digest,
+            name_end: self.names.len(),
+        });
+        (self.entries.len() <= KEYS_MAX).then_some(())
+    }
+
+    /// Each key with the digest that the run saw.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = (ReadKey<'_>, u64)> {
+        self.entries.iter().scan(0, |start, entry| {
+            let name = self.names.get(*start..entry.name_end)?;
+            *start = entry.name_end;
+            let key = ReadKey {
+                database: entry.database,
+                place: entry.place,
+                name,
+            };
+            Some((key, entry.digest))
+        })
+    }
+
+    /// Whether a key that the run saw alive has expired by now.
+    pub(crate) fn has_expired(&self, now: WallMs) -> bool {
+        self.expiry.is_some_and(|expiry| expiry <= now)
+    }
+}
+
+/// The checksum of some keys, in order. Peers are authenticated, so it need not be keyed.
+#[derive(Debug, Default)]
+pub(crate) struct Checksum(SipHasher13);
+
+impl Checksum {
+    pub(crate) fn add(&mut self, digest: u64, promise: Epoch) {
+        inject!(Wrong::OptimisticReadIgnoresDigests, digest = 0);
+        self.0.write(&digest.to_le_bytes());
+        self.0.write(&promise.hlc.0.to_le_bytes());
+        self.0.write(&promise.node.0.to_le_bytes());
+    }
+
+    pub(crate) fn value(&self) -> u64 {
+        self.0.finish()
+    }
+
+    /// The checksum of these encoded keys as this node holds them now. `None`: the request is malformed, or this node
+    /// cannot vouch for some key. `keys` holds no lock.
+    pub(crate) fn of(node: &Node, keys: &mut Locked<'_>, encoded: &[u8]) -> Option<u64> {
+        let (mut reader, mut checksum) = (Reader::new(encoded), Self::default());
+        let (now, may_be_cold) = (MonoMs(node.mono_ms()), node.may_be_cold());
+        let mut held: Option<(PartitionId, Epoch)> = None;
+        while !reader.is_empty() {
+            let key = ReadKey::decode(&mut reader, node.keyspace.partition_count())?;
+            let Place { partition, token } = key.place;
+            let promise = match held {
+                Some((locked, promise)) if locked == partition => promise,
+                _ => lock_and_vote(node, keys, partition)?,
+            };
+            (held, keys.database) = (Some((partition, promise)), key.database);
+            let (locks, database) = (&node.transactions.locks, key.database);
+            let is_locked = promise.node == node.id
+                && locks.blocks_strong(keys, partition, LockId { database, token }, now);
+            inject!(Wrong::OptimisticReadIgnoresLocks, is_locked = false);
+            let digest =
+                keys.digest_at(key.place, key.name, node.keyspace.actors.read().entries())?;
+            let is_cold = digest == 0
+                && may_be_cold
+                && keys.lacks_cells_at((key.place, key.name), std::iter::empty());
+            if is_locked || is_cold {
+                return None;
+            }
+            keys.note_remote_read(key.place, key.name);
+            checksum.add(digest, promise);
+        }
+        Some(checksum.value())
+    }
+}
+
+/// Locks a partition, and returns this node's promise. `None`: its copy does not count, or the promise names it and
+/// it cannot serve as the seat.
+fn lock_and_vote(node: &Node, keys: &mut Locked<'_>, partition: PartitionId) -> Option<Epoch> {
+    keys.lock_unless_stuck(partition).ok()?;
+    let routing = node.routing();
+    let promise = routing.seats.promised(partition);
+    let is_owner = routing.route(partition).mine && node.wholeness.may_vote();
+    let serves = || {
+        routing.seats.strong_epoch(partition) == Some(promise)
+            && is_fenced(keys, partition, promise)
+    };
+    (is_owner && (promise.node != node.id || serves())).then_some(promise)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Hlc, NodeId};
+
+    #[test]
+    fn the_format_is_frozen() {
+        let key = ReadKey {
+            database: Database(3),
+            place: Place {
+                partition: PartitionId(2),
+                token: Token(4),
+            },
+            name: b"k",
+        };
+        let mut bytes = Vec::new();
+        key.encode(&mut bytes);
+        assert_eq!(bytes, [3, 2, 4, 0, 0, 0, 0, 0, 0, 0, 1, b'k']);
+        assert_eq!(ReadKey::decode(&mut Reader::new(&bytes), 3), Some(key));
+        assert_eq!(ReadKey::decode(&mut Reader::new(&bytes), 2), None);
+        assert_eq!(ReadKey::decode(&mut Reader::new(&bytes[..11]), 3), None);
+
+        let (mut checksum, mut expected) = (Checksum::default(), SipHasher13::new());
+        let (hlc, node) = (Hlc(6), NodeId(7));
+        checksum.add(5, Epoch { hlc, node });
+        [5_u64, 6, 7, 0]
+            .iter()
+            .for_each(|word| expected.write(&word.to_le_bytes()));
+        assert_eq!(checksum.value(), expected.finish());
+    }
+}

@@ -1,0 +1,91 @@
+//! Decides which owner confirms each key of an optimistic read, and what it must answer.
+
+use std::collections::BTreeMap;
+
+use crate::membership::Capability;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::{Checksum, ReadSet};
+use crate::protocol::seat::Epoch;
+use crate::replication::DataPlane;
+use crate::replication::quorum::read::best_owner;
+use crate::session::Quorum;
+use crate::types::PartitionId;
+
+/// The reader and one other owner confirm a key.
+const COPIES: u8 = 2;
+
+/// The keys that one node confirms.
+#[derive(Debug, Default)]
+pub(crate) struct Request {
+    pub(crate) keys: Vec<u8>,
+    pub(crate) expected: Checksum,
+}
+
+/// The requests that confirm one read. [`NodeIndex::ME`] has those keys whose seat is this node.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmations(pub(crate) BTreeMap<NodeIndex, Request>);
+
+/// Who confirms the keys of a partition.
+#[derive(Clone, Copy)]
+struct Confirmer {
+    partition: PartitionId,
+    promise: Epoch,
+    /// The seat, or another owner if this node is the seat.
+    peer: NodeIndex,
+}
+
+impl Confirmations {
+    /// Whether two owners can be enough for a read with this quorum.
+    pub(crate) fn may_serve(plane: &DataPlane, quorum: Quorum) -> bool {
+        let routing = &plane.view;
+        routing.supports(Capability::OptimisticReads)
+            && routing.n / 2 + 1 == COPIES
+            && routing.w <= COPIES
+            && quorum.r.unwrap_or(routing.r) <= COPIES
+            // A transaction after a failed confirmation could outlast the client's own timeout.
+            && quorum.timeout_ms.is_none()
+    }
+
+    /// Plans the requests for a run that has ended. `None`: some key cannot be confirmed now.
+    pub(crate) fn plan(plane: &DataPlane, read_set: &ReadSet) -> Option<Self> {
+        let node = &plane.node;
+        if !node.wholeness.may_vote() || read_set.has_expired(node.clock.wall()) {
+            return None;
+        }
+        let (mut plan, mut last) = (Self::default(), None::<Confirmer>);
+        for (key, digest) in read_set.keys() {
+            if plane.policies.of(key.name).r.is_some_and(|r| r > COPIES) {
+                return None;
+            }
+            let same = last.filter(|it| it.partition == key.place.partition);
+            last = same.or_else(|| Confirmer::of(plane, key.place.partition));
+            let Confirmer { promise, peer, .. } = last?;
+            let own = (promise.node == node.id).then_some(NodeIndex::ME);
+            for to in own.into_iter().chain([peer]) {
+                let request = plan.0.entry(to).or_default();
+                key.encode(&mut request.keys);
+                request.expected.add(digest, promise);
+            }
+        }
+        Some(plan)
+    }
+}
+
+impl Confirmer {
+    fn of(plane: &DataPlane, partition: PartitionId) -> Option<Self> {
+        // This promise is the reader's vote, so it must be read after the run.
+        let routing = plane.node.routing();
+        let (promise, route) = (routing.seats.promised(partition), routing.route(partition));
+        let peer = match routing.index_of(promise.node)? {
+            NodeIndex::ME => best_owner(plane, route, &[])?,
+            seat => seat,
+        };
+        let counts =
+            route.mine && routing.is_majority(partition, [NodeIndex::ME, peer].into_iter());
+        (counts && plane.is_up(peer) && !plane.lags(peer)).then_some(Self {
+            partition,
+            promise,
+            peer,
+        })
+    }
+}

@@ -1,0 +1,65 @@
+//! Lets a long KEYS read a partition at this node alone, if another owner has the same Merkle root.
+//!
+//! Every write that was acknowledged before the comparison is on one of two owners. With equal roots, this node has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Subrequests;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::anti_entropy::{Row, UNREADY};
+use crate::replication::rpc;
+use crate::types::PartitionId;
+use crate::types::planted::{Wrong, inject};
+
+/// The partitions in which this node's copy is as good as a quorum of two.
+#[derive(Debug, Default)]
+pub(super) struct InSync(BTreeSet<PartitionId>);
+
+impl InSync {
+    /// Compares the root of each partition that this node owns with that of one other owner.
+    pub(super) async fn find(sub: &mut Subrequests<'_>) -> Self {
+        let count = sub.worker.node.keyspace.partition_count();
+        let mut by_peer: BTreeMap<NodeIndex, Vec<PartitionId>> = BTreeMap::new();
+        for partition in (0..count).map(PartitionId) {
+            let owners = sub.worker.plane.borrow().owners_up(partition);
+            let peer = owners.iter().find(|it| **it != NodeIndex::ME);
+            if let Some(peer) = peer.filter(|_| owners.contains(&NodeIndex::ME)) {
+                by_peer.entry(*peer).or_default().push(partition);
+            }
+        }
+        let rows = |partitions: &[PartitionId]| -> Vec<Row> {
+            partitions
+                .iter()
+                .map(|at| Row::Partitions(*at, 1))
+                .collect()
+        };
+        let calls = by_peer
+            .iter()
+            .map(|(to, all)| (*to, rpc::Hashes::call(&rows(all))));
+        let replies = sub.rpcs(&calls.collect::<Vec<_>>()).await;
+        let mut equal = BTreeSet::new();
+        for (partitions, theirs) in by_peer.into_values().zip(replies) {
+            let Ok(theirs) = theirs else { continue };
+            let roots = sub
+                .worker
+                .node
+                .hashes(&rows(&partitions))
+                .into_iter()
+                .zip(theirs.0);
+            for (partition, (ours, theirs)) in partitions.into_iter().zip(roots) {
+                let is_equal = ours == theirs && ours != UNREADY;
+                inject!(Wrong::KeysIgnoresRoots, is_equal = true);
+                if is_equal {
+                    equal.insert(partition);
+                }
+            }
+        }
+        Self(equal)
+    }
+
+    /// The first partition from `start` on that needs a quorum.
+    pub(super) fn end_of_run(&self, start: PartitionId) -> PartitionId {
+        let run = self.0.range(start..).zip(start.0..);
+        PartitionId(start.0 + run.take_while(|(id, next)| id.0 == *next).count() as u16)
+    }
+}

@@ -1,0 +1,265 @@
+//! Transactions that read many keys on the client's node, and have them confirmed in one round.
+
+use std::cell::Cell;
+
+use dynamo::config::Durability;
+use dynamo::sim::{Cluster, Wrong, script, seeded_script, with_one_partition};
+use dynamo::types::planted::plant;
+
+use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
+use super::transactions::{info, random};
+
+/// Missing keys that make a read large enough.
+const PADDING: usize = 16;
+
+/// Returns the values of the keys in `ARGV`, and increments the keys in `KEYS`.
+const SCRIPT: &str = "local\tr={}for\ti=1,#ARGV\tdo\tr[i]=redis.call('GET',ARGV[i])end\t\
+    for\ti=1,#KEYS\tdo\tredis.call('INCR',KEYS[i])end\treturn\tr";
+
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    Exec,
+    Script,
+    /// A transaction only on strong keys.
+    Mget,
+}
+
+const FORMS: [Form; 3] = [Form::Exec, Form::Script, Form::Mget];
+
+fn padded(keys: &[String]) -> Vec<String> {
+    let padding = (0..PADDING).map(|number| format!("missing{number}"));
+    keys.iter().cloned().chain(padding).collect()
+}
+
+/// The numbers in these keys, or `None` after an error.
+async fn read(cluster: &Cluster, node: u8, form: Form, keys: &[String]) -> Option<Vec<i64>> {
+    let names = padded(keys);
+    let commands: Vec<String> = match form {
+        Form::Exec => {
+            let gets = names.iter().map(|name| format!("GET {name}"));
+            ["MULTI".to_owned()]
+                .into_iter()
+                .chain(gets)
+                .chain(["EXEC".to_owned()])
+                .collect()
+        }
+        Form::Script => vec![format!("EVAL {SCRIPT} 0 {}", names.join(" "))],
+        Form::Mget => vec![format!("MGET {}", names.join(" "))],
+    };
+    let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
+    let reply = cluster.ask_all(node, &commands).await.pop()?;
+    let values = reply.strip_prefix('[')?.split(", ").take(keys.len());
+    Some(values.map(|value| value.parse().unwrap()).collect())
+}
+
+async fn optimistic_reads(cluster: &Cluster, node: u8) -> u64 {
+    info(cluster, node, "transactions_optimistic_reads").await
+}
+
+/// Creates one key with the value 0 at each of the three seats.
+async fn accounts(cluster: &Cluster, is_strong: bool) -> Vec<String> {
+    cluster.wait_ms(HANDOVER_MS).await;
+    if is_strong {
+        assert_eq!(cluster.ask(0, "POLICY SET \"\" STRONG").await, "OK");
+    }
+    let keys: Vec<String> = (0..3)
+        .map(|seat| key_of(cluster, |it| it[0] == seat))
+        .collect();
+    for key in &keys {
+        assert_eq!(cluster.ask(0, &format!("SET {key} 0")).await, "OK");
+    }
+    cluster.wait_ms(500).await;
+    keys
+}
+
+/// Increments all keys in one transaction. Returns whether it was acknowledged.
+async fn increment(cluster: &Cluster, node: u8, keys: &[String]) -> bool {
+    let increments: Vec<String> = keys.iter().map(|key| format!("INCR {key}")).collect();
+    let commands = increments.iter().map(String::as_str);
+    let commands: Vec<&str> = ["MULTI"]
+        .into_iter()
+        .chain(commands)
+        .chain(["EXEC"])
+        .collect();
+    let replies = cluster.ask_all(node, &commands).await;
+    replies.last().is_some_and(|it| it.starts_with('['))
+}
+
+/// Each node serves each form optimistically. The first call of the script may be a transaction.
+async fn check_every_form(cluster: &Cluster, forms: &[Form], keys: &[String]) {
+    for node in 0..3 {
+        read(cluster, node, Form::Script, keys).await.unwrap();
+        cluster.wait_ms(100).await;
+        for form in forms {
+            let before = optimistic_reads(cluster, node).await;
+            assert_eq!(
+                read(cluster, node, *form, keys).await,
+                Some(vec![0; keys.len()])
+            );
+            assert_eq!(
+                optimistic_reads(cluster, node).await,
+                before + 1,
+                "{form:?} at {node}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_exec_and_a_script_on_many_keys_need_no_locks() {
+    script(3, |cluster| async move {
+        let keys = accounts(&cluster, false).await;
+        check_every_form(&cluster, &FORMS[..2], &keys).await;
+
+        // The same script now writes, after its reads.
+        let names = padded(&keys).join(" ");
+        let reply = cluster
+            .ask(1, &format!("EVAL {SCRIPT} 1 {} {names}", keys[0]))
+            .await;
+        assert!(reply.starts_with("[0, 0, 0, (nil)"), "{reply}");
+        assert_eq!(
+            read(&cluster, 2, Form::Exec, &keys).await,
+            Some(vec![1, 0, 0])
+        );
+    });
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn strong_keys_are_read_optimistically_also_after_a_restart() {
+    script(3, |cluster| async move {
+        let keys = accounts(&cluster, true).await;
+        check_every_form(&cluster, &FORMS, &keys).await;
+        cluster.kill(1);
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster.start(1);
+        cluster.wait_ms(5 * HANDOVER_MS).await;
+        check_every_form(&cluster, &FORMS, &keys).await;
+    });
+    let one_partition = async |cluster: Cluster| {
+        cluster.wait_ms(NOTICED_MS).await;
+        let replies = cluster
+            .ask_all(0, &["POLICY SET \"\" STRONG", "SET a 0"])
+            .await;
+        assert_eq!(replies, ["OK", "OK"]);
+        cluster.wait_ms(500).await;
+        check_every_form(&cluster, &FORMS, &["a".to_owned()]).await;
+    };
+    with_one_partition(|| script(3, one_partition));
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_read_on_a_lagging_replica_sees_an_acknowledged_write() {
+    for (bug, shown) in [(None, 1), (Some(Wrong::OptimisticReadIgnoresDigests), 0)] {
+        plant(bug);
+        script(3, move |cluster| async move {
+            let keys = accounts(&cluster, false).await;
+            cluster.slow(0, 2, 40);
+            assert_eq!(cluster.ask(0, &format!("INCR {}", keys[0])).await, "1");
+            assert_eq!(
+                read(&cluster, 2, Form::Exec, &keys).await,
+                Some(vec![shown, 0, 0])
+            );
+        });
+        plant(None);
+    }
+}
+
+/// The commit reaches one seat much later than the other.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_read_never_sees_half_of_a_slow_commit() {
+    for bug in [None, Some(Wrong::OptimisticReadIgnoresLocks)] {
+        plant(bug);
+        let has_seen_half = script(3, |cluster| async move {
+            let keys = &accounts(&cluster, false).await[1..];
+            cluster.slow(0, 2, 60);
+            // A read that falls back waits for the commit, so each reader has one try.
+            let read_after = async |ms: u64| {
+                cluster.wait_ms(ms).await;
+                let seen = read(&cluster, 1, Form::Exec, keys).await.unwrap();
+                seen[0] != seen[1]
+            };
+            let mut has_seen_half = false;
+            for after_ms in (0..300).step_by(20) {
+                let (is_done, is_half) =
+                    tokio::join!(increment(&cluster, 0, keys), read_after(after_ms));
+                assert!(is_done);
+                has_seen_half |= is_half;
+                cluster.wait_ms(300).await;
+            }
+            has_seen_half
+        });
+        plant(None);
+        assert_eq!(has_seen_half, bug.is_some());
+    }
+}
+
+/// Writers increment three strong keys together, while nodes are killed, stalled and cut off. Every read must show
+/// equal numbers, and all increments that were acknowledged or seen before it began.
+fn audit_through_faults(seed: u64) {
+    let ((), violation) = seeded_script(seed, 3, Durability::Always, move |cluster| async move {
+        let keys = accounts(&cluster, true).await;
+        let (least, acknowledged, is_over) = (Cell::new(0), Cell::new(0), Cell::new(false));
+        let writer = async {
+            let mut below = random(seed);
+            while !is_over.get() {
+                if increment(&cluster, below(3) as u8, &keys).await {
+                    acknowledged.set(acknowledged.get() + 1);
+                }
+                cluster.wait_ms(below(300) as u64).await;
+            }
+        };
+        let reader = async |node: u8| {
+            let mut below = random(seed + 1 + u64::from(node));
+            while !is_over.get() {
+                let least_before = least.get().max(acknowledged.get());
+                if let Some(seen) = read(&cluster, node, FORMS[below(3)], &keys).await {
+                    let is_right = seen.iter().all(|it| *it == seen[0] && *it >= least_before);
+                    assert!(is_right, "seed {seed}: {seen:?} after {least_before}");
+                    least.set(least.get().max(seen[0]));
+                }
+                cluster.wait_ms(1 + below(150) as u64).await;
+            }
+        };
+        let faults = async {
+            let mut below = random(seed + 4);
+            for _ in 0..6 {
+                let (node, length_ms) = (below(3) as u8, 200 + below(2_500) as u64);
+                let fault = below(4);
+                match fault {
+                    0 => cluster.kill(node),
+                    1 => cluster.part(&[node]),
+                    2 => cluster.deafen(node, (node + 1) % 3),
+                    _ => cluster.stand_still(node, length_ms).await,
+                }
+                cluster.wait_ms(length_ms).await;
+                cluster.heal();
+                if fault == 0 {
+                    cluster.start(node);
+                }
+                cluster.wait_ms(below(3_000) as u64).await;
+            }
+            is_over.set(true);
+        };
+        tokio::join!(writer, reader(0), reader(1), reader(2), faults);
+        let mut optimistic = 0;
+        cluster.wait_ms(NOTICED_MS).await;
+        for node in 0..3 {
+            optimistic += optimistic_reads(&cluster, node).await;
+        }
+        assert!(
+            acknowledged.get() > 10 && optimistic > 10,
+            "seed {seed}: {acknowledged:?}, {optimistic}"
+        );
+    });
+    assert_eq!(violation, None);
+}
+
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn reads_of_strong_keys_are_current_and_whole_through_faults() {
+    let first = crate::number("SIM_SEED").unwrap_or(1);
+    (first..first + 3).for_each(audit_through_faults);
+}
