@@ -138,6 +138,7 @@ wrong! {
     WitnessIsIgnored "a forwarded read counts a second owner, whatever its digest"
     BatchIgnoresLeaves "an owner confirms a batch of reads, whatever its Merkle leaves are"
     OptimisticReadIgnoresDigests "an optimistic read is confirmed although a key has changed"
+    OptimisticReadIgnoresRemovals "an optimistic read is confirmed after a push and a pop of the same element"
     OptimisticReadIgnoresLocks "a seat confirms an optimistic read of a key that a transaction has locked"
     KeysIgnoresRoots "KEYS lists a partition at one owner although another has a different Merkle root"
     BatchIgnoresLocks "a seat confirms a batched read of a key that a transaction has locked"

@@ -196,6 +196,54 @@ fn a_read_never_sees_half_of_a_slow_commit() {
     }
 }
 
+/// The counter is the length of the list. The reader lacks a push, and the list's seat answers only after the pop.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_push_and_a_pop_do_not_hide_from_a_read() {
+    for bug in [None, Some(Wrong::OptimisticReadIgnoresRemovals)] {
+        plant(bug);
+        let reply = script(3, |cluster| async move {
+            let keys = accounts(&cluster, false).await;
+            let (counter, list) = (&keys[1], format!("{{{}}}list", keys[2]));
+            let change = async |first: String, second: String| {
+                let replies = cluster
+                    .ask_all(0, &["MULTI", &first, &second, "EXEC"])
+                    .await;
+                assert!(replies[3].starts_with('['), "{replies:?}");
+            };
+            let push = || change(format!("RPUSH {list} x"), format!("INCR {counter}"));
+            push().await;
+            cluster.slow(1, 2, 45);
+            cluster.slow(2, 1, 45);
+            // The reader learns that node 0 is nearer, and lets it confirm the counter.
+            cluster.wait_ms(5_000).await;
+            push().await;
+            let (length, padding) = (
+                format!("LLEN {list}"),
+                format!("EXISTS {}", padded(&[]).join(" ")),
+            );
+            let read = [
+                "MULTI",
+                &length,
+                &format!("GET {counter}"),
+                &padding,
+                "EXEC",
+            ];
+            let pop = async {
+                cluster.wait_ms(10).await;
+                change(format!("RPOP {list}"), format!("DECR {counter}")).await;
+            };
+            tokio::join!(cluster.ask_all(1, &read), pop)
+                .0
+                .pop()
+                .unwrap()
+        });
+        plant(None);
+        let is_whole = ["[1, 1, 0]", "[2, 2, 0]"].contains(&reply.as_str());
+        assert_eq!(is_whole, bug.is_none(), "{reply}");
+    }
+}
+
 /// Writers increment three strong keys together, while nodes are killed, stalled and cut off. Every read must show
 /// equal numbers, and all increments that were acknowledged or seen before it began.
 fn audit_through_faults(seed: u64) {

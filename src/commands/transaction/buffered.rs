@@ -115,6 +115,14 @@ pub(crate) struct Executed {
     pub(crate) calls: Vec<Call>,
 }
 
+impl Executed {
+    /// Keeps only the reply of a script that the server has stopped.
+    fn forget_script(&mut self) {
+        self.published.clear();
+        self.calls.retain(|call| !call.is_from_script);
+    }
+}
+
 /// The result of a run that lacked nothing.
 #[derive(Debug)]
 pub(crate) struct Complete {
@@ -137,8 +145,7 @@ pub(crate) struct StoppedScript {
 impl StoppedScript {
     /// Makes later runs of its job reply with the script's error instead of running it.
     pub(crate) fn record_in(mut self, job: &mut Job) {
-        self.executed.published.clear();
-        self.executed.calls.retain(|call| !call.is_from_script);
+        self.executed.forget_script();
         job.stopped.insert(self.command, self.executed);
     }
 }

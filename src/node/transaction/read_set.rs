@@ -1,6 +1,6 @@
 //! The keys that an optimistic read has used on this node's replica, and the checksum that confirms them.
 //!
-//! The reader and the confirming owner compute the same checksum over each key's digest and the epoch that they have
+//! The reader and the confirming owner compute the same checksum over each key's version and the epoch that they have
 //! promised for its partition. The node that an epoch names also checks that it is seated, and that the key is
 //! unlocked. `docs/internals/transactions.md` has the safety argument.
 
@@ -12,13 +12,18 @@ use super::is_fenced;
 use crate::node::{Locked, Node, Place};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
+use crate::record::collection::packed_last_write;
+use crate::record::{self, Peek};
 use crate::types::planted::{Wrong, inject};
-use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
+use crate::types::{Database, Hlc, MonoMs, PartitionId, Token, WallMs};
 use crate::version::wire::{Reader, put_varint};
 
 /// A larger read is a transaction. The limit bounds the time for which a confirmation holds a partition's lock, and it
 /// stops a script that loops on an inconsistent state.
 const KEYS_MAX: usize = 20_000;
+
+/// The version of a key that has no record.
+const MISSING: u64 = 0;
 
 /// A key that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +63,7 @@ impl<'a> ReadKey<'a> {
 struct Entry {
     database: Database,
     place: Place,
-    digest: u64,
+    version: u64,
     /// The offset in `ReadSet::names` after its name.
     name_end: usize,
 }
@@ -78,9 +83,9 @@ impl ReadSet {
     /// Adds a key that is locked and in memory. `None`: an optimistic read cannot use it.
     pub(crate) fn add(&mut self, keys: &mut Locked<'_>, name: &[u8]) -> Option<()> {
         let place = keys.place(name);
-        let digest = keys.digest_at(place, name, keys.keyspace().actors.read().entries())?;
-        if digest != 0 {
-            // A digest does not show that a key or a field has expired.
+        let version = version_of(keys, place, name)?;
+        if version != MISSING {
+            // A version does not show that a key or a field has expired.
             let collection = keys.tree_at(place, name);
             if collection.is_some_and(|it| it.field_deadlines().is_some()) {
                 return None;
@@ -92,13 +97,13 @@ impl ReadSet {
         self.entries.push(Entry {
             database: keys.database,
             place,
-            digest,
+            version,
             name_end: self.names.len(),
         });
         (self.entries.len() <= KEYS_MAX).then_some(())
     }
 
-    /// Each key with the digest that the run saw.
+    /// Each key with the version that the run saw.
     pub(crate) fn keys(&self) -> impl Iterator<Item = (ReadKey<'_>, u64)> {
         self.entries.iter().scan(0, |start, entry| {
             let name = self.names.get(*start..entry.name_end)?;
@@ -108,7 +113,7 @@ impl ReadSet {
                 place: entry.place,
                 name,
             };
-            Some((key, entry.digest))
+            Some((key, entry.version))
         })
     }
 
@@ -123,9 +128,9 @@ impl ReadSet {
 pub(crate) struct Checksum(SipHasher13);
 
 impl Checksum {
-    pub(crate) fn add(&mut self, digest: u64, promise: Epoch) {
-        inject!(Wrong::OptimisticReadIgnoresDigests, digest = 0);
-        self.0.write(&digest.to_le_bytes());
+    pub(crate) fn add(&mut self, version: u64, promise: Epoch) {
+        inject!(Wrong::OptimisticReadIgnoresDigests, version = 0);
+        self.0.write(&version.to_le_bytes());
         self.0.write(&promise.hlc.0.to_le_bytes());
         self.0.write(&promise.node.0.to_le_bytes());
     }
@@ -152,19 +157,36 @@ impl Checksum {
             let is_locked = promise.node == node.id
                 && locks.blocks_strong(keys, partition, LockId { database, token }, now);
             inject!(Wrong::OptimisticReadIgnoresLocks, is_locked = false);
-            let digest =
-                keys.digest_at(key.place, key.name, node.keyspace.actors.read().entries())?;
-            let is_cold = digest == 0
+            let version = version_of(keys, key.place, key.name)?;
+            let is_cold = version == MISSING
                 && may_be_cold
                 && keys.lacks_cells_at((key.place, key.name), std::iter::empty());
             if is_locked || is_cold {
                 return None;
             }
             keys.note_remote_read(key.place, key.name);
-            checksum.add(digest, promise);
+            checksum.add(version, promise);
         }
         Some(checksum.value())
     }
+}
+
+/// Identifies the state of a key on any owner, and never returns to an earlier value. The digest alone would: it covers
+/// only live dots, so a pop restores the digest from before its push.
+fn version_of(keys: &Locked<'_>, place: Place, name: &[u8]) -> Option<u64> {
+    let Some(bytes) = keys.record_bytes_at(place, name) else {
+        return Some(MISSING);
+    };
+    let last_write = match record::peek(bytes).ok()? {
+        // A write replaces the dot, and a delete leaves one.
+        Peek::Simple(_) => Hlc(0),
+        Peek::General => record::decode(bytes).ok()?.last(),
+        Peek::Packed => packed_last_write(bytes)?,
+        Peek::Collection(_) => keys.tree_at(place, name)?.clock().last(),
+    };
+    inject!(Wrong::OptimisticReadIgnoresRemovals, last_write = Hlc(0));
+    let digest = keys.digest_at(place, name, keys.keyspace().actors.read().entries())?;
+    Some(digest.wrapping_add(last_write.0))
 }
 
 /// Locks a partition, and returns this node's promise. `None`: its copy does not count, or the promise names it and
@@ -184,7 +206,7 @@ fn lock_and_vote(node: &Node, keys: &mut Locked<'_>, partition: PartitionId) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Hlc, NodeId};
+    use crate::types::NodeId;
 
     #[test]
     fn the_format_is_frozen() {

@@ -53,7 +53,7 @@ impl Confirmations {
             return None;
         }
         let (mut plan, mut last) = (Self::default(), None::<Confirmer>);
-        for (key, digest) in read_set.keys() {
+        for (key, version) in read_set.keys() {
             if plane.policies.of(key.name).r.is_some_and(|r| r > COPIES) {
                 return None;
             }
@@ -64,7 +64,7 @@ impl Confirmations {
             for to in own.into_iter().chain([peer]) {
                 let request = plan.0.entry(to).or_default();
                 key.encode(&mut request.keys);
-                request.expected.add(digest, promise);
+                request.expected.add(version, promise);
             }
         }
         Some(plan)

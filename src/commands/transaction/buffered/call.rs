@@ -38,7 +38,8 @@ pub(in crate::commands) fn call(
     let is_optimistic = context.keys.stage.draft().read_set.is_some();
     // A script needs only the keys that its commands use.
     if is_optimistic && !is_script(command) {
-        optimistic::lock_and_note(context, command, argv)?;
+        let noted = optimistic::lock_and_note(context, command, argv);
+        noted.inspect_err(|_| context.keys.unlock())?;
     }
     if let Some(name) = ring::merged_key(command, argv) {
         let replay = restore_at_seat(context, &Key::new(database, name), argv);

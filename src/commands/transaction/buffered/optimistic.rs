@@ -4,7 +4,7 @@
 //! have confirmed its [`ReadSet`] (`server/multi_node/optimistic_read.rs`).
 
 use super::call::{Interrupt, call};
-use super::{Executed, Job, queries};
+use super::{Executed, Job, REPLY_BUDGET_BYTES, RUN_BUDGET, queries};
 use crate::commands::dispatch::{Ended, lock, next_cold};
 use crate::commands::scripting::{reads_many, set_reads_many};
 use crate::commands::{Command, Context, Group, Registry, is_script, sort};
@@ -77,6 +77,7 @@ impl Job {
         let mut write_batch = WriteBatch::unlogged();
         write_batch.draft().read_set = Some(ReadSet::default());
         let mut executed = Vec::with_capacity(self.commands.len());
+        let (budget_end, mut reply_bytes) = (node.clock.now() + RUN_BUDGET, 0);
         for (command, argv) in self.planned() {
             let mut reply = Vec::new();
             let mut context = Context {
@@ -105,12 +106,22 @@ impl Job {
                     return Err(Abandoned::NeedsTransaction);
                 }
             }
-            executed.push(Executed {
+            reply_bytes += reply.len();
+            let mut one = Executed {
                 calls: std::mem::take(&mut draft.calls),
                 reply,
                 replay: None,
                 published: std::mem::take(&mut write_batch.published),
-            });
+            };
+            if std::mem::take(&mut write_batch.has_stopped_script) {
+                one.forget_script();
+            }
+            executed.push(one);
+            if self.is_divisible
+                && (reply_bytes > REPLY_BUDGET_BYTES || node.clock.now() > budget_end)
+            {
+                break;
+            }
         }
         let read_set = write_batch.draft().read_set.take();
         let read_set = read_set.ok_or(Abandoned::NeedsTransaction)?;

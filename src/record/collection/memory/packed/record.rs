@@ -16,7 +16,7 @@ use crate::record::collection::expiry::deadline::{is_leftover, is_orphan};
 use crate::record::collection::memory::digest::Digest;
 use crate::record::collection::memory::singleton::{decode_single, encode_single, is_single};
 use crate::record::{Cell, Kind};
-use crate::types::{Actor, WallMs};
+use crate::types::{Actor, Hlc, WallMs};
 use crate::version::History;
 use crate::version::wire::{Reader, put_varint};
 
@@ -184,6 +184,13 @@ pub(crate) fn deadline(bytes: &[u8]) -> Option<WallMs> {
 /// [`Collection::digest`](crate::record::Collection::digest) of a packed record in the memtable.
 pub(crate) fn digest(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     Opened::read(bytes).ok()?.digest().value(actors)
+}
+
+/// The time of the latest write that the packed collection in these bytes has seen.
+pub(crate) fn last_write(bytes: &[u8]) -> Option<Hlc> {
+    let reader = &mut Reader::new(bytes);
+    begin(reader).ok()?;
+    Some(general::decode_history(reader).ok()?.last())
 }
 
 /// Whether the deadline of the packed collection in these bytes is a leftover of a deleted one.
