@@ -300,6 +300,11 @@ impl Machine {
         self.log_breaks = true;
     }
 
+    /// The bytes that have been written to the commit log.
+    pub(super) fn logged_bytes(&self) -> u64 {
+        self.disks.log.written_bytes()
+    }
+
     /// Sets the size of the commit log's disk.
     pub(super) fn limit_disk(&self, bytes: u64) {
         self.disks.log.set_capacity(Some(bytes));

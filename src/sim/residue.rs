@@ -1,5 +1,6 @@
-//! Lets scripts measure how records and traffic grow with restarts.
+//! Lets scripts measure records, traffic and commit logs.
 
+use super::machine::Machine;
 use super::script::Cluster;
 use crate::env::net::simulated::{Host, with};
 use crate::node::{Locked, WriteBatch};
@@ -27,5 +28,11 @@ impl Cluster {
     /// The bytes that nodes and clients have received so far.
     pub fn traffic_bytes(&self) -> u64 {
         with(|network| network.received_bytes)
+    }
+
+    /// The bytes that all nodes have written to their commit logs so far.
+    pub fn logged_bytes(&self) -> u64 {
+        let machines = self.machines.borrow();
+        machines.iter().map(Machine::logged_bytes).sum()
     }
 }

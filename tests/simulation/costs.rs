@@ -2,6 +2,9 @@
 //!
 //! The sweep runs each line of `costs.txt` on small keys, and on keys a thousand times larger. It counts the bytes that
 //! all nodes allocate and send. So it sees every copy, log entry and message, but no scan that allocates nothing.
+//! [`paths`] counts what one request costs on each path.
+
+mod paths;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -65,6 +68,17 @@ fn section(name: &str) -> Vec<String> {
         .collect()
 }
 
+/// Sends a pipeline that must succeed.
+async fn send(client: &mut Connection, commands: &[&str]) {
+    let replies = client.ask_all(commands).await;
+    let is_error = |reply: &String| {
+        let rest = reply.trim_start_matches('[').strip_prefix('-');
+        rest.is_some_and(|it| it.starts_with(char::is_alphabetic))
+            || ["Broken", "Endless"].contains(&reply.as_str())
+    };
+    assert!(!replies.iter().any(is_error), "{commands:?}: {replies:?}");
+}
+
 struct Sweep {
     cluster: Cluster,
     client: Connection,
@@ -103,13 +117,7 @@ impl Sweep {
     }
 
     async fn send(&mut self, commands: &[&str]) {
-        let replies = self.client.ask_all(commands).await;
-        let is_error = |reply: &String| {
-            let rest = reply.trim_start_matches('[').strip_prefix('-');
-            rest.is_some_and(|it| it.starts_with(char::is_alphabetic))
-                || ["Broken", "Endless"].contains(&reply.as_str())
-        };
-        assert!(!replies.iter().any(is_error), "{commands:?}: {replies:?}");
+        send(&mut self.client, commands).await;
     }
 
     async fn fill(&mut self, size: usize) {

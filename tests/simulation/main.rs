@@ -10,8 +10,8 @@
 )]
 
 mod activation;
-#[cfg(feature = "jemalloc")]
 mod commit_shortcuts;
+#[cfg(feature = "jemalloc")]
 mod costs;
 mod cut_off;
 mod deadlines;

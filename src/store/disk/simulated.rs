@@ -94,6 +94,12 @@ impl SimDisk {
         self.state.lock().calls
     }
 
+    /// The bytes of all writes so far.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.state.lock().written_bytes
+    }
+
     /// An independent snapshot, to act as an old backup or to branch a test.
     #[must_use]
     pub fn copy(&self) -> Self {
@@ -301,6 +307,7 @@ impl SimFile {
             Some(Fault::Short(kept)) => kept.min(bytes.len()),
             Some(Fault::Fail(_)) => 0,
         };
+        state.written_bytes += kept as u64;
         let inode = state.inodes.entry(self.inode).or_default();
         let start = offset.map_or(inode.live.len(), |offset| offset as usize);
         let kept = bytes.get(..kept).unwrap_or_default();
