@@ -139,7 +139,7 @@ pub(super) fn count(
             latency_totals::defer(&mut session.unanswered, command);
         }
     }
-    if context.node.may_be_slow(nanos) && !session.is_reported && !command.has(Flag::SkipSlowlog) {
+    if context.node.is_slow(nanos) && !session.is_reported && !command.has(Flag::SkipSlowlog) {
         note_slow(context.node, session, (command, argv), nanos);
     }
 }

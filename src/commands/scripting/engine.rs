@@ -3,11 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use mlua::{
+    Either, Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState,
+};
 
 use super::call::RESTARTING;
 use super::watchdog::{in_time, in_time_at, spend, stopped};
-use super::{guards, json_settings, library};
+use super::{guards, json_settings, library, random};
 use crate::node::clients::functions::{Callable, FLAGS};
 use crate::node::clients::script_cache::Name;
 use crate::node::status::memory_watch::room_bytes;
@@ -72,6 +74,9 @@ pub(super) struct Engine {
     libraries: BTreeMap<Name, Table>,
     compiled: BTreeMap<Name, Function>,
     flushes: u64,
+    /// What each run resets. Looking these up in the interpreter would cost more than the reset.
+    random: random::State,
+    json: json_settings::Shared,
     /// The memory limit of the running script.
     limit: usize,
     /// See [`BALLAST_BYTES`].
@@ -169,6 +174,8 @@ impl Engine {
             _chunk_names: [keep(SCRIPT_CHUNK)?, keep(FUNCTION_CHUNK)?],
             libraries: BTreeMap::new(),
             load,
+            random: random::state(&lua),
+            json: json_settings::global(&lua),
             _ballast: lua.create_string(vec![0; BALLAST_BYTES])?,
             lua,
             globals,
@@ -179,31 +186,37 @@ impl Engine {
         })
     }
 
-    /// KEYS and ARGV: the first `keys` of these words, and the others.
-    pub(super) fn arguments(&self, words: Argv<'_>, keys: usize) -> mlua::Result<(Table, Table)> {
-        let lua = &self.lua;
-        // Convert them one at a time, because Lua allows only a few thousand references at once.
-        let table = |words: Argv<'_>, count: usize| -> mlua::Result<Table> {
-            let table = lua.create_table_with_capacity(count, 0)?;
-            for (index, word) in (1..).zip(words.iter().take(count)) {
-                in_time_at(lua, index)?;
-                table.raw_seti(index, lua.create_string(word)?)?;
-            }
-            Ok(table)
-        };
-        let both = || {
+    /// Sets the state of `math.random`.
+    pub(super) fn seed(&self, state: u64) {
+        self.random.set(state);
+    }
+
+    /// Restores the settings of `cjson`.
+    pub(super) fn reset_json(&self) {
+        json_settings::reset(&self.json);
+    }
+
+    /// KEYS and ARGV: the first `keys` of these words, and the others. `None` stands for an empty table, which Lua
+    /// creates faster.
+    pub(super) fn arguments(
+        &self,
+        words: Argv<'_>,
+        keys: usize,
+    ) -> mlua::Result<(Option<Table>, Option<Table>)> {
+        let both = |table: fn(&Lua, Argv<'_>) -> mlua::Result<Table>| {
+            let table = |words: Argv<'_>| (!words.is_empty()).then(|| table(&self.lua, words));
             Ok((
-                table(words, keys)?,
-                table(words.from(keys), words.len() - keys)?,
+                table(words.first(keys)).transpose()?,
+                table(words.from(keys)).transpose()?,
             ))
         };
         if words.span() + words.len() > UNMETERED_BYTES {
-            return both();
+            return both(long_table);
         }
         // Under a limit, mlua wraps each allocation in a protected call. These arguments are far below any limit.
-        lua.set_memory_limit(0)?;
-        let both = both();
-        lua.set_memory_limit(self.limit)?;
+        self.lua.set_memory_limit(0)?;
+        let both = both(short_table);
+        self.lua.set_memory_limit(self.limit)?;
         both
     }
 
@@ -246,7 +259,7 @@ impl Engine {
     }
 
     fn run_library(&self, library: Function) -> mlua::Result<Result<Table, String>> {
-        json_settings::reset(&self.lua);
+        self.reset_json();
         Ok(match self.load.call(library)? {
             (true, Value::Table(registry)) => Ok(registry),
             (_, failed) => Err(format!(
@@ -298,6 +311,24 @@ impl Engine {
             .set_environment(self.globals.clone())
             .into_function()
     }
+}
+
+/// A table of arguments. mlua pushes a `&str` straight onto the stack, and other bytes by way of a reference.
+fn short_table(lua: &Lua, words: Argv<'_>) -> mlua::Result<Table> {
+    lua.create_sequence_from(words.iter().map(|word| match str::from_utf8(word) {
+        Ok(text) => Either::Left(text),
+        Err(_) => Either::Right(LuaString::wrap(word)),
+    }))
+}
+
+/// Like [`short_table`], under the watchdog.
+fn long_table(lua: &Lua, words: Argv<'_>) -> mlua::Result<Table> {
+    let table = lua.create_table_with_capacity(words.len(), 0)?;
+    for (index, word) in (1..).zip(words.iter()) {
+        in_time_at(lua, index)?;
+        table.raw_seti(index, lua.create_string(word)?)?;
+    }
+    Ok(table)
 }
 
 /// A function in the registry of its library. The error is the reply.

@@ -37,7 +37,7 @@ const DEFAULT: Settings = Settings {
     decode_invalid: 1,
 };
 
-type Shared = Rc<Cell<Settings>>;
+pub(super) type Shared = Rc<Cell<Settings>>;
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -91,11 +91,17 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     instance(lua, &settings)
 }
 
-/// Resets the global table's settings before a script.
-pub(super) fn reset(lua: &Lua) {
-    if let Some(settings) = lua.app_data_ref::<Shared>() {
-        settings.set(DEFAULT);
-    }
+/// The settings of the global table.
+pub(super) fn global(lua: &Lua) -> Shared {
+    Rc::clone(
+        &lua.app_data_ref::<Shared>()
+            .expect("`library` has stored them"),
+    )
+}
+
+/// Resets settings before a script.
+pub(super) fn reset(settings: &Shared) {
+    settings.set(DEFAULT);
 }
 
 fn instance(lua: &Lua, settings: &Shared) -> mlua::Result<Table> {

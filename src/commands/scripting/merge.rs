@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use super::engine::Engine;
 use super::header::Flags;
 use super::library::{first_line, uncaught};
-use super::{call, json_settings, random, watchdog};
+use super::{call, watchdog};
 use crate::node::Node;
 use crate::node::clients::functions::Callable;
 use crate::node::keyspace::merge_policy::MergeRunner;
@@ -129,13 +129,13 @@ fn execute(
     key: &[u8],
     versions: &[Option<Bytes>],
 ) -> mlua::Result<Merged> {
-    random::seed(&engine.lua, 0);
+    engine.seed(0);
     let function = match engine.fresh_function(callable)? {
         Ok(function) => function,
         Err(text) => return Ok(Err(failed(&text))),
     };
     let lua = &engine.lua;
-    json_settings::reset(lua);
+    engine.reset_json();
     let keys = lua.create_sequence_from([lua.create_string(key)?])?;
     let values = lua.create_table_with_capacity(versions.len(), 0)?;
     for version in versions {

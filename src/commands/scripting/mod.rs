@@ -386,8 +386,8 @@ fn execute(
         Ok(compiled) => compiled,
         Err(error) => return Ok(Err(error)),
     };
-    random::seed(&engine.lua, seed);
-    json_settings::reset(&engine.lua);
+    engine.seed(seed);
+    engine.reset_json();
     let (named, others) = engine.arguments(words, keys)?;
     let is_function = matches!(program, Program::Function(_));
     let (is_done, result): (bool, Value) =

@@ -3,7 +3,7 @@
 local native, sealed, begins_again, new_registry = ...
 local error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack, xpcall =
     error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack, xpcall
-local loadstring, setfenv = loadstring, setfenv
+local loadstring, setfenv, located = loadstring, setfenv, native.located
 
 local function refuse()
     error('Attempt to modify a readonly table', 2)
@@ -148,14 +148,15 @@ names.loadstring = function(text, name)
 end
 
 local function run(script, keys, arguments, is_function)
+    keys, arguments = keys or {}, arguments or {}
     if is_function then
         names.KEYS, names.ARGV = nil, nil
         return xpcall(function()
             return script(keys, arguments)
-        end, native.located)
+        end, located)
     end
     names.KEYS, names.ARGV = keys, arguments
-    return xpcall(script, native.located)
+    return xpcall(script, located)
 end
 
 -- While a library loads, it can register functions and cannot call commands.
@@ -163,7 +164,7 @@ local function load_library(library)
     local registry
     registry, redis.register_function = new_registry()
     names.KEYS, names.ARGV, redis.call, redis.pcall = nil, nil, nil, nil
-    local is_done, failed = xpcall(library, native.located)
+    local is_done, failed = xpcall(library, located)
     redis.register_function, redis.call, redis.pcall = nil, native.call, native.pcall
     return is_done, is_done and registry or failed
 end

@@ -8,6 +8,8 @@ mod tokens;
 
 use std::time::{Duration, Instant};
 
+use smallvec::SmallVec;
+
 use self::scan::scan;
 use super::{name_of, name_of_text};
 use crate::commands::{Command, Group, Trait, transaction};
@@ -126,7 +128,7 @@ fn may_be_long(
     if matches!(offer, Offer::None | Offer::Occupied) {
         return false;
     }
-    let mut suspects = Vec::new();
+    let mut suspects = SmallVec::<[_; 2]>::new();
     let mut consider = |command: &Command, argv: Argv<'_>| {
         if is_script(command)
             && let Some((name, traits)) = traits(node, command, argv)
@@ -146,7 +148,7 @@ fn may_be_long(
     }
     let state = &mut session.script_move;
     if offer == Offer::Here {
-        state.trials.append(&mut suspects);
+        state.trials.extend(suspects.drain(..));
         state.trials.dedup_by_key(|(name, _)| *name);
     }
     state.is_wanted = !suspects.is_empty();
