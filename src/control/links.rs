@@ -15,8 +15,8 @@ use crate::membership::MemberEntry;
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::{
-    Backoff, Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, Header, Unparsed,
-    encode_extended, parse,
+    Backoff, Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, HEADER_BYTES, Header,
+    Unparsed, encode_extended, parse,
 };
 use crate::types::{MonoMs, NodeId};
 use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
@@ -43,7 +43,7 @@ pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
         hlc: node.keyspace.clock.last(),
     };
     let clock = node.clock.wall().0.to_le_bytes();
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(2 * HEADER_BYTES + body.len());
     let body = |out: &mut Vec<u8>| out.extend_from_slice(body);
     if let Err(error) = encode_extended(&header, &[(CLOCK, &clock)], body, &mut out) {
         tracing::error!(%error, kind = kind.0, "failed to send a control frame");

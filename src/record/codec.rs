@@ -202,6 +202,14 @@ pub fn peek(bytes: &[u8]) -> Result<Peek<'_>, CodecError> {
     }))
 }
 
+/// The dot of the most common record: a live string in the simple form, without an expiry time or a stamp.
+#[inline]
+pub(crate) fn bare_dot(bytes: &[u8]) -> Option<Dot> {
+    let (actor, rest) = bytes.strip_prefix(&[FORMAT, SIMPLE])?.split_first_chunk()?;
+    let (hlc, _) = take_u64(rest).ok()?;
+    Some(Dot::new(ActorIndex(u32::from_le_bytes(*actor)), Hlc(hlc)))
+}
+
 /// The expiry time of a string or counter in the simple form. The rest of the record is not checked.
 #[inline]
 pub(crate) fn simple_expiry(bytes: &[u8]) -> Option<WallMs> {

@@ -30,11 +30,11 @@ use smallvec::SmallVec;
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::{Dot, Floor, History, Interval};
 
-pub(crate) use codec::simple_expiry;
 pub use codec::{
     Below, CodecError, Counted, Peek, Plain, Simple, UNREADABLE, collection_mark, decode, encode,
     encode_simple, peek, plain, plain_dot, simple_len, write_simple,
 };
+pub(crate) use codec::{bare_dot, simple_expiry};
 pub use collection::Collection;
 pub use counter::Counts;
 pub use flush::unflushed;

@@ -60,6 +60,13 @@ impl History {
     /// Whether the dot is live or superseded here.
     #[inline]
     pub fn covers(&self, dot: Dot) -> bool {
+        if !self.spans.spilled() {
+            let holds = |span: &Span| span.from <= dot.hlc && dot.hlc <= span.to;
+            return self
+                .spans
+                .iter()
+                .any(|it| it.actor == dot.actor && holds(it));
+        }
         let place = self
             .spans
             .partition_point(|span| (span.actor, span.to) < (dot.actor, dot.hlc));
@@ -147,7 +154,9 @@ impl History {
         match self.spans.get_mut(start) {
             Some(first) if start < end => {
                 *first = merged;
-                self.spans.drain(start + 1..end);
+                if start + 1 < end {
+                    self.spans.drain(start + 1..end);
+                }
             }
             _ => self.spans.insert(start, merged),
         }

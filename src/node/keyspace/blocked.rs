@@ -170,6 +170,12 @@ impl Waiting {
         line.wake_readers(now, invited);
     }
 
+    /// Whether a client is blocked on this key.
+    #[inline]
+    pub(in crate::node) fn has_waiters(&self, key: &[u8]) -> bool {
+        self.0.contains_key(key)
+    }
+
     /// Wakes the readers of a key that has expired or been evicted.
     pub(in crate::node) fn removed(&mut self, key: &[u8], now: WallMs, invited: &mut Vec<Waiter>) {
         self.stream_changed(key, || 0, now, invited);

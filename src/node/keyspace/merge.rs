@@ -349,6 +349,15 @@ pub(in crate::node) fn digest_in(
 /// The digest of an encoded record.
 #[inline]
 pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
+    let Some(dot) = record::bare_dot(bytes) else {
+        return digest_of_any(bytes, actors);
+    };
+    let live = digest_of_dots(std::iter::once(dot), actors)?;
+    Some(live ^ crate::node::sim_hooks::injected_bugs::leaf(bytes))
+}
+
+#[inline(never)]
+fn digest_of_any(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     let live = match record::peek(bytes) {
         Ok(Peek::Packed) => return packed_digest(bytes, actors),
         Ok(Peek::Simple(simple)) => digest_of_dots(simple.dots(), actors),

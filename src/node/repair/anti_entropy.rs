@@ -103,7 +103,17 @@ impl Hashes {
     /// The digest of a collection, if the tree covers its key.
     #[inline]
     pub(in crate::node) fn digest(&mut self, token: Token, collection: &Collection) -> Option<u64> {
-        Some(self.of(token)?.digest(|actors| collection.digest(actors)))
+        self.digest_with(token, |actors| collection.digest(actors))
+    }
+
+    /// Computes a digest from the actors' IDs, if the tree covers this token.
+    #[inline]
+    pub(in crate::node) fn digest_with(
+        &mut self,
+        token: Token,
+        of: impl Fn(&[Actor]) -> Option<u64>,
+    ) -> Option<u64> {
+        Some(self.of(token)?.digest(of))
     }
 
     /// Adds a collection with its current digest.

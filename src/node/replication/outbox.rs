@@ -99,8 +99,8 @@ impl Batch {
     /// Like [`Self::take`], without copying large records.
     #[inline]
     pub(crate) fn take_shared(&mut self) -> (u32, SharedEntries) {
-        // The next group will be about as long.
-        let next = Vec::with_capacity(self.ops.len().min(NEXT_BYTES));
+        // The next group will be about as long. Growing the buffer would copy it.
+        let next = Vec::with_capacity((2 * self.ops.len()).min(NEXT_BYTES));
         let ops = SharedEntries {
             buffer: std::mem::replace(&mut self.ops, next),
             large: std::mem::take(&mut self.large),

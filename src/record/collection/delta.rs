@@ -17,12 +17,12 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::sync::puts::{PutElement, Puts};
-use super::{Collection, Element, is_single};
+use super::{Collection, Element, Value, is_single};
 use crate::record::codec::{CodecError, general};
 use crate::record::merge::{Side, merge_versions};
 use crate::record::{Cell, Kind, Record, Version};
-use crate::types::ActorIndex;
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::{ActorIndex, Hlc};
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{Dot, Floor, History};
 
@@ -189,7 +189,7 @@ pub fn encode_changed<'n>(
     let start = out.len();
     head(
         false,
-        history_to_send(collection, history),
+        history_to_send(collection.clock(), history),
         names.len(),
         out,
     );
@@ -232,10 +232,10 @@ pub fn encode_changed<'n>(
     }
 }
 
-/// The history to send in a delta. It is `history` unless a bug is injected.
-pub(super) fn history_to_send<'h>(collection: &'h Collection, history: &'h History) -> &'h History {
+/// The history to send in a delta. It is `history`, and not the key's `clock`, unless a bug is injected.
+pub(super) fn history_to_send<'h>(clock: &'h History, history: &'h History) -> &'h History {
     if is_planted(Wrong::ClockBeforeCells) {
-        collection.clock()
+        clock
     } else {
         history
     }
@@ -249,9 +249,47 @@ pub fn encode_put(
     (dot, value): (Dot, &[u8]),
     out: &mut Vec<u8>,
 ) {
-    head(false, history_to_send(collection, history), 1, out);
+    head(false, history_to_send(collection.clock(), history), 1, out);
     cell_head(kind, name, 1, out);
     general::encode_put_version(dot, None, value, out);
+}
+
+/// The only version of an element that a write has just put.
+#[derive(Debug)]
+pub(crate) struct Written {
+    pub(crate) dot: Dot,
+    pub(crate) created: Hlc,
+    pub(crate) value: Value,
+}
+
+/// Like [`encode_changed`] for cells whose versions are known, without looking them up.
+pub(crate) fn encode_written(
+    collection: &Collection,
+    history: &History,
+    (kind, cells): (Kind, &[(&[u8], &Written)]),
+    out: &mut Vec<u8>,
+) {
+    let history = history_to_send(collection.clock(), history);
+    head(false, history, cells.len(), out);
+    for &(
+        name,
+        &Written {
+            dot,
+            created,
+            ref value,
+        },
+    ) in cells
+    {
+        value.with_bytes(|value| {
+            PutElement {
+                name,
+                dot,
+                created,
+                value,
+            }
+            .encode(kind, out)
+        });
+    }
 }
 
 /// Like [`encode_changed`] for a new collection. Encodes all cells of `kind`, which must have no counter state, and the

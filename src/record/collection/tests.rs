@@ -4,6 +4,7 @@
 mod excerpts;
 mod field_expiry;
 mod incremental_delete;
+mod overwrites;
 mod packed;
 mod trimming;
 

@@ -227,6 +227,24 @@ impl Settled<'_> {
         // A collection that has shrunk to the packed form first returns to its slab slot. `install` then removes it
         // from the size totals and the indexes.
         space.collections.restore((self.number, collection));
+        self.install_packed(
+            space,
+            write_batch,
+            (&record, [old_digest, new_digest]),
+            shape,
+        );
+        write_batch.packed = record;
+    }
+
+    /// Stores a packed record, with the Merkle digests of the old and the new one if they are known.
+    #[inline]
+    pub(in crate::node::keyspace) fn install_packed(
+        &self,
+        space: &mut Space,
+        write_batch: &mut WriteBatch,
+        (record, digests): (&[u8], [Option<u64>; 2]),
+        shape: Shape<'_>,
+    ) {
         let write = Write {
             place: self.place,
             database: self.database,
@@ -237,18 +255,17 @@ impl Settled<'_> {
             used: self.used,
             mine: self.mine,
         };
-        let content = Content::Written(record.len(), |to: &mut [u8]| to.copy_from_slice(&record));
+        let content = Content::Written(record.len(), |to: &mut [u8]| to.copy_from_slice(record));
         let at = (self.place.partition, self.database, self.place.token);
         write.install(
             space,
             write_batch,
             (content, entry::COLLECTION),
-            [old_digest, new_digest],
+            digests,
             |write_batch, _, change| {
                 write_batch.shaped(at, self.key, shape, change, self.last);
             },
         );
-        write_batch.packed = record;
     }
 
     /// Returns the bytes for the memtable entry: a reference to the slab, or a plain record if there are no elements.

@@ -6,7 +6,7 @@
 //! - `incremental_delete`: deletes in chunks.
 //! - `trim`: keeps clocks short.
 
-mod finish;
+pub(super) mod finish;
 pub(super) mod incremental_delete;
 pub(crate) mod slab;
 mod trim;

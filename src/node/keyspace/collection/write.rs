@@ -23,6 +23,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::wal::batch::Shape;
+use crate::record::collection::delta::Written;
 use crate::record::collection::{Brief, Element, RunRules, Stood, Value};
 use crate::record::counter::{IntentTag, IntentTags};
 use crate::record::{Collection, Kind};
@@ -31,6 +32,9 @@ use crate::types::planted::{Wrong, inject, is_planted};
 use crate::version::{Dot, Floor, History, mint};
 
 const OPENED_FOR_WRITE: &str = "taken in hand by `change`, and held until the end";
+
+/// A write of up to this many elements keeps their versions for its delta. More would need an allocation.
+const WRITTEN_MAX: usize = 8;
 
 /// A handle for writing one collection. Dropping it stores the collection and stages the delta.
 pub struct Change<'c, 'a> {
@@ -51,8 +55,8 @@ pub struct Change<'c, 'a> {
     has_consumer: bool,
     /// Elements that changed, some perhaps twice.
     changed: SmallVec<[Brief; 5]>,
-    /// The version of the first changed element, if it is a plain one. This saves a lookup.
-    plain: Option<(Dot, Value)>,
+    /// The versions of the first `changed` elements, as long as each change was a plain put. This saves their lookups.
+    written: SmallVec<[Written; WRITTEN_MAX]>,
     /// All changed elements are new.
     adds_only: bool,
     /// The singleton cells that were changed or removed.
@@ -166,15 +170,19 @@ impl Change<'_, '_> {
         };
         let gone = gone(self.has_consumer, &mut self.history);
         let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
-        // The version of an overwritten field also carries its creation time.
-        let is_first =
-            self.has_consumer && self.changed.is_empty() && !collection.keeps_order(kind);
-        let kept = is_first.then(|| value.clone());
-        let stood = collection.put((kind, element), value, mint, settled, gone);
+        let count = self.changed.len();
+        let is_kept = self.has_consumer && count == self.written.len() && count < WRITTEN_MAX;
+        let kept = is_kept.then(|| value.clone());
+        let (stood, created) = collection.put_dated((kind, element), value, mint, settled, gone);
         if let Some(stamp) = locked.backdated {
             collection.backdate((kind, element), stamp);
         } else if let Some(value) = kept.filter(|_| stood != Stood::Counter) {
-            self.plain = Some((mint.dot, value));
+            let dot = mint.dot;
+            self.written.push(Written {
+                dot,
+                created,
+                value,
+            });
         }
         let new = stood == Stood::Nothing;
         self.adds_only &= new;

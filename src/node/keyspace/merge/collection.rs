@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Absorbed, Incoming, NotAbsorbed, translate};
 use crate::node::keyspace::Place;
+use crate::node::keyspace::collection::finish::Settled;
 use crate::node::keyspace::lazy_free::is_large;
 use crate::node::keyspace::locked::Locked;
 use crate::node::storage::wal::batch::Shape;
@@ -80,6 +81,9 @@ impl Locked<'_> {
         {
             return false;
         }
+        if puts.are_overwrites() && self.take_overwrites((place, key), puts) {
+            return true;
+        }
         let (database, me) = (self.database, self.keyspace.actor());
         let element_key = self.keyspace.element_key();
         let partition = self.partition_mut(place.partition);
@@ -109,12 +113,59 @@ impl Locked<'_> {
         }
         let mut encoded = Vec::new();
         if self.stage.has_consumer() {
-            encoded.reserve(512);
-            puts.encode(&collection, &mut encoded);
+            puts.encode(collection.clock(), &mut encoded);
         }
         self.trim_clock(place.partition, &mut collection);
         let (at, shape) = ((place, key, number), Shape::Delta(&encoded));
         self.settle(at, collection, (puts.history.last(), mine), shape);
+        self.detect_rollback(place, ours, puts.history.top(me));
+        true
+    }
+
+    /// Merges new values for the fields of a packed hash, without opening it. Returns false, and changes nothing, if
+    /// [`Puts::overwrite`] does not apply.
+    fn take_overwrites(&mut self, (place, key): (Place, &[u8]), puts: &Puts<'_>) -> bool {
+        let (database, used, now) = (self.database, self.used, self.now);
+        let (token, me) = (place.token, self.keyspace.actor());
+        let (partition, write_batch) = self.partition_and_write_batch(place.partition);
+        let space = partition.space_mut(database);
+        let found = space.table.get(token, key);
+        let Some(found) = found.filter(|it| !it.is(ABSENT) && !space.waiting.has_waiters(key))
+        else {
+            return false;
+        };
+        let mut buffer = std::mem::take(&mut write_batch.packed);
+        let Some(merged) = puts.overwrite(found.record(), &mut buffer) else {
+            write_batch.packed = buffer;
+            return false;
+        };
+        let settled = Settled {
+            place,
+            database,
+            key,
+            number: None,
+            last: puts.history.last(),
+            used,
+            now,
+            mine: found.is(MINE),
+            deadline: None,
+            is_noted: false,
+        };
+        let [old_clock, clock] = &merged.clocks;
+        let (ours, mut delta) = (old_clock.top(me), Vec::new());
+        if write_batch.has_consumer() {
+            puts.encode(clock, &mut delta);
+        }
+        let hashes = &mut space.hashes;
+        let digests = [
+            hashes.digest_with(token, |actors| merged.old_digest(actors)),
+            hashes.digest_with(token, |actors| merged.new_digest(actors)),
+        ];
+        let record = (merged.record, digests);
+        settled.install_packed(space, write_batch, record, Shape::Delta(&delta));
+        drop(merged);
+        write_batch.packed = buffer;
+        self.changed(place, key);
         self.detect_rollback(place, ours, puts.history.top(me));
         true
     }

@@ -216,9 +216,15 @@ pub(in crate::node) fn drop_collection(
 /// Takes a record's deadline out of the index before the record changes.
 #[inline]
 pub(in crate::node) fn unindex(expiring: &mut Deadlines, entry: &Entry, token: Token) {
-    if expiring.is_empty() || !entry.is(entry::COUNTED) {
-        return;
+    if !expiring.is_empty()
+        && entry.is(entry::COUNTED)
+        && record::bare_dot(entry.record()).is_none()
+    {
+        remove_deadline(expiring, entry, token);
     }
+}
+
+fn remove_deadline(expiring: &mut Deadlines, entry: &Entry, token: Token) {
     match record::peek(entry.record()) {
         Ok(Peek::Simple(Simple {
             expiry: Some(at), ..

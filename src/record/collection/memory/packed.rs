@@ -7,6 +7,7 @@
 //! member, a sorted set by score and a list by position.
 
 mod item;
+mod overwrite;
 pub(crate) mod record;
 
 use std::ops::Range;

@@ -40,6 +40,7 @@ impl Value {
     }
 
     /// The bytes of the value. Empty for a score.
+    #[inline]
     pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,

@@ -68,9 +68,10 @@ impl<'a> Puts<'a> {
         reader.is_empty().then_some(puts)
     }
 
-    /// Appends the delta, which `collection` has already merged.
-    pub(crate) fn encode(&self, collection: &Collection, out: &mut Vec<u8>) {
-        let history = delta::history_to_send(collection, &self.history);
+    /// Appends the delta, which a key with this `clock` has already merged.
+    pub(crate) fn encode(&self, clock: &History, out: &mut Vec<u8>) {
+        out.reserve(512);
+        let history = delta::history_to_send(clock, &self.history);
         delta::head(false, history, self.elements.len(), out);
         for element in &self.elements {
             element.encode(self.kind, out);

@@ -27,12 +27,24 @@ impl Collection {
     /// floor below which no other node can still change anything.
     pub fn put(
         &mut self,
+        cell: (Kind, &[u8]),
+        value: Value,
+        mint: Mint,
+        settled: impl FnOnce() -> Floor,
+        gone: impl FnMut(Dot),
+    ) -> Stood {
+        self.put_dated(cell, value, mint, settled, gone).0
+    }
+
+    /// Like [`Self::put`], and also returns the element's creation time.
+    pub(crate) fn put_dated(
+        &mut self,
         (kind, name): (Kind, &[u8]),
         value: Value,
         mint: Mint,
         settled: impl FnOnce() -> Floor,
         mut gone: impl FnMut(Dot),
-    ) -> Stood {
+    ) -> (Stood, Hlc) {
         self.clock.insert(mint.dot.actor, mint.interval());
         let goes = |dot| {
             gone(dot);
@@ -44,20 +56,21 @@ impl Collection {
             Created::At(mint.dot.hlc)
         };
         let value = match self.put_plain((kind, name), false, (mint.dot, created, value), goes) {
-            Ok(stood) => return stood,
+            Ok(dated) => return dated,
             Err(value) => value,
         };
         let created = created.resolve(order::created(&self.versions(kind, name)), mint.dot.hlc);
         let element = Element::new(self.prefix(kind, name), name.into(), mint.dot, value);
         let element = element.created_at(created);
-        match self.place((kind, false), element, gone) {
+        let stood = match self.place((kind, false), element, gone) {
             Some(old) if old.is_counted() => {
                 self.note_seen((kind, name), &old.versions(), mint, &settled());
                 Stood::Counter
             }
             Some(_) => Stood::Value,
             None => Stood::Nothing,
-        }
+        };
+        (stood, created)
     }
 
     /// Sets the `lww` stamp of an element or TTL that was just written. The write must not yet have reached the commit
@@ -73,7 +86,7 @@ impl Collection {
 
     /// The fast path of a write, which updates the element in place with one search. The collection must be fully
     /// loaded, and the element must be missing or have one plain version that `goes` accepts. Otherwise returns the
-    /// value as the error, and changes no element.
+    /// value as the error, and changes no element. The result includes the element's creation time.
     #[inline]
     pub(in crate::record::collection) fn put_plain(
         &mut self,
@@ -81,7 +94,7 @@ impl Collection {
         is_last: bool,
         (dot, created, value): (Dot, Created, Value),
         goes: impl FnOnce(Dot) -> bool,
-    ) -> Result<Stood, Value> {
+    ) -> Result<(Stood, Hlc), Value> {
         if self.stays_packed(kind)
             && let Some(Small { packed, .. }) = &mut self.small
         {
@@ -99,7 +112,7 @@ impl Collection {
                 {
                     self.digest.replace(old.dot, dot.hlc);
                     packed.apply(patch, value.bytes());
-                    return Ok(Stood::Value);
+                    return Ok((Stood::Value, created));
                 }
                 let stood = old.as_ref().map_or(Stood::Nothing, |_| Stood::Value);
                 let replaced = old.map(|(at, old)| {
@@ -110,7 +123,7 @@ impl Collection {
                 value.with_bytes(|value| {
                     packed.put(New::plain(name, value, stamps), replaced, &self.element_key);
                 });
-                return Ok(stood);
+                return Ok((stood, created));
             }
             self.unpack();
         }
@@ -125,7 +138,7 @@ impl Collection {
             part.elements.spot(prefix, name)
         };
         let member = |name: &Brief| (kind == Kind::SortedSet).then(|| name.clone());
-        let (member, before) = match part.elements.at_spot(&spot) {
+        let (member, before, created) = match part.elements.at_spot(&spot) {
             Some(old) if old.is_plain() && goes(old.dot()) => {
                 let before = old.value().score();
                 self.bytes -= old.bytes();
@@ -135,18 +148,18 @@ impl Collection {
                 part.assignments.add(old);
                 self.bytes += old.bytes();
                 self.notes.note(kind, old.shared());
-                (member(old.shared()), Some(before))
+                (member(old.shared()), Some(before), created)
             }
             Some(_) => return Err(value),
             None => {
-                let element = Element::new(prefix, name.into(), dot, value);
-                let element = element.created_at(created.resolve(None, dot.hlc));
+                let created = created.resolve(None, dot.hlc);
+                let element = Element::new(prefix, name.into(), dot, value).created_at(created);
                 self.bytes += element.bytes();
                 self.notes.note(kind, element.shared());
                 let member = member(element.shared());
                 part.assignments.add(&element);
                 part.elements.put(&spot, element);
-                (member, None)
+                (member, None, created)
             }
         };
         self.digest.toggle(dot);
@@ -154,7 +167,7 @@ impl Collection {
             self.index.note(&member, before);
             part.score(member, before, score);
         }
-        Ok(before.map_or(Stood::Nothing, |_| Stood::Value))
+        Ok((before.map_or(Stood::Nothing, |_| Stood::Value), created))
     }
 
     /// Writes an element that probably sorts last, as when copying another collection in order. Returns whether the

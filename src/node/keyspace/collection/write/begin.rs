@@ -119,7 +119,7 @@ impl<'c, 'a> Change<'c, 'a> {
             history: History::default(),
             has_consumer: locked.stage.has_consumer(),
             changed: SmallVec::new(),
-            plain: None,
+            written: SmallVec::new(),
             adds_only: true,
             single: SmallVec::new(),
             touched: false,

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::Change;
+use super::{Change, WRITTEN_MAX};
 use crate::record::collection::delta;
 use crate::record::{Collection, Kind};
 
@@ -16,13 +16,33 @@ impl Change<'_, '_> {
             return Vec::new();
         }
         let mut bytes = Vec::with_capacity(128 + 64 * self.changed.len().min(FEW));
-        if let ([name], [], Some((dot, value))) = (&*self.changed, &*self.single, &self.plain) {
-            let (history, cell) = (&self.history, (self.kind, &**name));
-            value.with_bytes(|value| {
-                delta::encode_put(collection, history, cell, (*dot, value), &mut bytes);
-            });
+        if self.encode_written(collection, &mut bytes) {
+            debug_assert_eq!(bytes, self.looked_up(collection, Vec::new()));
             return bytes;
         }
+        self.looked_up(collection, bytes)
+    }
+
+    /// Encodes a write that has only put distinct elements, from the versions that it has kept. Returns false for any
+    /// other write.
+    fn encode_written(&self, collection: &Collection, out: &mut Vec<u8>) -> bool {
+        if self.written.len() != self.changed.len() || !self.single.is_empty() {
+            return false;
+        }
+        let names = self.changed.iter().map(|name| &**name);
+        let mut cells: SmallVec<[_; WRITTEN_MAX]> = names.zip(&self.written).collect();
+        if !cells.is_sorted_by(|one, next| one.0 < next.0) {
+            cells.sort_unstable_by_key(|(name, _)| *name);
+            if !cells.is_sorted_by(|one, next| one.0 < next.0) {
+                return false;
+            }
+        }
+        delta::encode_written(collection, &self.history, (self.kind, &cells), out);
+        true
+    }
+
+    /// Encodes the changed cells as the collection has them, into the empty `bytes`.
+    fn looked_up(&mut self, collection: &Collection, mut bytes: Vec<u8>) -> Vec<u8> {
         let is_new =
             self.begun && self.adds_only && self.changed.len() == collection.count(self.kind);
         if is_new && self.changed.len() > FEW {

@@ -27,7 +27,7 @@ impl Change<'_, '_> {
     pub(crate) fn put_expiring(&mut self, field: &[u8], value: &[u8], at: Option<WallMs>) {
         self.put_field(field, value);
         if let Some(at) = at {
-            self.plain = None;
+            self.written.clear();
             self.parts().0.attach_deadline(field, at);
         }
     }

@@ -125,6 +125,34 @@ fn a_delta_of_another_node_is_merged_and_counted() {
 }
 
 #[test]
+fn overwrites_of_a_small_hash_are_merged_and_logged() {
+    let [mut a, mut b] = pair();
+    let mut c = Fixture::of(Actor(3), 4, true);
+    for value in ["1", "2", "3", "longer", ""] {
+        a.now.0 += 1;
+        a.run(|l| {
+            let mut change = l.change(b"h", Kind::Hash).expect("a hash");
+            for field in [b"y", b"x"] {
+                change.put_field(field, value.as_bytes());
+            }
+        });
+        pass(&mut a, &mut b);
+        // C gets what B has logged.
+        pass(&mut b, &mut c);
+        let seen = [&mut a, &mut b, &mut c].map(|node| {
+            let actors = node.keyspace.actors.lock().entries().to_vec();
+            let place = node.keyspace.place(b"h");
+            let record = node.run(|l| l.record(b"h")).expect("a hash");
+            let values = record.cells().iter().map(|it| it.versions[0].value.clone());
+            let digest = node.run(|l| l.digest_at(place, b"h", &actors));
+            node.bytes();
+            (values.collect::<Vec<_>>(), digest, node.count())
+        });
+        assert_eq!([&seen[1], &seen[2]], [&seen[0]; 2]);
+    }
+}
+
+#[test]
 fn a_delete_of_a_large_set_keeps_only_unseen_members() {
     for unseen in [false, true] {
         let (mut a, mut b) = (Fixture::new(4, true), Fixture::new(4, true));

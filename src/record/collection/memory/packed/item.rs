@@ -264,13 +264,30 @@ pub(in crate::record::collection) struct Patch {
 impl Packed {
     /// Applies a patch with the value that it was made for.
     #[inline]
+    pub(in crate::record::collection) fn apply(&mut self, patch: Patch, value: &[u8]) {
+        patch.apply(&mut self.bytes, value);
+    }
+}
+
+impl Patch {
+    /// The same patch for an element whose end has moved.
+    #[inline]
+    pub(super) fn moved(self, old_end: usize, new_end: usize) -> Self {
+        Self {
+            value_at: self.value_at + new_end - old_end,
+            hlc_at: self.hlc_at + new_end - old_end,
+            hlc: self.hlc,
+        }
+    }
+
+    #[inline]
     #[allow(
         clippy::indexing_slicing,
         reason = "`Item::patch` has checked both lengths"
     )]
-    pub(in crate::record::collection) fn apply(&mut self, patch: Patch, value: &[u8]) {
-        let (bytes, mut at, mut hlc) = (self.bytes.as_mut_slice(), patch.hlc_at, patch.hlc);
-        bytes[patch.value_at..][..value.len()].copy_from_slice(value);
+    pub(super) fn apply(self, bytes: &mut [u8], value: &[u8]) {
+        let (mut at, mut hlc) = (self.hlc_at, self.hlc);
+        bytes[self.value_at..][..value.len()].copy_from_slice(value);
         while hlc >= 0x80 {
             bytes[at] = hlc as u8 | 0x80;
             (at, hlc) = (at + 1, hlc >> 7);

@@ -41,10 +41,10 @@ pub(in crate::record::collection) struct Header<'a> {
 pub(in crate::record::collection) struct Opened<'a> {
     pub(in crate::record::collection) clock: History,
     pub(in crate::record::collection) single: Vec<Cell>,
-    stored_digest: Option<Digest>,
-    base: Base,
-    len: usize,
-    elements: &'a [u8],
+    pub(super) stored_digest: Option<Digest>,
+    pub(super) base: Base,
+    pub(super) len: usize,
+    pub(super) elements: &'a [u8],
 }
 
 impl Packed {
