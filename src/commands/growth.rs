@@ -28,7 +28,9 @@ pub(super) fn check_elements(
     node: &Node,
     lengths: impl Iterator<Item = usize>,
 ) -> Result<(), CommandError> {
-    Ok(node.check_value(lengths.map(|length| length + ELEMENT_BYTES).sum())?)
+    Ok(node
+        .headroom()
+        .check_value(lengths.map(|length| length + ELEMENT_BYTES).sum())?)
 }
 
 /// What the commands of one script or EXEC have added so far.

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::env::Clock;
 use crate::env::clock::sleep;
 use crate::env::net::resolve;
-use crate::node::status::second_cluster::Sighting;
+use crate::node::status::second_cluster::{Sighting, report_second_cluster};
 use crate::node::storage::retire;
 use crate::node::{Identity, Node};
 use crate::peer::{Class, DialError, HANDSHAKE_TIMEOUT, Local, Secrets, Versions, dial};
@@ -164,7 +164,7 @@ pub(crate) async fn watch_seeds(node: Arc<Node>) {
             let address = probed.address;
             match probed.cluster {
                 Ok(cluster) if cluster != node.cluster => {
-                    node.saw_second_cluster(Sighting::Seed, cluster, &address);
+                    report_second_cluster(&node, Sighting::Seed, cluster, &address);
                     // The seed refuses this handshake, and so learns of the conflict too.
                     let mut member = member.clone();
                     member.secrets.expect_host_of(&probed.seed);

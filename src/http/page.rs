@@ -6,11 +6,11 @@ use crate::acl::{DEFAULT, Reason};
 use crate::commands::Registry;
 use crate::metrics as catalog;
 use crate::metrics::{Metric, Page};
-use crate::node::replication::zone_lag::Lag;
+use crate::node::replication::zone_lag::{Lag, LagMeter};
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::jobs::JobReport;
 use crate::node::status::memory;
-use crate::node::status::obstacles::OBSTACLES;
+use crate::node::status::obstacles::{OBSTACLES, StorageUse};
 use crate::node::status::stats::CommandStats;
 use crate::node::storage::DiskEngine;
 use crate::node::{Node, REDIS_VERSION};
@@ -56,9 +56,7 @@ fn process(node: &Node, page: &mut Page) {
     for it in OBSTACLES {
         page.sample(catalog::BLOCKED, &[it.name], u8::from(it.is_present(node)));
     }
-    let share = node
-        .storage_use()
-        .map(|it| it.used as f64 / it.limit as f64);
+    let share = StorageUse::of(node).map(|it| it.used as f64 / it.limit as f64);
     page.put(catalog::STORAGE_USED, share.unwrap_or(0.0));
     let figures = memory::figures(node);
     let config = node.config.load();
@@ -234,7 +232,10 @@ fn cluster(node: &Node, page: &mut Page) {
 }
 
 fn zone_lag(node: &Node, page: &mut Page) {
-    let (from, mut lags) = (node.routing().own_zone().to_owned(), node.zone_lags());
+    let (from, mut lags) = (
+        node.routing().own_zone().to_owned(),
+        LagMeter::of(node).zone_lags(),
+    );
     // With its own zone, the series exist in every cluster.
     lags.push(Lag {
         zone: from.clone(),

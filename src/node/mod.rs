@@ -33,6 +33,7 @@ pub use bootstrap::{BootError, Part};
 pub use clients::auth_limiter::Guesses;
 pub use control::seat::SeatEvents;
 pub use identity::{Founded, Identity, IdentityError};
+pub(crate) use keyspace::blocked::WaitQueue;
 pub use keyspace::blocked::Waiter;
 pub use keyspace::collection::views::{
     HashView, LexBound, ListView, Scan, ScoreBound, SetView, SortedSetView, scan_reach,
@@ -48,8 +49,9 @@ pub use keyspace::merge::{
 };
 pub use keyspace::policy::{Conflict, Policies, Policy};
 pub use keyspace::prefetch::TOGETHER;
-pub(crate) use keyspace::scan::Select;
+pub(crate) use keyspace::rewrites::BeforeWrite;
 pub use keyspace::scan::{DatabaseSummary, HeldPage, Scanned, Wanted, cursor_at, partition_of};
+pub(crate) use keyspace::scan::{Scanner, Select};
 pub use keyspace::write::Deadline;
 pub use keyspace::{Founding, Keyspace, Place};
 pub use repair::anti_entropy::Hashing;

@@ -11,7 +11,7 @@ use super::partition_sync::{RepairDriver, STEP};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
-use crate::node::control::activation::active_fact;
+use crate::node::control::activation::{activation_report, active_fact};
 use crate::node::status::jobs::Job;
 use crate::node::transaction::{LedgerView, own_actor};
 use crate::protocol::activation::{Basis, Leader, Reports, Step, Task};
@@ -49,7 +49,7 @@ impl ActivationState {
 /// Sends `task` to all members. Returns this node's basis and all reports.
 pub(crate) async fn poll(worker: &Worker, task: Option<Task>) -> (Basis, Reports) {
     let (node, call) = (&worker.node, rpc::Activate::call(&task));
-    let own = node.activation_report(task);
+    let own = activation_report(node, task);
     let (basis, mut calls, mut asked) = (own.basis.clone(), Calls::new(), Vec::new());
     for id in basis.members.iter().filter(|id| **id != node.id) {
         if let Some(to) = node.routing().index_of(*id) {

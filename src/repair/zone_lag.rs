@@ -6,6 +6,7 @@ use super::anti_entropy::may_compare;
 use crate::env::files;
 use crate::node::Node;
 use crate::node::replication::routing_table::RoutingTable;
+use crate::node::replication::zone_lag::LagMeter;
 use crate::protocol::codec;
 use crate::protocol::gc::retirement::Progress;
 use crate::protocol::missed_keys::Effect;
@@ -56,7 +57,7 @@ impl ZoneLagDriver {
             return;
         };
         let at = node.clock.wall();
-        let peers: Vec<_> = node.backlogs(routing).into_iter().collect();
+        let peers: Vec<_> = LagMeter::of(node).backlogs(routing).into_iter().collect();
         let is_behind = peers
             .iter()
             .any(|(_, it)| at.0.saturating_sub(it.since.0) >= BEHIND_MS);
@@ -79,7 +80,7 @@ fn sync_unverified(worker: &Worker, routing: &RoutingTable) {
     if pairs.is_empty() {
         return;
     }
-    let (handoff, backlogs) = (&node.keyspace.handoff, node.backlogs(routing));
+    let (handoff, backlogs) = (&node.keyspace.handoff, LagMeter::of(node).backlogs(routing));
     for (peer, partition) in pairs {
         handoff.note_partition(peer, partition, &mut worker.write_batch.borrow_mut());
         let age = backlogs

@@ -33,7 +33,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::codec::{Malformed, put_numbers};
 use crate::node::clients::message_bus::Bus;
+use crate::node::control::activation::activation_report;
 use crate::node::keyspace::flushdb::{Fixed, Marker};
+use crate::node::repair::gc::retirement::census_answer;
 use crate::node::transaction::Checksum;
 use crate::node::{Locked, Node, WriteBatch};
 use crate::resp::Reply;
@@ -109,8 +111,8 @@ fn serve(
         Request::Floors(it) => {
             Floors::reply(&Raw(gc::known(node, &it.partitions, &it.summaries)), out);
         }
-        Request::Activate(task) => Activate::reply(&node.activation_report(task), out),
-        Request::Census(()) => match node.presence() {
+        Request::Activate(task) => Activate::reply(&activation_report(node, task), out),
+        Request::Census(()) => match census_answer(node) {
             Some(presence) => Census::reply(&presence, out),
             None => out.error("ERR this node is not ready for a census"),
         },

@@ -9,10 +9,16 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::env::clock::sleep;
+use crate::node::clients::isolation::watch_isolation;
 use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::eviction::Room;
 use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
+use crate::node::repair::gc::horizon::HorizonInputs;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::status::history::record_traffic;
+use crate::node::status::obstacles::measure_unevictable;
+use crate::node::status::policy_advice::PolicyAdvisor;
+use crate::node::transaction::LedgerScan;
 use crate::node::{Moment, Node, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::repair::gc::{PERIODS, period_ms};
@@ -149,7 +155,7 @@ impl Own {
             if moment.complete_until() < moment.at {
                 // No other member is left that could have merged an intent.
                 node.keyspace
-                    .end_reservations(&node.abandoned_reservations());
+                    .end_reservations(&LedgerScan::of(node).abandoned_reservations());
             }
             node.keyspace.raise_own_floor(moment.complete_until());
             if !node.routing().alone {
@@ -241,7 +247,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         // a failure.
         let _ = durable.log_own(&moment);
     }
-    node.watch_isolation();
+    watch_isolation(&node);
     loop {
         sleep(STEP).await;
         let looks = steps.is_multiple_of(LOOK_STEPS);
@@ -250,10 +256,10 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         }
         node.look_at_clients();
         node.writes_since_flush();
-        node.record_traffic();
+        record_traffic(&node);
         node.clients.follow_lines();
-        node.watch_isolation();
-        node.watch_policies();
+        watch_isolation(&node);
+        PolicyAdvisor::of(&node).watch();
         node.stats.audit.report_omitted(node.mono_ms());
         announce_sentinel_clients(&worker);
         let now = node.clock.wall();
@@ -276,9 +282,9 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         }
         if steps.is_multiple_of(OWN_STEPS) {
             own.step(&node);
-            node.measure_unevictable();
+            measure_unevictable(&node);
         }
-        node.observe_horizon();
+        HorizonInputs::of(&node).observe();
         node.observe_outage();
         let all_there = calm.have_all_heard(&node);
         let floors = &node.keyspace.floors;

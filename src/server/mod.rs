@@ -50,6 +50,7 @@ pub use startup::{EnterError, Entered, enter, take_part};
 pub(crate) use startup::{check_identity, enter_or_rejoin};
 
 use crate::node::Node;
+use crate::node::clients::tracking::stop_tracking;
 use crate::session::{ClientHandle, Session};
 use crate::types::WallMs;
 
@@ -65,7 +66,7 @@ fn welcome(node: &Node, handle: Arc<ClientHandle>) -> Session {
 /// Unregisters a connection that has ended. Yields in between, because it may have a million subscriptions.
 async fn unregister_connection(node: &Node, session: &mut Session) {
     crate::commands::audit::disconnected(node, session);
-    node.stop_tracking(session);
+    stop_tracking(node, session);
     while unsubscribe_some(node, session) {
         tokio::task::yield_now().await;
     }

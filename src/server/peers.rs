@@ -80,7 +80,7 @@ fn each(
 /// Makes room for the long frame that is arriving, or discards it.
 #[inline]
 fn admit(node: &Node, reader: &mut FrameReader) -> Result<(), Skipped> {
-    let make_room = |buffer: &mut Vec<u8>, missing| node.admit_frame(buffer, missing);
+    let make_room = |buffer: &mut Vec<u8>, missing| node.headroom().admit_frame(buffer, missing);
     reader.admit(make_room).inspect_err(|skipped| {
         tracing::warn!("refused data from another node: {}", skipped.reason);
     })

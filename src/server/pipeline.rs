@@ -323,7 +323,10 @@ impl Pipeline {
             Ok(Progress::Incomplete { missing }) => {
                 self.next_bytes = rest.len() + missing;
                 let (node, bytes) = (&self.worker.node, self.next_bytes);
-                let Err(text) = node.admit_request(&mut self.input, bytes, missing) else {
+                let Err(text) = node
+                    .headroom()
+                    .admit_request(&mut self.input, bytes, missing)
+                else {
                     return Err(Step::Read);
                 };
                 tracing::warn!(client = session.handle.id, "closed a client: {text}");

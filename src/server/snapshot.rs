@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::commands::ring::name;
 use crate::env::clock::sleep;
 use crate::env::{rng, task};
-use crate::node::backup::{Cursor, NO_INSTANT, NO_SNAPSHOT, SILENT_MS};
+use crate::node::backup::{Cursor, NO_INSTANT, NO_SNAPSHOT, SILENT_MS, SnapshotSteps};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause};
 use crate::replication::rpc;
@@ -57,7 +57,7 @@ impl Round {
         }
         let mut local = None;
         if let Some(position) = self.nodes.iter().position(|it| *it == NodeIndex::ME) {
-            local = Some((position, node.snapshot_step(self.id, step).await));
+            local = Some((position, SnapshotSteps::new(node, self.id).run(step).await));
         }
         let mut replies = calls.replies(worker, deadline).await;
         if let Some((position, answer)) = local {

@@ -16,7 +16,8 @@ use crate::control::{
 };
 use crate::env::net::{self, Stream};
 use crate::env::{Clock, service, task};
-use crate::node::status::second_cluster::Sighting;
+use crate::node::status::obstacles::watch_obstacles;
+use crate::node::status::second_cluster::{Sighting, report_second_cluster};
 use crate::node::{Identity, Node, Part};
 use crate::peer::dial::RELAY;
 use crate::peer::{Class, Door};
@@ -122,7 +123,7 @@ pub async fn take_part(
     task::thread("control", run)?;
     let (events, has_users) = events.await.map_err(std::io::Error::other)?;
     hear(node, workers, events, listener);
-    task::local("obstacles", Arc::clone(node).watch_obstacles());
+    task::local("obstacles", watch_obstacles(Arc::clone(node)));
     task::local("seed check", second_cluster::watch_seeds(Arc::clone(node)));
     has_users.await.map_err(std::io::Error::other)
 }
@@ -171,7 +172,7 @@ fn hear(
     let other_cluster = {
         let node = Arc::clone(node);
         move |from: SocketAddr, cluster| {
-            node.saw_second_cluster(Sighting::Caller, cluster, &from.ip().to_string());
+            report_second_cluster(&node, Sighting::Caller, cluster, &from.ip().to_string());
         }
     };
     task::local("peer door", async move {

@@ -15,6 +15,7 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
 use crate::node::clients::tracking::Source;
+use crate::node::clients::tracking::{has_tried_feeds, tracked_peers};
 use crate::node::status::jobs::Job;
 use crate::protocol::tracking::Cursor;
 use crate::replication::rpc;
@@ -38,7 +39,7 @@ pub(super) async fn drive(worker: Rc<Worker>) {
         let viewed = node.viewed.notified();
         let has_clients = tracking.has_clients();
         if has_clients {
-            for peer in node.tracked_peers() {
+            for peer in tracked_peers(node) {
                 tracking.sources.lock().entry(peer).or_insert_with(|| {
                     let source = Arc::default();
                     let run = follow(Rc::clone(&worker), peer, Arc::clone(&source));
@@ -65,7 +66,7 @@ pub(super) async fn drive(worker: Rc<Worker>) {
 async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
     let (node, tracking) = (&worker.node, &worker.node.keyspace.tracking);
     let mut cursor = Cursor::default();
-    while tracking.has_clients() && node.tracked_peers().contains(&peer) {
+    while tracking.has_clients() && tracked_peers(node).contains(&peer) {
         let waiting = std::mem::take(&mut *source.waiting.lock());
         let from = rpc::FeedPosition {
             reader: node.id,
@@ -101,7 +102,7 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
 /// Delays the reply to CLIENT TRACKING ON until every feed has been tried, or for the request timeout.
 pub(super) async fn await_feeds(node: &Node, handle: &ClientHandle) {
     let deadline = node.mono_ms() + node.routing().request_timeout_ms;
-    while !node.has_tried_feeds() && node.mono_ms() < deadline {
+    while !has_tried_feeds(node) && node.mono_ms() < deadline {
         sleep(PAUSE).await;
     }
     handle.with_tracker(|tracker| tracker.is_starting = false);

@@ -21,7 +21,10 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
         .map(|(at, bytes)| at + bytes.len())
         .max()
         .unwrap_or(0);
-    context.node.check_growth(string.len(), furthest)?;
+    context
+        .node
+        .headroom()
+        .check_growth(string.len(), furthest)?;
     for (at, bytes) in windows.changes() {
         context.keys.put_part(key, at, bytes)?;
     }

@@ -4,6 +4,7 @@ use crate::commands::acl::log_out;
 use crate::commands::args::integer;
 use crate::commands::pubsub::write_pending_pushes;
 use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::node::clients::tracking::stop_tracking;
 use crate::resp::{Argv, Protocol};
 use crate::session::{Quorum, ReplyMode};
 use crate::types::Database;
@@ -63,7 +64,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     session.no_touch = false;
     session.quorum = Quorum::default();
     session.quorum_once = None;
-    context.node.stop_tracking(session);
+    stop_tracking(context.node, session);
     log_out(context.node, session);
     let id = session.handle.id;
     for channel in std::mem::take(&mut session.channels) {

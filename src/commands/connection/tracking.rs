@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::node::Node;
+use crate::node::clients::tracking::{has_tried_feeds, start_tracking, stop_tracking};
 use crate::resp::Argv;
 use crate::session::{ClientHandle, Tracker, TrackingMode};
 use crate::types::Printable;
@@ -120,7 +121,7 @@ pub(super) fn client_tracking(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     if !status.take("OFF") {
         return Err(CommandError::Syntax);
     }
-    context.node.stop_tracking(context.session);
+    stop_tracking(context.node, context.session);
     context.reply.ok();
     Ok(Flow::Done)
 }
@@ -135,7 +136,7 @@ fn turn_on(context: &mut Context<'_>, mut options: Options<'_>) -> Outcome {
         options.prefixes.push(b"");
     }
     // The wait only spares the client a null invalidation, which the first read of each feed causes.
-    let waits = present.is_none() && context.session.may_wait() && !node.has_tried_feeds();
+    let waits = present.is_none() && context.session.may_wait() && !has_tried_feeds(node);
     {
         let mut tracker = handle.tracker.lock();
         let tracker = tracker.get_or_insert_default();
@@ -150,7 +151,7 @@ fn turn_on(context: &mut Context<'_>, mut options: Options<'_>) -> Outcome {
             tracker.invalidate(&handle, None);
         }
     }
-    node.start_tracking(context.session);
+    start_tracking(node, context.session);
     if waits {
         return Ok(Flow::Wait(Wait::Tracking));
     }

@@ -16,6 +16,7 @@ use crate::commands::spec::Flag;
 use crate::commands::{Group, Trait, audit, latency_totals, transaction};
 use crate::metrics::Histogram;
 use crate::node::Node;
+use crate::node::status::policy_advice::PolicyAdvisor;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::Call;
 use crate::resp::{Argv, OwnedArgv, Reply};
@@ -87,7 +88,7 @@ fn is_claim(command: &Command, argv: Argv<'_>) -> bool {
 #[cold]
 fn observe(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) {
     if node.monitors.is_sampling() {
-        node.sample_key(command.keys(argv).next(), is_claim(command, argv));
+        PolicyAdvisor::of(node).sample_key(command.keys(argv).next(), is_claim(command, argv));
     }
     // A script counts once for each declared key, because its calls may run on another node.
     if node.monitors.is_counting() && session.script_since_us.is_none() {

@@ -50,9 +50,12 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Err(CommandError::text("ERR Invalid TTL value, must be >= 0"));
     }
     let unpacked = rdb::string::unpacked_length(serialized);
-    context.node.check_value(unpacked.unwrap_or(0))?;
+    context.node.headroom().check_value(unpacked.unwrap_or(0))?;
     let value = payload::Value::read(serialized).map_err(|error| error.to_string())?;
-    context.node.check_value(value.elements_bytes())?;
+    context
+        .node
+        .headroom()
+        .check_value(value.elements_bytes())?;
     match value {
         payload::Value::Stream(_) => check_stream_capability(context.node)?,
         payload::Value::ExpiringHash(..) => {

@@ -174,7 +174,7 @@ fn transfer(
     let here = context.keys.database;
     context.check_sources([from])?;
     if let Some(whole) = context.keys.whole(from)? {
-        context.node.check_value(whole.bytes())?;
+        context.node.headroom().check_value(whole.bytes())?;
         context.keys.database = database;
         let copied = replace || !context.keys.exists(to)?;
         if copied {
@@ -187,7 +187,7 @@ fn transfer(
     let Some(shown) = context.keys.get(from)? else {
         return Ok(false);
     };
-    context.node.check_value(shown.value.len())?;
+    context.node.headroom().check_value(shown.value.len())?;
     let (value, expiry) = (shown.value.to_vec(), shown.expiry);
     context.keys.database = database;
     let copied = if !replace && context.keys.exists(to)? {

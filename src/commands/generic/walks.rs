@@ -7,7 +7,7 @@ use crate::commands::collection::cursor;
 use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
-use crate::node::{Locked, Node, Select, WriteBatch, cursor_at, partition_of};
+use crate::node::{Locked, Node, Scanner, Select, WriteBatch, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Reply};
 use crate::types::{Database, PartitionId, WallMs, slot_of};
@@ -212,8 +212,12 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             found,
         } => {
             let wanted = STEP_KEYS.min(*count);
-            let step =
-                locked.scan_for(Select::Conflicts(prefix), (*cursor, wanted), durable, &mine);
+            let mut scanner = Scanner {
+                locked,
+                durable,
+                mine: &mine,
+            };
+            let step = scanner.step(Select::Conflicts(prefix), *cursor, wanted);
             step.keys.iter().for_each(|(key, _)| found.add(key));
             (*cursor, *count) = (step.cursor, *count - wanted);
             return end_page((*cursor, *count), found, &mine, reply);

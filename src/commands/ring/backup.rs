@@ -6,7 +6,7 @@ use crate::commands::args::Args;
 use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait, Wait};
 use crate::membership::Capability;
 use crate::node::Locked;
-use crate::node::backup::{Ask, Page, RestoreTarget, Restored};
+use crate::node::backup::{Ask, Page, RestoreTarget, Restored, Restorer};
 use crate::resp::{Argv, Reply};
 
 pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -94,8 +94,10 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let restored = match words.as_slice() {
         [key, saved] => node.restore(keys, key, saved),
         [key, copies @ .., _] if ends_with(b"ANEW") => node.write_anew(keys, key, copies),
-        [key, copies @ .., _] if ends_with(b"REPLACE") => node.restore_over(keys, key, copies),
-        [key, saved, _] if ends_with(b"APPEND") => node.restore_elements(keys, key, saved),
+        [key, copies @ .., _] if ends_with(b"REPLACE") => {
+            Restorer::of(node).replace(keys, key, copies)
+        }
+        [key, saved, _] if ends_with(b"APPEND") => Restorer::of(node).append(keys, key, saved),
         [key, saved, _] if ends_with(b"DRYRUN") => RestoreTarget::new(keys, key).preview(saved),
         _ => return Err(CommandError::Syntax),
     };

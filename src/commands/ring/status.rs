@@ -8,6 +8,7 @@ use crate::commands::{Context, Flow, Outcome};
 use crate::node::control::rebalance::{Held, Report, Step};
 use crate::node::repair::hints::Kept;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
+use crate::node::replication::zone_lag::LagMeter;
 use crate::node::status::cluster_stats::is_below_quorum;
 use crate::resp::Argv;
 use crate::types::{NodeId, SLOTS, ShellWord};
@@ -248,13 +249,16 @@ pub(super) fn links(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 
 pub(super) fn lag(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let routing = context.node.shared_routing();
-    let rows = context.node.zone_lags().into_iter().map(|lag| Lag {
-        from: routing.own_zone().to_owned(),
-        to: lag.zone,
-        age_ms: lag.age_ms,
-        bytes: lag.bytes,
-        unverified: lag.is_unverified,
-    });
+    let rows = LagMeter::of(context.node)
+        .zone_lags()
+        .into_iter()
+        .map(|lag| Lag {
+            from: routing.own_zone().to_owned(),
+            to: lag.zone,
+            age_ms: lag.age_ms,
+            bytes: lag.bytes,
+            unverified: lag.is_unverified,
+        });
     rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }

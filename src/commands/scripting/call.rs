@@ -280,7 +280,7 @@ impl Calls<'_, '_> {
         }
         let length = if command.denyoom { argv.span() } else { 0 };
         if self.growth.admit(self.context, (command, argv)).is_err()
-            || self.context.node.check_value(length).is_err()
+            || self.context.node.headroom().check_value(length).is_err()
         {
             return Err(out_of_memory());
         }

@@ -151,7 +151,7 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
         if setting.name == "client.password"
             && !config.client.password_file.is_empty()
-            && context.node.uses_configured_password()
+            && context.node.users.uses_configured_password()
         {
             return Err(failed(
                 "the password comes from client.password_file: change the file and send SIGHUP",

@@ -3,7 +3,7 @@
 use crate::commands::args::Args;
 use crate::commands::collection::{ScanOptions, cursor, looked_up};
 use crate::commands::{Context, Flow, Outcome};
-use crate::node::SetView;
+use crate::node::{BeforeWrite, SetView};
 use crate::record::Kind;
 use crate::resp::Argv;
 use crate::resp::number::parse_i64;
@@ -11,7 +11,7 @@ use crate::resp::number::parse_i64;
 pub(super) fn sadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
-    let before = context.keys.before_write(key);
+    let before = BeforeWrite::of(&mut context.keys, key);
     let mut change = context.keys.change(key, Kind::Set)?;
     let mut new = 0;
     while !args.is_done() {
@@ -19,7 +19,7 @@ pub(super) fn sadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     drop(change);
     if new == 0 {
-        context.keys.changed_nothing(key, before);
+        before.changed_nothing(&mut context.keys, key);
     }
     context.notify_if(new > 0, ('s', "sadd"), key);
     context.reply.integer(new);
@@ -128,10 +128,10 @@ pub(super) fn smove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let is_there = set.contains(member);
     context.keys.members(destination)?;
     if is_there && source != destination {
-        let before = context.keys.before_write(destination);
+        let before = BeforeWrite::of(&mut context.keys, destination);
         let is_new = context.keys.change(destination, Kind::Set)?.add(member);
         if !is_new {
-            context.keys.changed_nothing(destination, before);
+            before.changed_nothing(&mut context.keys, destination);
         }
         context.keys.change(source, Kind::Set)?.remove(member);
         context.notify(('s', "srem"), source);

@@ -160,7 +160,8 @@ pub(super) fn queue(
         return Err(CommandError::text("ERR the transaction is too big"));
     }
     if !commands.is_empty() {
-        node.check_growth(*bytes - owned.size(), *bytes)?;
+        node.headroom()
+            .check_growth(*bytes - owned.size(), *bytes)?;
     }
     commands.push(owned);
     Ok(())

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use crate::commands::args::{Args, double};
 use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::node::Change;
+use crate::node::{BeforeWrite, Change};
 use crate::record::Kind;
 use crate::resp::Argv;
 
@@ -161,7 +161,7 @@ pub(in crate::commands) fn put_all(
     options: Options,
     pairs: &[(f64, &[u8])],
 ) -> Outcome {
-    let before = context.keys.before_write(key);
+    let before = BeforeWrite::of(&mut context.keys, key);
     let mut change = context.keys.change(key, Kind::SortedSet)?;
     let (mut counted, mut last, mut is_changed, mut has_same) = (0, Put::Held, false, false);
     for (score, member) in pairs {
@@ -179,7 +179,7 @@ pub(in crate::commands) fn put_all(
     context.notify_if(is_changed, ('z', event), key);
     // Without an existing member, the write may have deleted an expired key.
     if has_same && !is_changed {
-        context.keys.changed_nothing(key, before);
+        before.changed_nothing(&mut context.keys, key);
     }
     match last {
         _ if !options.increment => context.reply.integer(counted),

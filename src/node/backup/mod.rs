@@ -35,9 +35,9 @@ pub use claims::Claims;
 pub(crate) use merge::{FOLDED, FOLDED_IN_BACKUP, RestoreTarget};
 pub(in crate::node) use preimages::Snapshots;
 pub use restore::Restored;
-pub(crate) use restore::with_scratch;
+pub(crate) use restore::{Restorer, with_scratch};
 pub(crate) use saved_key::{Collector, SavedKey, SavedValue};
-pub(crate) use snapshot::{ClusterSnapshots, Cursor};
+pub(crate) use snapshot::{ClusterSnapshots, Cursor, SnapshotSteps};
 
 use super::Node;
 use super::replication::routing_table::RoutingTable;
@@ -109,14 +109,20 @@ impl Backups {
         let mut all = self.0.lock();
         all.retain(|client, open| is_there(*client) && now.0 < open.asked.0 + SILENT_MS);
     }
+
+    fn check_room(&self) -> Result<(), String> {
+        if self.0.lock().len() >= READINGS_MAX {
+            return Err("TRYAGAIN too many backups are in progress".to_owned());
+        }
+        Ok(())
+    }
 }
 
 impl Node {
     /// Reads a page for a client, on a reader thread. The error is the client's reply.
     pub async fn backup(self: &Arc<Self>, client: u64, ask: Ask) -> Result<Page, String> {
         let node = Arc::clone(self);
-        self.on_reader_thread(move || node.backup_now(client, ask))
-            .await
+        on_reader_thread(self, move || node.backup_now(client, ask)).await
     }
 
     /// Cancels this node's snapshots if their files leave no room for `needed` more bytes under the disk limit. An open
@@ -146,20 +152,6 @@ impl Node {
         false
     }
 
-    /// Runs a job that may read the disk.
-    async fn on_reader_thread<T: Send + 'static>(
-        &self,
-        job: impl FnOnce() -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
-        match &self.durable {
-            Some(durable) => {
-                let done = durable.run_blocking(job).await;
-                done.unwrap_or_else(|| Err("ERR the node is stopping".to_owned()))
-            }
-            None => job(),
-        }
-    }
-
     /// Like [`Self::backup`], on the calling thread.
     pub fn backup_now(&self, client: u64, ask: Ask) -> Result<Page, String> {
         let mut open = match ask {
@@ -168,10 +160,23 @@ impl Node {
                 open.ok_or("ERR this connection has no open backup, or it has timed out")?
             }
             Ask::Partition(id) => {
-                let standing = (self.is_authoritative(id), self.wholeness.lacks(id));
-                self.begin(|| Reading::of_partition(self, id), standing)?
+                self.backups.check_room()?;
+                Open {
+                    vouches: is_authoritative(self, id),
+                    lacks: self.wholeness.lacks(id),
+                    reading: Some(Reading::of_partition(self, id)),
+                    asked: self.clock.wall(),
+                }
             }
-            Ask::Hints => self.begin(|| Reading::of_hints(self), (true, false))?,
+            Ask::Hints => {
+                self.backups.check_room()?;
+                Open {
+                    vouches: true,
+                    lacks: false,
+                    reading: Some(Reading::of_hints(self)),
+                    asked: self.clock.wall(),
+                }
+            }
         };
         let page = match &mut open.reading {
             Some(reading) => reading.page(&self.keyspace),
@@ -185,29 +190,27 @@ impl Node {
         }
         Ok(page)
     }
+}
 
-    fn begin(
-        &self,
-        begin: impl FnOnce() -> Reading,
-        (vouches, lacks): (bool, bool),
-    ) -> Result<Open, String> {
-        if self.backups.0.lock().len() >= READINGS_MAX {
-            return Err("TRYAGAIN too many backups are in progress".to_owned());
+/// Runs a job that may read the disk.
+async fn on_reader_thread<T: Send + 'static>(
+    node: &Node,
+    job: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    match &node.durable {
+        Some(durable) => {
+            let done = durable.run_blocking(job).await;
+            done.unwrap_or_else(|| Err("ERR the node is stopping".to_owned()))
         }
-        Ok(Open {
-            reading: Some(begin()),
-            vouches,
-            lacks,
-            asked: self.clock.wall(),
-        })
+        None => job(),
     }
+}
 
-    /// Whether this copy is authoritative. A seated replica has every acknowledged write (`docs/internals/seats.md`).
-    fn is_authoritative(&self, id: PartitionId) -> bool {
-        let routing: Arc<RoutingTable> = self.shared_routing();
-        let is_seated = matches!(routing.seats.standing(id), Standing::Seated { .. });
-        (routing.alone || is_seated) && !self.wholeness.lacks(id)
-    }
+/// Whether this copy is authoritative. A seated replica has every acknowledged write (`docs/internals/seats.md`).
+fn is_authoritative(node: &Node, id: PartitionId) -> bool {
+    let routing: Arc<RoutingTable> = node.shared_routing();
+    let is_seated = matches!(routing.seats.standing(id), Standing::Seated { .. });
+    (routing.alone || is_seated) && !node.wholeness.lacks(id)
 }
 
 #[cfg(test)]

@@ -37,17 +37,47 @@ impl Node {
         key: &[u8],
         saved: &[u8],
     ) -> Result<Restored, String> {
-        let portable = self.checked(saved)?;
+        Restorer::of(self).merge(keys, key, saved)
+    }
+
+    /// Merges a backup's copies of a key and writes the result as new versions, unless the key exists.
+    pub fn write_anew(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        copies: &[&[u8]],
+    ) -> Result<Restored, String> {
+        if keys.exists(key).map_err(|refusal| refusal.to_string())? {
+            return Ok(Restored::Known);
+        }
+        Restorer::of(self).replace(keys, key, copies)
+    }
+}
+
+/// Writes the records of a backup to locked keys. Each error is the reply.
+#[derive(Clone, Copy)]
+pub(crate) struct Restorer<'n> {
+    node: &'n Node,
+}
+
+impl<'n> Restorer<'n> {
+    pub(crate) fn of(node: &'n Node) -> Self {
+        Self { node }
+    }
+
+    /// See [`Node::restore`].
+    fn merge(self, keys: &mut Locked<'_>, key: &[u8], saved: &[u8]) -> Result<Restored, String> {
+        let portable = self.parse_for_merge(saved)?;
         self.check_capabilities(&portable)?;
         let kept = portable.actors.iter();
-        let kept = kept.map(|actor| self.intern_actor(*actor));
+        let kept = kept.map(|actor| self.node.intern_actor(*actor));
         let actors: Vec<ActorIndex> = kept.collect::<Result<_, _>>()?;
         RestoreTarget::new(keys, key).merge(&portable, &actors)
     }
 
     /// Adds the elements of a record to a key, as new writes.
-    pub(crate) fn restore_elements(
-        &self,
+    pub(crate) fn append(
+        self,
         keys: &mut Locked<'_>,
         key: &[u8],
         saved: &[u8],
@@ -57,7 +87,7 @@ impl Node {
         let record = portable
             .in_table(&mut actors)
             .map_err(|error| format!("ERR {error}"))?;
-        let slice = Collection::from_record(record, 0, *self.keyspace.element_key(), &actors);
+        let slice = Collection::from_record(record, 0, *self.node.keyspace.element_key(), &actors);
         let kind = slice
             .kinds()
             .next()
@@ -78,22 +108,9 @@ impl Node {
         Ok(Restored::Taken)
     }
 
-    /// Merges a backup's copies of a key and writes the result as new versions, unless the key exists.
-    pub fn write_anew(
-        &self,
-        keys: &mut Locked<'_>,
-        key: &[u8],
-        copies: &[&[u8]],
-    ) -> Result<Restored, String> {
-        if keys.exists(key).map_err(|refusal| refusal.to_string())? {
-            return Ok(Restored::Known);
-        }
-        self.restore_over(keys, key, copies)
-    }
-
-    /// Like [`Self::write_anew`], but replaces an existing key.
-    pub(crate) fn restore_over(
-        &self,
+    /// Like [`Node::write_anew`], but replaces an existing key.
+    pub(crate) fn replace(
+        self,
         keys: &mut Locked<'_>,
         key: &[u8],
         copies: &[&[u8]],
@@ -103,7 +120,7 @@ impl Node {
         for copy in &copies {
             self.check_capabilities(copy)?;
             // Advance the clock past the copy if possible. Failure is harmless, because the versions get new dots.
-            let _ = self.advance_clock_to(copy.latest());
+            let _ = self.node.advance_clock_to(copy.latest());
         }
         let copies: Vec<_> = copies
             .into_iter()
@@ -116,25 +133,27 @@ impl Node {
     }
 
     /// Checks that every member supports the features that the record uses: field TTLs and streams.
-    fn check_capabilities(&self, portable: &Portable<'_>) -> Result<(), String> {
+    fn check_capabilities(self, portable: &Portable<'_>) -> Result<(), String> {
         let cells = portable.decoded.cells();
         let fields = cells.iter().filter(|cell| cell.kind == Kind::Hash);
         let mut versions = fields.flat_map(|cell| &cell.versions);
         if versions.any(|it| it.expires(Kind::Hash).is_some() || it.stamp != it.dot.hlc) {
-            self.routing().require(Capability::FieldExpiry)?;
+            self.node.routing().require(Capability::FieldExpiry)?;
         }
         match cells.last() {
-            Some(cell) if cell.kind == Kind::Stream => self.routing().require(Capability::Streams),
+            Some(cell) if cell.kind == Kind::Stream => {
+                self.node.routing().require(Capability::Streams)
+            }
             _ => Ok(()),
         }
     }
 
     /// Parses a record for a merge, and advances the clock to its latest timestamp.
-    fn checked<'a>(&self, saved: &'a [u8]) -> Result<Portable<'a>, String> {
+    fn parse_for_merge<'a>(self, saved: &'a [u8]) -> Result<Portable<'a>, String> {
         let portable = parsed(saved)?;
-        self.keyspace.floors.retirement.note_restored();
+        self.node.keyspace.floors.retirement.note_restored();
         // Future writes of the key must have later timestamps.
-        let reached = self.advance_clock_to(portable.latest());
+        let reached = self.node.advance_clock_to(portable.latest());
         reached.map_err(|_| FUTURE_TIMESTAMP.to_owned())?;
         Ok(portable)
     }

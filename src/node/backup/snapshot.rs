@@ -12,12 +12,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::frozen::{Context, Frozen};
-use super::{OVER_DISK_LIMIT, READINGS_MAX};
+use super::{OVER_DISK_LIMIT, READINGS_MAX, is_authoritative, on_reader_thread};
 use crate::env::clock::sleep;
-use crate::node::Node;
 use crate::node::keyspace::lazy_free::free;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::LedgerView;
+use crate::node::{Keyspace, Node};
 use crate::protocol::seat::Epoch;
 use crate::protocol::snapshot::{Answer, Frame, Step};
 use crate::protocol::transaction::TransactionId;
@@ -106,6 +106,36 @@ impl ClusterSnapshots {
         }
     }
 
+    /// Reads the next page of a frozen partition.
+    fn read_frozen(
+        &self,
+        keyspace: &Keyspace,
+        id: u64,
+        partition: PartitionId,
+    ) -> Result<Answer, String> {
+        let all = &self.open;
+        let frozen = match all.lock().get_mut(&id) {
+            Some(open) if open.is_cancelled => return Err(OVER_DISK_LIMIT.to_owned()),
+            open => open.and_then(|open| open.partitions.remove(&partition)),
+        };
+        let (mut frozen, mut pieces, mut bytes) = (frozen.ok_or(GONE)?, Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some(piece) = frozen.next(keyspace, PAGE_BYTES)?
+        {
+            bytes += size_of_val(&piece) + piece.position.key.len() + piece.record.len();
+            pieces.push(piece);
+        }
+        let has_more = bytes >= PAGE_BYTES;
+        if has_more
+            && let Some(open) = all.lock().get_mut(&id)
+            && !open.is_cancelled
+        {
+            open.partitions.insert(partition, frozen);
+        }
+        let frame = Frame::Pieces { pieces }.encode().into();
+        Ok(Answer::Page { frame, has_more })
+    }
+
     fn end_pause(&self, id: u64) {
         let mut paused_by = self.paused_by.lock();
         if paused_by.take_if(|it| it.0 == id).is_some() {
@@ -118,34 +148,59 @@ impl Node {
     /// Whether writes and the decisions of transactions must wait for a snapshot.
     #[inline]
     pub(crate) fn is_paused_for_snapshot(&self) -> bool {
-        self.has_pause_lease() && !is_planted(Wrong::SnapshotPausesNothing)
+        if is_planted(Wrong::SnapshotPausesNothing) {
+            return false;
+        }
+        has_pause_lease(self)
+    }
+}
+
+#[inline]
+fn has_pause_lease(node: &Node) -> bool {
+    let until = node.snapshots.paused_until.load(Ordering::Acquire);
+    until != 0 && node.mono_ms() < until
+}
+
+fn authoritative_seats(node: &Node) -> Seats {
+    let routing = node.routing();
+    let ids = node
+        .keyspace
+        .partition_ids()
+        .filter(|id| is_authoritative(node, *id));
+    ids.map(|id| (id, routing.seats.promised(id))).collect()
+}
+
+/// This node's part in one snapshot.
+#[derive(Clone, Copy)]
+pub(crate) struct SnapshotSteps<'n> {
+    node: &'n Arc<Node>,
+    id: u64,
+}
+
+impl<'n> SnapshotSteps<'n> {
+    pub(crate) fn new(node: &'n Arc<Node>, id: u64) -> Self {
+        Self { node, id }
     }
 
-    #[inline]
-    fn has_pause_lease(&self) -> bool {
-        let until = self.snapshots.paused_until.load(Ordering::Acquire);
-        until != 0 && self.mono_ms() < until
-    }
-
-    /// Runs one step of the snapshot `id`.
-    pub(crate) async fn snapshot_step(self: &Arc<Self>, id: u64, step: Step) -> Answer {
-        let snapshots = &self.snapshots;
+    /// Runs one step.
+    pub(crate) async fn run(self, step: Step) -> Answer {
+        let (snapshots, id) = (&self.node.snapshots, self.id);
         let answer = match step {
-            Step::Pause { lease_ms } => self.pause_for(id, lease_ms).await,
-            Step::Freeze { decided } => self.freeze_after(id, decided.into_iter().collect()).await,
+            Step::Pause { lease_ms } => self.pause_for(lease_ms).await,
+            Step::Freeze { decided } => self.freeze_after(decided.into_iter().collect()).await,
             Step::Resume => {
-                let seats = self.paused_seats(id);
+                let seats = self.paused_seats();
                 snapshots.end_pause(id);
                 seats.map(|_| Answer::Done)
             }
             Step::Read { partition } => {
-                let node = Arc::clone(self);
-                self.on_reader_thread(move || node.read_frozen(id, partition))
-                    .await
+                let node = Arc::clone(self.node);
+                let read = move || node.snapshots.read_frozen(&node.keyspace, id, partition);
+                on_reader_thread(self.node, read).await
             }
             Step::Renew => {
                 if let Some(open) = snapshots.open.lock().get_mut(&id) {
-                    open.renewed_ms = self.mono_ms();
+                    open.renewed_ms = self.node.mono_ms();
                 }
                 Ok(Answer::Done)
             }
@@ -158,32 +213,23 @@ impl Node {
         answer.unwrap_or_else(|reason| Answer::Refused { reason })
     }
 
-    fn authoritative_seats(&self) -> Seats {
-        let routing = self.routing();
-        let ids = self
-            .keyspace
-            .partition_ids()
-            .filter(|id| self.is_authoritative(*id));
-        ids.map(|id| (id, routing.seats.promised(id))).collect()
-    }
-
     /// Checks that the pause still lasts and that no seat has moved. A single node freezes atomically without a pause.
-    fn paused_seats(&self, id: u64) -> Result<Vec<PartitionId>, String> {
-        let paused_by = self.snapshots.paused_by.lock();
-        let lasts = self.has_pause_lease() || self.routing().alone;
+    fn paused_seats(self) -> Result<Vec<PartitionId>, String> {
+        let paused_by = self.node.snapshots.paused_by.lock();
+        let lasts = has_pause_lease(self.node) || self.node.routing().alone;
         let (_, seats) = paused_by
             .as_ref()
-            .filter(|it| it.0 == id && lasts)
+            .filter(|it| it.0 == self.id && lasts)
             .ok_or(TOO_SLOW)?;
-        if *seats != self.authoritative_seats() {
+        if *seats != authoritative_seats(self.node) {
             return Err("a seat has moved".to_owned());
         }
         Ok(seats.iter().map(|(id, _)| *id).collect())
     }
 
-    fn begin_pause(&self, id: u64, lease_ms: u64) -> Result<(), String> {
+    fn begin_pause(self, lease_ms: u64) -> Result<(), String> {
         // An undelivered hint for a reachable node may hold an acknowledged write that the seat lacks.
-        let (routing, kept) = (self.routing(), self.keyspace.handoff.kept());
+        let (routing, kept) = (self.node.routing(), self.node.keyspace.handoff.kept());
         let mut up = routing.nodes.iter().filter(|it| it.reachable && !it.gone);
         if let Some(owner) = up.find(|it| kept.get(&it.id).is_some_and(|kept| kept.hints > 0)) {
             return Err(format!(
@@ -191,24 +237,27 @@ impl Node {
                 owner.name
             ));
         }
-        let is_full = self.snapshots.count() >= READINGS_MAX;
-        let mut paused_by = self.snapshots.paused_by.lock();
-        if is_full || self.has_pause_lease() {
+        let is_full = self.node.snapshots.count() >= READINGS_MAX;
+        let mut paused_by = self.node.snapshots.paused_by.lock();
+        if is_full || has_pause_lease(self.node) {
             return Err("too many backups are in progress".to_owned());
         }
-        *paused_by = Some((id, self.authoritative_seats()));
-        let until = self.mono_ms().saturating_add(lease_ms);
-        self.snapshots.paused_until.store(until, Ordering::SeqCst);
+        *paused_by = Some((self.id, authoritative_seats(self.node)));
+        let until = self.node.mono_ms().saturating_add(lease_ms);
+        self.node
+            .snapshots
+            .paused_until
+            .store(until, Ordering::SeqCst);
         Ok(())
     }
 
     /// Pauses writes, and reports this node's seats and the decided transactions in their ledgers.
-    async fn pause_for(&self, id: u64, lease_ms: u64) -> Result<Answer, String> {
-        self.begin_pause(id, lease_ms)?;
-        let (seats, mut decided) = (self.paused_seats(id)?, Vec::new());
+    async fn pause_for(self, lease_ms: u64) -> Result<Answer, String> {
+        self.begin_pause(lease_ms)?;
+        let (seats, mut decided) = (self.paused_seats()?, Vec::new());
         // A seat checks the pause under the partition's lock before it stores a decision, so this scan misses none.
         for partition in &seats {
-            for field in self.ledger_fields(id, *partition).await? {
+            for field in self.ledger_fields(*partition).await? {
                 if let Field::Decision { id, .. } = field {
                     decided.push(id);
                 }
@@ -218,8 +267,8 @@ impl Node {
     }
 
     /// The intents and decisions of a ledger, and the commit records that this node has not merged.
-    async fn ledger_fields(&self, id: u64, at: PartitionId) -> Result<Vec<Field>, String> {
-        let keyspace = &self.keyspace;
+    async fn ledger_fields(self, at: PartitionId) -> Result<Vec<Field>, String> {
+        let keyspace = &self.node.keyspace;
         loop {
             {
                 let partition = keyspace.lock_unless_busy(at).map_err(|_| BUSY)?;
@@ -234,54 +283,54 @@ impl Node {
                     return Ok(open.map(|(field, _)| field).collect());
                 }
             }
-            self.paused_seats(id)?;
-            self.load(Database::INTERNAL, keyspace.ledger_key(at)).await;
+            self.paused_seats()?;
+            self.node
+                .load(Database::INTERNAL, keyspace.ledger_key(at))
+                .await;
         }
     }
 
     /// Waits until this node has applied its intents of the `decided` transactions, and then freezes its partitions.
-    async fn freeze_after(
-        &self,
-        id: u64,
-        decided: BTreeSet<TransactionId>,
-    ) -> Result<Answer, String> {
-        let seats = self.paused_seats(id)?;
+    async fn freeze_after(self, decided: BTreeSet<TransactionId>) -> Result<Answer, String> {
+        let seats = self.paused_seats()?;
         let is_awaited = |field: &Field| {
-            (matches!(field, Field::Intent { id } if decided.contains(id))
-                || matches!(field, Field::Record { .. }))
-                && !is_planted(Wrong::SnapshotIgnoresIntents)
+            if is_planted(Wrong::SnapshotIgnoresIntents) {
+                return false;
+            }
+            matches!(field, Field::Intent { id } if decided.contains(id))
+                || matches!(field, Field::Record { .. })
         };
         for partition in &seats {
-            while self
-                .ledger_fields(id, *partition)
-                .await?
-                .iter()
-                .any(is_awaited)
-            {
-                if !self.has_pause_lease() {
+            while self.ledger_fields(*partition).await?.iter().any(is_awaited) {
+                if !has_pause_lease(self.node) {
                     return Err("a decided transaction has not been applied yet".to_owned());
                 }
                 sleep(POLL).await;
             }
         }
-        self.freeze(id, &seats)
+        self.freeze(&seats)
     }
 
     /// Freezes the partitions with all their locks held together, because a command that began before the pause may
     /// write in several of them.
-    fn freeze(&self, id: u64, seats: &[PartitionId]) -> Result<Answer, String> {
-        let locks = seats.iter().map(|at| self.keyspace.lock_unless_busy(*at));
+    fn freeze(self, seats: &[PartitionId]) -> Result<Answer, String> {
+        let locks = seats
+            .iter()
+            .map(|at| self.node.keyspace.lock_unless_busy(*at));
         let mut locks = locks.collect::<Result<Vec<_>, _>>().map_err(|_| BUSY)?;
-        let context = Arc::new(Context::of(&self.keyspace));
+        let context = Arc::new(Context::of(&self.node.keyspace));
         let mut partitions = BTreeMap::new();
         for (at, partition) in seats.iter().zip(&mut locks) {
-            partitions.insert(*at, Frozen::new(self, *at, partition, Arc::clone(&context)));
+            partitions.insert(
+                *at,
+                Frozen::new(self.node, *at, partition, Arc::clone(&context)),
+            );
         }
-        let markers = self.markers().into_iter();
+        let markers = self.node.markers().into_iter();
         drop(locks);
-        let renewed_ms = self.mono_ms();
-        self.snapshots.open.lock().insert(
-            id,
+        let renewed_ms = self.node.mono_ms();
+        self.node.snapshots.open.lock().insert(
+            self.id,
             Open {
                 partitions,
                 renewed_ms,
@@ -293,29 +342,5 @@ impl Node {
         Ok(Answer::Frozen {
             flushes: flushes.collect(),
         })
-    }
-
-    fn read_frozen(&self, id: u64, partition: PartitionId) -> Result<Answer, String> {
-        let all = &self.snapshots.open;
-        let frozen = match all.lock().get_mut(&id) {
-            Some(open) if open.is_cancelled => return Err(OVER_DISK_LIMIT.to_owned()),
-            open => open.and_then(|open| open.partitions.remove(&partition)),
-        };
-        let (mut frozen, mut pieces, mut bytes) = (frozen.ok_or(GONE)?, Vec::new(), 0);
-        while bytes < PAGE_BYTES
-            && let Some(piece) = frozen.next(&self.keyspace, PAGE_BYTES)?
-        {
-            bytes += size_of_val(&piece) + piece.position.key.len() + piece.record.len();
-            pieces.push(piece);
-        }
-        let has_more = bytes >= PAGE_BYTES;
-        if has_more
-            && let Some(open) = all.lock().get_mut(&id)
-            && !open.is_cancelled
-        {
-            open.partitions.insert(partition, frozen);
-        }
-        let frame = Frame::Pieces { pieces }.encode().into();
-        Ok(Answer::Page { frame, has_more })
     }
 }

@@ -38,15 +38,13 @@ impl Drop for Departure {
     }
 }
 
-impl Node {
-    /// After a hold, waits for the clients that left before `own`. Returns at once while writes are still held.
-    pub(crate) async fn give_way_to_departed(&self, own: Option<&Departure>) {
-        for _ in 0..HOLDS_MAX {
-            let first = self.departures.0.lock().front().copied();
-            if first.is_none() || first == own.map(|it| it.client) || self.holds(true, false) {
-                return;
-            }
-            self.hold().await;
+/// After a hold, waits for the clients that left before `own`. Returns at once while writes are still held.
+pub(crate) async fn give_way_to_departed(node: &Node, own: Option<&Departure>) {
+    for _ in 0..HOLDS_MAX {
+        let first = node.departures.0.lock().front().copied();
+        if first.is_none() || first == own.map(|it| it.client) || node.holds(true, false) {
+            return;
         }
+        node.hold().await;
     }
 }

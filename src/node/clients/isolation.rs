@@ -207,24 +207,22 @@ impl Isolation {
     }
 }
 
-impl Node {
-    /// Runs periodically. A node that is cut off disconnects subscribers and blocked clients, which would wait forever.
-    pub(crate) fn watch_isolation(&self) {
-        let closes = self.config.load().client.closes_when_cut_off;
-        self.isolation.closes.store(closes, Relaxed);
-        let is_cut_off = is_cut_off(&self.routing());
-        if !self.isolation.observe(is_cut_off, self.mono_ms()) {
-            return;
-        }
-        if closes {
-            tracing::warn!("cut off from the other members; closing the clients that need them");
-        }
-        for client in self.clients.all() {
-            let can_move = client.is_cluster_client || self.isolation.disconnects(&client);
-            let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
-            if can_move && waits {
-                client.kill();
-            }
+/// Runs periodically. A node that is cut off disconnects subscribers and blocked clients, which would wait forever.
+pub(crate) fn watch_isolation(node: &Node) {
+    let closes = node.config.load().client.closes_when_cut_off;
+    node.isolation.closes.store(closes, Relaxed);
+    let is_cut_off = is_cut_off(&node.routing());
+    if !node.isolation.observe(is_cut_off, node.mono_ms()) {
+        return;
+    }
+    if closes {
+        tracing::warn!("cut off from the other members; closing the clients that need them");
+    }
+    for client in node.clients.all() {
+        let can_move = client.is_cluster_client || node.isolation.disconnects(&client);
+        let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
+        if can_move && waits {
+            client.kill();
         }
     }
 }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::denial_log::DenialLog;
-use crate::acl::{Catalog, DEFAULT, History, User, Version};
+use crate::acl::{Catalog, DEFAULT, History, Passwords, User, Version};
 use crate::env::Clock;
 use crate::membership::{Facts, MAX_VALUE_BYTES, Namespace};
 use crate::node::Node;
@@ -110,6 +110,11 @@ impl Users {
         all.push(Arc::clone(&self.default));
         all.cold_sort_by(|a, b| a.name.cmp(&b.name));
         all
+    }
+
+    /// Whether `client.password` is the default user's password. ACL rules can replace it.
+    pub(crate) fn uses_configured_password(&self) -> bool {
+        self.default.user().passwords == Passwords::Configured
     }
 
     pub(crate) fn reset_stats(&self) {

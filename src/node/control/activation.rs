@@ -140,49 +140,47 @@ impl Activation {
     }
 }
 
-impl Node {
-    /// Answers a poll, which may bring a new task.
-    pub(crate) fn activation_report(&self, task: Option<Task>) -> Report {
-        let (activation, routing) = (&self.facts.activation, self.routing());
-        let (task, is_done) = activation.assign(task);
-        // Read before `is_unsaved`, which the control task sets before it applies a fact.
-        let versions = activation.versions();
-        let mut members: Vec<_> = routing
-            .nodes
-            .iter()
-            .filter(|it| !it.gone)
-            .map(|it| it.id)
-            .collect();
-        members.cold_sort();
-        let obstacles = [
-            (self.durable.is_none(), "has no disk"),
-            (self.facts.is_unsaved(), "cannot save the cluster's state"),
-            (
-                !routing.has_layout() || routing.layout != routing.written,
-                "is changing its layout",
-            ),
-            (
-                !self.wholeness.lacking(&routing).is_empty(),
-                "is rebuilding",
-            ),
-            (
-                self.keyspace.floors.retirement.connected_actors().is_none(),
-                "is still connected to a process that has ended",
-            ),
-        ];
-        let obstacle = obstacles.into_iter().find(|(applies, _)| *applies);
-        Report {
-            actor: own_actor(&self.keyspace),
-            basis: Basis {
-                versions,
-                layout: routing.layout,
-                members,
-            },
-            has_disk: self.durable.is_some(),
-            obstacle: obstacle.map(|(_, text)| text.to_owned()),
-            task,
-            is_done,
-        }
+/// Answers a poll, which may bring a new task.
+pub(crate) fn activation_report(node: &Node, task: Option<Task>) -> Report {
+    let (activation, routing) = (&node.facts.activation, node.routing());
+    let (task, is_done) = activation.assign(task);
+    // Read before `is_unsaved`, which the control task sets before it applies a fact.
+    let versions = activation.versions();
+    let mut members: Vec<_> = routing
+        .nodes
+        .iter()
+        .filter(|it| !it.gone)
+        .map(|it| it.id)
+        .collect();
+    members.cold_sort();
+    let obstacles = [
+        (node.durable.is_none(), "has no disk"),
+        (node.facts.is_unsaved(), "cannot save the cluster's state"),
+        (
+            !routing.has_layout() || routing.layout != routing.written,
+            "is changing its layout",
+        ),
+        (
+            !node.wholeness.lacking(&routing).is_empty(),
+            "is rebuilding",
+        ),
+        (
+            node.keyspace.floors.retirement.connected_actors().is_none(),
+            "is still connected to a process that has ended",
+        ),
+    ];
+    let obstacle = obstacles.into_iter().find(|(applies, _)| *applies);
+    Report {
+        actor: own_actor(&node.keyspace),
+        basis: Basis {
+            versions,
+            layout: routing.layout,
+            members,
+        },
+        has_disk: node.durable.is_some(),
+        obstacle: obstacle.map(|(_, text)| text.to_owned()),
+        task,
+        is_done,
     }
 }
 

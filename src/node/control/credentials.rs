@@ -1,6 +1,5 @@
 //! Reloads the node's certificates and secret files, and tells when the certificates expire.
 
-use crate::acl::Passwords;
 use crate::node::Node;
 use crate::tls::Expiry;
 
@@ -14,7 +13,7 @@ impl Node {
             Ok(false) => {}
             Ok(true) => {
                 if config.client.password != self.config.load().client.password
-                    && !self.uses_configured_password()
+                    && !self.users.uses_configured_password()
                 {
                     tracing::warn!(
                         "the new client.password_file has no effect, because ACL rules have set the default user's \
@@ -30,11 +29,6 @@ impl Node {
                 );
             }
         }
-    }
-
-    /// Whether `client.password` is the default user's password. ACL rules can replace it.
-    pub(crate) fn uses_configured_password(&self) -> bool {
-        self.users.default.user().passwords == Passwords::Configured
     }
 
     /// When the loaded certificates expire. Empty without TLS.

@@ -252,47 +252,48 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Wakes the readers of all streams in a database that is being flushed.
-    pub(in crate::node) fn wake_flushed(&mut self, database: Database) {
-        let (now, mut invited) = (self.now, Vec::new());
-        self.for_each_partition(|_, partition| {
-            let spaces = partition.spaces_mut().filter(|(it, _)| *it == database);
-            for line in spaces.flat_map(|(_, space)| space.waiting.0.values_mut()) {
-                line.signal = None;
-                line.wake_readers(now, &mut invited);
-            }
-        });
-        self.stage.invited.append(&mut invited);
-    }
-
     /// Enters the queue of a locked key, or renews the position. Returns true if the key already has an element.
     /// `renews` means that the client renews periodically, and is removed if it stops.
     pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
-        self.take_place(key, (kind, None), waiter, renews);
-        self.has_elements(key, kind)
+        let mut queue = WaitQueue::of(self, key);
+        queue.join(kind, None, waiter, renews);
+        queue.has_elements(kind)
     }
 
-    /// Like [`Self::enter_line`], but does not read the key, which may be cold.
-    pub(crate) fn take_place(
-        &mut self,
-        key: &[u8],
-        (kind, group): (Kind, Option<Bytes>),
-        waiter: Waiter,
-        renews: bool,
-    ) {
-        let heard = renews.then_some(self.now);
-        self.line_of(key).enter(key, kind, waiter, heard).group = group;
+    /// Leaves the queue, and wakes the next client if elements remain.
+    pub fn leave_line(&mut self, key: &[u8], waiter: Waiter) {
+        WaitQueue::of(self, key).leave(waiter);
+    }
+}
+
+/// The wait queue of a locked key.
+pub(crate) struct WaitQueue<'l, 'a> {
+    locked: &'l mut Locked<'a>,
+    key: &'l [u8],
+}
+
+impl<'l, 'a> WaitQueue<'l, 'a> {
+    pub(crate) fn of(locked: &'l mut Locked<'a>, key: &'l [u8]) -> Self {
+        Self { locked, key }
     }
 
-    /// Whether the clients ahead of `waiter` in the queue will take all elements of a locked key.
-    pub(crate) fn is_behind(&mut self, key: &[u8], kind: Kind, waiter: Waiter) -> bool {
-        let count = match self.collection(key, kind) {
+    /// Like [`Locked::enter_line`], but does not read the key, which may be cold.
+    pub(crate) fn join(&mut self, kind: Kind, group: Option<Bytes>, waiter: Waiter, renews: bool) {
+        let key = self.key;
+        let heard = renews.then_some(self.locked.now);
+        self.waiting().enter(key, kind, waiter, heard).group = group;
+    }
+
+    /// Whether the clients ahead of `waiter` in the queue will take all elements of the key.
+    pub(crate) fn is_behind(&mut self, kind: Kind, waiter: Waiter) -> bool {
+        let key = self.key;
+        let count = match self.locked.collection(key, kind) {
             Ok(Some(collection)) => collection.count(kind),
             _ => return false,
         };
-        let now = self.now;
+        let now = self.locked.now;
         let places = self
-            .line_of(key)
+            .waiting()
             .0
             .get(key)
             .into_iter()
@@ -305,16 +306,22 @@ impl Locked<'_> {
         invited.is_some_and(|at| !is_void(at, now)) && 1 + ahead.take(count).count() >= count
     }
 
-    /// Whether another client is ahead of `waiter` in the queue of a locked key.
-    pub(crate) fn has_earlier(&mut self, key: &[u8], waiter: Waiter) -> bool {
-        let line = self.line_of(key).0.get(key);
+    /// Whether another client is ahead of `waiter` in the queue.
+    pub(crate) fn has_earlier(&mut self, waiter: Waiter) -> bool {
+        let key = self.key;
+        let line = self.waiting().0.get(key);
         line.and_then(|line| line.places.values().next())
             .is_some_and(|first| first.waiter != waiter)
     }
 
-    /// Leaves the queue, and wakes the next client if elements remain.
-    pub fn leave_line(&mut self, key: &[u8], waiter: Waiter) {
-        let left = self.line_of(key).leave(key, waiter);
+    pub(crate) fn has_elements(&mut self, kind: Kind) -> bool {
+        matches!(self.locked.collection(self.key, kind), Ok(Some(_)))
+    }
+
+    /// See [`Locked::leave_line`].
+    fn leave(&mut self, waiter: Waiter) {
+        let key = self.key;
+        let left = self.waiting().leave(key, waiter);
         let takes_turns = |it: &Standing| AWAITED.contains(&it.kind) || it.group.is_some();
         let Some(Standing { kind, group, .. }) = left.filter(takes_turns) else {
             return;
@@ -322,23 +329,36 @@ impl Locked<'_> {
         // An evicted key may have elements, and the woken client will load it. Only a consumer's own read can tell
         // whether its group has more entries, or has been destroyed.
         if group.is_some()
-            || self.has_elements(key, kind)
-            || self.lacks_cells(key, std::iter::empty())
+            || self.has_elements(kind)
+            || self.locked.lacks_cells(key, std::iter::empty())
         {
-            let now = self.now;
-            let next = self.line_of(key).invite(key, (kind, group.as_deref()), now);
-            self.stage.invited.extend(next);
+            let now = self.locked.now;
+            let next = self.waiting().invite(key, (kind, group.as_deref()), now);
+            self.locked.stage.invited.extend(next);
         }
     }
 
-    fn line_of(&mut self, key: &[u8]) -> &mut Waiting {
-        let (partition, database) = (self.place(key).partition, self.database);
-        &mut self.partition_mut(partition).space_mut(database).waiting
+    fn waiting(&mut self) -> &mut Waiting {
+        let (partition, database) = (self.locked.place(self.key).partition, self.locked.database);
+        &mut self
+            .locked
+            .partition_mut(partition)
+            .space_mut(database)
+            .waiting
     }
+}
 
-    pub(crate) fn has_elements(&mut self, key: &[u8], kind: Kind) -> bool {
-        matches!(self.collection(key, kind), Ok(Some(_)))
-    }
+/// Wakes the readers of all streams in a database that is being flushed.
+pub(in crate::node) fn wake_flushed(locked: &mut Locked<'_>, database: Database) {
+    let (now, mut invited) = (locked.now, Vec::new());
+    locked.for_each_partition(|_, partition| {
+        let spaces = partition.spaces_mut().filter(|(it, _)| *it == database);
+        for line in spaces.flat_map(|(_, space)| space.waiting.0.values_mut()) {
+            line.signal = None;
+            line.wake_readers(now, &mut invited);
+        }
+    });
+    locked.stage.invited.append(&mut invited);
 }
 
 #[cfg(test)]
@@ -399,7 +419,7 @@ mod tests {
         push(&mut fixture, 1);
         assert_eq!(invited(&mut fixture), [3]);
         leave(&mut fixture, 3);
-        fixture.run(|l| assert!(l.line_of(KEY).0.is_empty()));
+        fixture.run(|l| assert!(WaitQueue::of(l, KEY).waiting().0.is_empty()));
     }
 
     #[test]
@@ -429,7 +449,10 @@ mod tests {
             |fixture| {
                 fixture.run(|l| {
                     l.lock_all();
-                    l.flush_below(&[(Database(0), crate::version::Floor::default())])
+                    crate::node::keyspace::flushdb::flush_below(
+                        l,
+                        &[(Database(0), crate::version::Floor::default())],
+                    )
                 });
             },
             |fixture| {
@@ -470,8 +493,9 @@ mod tests {
     #[test]
     fn a_new_waiter_does_not_overtake_a_moving_queue() {
         let mut fixture = Fixture::new(4, true);
-        let is_behind =
-            |fixture: &mut Fixture, who| fixture.run(|l| l.is_behind(KEY, Kind::List, client(who)));
+        let is_behind = |fixture: &mut Fixture, who| {
+            fixture.run(|l| WaitQueue::of(l, KEY).is_behind(Kind::List, client(who)))
+        };
         enter(&mut fixture, 1);
         enter(&mut fixture, 2);
         push(&mut fixture, 2);
@@ -532,8 +556,9 @@ mod tests {
         assert_eq!(invited(&mut fixture), [2]);
         let later = WallMs(fixture.now.0 + SILENT_MS);
         fixture.run(|l| {
-            l.line_of(KEY).forget_silent(later, &[]);
-            let left = l.line_of(KEY).0.values();
+            WaitQueue::of(l, KEY).waiting().forget_silent(later, &[]);
+            let mut queue = WaitQueue::of(l, KEY);
+            let left = queue.waiting().0.values();
             let left = left.flat_map(|line| line.places.values());
             assert_eq!(left.map(|one| one.waiter.client).collect::<Vec<_>>(), [2]);
         });

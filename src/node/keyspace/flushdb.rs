@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Place;
+use super::blocked::wake_flushed;
 use super::lazy_free::{free, free_collection};
 use super::partition::Space;
+use super::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Happened};
 use crate::node::storage::wal::commit::LOG_FAILED;
 use crate::node::{Locked, Node};
@@ -115,7 +116,7 @@ impl Node {
         if wanted.is_empty() {
             return Ok(());
         }
-        let left = locked.flush_below(&wanted);
+        let left = flush_below(locked, &wanted);
         if let Some(durable) = &self.durable {
             let databases: Vec<Database> = wanted.iter().map(|(database, _)| *database).collect();
             durable
@@ -141,150 +142,156 @@ impl Node {
     }
 }
 
-impl Locked<'_> {
-    /// Raises the markers of these databases, and deletes all that they cover. The caller has locked all partitions.
-    pub(in crate::node) fn flush_below(&mut self, markers: &[(Database, Floor)]) -> Left {
-        self.keyspace().resets.fetch_add(1, Ordering::Release);
-        self.keyspace().tracking.publish_all();
-        let mut flushed = self.keyspace().flushed.load().as_ref().clone();
-        for (database, floor) in markers {
-            self.wake_flushed(*database);
-            let index = usize::from(database.0);
-            if flushed.len() <= index {
-                flushed.resize(index + 1, Floor::default());
-            }
-            if let Some(marker) = flushed.get_mut(index) {
-                marker.join(floor);
-            }
+/// Raises the markers of these databases, and deletes all that they cover. The caller has locked all partitions.
+pub(in crate::node) fn flush_below(locked: &mut Locked<'_>, markers: &[(Database, Floor)]) -> Left {
+    locked.keyspace().resets.fetch_add(1, Ordering::Release);
+    locked.keyspace().tracking.publish_all();
+    let mut flushed = locked.keyspace().flushed.load().as_ref().clone();
+    for (database, floor) in markers {
+        wake_flushed(locked, *database);
+        let index = usize::from(database.0);
+        if flushed.len() <= index {
+            flushed.resize(index + 1, Floor::default());
         }
-        let flushed = Arc::new(flushed);
-        self.keyspace().flushed.store(Arc::clone(&flushed));
-        observer::tell(|| Happened::Flushed);
-        let before = self.database;
-        let (mut left, mut gone) = (Left::new(), Vec::new());
-        let mut whole = Emptied::of(self.keyspace());
-        for (database, _) in markers {
-            self.database = *database;
-            let marker = flushed.get(usize::from(database.0)).unwrap_or(Floor::NONE);
-            let all_below = self.all_below(marker);
-            for id in self.keyspace().partition_ids() {
-                let space = self.partition_mut(id).space_mut(*database);
-                if all_below.is_some_and(|at| space.newest <= at) {
-                    whole.add(space.empty());
-                    continue;
-                }
-                let keys = self.flush_partition(id, marker, &mut gone);
-                if keys > 0 {
-                    left.push((id, *database, keys));
-                }
-            }
+        if let Some(marker) = flushed.get_mut(index) {
+            marker.join(floor);
         }
-        free(gone);
-        whole.let_go();
-        self.database = before;
-        self.stage.writes += 1;
-        let kept: u64 = left.iter().map(|(.., keys)| keys).sum();
-        tracing::info!(kept, databases = markers.len(), "flushed");
-        left
     }
-
-    /// The time up to which the marker covers every actor. A memtable without later writes is dropped without a scan,
-    /// which would take half a second per million keys.
-    fn all_below(&self, marker: &Floor) -> Option<Hlc> {
-        let actors = self.keyspace().actors.lock().len();
-        let actors = (0..actors).map(|actor| ActorIndex(actor as u32));
-        let covered = actors.map(|actor| marker.get(actor).unwrap_or_default());
-        // For data from before this start, the only known bound is `began`.
-        covered.min().filter(|all| *all >= self.keyspace().began)
-    }
-
-    /// Applies the marker to one database of one partition, and returns the number of surviving keys.
-    fn flush_partition(&mut self, id: PartitionId, marker: &Floor, gone: &mut Vec<Space>) -> u64 {
-        let (database, mut bytes, mut dirty) = (self.database, 0, 0);
-        let mut emptied = self.partition_mut(id).space_mut(database).empty();
-        let actors = self.keyspace().actors.lock().clone();
-        let mut live: Vec<(Token, Box<[u8]>, Record)> = Vec::new();
-        let mut keep = |slot: &Slot, left: Record| {
-            if !left.is_flushed(marker) {
-                live.push((slot.token, slot.entry.key().into(), left));
-            }
-        };
-        let (key, mut stale) = (*self.keyspace().element_key(), false);
-        let mut partial: Vec<(Token, Box<[u8]>, Box<Collection>)> = Vec::new();
-        for slot in emptied.table.iter() {
-            let size = slot.entry.bytes() as isize;
-            bytes += size;
-            dirty += if slot.entry.is(entry::DIRTY) { size } else { 0 };
-            if slot.entry.is(entry::ABSENT | entry::LOADING) {
+    let flushed = Arc::new(flushed);
+    locked.keyspace().flushed.store(Arc::clone(&flushed));
+    observer::tell(|| Happened::Flushed);
+    let before = locked.database;
+    let (mut left, mut gone) = (Left::new(), Vec::new());
+    let mut whole = Emptied::of(locked.keyspace());
+    for (database, _) in markers {
+        locked.database = *database;
+        let marker = flushed.get(usize::from(database.0)).unwrap_or(Floor::NONE);
+        let all_below = all_below(locked.keyspace(), marker);
+        for id in locked.keyspace().partition_ids() {
+            let space = locked.partition_mut(id).space_mut(*database);
+            if all_below.is_some_and(|at| space.newest <= at) {
+                whole.add(space.empty());
                 continue;
             }
-            if let Some(mut collection) = emptied.collections.remove_of(slot.entry.record(), &key) {
-                bytes += collection.settled_bytes() as isize;
-                dirty += collection.dirty_bytes() as isize;
-                stale |= collection.is_kept();
-                if collection.is_below(marker) {
-                    let past = Record::from_parts(collection.clock().clone(), Vec::new());
-                    free_collection(collection);
-                    keep(slot, past);
-                } else if collection.is_partial() {
-                    collection.doubt();
-                    partial.push((slot.token, slot.entry.key().into(), collection));
-                } else {
-                    collection.strip(marker, &actors);
-                    keep(slot, collection.record());
-                }
-            } else if let Some(left) = record::unflushed(slot.entry.record(), marker)
-                && let Ok(left) = record::decode(&left)
-            {
-                keep(slot, left);
+            let keys = flush_partition(locked, id, marker, &mut gone);
+            if keys > 0 {
+                left.push((id, *database, keys));
             }
         }
-        for (token, key, mut collection) in partial {
-            let Some(mut entry) = emptied.table.remove(token, &key) else {
-                continue;
-            };
-            let size = entry.bytes() as isize;
-            bytes -= size + collection.settled_bytes() as isize;
-            dirty -= collection.dirty_bytes() as isize;
-            dirty -= if entry.is(entry::DIRTY) { size } else { 0 };
-            let space = self.partition_mut(id).space_mut(database);
-            if let Some(at) = collection.indexed() {
-                space.expiring.insert((at, token));
-            }
-            space.field_checks.loaded(token, &mut collection);
-            let mark = record::collection_mark(space.collections.add(collection));
-            entry.set_record(mark.len(), |to| to.copy_from_slice(&mark));
-            space.keys += 1;
-            space.table.insert(token, entry);
-        }
-        gone.push(emptied);
-        self.stage.table_bytes -= bytes;
-        self.stage.dirty_bytes -= dirty;
-        // Survivors are stored like writes, so they are logged again after the marker.
-        let fanning = self.stage.fanout.as_mut().map(|fanout| {
-            let on = fanout.on;
-            fanout.on = false;
-            on
-        });
-        for (token, key, record) in &live {
-            let place = Place {
-                partition: id,
-                token: *token,
-            };
-            self.put(place, key, record, record.last(), false);
-        }
-        if let (Some(on), Some(fanout)) = (fanning, &mut self.stage.fanout) {
-            fanout.on = on;
-        }
-        // The marker's log entry already counts the survivors, so drop the counts that `put` has added.
-        self.stage
-            .changes
-            .retain(|change| change.partition != id || change.database != database);
-        let space = self.partition_mut(id).space_mut(database);
-        space.stale |= stale;
-        space.keys
     }
+    free(gone);
+    whole.let_go();
+    locked.database = before;
+    locked.stage.writes += 1;
+    let kept: u64 = left.iter().map(|(.., keys)| keys).sum();
+    tracing::info!(kept, databases = markers.len(), "flushed");
+    left
 }
+
+/// The time up to which the marker covers every actor. A memtable without later writes is dropped without a scan,
+/// which would take half a second per million keys.
+fn all_below(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
+    let actors = keyspace.actors.lock().len();
+    let actors = (0..actors).map(|actor| ActorIndex(actor as u32));
+    let covered = actors.map(|actor| marker.get(actor).unwrap_or_default());
+    // For data from before this start, the only known bound is `began`.
+    covered.min().filter(|all| *all >= keyspace.began)
+}
+
+/// Applies the marker to one database of one partition, and returns the number of surviving keys.
+fn flush_partition(
+    locked: &mut Locked<'_>,
+    id: PartitionId,
+    marker: &Floor,
+    gone: &mut Vec<Space>,
+) -> u64 {
+    let (database, mut bytes, mut dirty) = (locked.database, 0, 0);
+    let mut emptied = locked.partition_mut(id).space_mut(database).empty();
+    let actors = locked.keyspace().actors.lock().clone();
+    let mut live: Vec<(Token, Box<[u8]>, Record)> = Vec::new();
+    let mut keep = |slot: &Slot, left: Record| {
+        if !left.is_flushed(marker) {
+            live.push((slot.token, slot.entry.key().into(), left));
+        }
+    };
+    let (key, mut stale) = (*locked.keyspace().element_key(), false);
+    let mut partial: Vec<(Token, Box<[u8]>, Box<Collection>)> = Vec::new();
+    for slot in emptied.table.iter() {
+        let size = slot.entry.bytes() as isize;
+        bytes += size;
+        dirty += if slot.entry.is(entry::DIRTY) { size } else { 0 };
+        if slot.entry.is(entry::ABSENT | entry::LOADING) {
+            continue;
+        }
+        if let Some(mut collection) = emptied.collections.remove_of(slot.entry.record(), &key) {
+            bytes += collection.settled_bytes() as isize;
+            dirty += collection.dirty_bytes() as isize;
+            stale |= collection.is_kept();
+            if collection.is_below(marker) {
+                let past = Record::from_parts(collection.clock().clone(), Vec::new());
+                free_collection(collection);
+                keep(slot, past);
+            } else if collection.is_partial() {
+                collection.doubt();
+                partial.push((slot.token, slot.entry.key().into(), collection));
+            } else {
+                collection.strip(marker, &actors);
+                keep(slot, collection.record());
+            }
+        } else if let Some(left) = record::unflushed(slot.entry.record(), marker)
+            && let Ok(left) = record::decode(&left)
+        {
+            keep(slot, left);
+        }
+    }
+    for (token, key, mut collection) in partial {
+        let Some(mut entry) = emptied.table.remove(token, &key) else {
+            continue;
+        };
+        let size = entry.bytes() as isize;
+        bytes -= size + collection.settled_bytes() as isize;
+        dirty -= collection.dirty_bytes() as isize;
+        dirty -= if entry.is(entry::DIRTY) { size } else { 0 };
+        let space = locked.partition_mut(id).space_mut(database);
+        if let Some(at) = collection.indexed() {
+            space.expiring.insert((at, token));
+        }
+        space.field_checks.loaded(token, &mut collection);
+        let mark = record::collection_mark(space.collections.add(collection));
+        entry.set_record(mark.len(), |to| to.copy_from_slice(&mark));
+        space.keys += 1;
+        space.table.insert(token, entry);
+    }
+    gone.push(emptied);
+    locked.stage.table_bytes -= bytes;
+    locked.stage.dirty_bytes -= dirty;
+    // Survivors are stored like writes, so they are logged again after the marker.
+    let fanning = locked.stage.fanout.as_mut().map(|fanout| {
+        let on = fanout.on;
+        fanout.on = false;
+        on
+    });
+    for (token, key, record) in &live {
+        let place = Place {
+            partition: id,
+            token: *token,
+        };
+        locked.put(place, key, record, record.last(), false);
+    }
+    if let (Some(on), Some(fanout)) = (fanning, &mut locked.stage.fanout) {
+        fanout.on = on;
+    }
+    // The marker's log entry already counts the survivors, so drop the counts that `put` has added.
+    locked
+        .stage
+        .changes
+        .retain(|change| change.partition != id || change.database != database);
+    let space = locked.partition_mut(id).space_mut(database);
+    space.stale |= stale;
+    space.keys
+}
+
+impl Locked<'_> {}
 
 #[cfg(test)]
 mod tests {
@@ -359,7 +366,7 @@ mod tests {
         add(&mut fixture, "new");
         let me = fixture.keyspace.actor();
         let marker: Floor = [(me, at)].into_iter().collect();
-        fixture.run(|l| l.flush_below(&[(Database(0), marker)]));
+        fixture.run(|l| flush_below(l, &[(Database(0), marker)]));
         let members: Vec<Vec<u8>> = fixture.run(|l| {
             let set = l.members(b"s").expect("a set").expect("it lives");
             set.iter().map(<[u8]>::to_vec).collect()
@@ -381,7 +388,7 @@ mod tests {
             partition.space_mut(Database(0)).newest = at;
         });
         let marker: Floor = [(fixture.keyspace.actor(), at)].into_iter().collect();
-        fixture.run(|l| l.flush_below(&[(Database(0), marker)]));
+        fixture.run(|l| flush_below(l, &[(Database(0), marker)]));
         assert_eq!(fixture.count(), 0);
     }
 
@@ -394,13 +401,13 @@ mod tests {
         fixture.set("new", "2", Some(1_000));
         let me = fixture.keyspace.actor();
         let marker: Floor = [(me, at)].into_iter().collect();
-        let left = fixture.run(|l| l.flush_below(&[(Database(0), marker.clone())]));
+        let left = fixture.run(|l| flush_below(l, &[(Database(0), marker.clone())]));
         assert!(!fixture.exists("old") && fixture.exists("new"));
         assert_eq!(left.iter().map(|(.., keys)| keys).sum::<u64>(), 1);
         assert_eq!(fixture.count(), 1);
         fixture.bytes();
         // Applying the marker again changes nothing.
-        fixture.run(|l| l.flush_below(&[(Database(0), marker)]));
+        fixture.run(|l| flush_below(l, &[(Database(0), marker)]));
         assert!(fixture.exists("new"));
     }
 }

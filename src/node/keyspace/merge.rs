@@ -17,6 +17,7 @@ use super::collection::slab::Collections;
 use super::lazy_free::is_large;
 use super::locked::Locked;
 use super::partition::Known;
+use crate::node::keyspace::write::{Trimmer, merge_plain};
 use crate::record::collection::packed_digest;
 use crate::record::{self, CodecError, Collection, Peek, Record, Simple};
 use crate::store::table::entry;
@@ -225,7 +226,7 @@ impl Locked<'_> {
         incoming: &Incoming<'_>,
         mine: bool,
     ) -> Result<Absorbed, NotAbsorbed> {
-        if let Some(absorbed) = self.merge_plain(incoming, mine)? {
+        if let Some(absorbed) = merge_plain(self, incoming, mine)? {
             return Ok(absorbed);
         }
         self.stage.ahead.discard_record(incoming.record);
@@ -259,7 +260,7 @@ impl Locked<'_> {
         if ours.live_siblings(self.now).count() > siblings {
             self.note_received_sibling(key);
         }
-        self.trim(place, &mut ours, &before);
+        Trimmer::at(self, place).trim(&mut ours, &before);
         let hidden = !adds && self.is_shadowed(&arrived, &ours);
         self.put(place, key, &ours, ours.last(), mine);
         Ok(Absorbed::Changed { hidden })

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Keyspace;
 use super::locked::{Locked, Refusal};
 use crate::datatypes::string::parse_integer;
+use crate::node::keyspace::write::Trimmer;
 use crate::record::{self, Cell, Counts, Kind, Peek, Record, Version};
 use crate::types::WallMs;
 use crate::version::{Dot, lww_order};
@@ -153,7 +154,7 @@ impl Locked<'_> {
             let expiry = record.clone().into_read().last_expiry_of_siblings(self.now);
             let mint = self.mint_for(place, key, record.history());
             record.rebase(mint, total, expiry);
-            self.trim(place, &mut record, &seen);
+            Trimmer::at(self, place).trim(&mut record, &seen);
             self.put_record(place, key, &record, mint.dot.hlc);
         }
         Ok(())

@@ -34,7 +34,7 @@ pub(super) mod partition;
 pub(super) mod policy;
 pub(super) mod prefetch;
 mod repeats;
-mod rewrites;
+pub(super) mod rewrites;
 pub(super) mod scan;
 mod sums;
 pub(super) mod write;

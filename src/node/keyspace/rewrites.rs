@@ -34,34 +34,10 @@ pub(crate) struct BeforeWrite {
 }
 
 impl Locked<'_> {
-    #[inline]
-    fn alias(&mut self, key: &[u8]) -> Option<Alias> {
-        let place = self.place(key);
-        let space = self.partition(place.partition).space(self.database)?;
-        let mut aliases = space.watches.0.iter();
-        aliases.find(|alias| alias.token == place.token).copied()
-    }
-
-    fn set_alias(&mut self, key: &[u8], shown: u64) {
-        let (exact, place, database) =
-            (self.exact_fingerprint(key), self.place(key), self.database);
-        let space = self.partition_mut(place.partition).space_mut(database);
-        let (aliases, token) = (&mut space.watches.0, place.token);
-        aliases.retain(|alias| alias.token != token);
-        if aliases.len() == WATCHED_MAX {
-            aliases.pop_front();
-        }
-        aliases.push_back(Alias {
-            token,
-            exact,
-            shown,
-        });
-    }
-
     /// The fingerprint that WATCH compares with [`is_as_it_was`](super::inspect::is_as_it_was).
     pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
         let exact = self.exact_fingerprint(key);
-        let alias = self.alias(key).filter(|alias| alias.exact == exact);
+        let alias = alias(self, key).filter(|alias| alias.exact == exact);
         alias.map_or(exact, |alias| alias.shown)
     }
 
@@ -69,29 +45,58 @@ impl Locked<'_> {
     pub(crate) fn watch(&mut self, key: &[u8]) -> u64 {
         let (shown, place) = (self.fingerprint(key), self.place(key));
         if self.collection_at(place, key).is_some() {
-            self.set_alias(key, shown);
+            set_alias(self, key, shown);
         }
         shown
     }
+}
 
+impl BeforeWrite {
     /// Call this before a write that may change nothing.
     #[inline]
-    pub(crate) fn before_write(&mut self, key: &[u8]) -> BeforeWrite {
-        BeforeWrite {
-            fingerprint: self.alias(key).map(|_| self.fingerprint(key)),
-            notices: self.stage.notices.mark(),
+    pub(crate) fn of(locked: &mut Locked<'_>, key: &[u8]) -> Self {
+        Self {
+            fingerprint: alias(locked, key).map(|_| locked.fingerprint(key)),
+            notices: locked.stage.notices.mark(),
         }
     }
 
-    /// Hides the write since `before` from WATCH and tracking clients, because it has changed nothing visible.
+    /// Hides the write from WATCH and tracking clients, because it has changed nothing visible.
     #[inline]
-    pub(crate) fn changed_nothing(&mut self, key: &[u8], before: BeforeWrite) {
-        if let Some(captured) = &mut self.stage.captured {
+    pub(crate) fn changed_nothing(self, locked: &mut Locked<'_>, key: &[u8]) {
+        if let Some(captured) = &mut locked.stage.captured {
             captured.silence_last();
         }
-        self.stage.notices.withdraw(before.notices);
-        if let Some(shown) = before.fingerprint {
-            self.set_alias(key, shown);
+        locked.stage.notices.withdraw(self.notices);
+        if let Some(shown) = self.fingerprint {
+            set_alias(locked, key, shown);
         }
     }
+}
+
+#[inline]
+fn alias(locked: &mut Locked<'_>, key: &[u8]) -> Option<Alias> {
+    let place = locked.place(key);
+    let space = locked.partition(place.partition).space(locked.database)?;
+    let mut aliases = space.watches.0.iter();
+    aliases.find(|alias| alias.token == place.token).copied()
+}
+
+fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
+    let (exact, place, database) = (
+        locked.exact_fingerprint(key),
+        locked.place(key),
+        locked.database,
+    );
+    let space = locked.partition_mut(place.partition).space_mut(database);
+    let (aliases, token) = (&mut space.watches.0, place.token);
+    aliases.retain(|alias| alias.token != token);
+    if aliases.len() == WATCHED_MAX {
+        aliases.pop_front();
+    }
+    aliases.push_back(Alias {
+        token,
+        exact,
+        shown,
+    });
 }

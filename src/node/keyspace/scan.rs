@@ -18,6 +18,7 @@ pub(in crate::node) use stored::{Where, stored};
 use std::collections::BTreeSet;
 
 use super::Place;
+use super::blocked::wake_flushed;
 use super::flushdb::reclaim::Emptied;
 use super::locked::Locked;
 use crate::env::rng::Sampler;
@@ -116,107 +117,12 @@ impl Locked<'_> {
         durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Scanned {
-        self.scan_for(Select::Live, (cursor, count), durable, mine)
-    }
-
-    /// [`Self::scan_of`] for the keys that `select` names.
-    pub(crate) fn scan_for(
-        &mut self,
-        select: Select<'_>,
-        (cursor, count): (u64, usize),
-        durable: Option<&DiskEngine>,
-        mine: &dyn Fn(PartitionId) -> bool,
-    ) -> Scanned {
-        let (mut id, mut from) = place_of(cursor);
-        let mut keys = Vec::new();
-        let partitions = self.keyspace().partition_count();
-        let mut left = count
-            .saturating_mul(LOOKED_PER_KEY)
-            .max(select.min_examined());
-        while id.0 < partitions {
-            if !mine(id) {
-                return Scanned {
-                    cursor: cursor_of(id, from),
-                    keys,
-                };
-            }
-            let query = RangeQuery {
-                select,
-                id,
-                from,
-                wanted: count.saturating_sub(keys.len()).max(1),
-                left,
-            };
-            let stretch = self.stretch(&query, durable);
-            left = left.saturating_sub(stretch.looked);
-            let mut last = None;
-            for (token, key, kind) in stretch.keys {
-                let group = token.0 >> (64 - TOKEN_BITS);
-                if keys.len() >= count && last != Some(group) {
-                    return Scanned {
-                        cursor: cursor_of(id, token),
-                        keys,
-                    };
-                }
-                last = Some(group);
-                keys.push((key, kind));
-            }
-            (id, from) = match stretch.end {
-                Some(end) => (id, end),
-                None => (PartitionId(id.0 + 1), Token(0)),
-            };
-            if (keys.len() >= count || left == 0) && id.0 < partitions {
-                return Scanned {
-                    cursor: cursor_of(id, from),
-                    keys,
-                };
-            }
-        }
-        Scanned { cursor: 0, keys }
-    }
-
-    /// One memtable page from a token on, joined with the cold keys in its range. The tree is opened after the memtable
-    /// is read, so a key that moves between them is not missed.
-    fn stretch(&mut self, query: &RangeQuery<'_>, durable: Option<&DiskEngine>) -> Stretch {
-        let (select, id, from) = (query.select, query.id, query.from);
-        let (database, now, keyspace) = (self.database, self.now, self.keyspace());
-        let (mut known, mut end, complete, mut looked) = self.with_partition(id, |partition| {
-            let Some(space) = partition.space(database) else {
-                return (Vec::new(), None, partition.complete, 0);
-            };
-            // Warming may have marked the partition complete while one key is still loading.
-            let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
-            let complete = partition.complete && !space.table.page(from).any(is_loading);
-            let (mut known, mut looked) = (Vec::new(), 0);
-            // A key that is being loaded is still in the tree, and only there.
-            for slot in space.table.page(from).filter(|slot| !is_loading(slot)) {
-                looked += 1;
-                let kind = select.in_table((keyspace, space), &slot.entry, now);
-                // An entry that is not selected still hides its older record in the tree.
-                if kind.is_some() || !complete {
-                    known.push((slot.token, slot.entry.key().to_vec(), kind));
-                }
-            }
-            (known, space.table.page_end(from), complete, looked)
-        });
-        let mut keys = Vec::new();
-        if let Some(durable) = durable.filter(|_| !complete) {
-            let hot: BTreeSet<&[u8]> = known.iter().map(|(_, key, _)| key.as_slice()).collect();
-            let cold = cold::cold_keys(self, durable, query, end, &hot);
-            if let Some(stopped) = cold.end {
-                end = Some(stopped);
-                known.retain(|(token, _, _)| *token < stopped);
-            }
-            keys = cold.keys;
-            looked += cold.looked;
-        }
-        keys.extend(
-            known
-                .into_iter()
-                .filter_map(|(token, key, kind)| Some((token, key, kind?))),
-        );
-        keys.sort_unstable();
-        Stretch { keys, end, looked }
+        let mut scanner = Scanner {
+            locked: self,
+            durable,
+            mine,
+        };
+        scanner.step(Select::Live, cursor, count)
     }
 
     /// A random key of the partitions that `mine` accepts. Samples random pages first, and falls back to a scan.
@@ -226,70 +132,14 @@ impl Locked<'_> {
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Option<Vec<u8>> {
         let mut sampler = std::mem::replace(&mut self.stage.sampler, Sampler::seeded(0));
-        let found = self.sampled_key(&mut sampler, durable, mine);
+        let mut scanner = Scanner {
+            locked: self,
+            durable,
+            mine,
+        };
+        let found = scanner.sampled_key(&mut sampler);
         self.stage.sampler = sampler;
         found
-    }
-
-    fn sampled_key(
-        &mut self,
-        sampler: &mut Sampler,
-        durable: Option<&DiskEngine>,
-        mine: &dyn Fn(PartitionId) -> bool,
-    ) -> Option<Vec<u8>> {
-        const TRIES: usize = 100;
-        let (database, now, keyspace) = (self.database, self.now, self.keyspace());
-        let partitions = usize::from(self.keyspace().partition_count());
-        for _ in 0..TRIES {
-            let id = PartitionId(sampler.below(partitions) as u16);
-            let choice = sampler.bits();
-            if !mine(id) {
-                continue;
-            }
-            let found = self.with_partition(id, |partition| {
-                let space = partition.space(database)?;
-                let live: Vec<_> = space
-                    .table
-                    .sample_page(choice)
-                    .filter(|slot| {
-                        Select::Live
-                            .in_table((keyspace, space), &slot.entry, now)
-                            .is_some()
-                    })
-                    .collect();
-                let index = ((u128::from(choice) * live.len() as u128) >> 64) as usize;
-                live.get(index).map(|slot| slot.entry.key().to_vec())
-            });
-            if found.is_some() {
-                return found;
-            }
-        }
-        let start = cursor_of(PartitionId(sampler.below(partitions) as u16), Token(0));
-        let found = self.first_key(start, durable, mine);
-        found.or_else(|| self.first_key(0, durable, mine))
-    }
-
-    fn first_key(
-        &mut self,
-        mut cursor: u64,
-        durable: Option<&DiskEngine>,
-        mine: &dyn Fn(PartitionId) -> bool,
-    ) -> Option<Vec<u8>> {
-        loop {
-            let step = self.scan_of(cursor, 1, durable, mine);
-            if step.cursor == 0 || !step.keys.is_empty() {
-                return step.keys.into_iter().next().map(|(key, _)| key);
-            }
-            cursor = step.cursor;
-            let (id, _) = place_of(cursor);
-            if !mine(id) {
-                let next = PartitionId(id.0 + 1);
-                if next.0 >= self.keyspace().partition_count() {
-                    return None;
-                }
-                cursor = cursor_of(next, Token(0));
-            }
-        }
     }
 
     /// Keys and deadlines of every database that has any.
@@ -355,12 +205,177 @@ impl Locked<'_> {
         });
         keyspace.tracking.publish_all();
         for database in databases {
-            self.wake_flushed(*database);
+            wake_flushed(self, *database);
         }
         let keys = emptied.keys();
         emptied.let_go();
         self.stage.writes += 1;
         tracing::info!(keys, databases = databases.len(), "flushed");
+    }
+}
+
+/// Searches the keys of the selected database, in memory and on disk.
+pub(crate) struct Scanner<'l, 'a> {
+    pub(crate) locked: &'l mut Locked<'a>,
+    /// Where the cold keys are. Reading them may block.
+    pub(crate) durable: Option<&'l DiskEngine>,
+    /// Accepts the partitions to search.
+    pub(crate) mine: &'l dyn Fn(PartitionId) -> bool,
+}
+
+impl Scanner<'_, '_> {
+    /// [`Locked::scan_of`] for the keys that `select` names.
+    pub(crate) fn step(&mut self, select: Select<'_>, cursor: u64, count: usize) -> Scanned {
+        let (mut id, mut from) = place_of(cursor);
+        let mut keys = Vec::new();
+        let partitions = self.locked.keyspace().partition_count();
+        let mut left = count
+            .saturating_mul(LOOKED_PER_KEY)
+            .max(select.min_examined());
+        while id.0 < partitions {
+            if !(self.mine)(id) {
+                return Scanned {
+                    cursor: cursor_of(id, from),
+                    keys,
+                };
+            }
+            let query = RangeQuery {
+                select,
+                id,
+                from,
+                wanted: count.saturating_sub(keys.len()).max(1),
+                left,
+            };
+            let stretch = self.stretch(&query);
+            left = left.saturating_sub(stretch.looked);
+            let mut last = None;
+            for (token, key, kind) in stretch.keys {
+                let group = token.0 >> (64 - TOKEN_BITS);
+                if keys.len() >= count && last != Some(group) {
+                    return Scanned {
+                        cursor: cursor_of(id, token),
+                        keys,
+                    };
+                }
+                last = Some(group);
+                keys.push((key, kind));
+            }
+            (id, from) = match stretch.end {
+                Some(end) => (id, end),
+                None => (PartitionId(id.0 + 1), Token(0)),
+            };
+            if (keys.len() >= count || left == 0) && id.0 < partitions {
+                return Scanned {
+                    cursor: cursor_of(id, from),
+                    keys,
+                };
+            }
+        }
+        Scanned { cursor: 0, keys }
+    }
+
+    /// One memtable page from a token on, joined with the cold keys in its range. The tree is opened after the memtable
+    /// is read, so a key that moves between them is not missed.
+    fn stretch(&mut self, query: &RangeQuery<'_>) -> Stretch {
+        let (select, id, from) = (query.select, query.id, query.from);
+        let (database, now, keyspace) = (
+            self.locked.database,
+            self.locked.now,
+            self.locked.keyspace(),
+        );
+        let (mut known, mut end, complete, mut looked) =
+            self.locked.with_partition(id, |partition| {
+                let Some(space) = partition.space(database) else {
+                    return (Vec::new(), None, partition.complete, 0);
+                };
+                // Warming may have marked the partition complete while one key is still loading.
+                let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
+                let complete = partition.complete && !space.table.page(from).any(is_loading);
+                let (mut known, mut looked) = (Vec::new(), 0);
+                // A key that is being loaded is still in the tree, and only there.
+                for slot in space.table.page(from).filter(|slot| !is_loading(slot)) {
+                    looked += 1;
+                    let kind = select.in_table((keyspace, space), &slot.entry, now);
+                    // An entry that is not selected still hides its older record in the tree.
+                    if kind.is_some() || !complete {
+                        known.push((slot.token, slot.entry.key().to_vec(), kind));
+                    }
+                }
+                (known, space.table.page_end(from), complete, looked)
+            });
+        let mut keys = Vec::new();
+        if let Some(durable) = self.durable.filter(|_| !complete) {
+            let hot: BTreeSet<&[u8]> = known.iter().map(|(_, key, _)| key.as_slice()).collect();
+            let cold = cold::cold_keys(self.locked, durable, query, end, &hot);
+            if let Some(stopped) = cold.end {
+                end = Some(stopped);
+                known.retain(|(token, _, _)| *token < stopped);
+            }
+            keys = cold.keys;
+            looked += cold.looked;
+        }
+        keys.extend(
+            known
+                .into_iter()
+                .filter_map(|(token, key, kind)| Some((token, key, kind?))),
+        );
+        keys.sort_unstable();
+        Stretch { keys, end, looked }
+    }
+
+    fn sampled_key(&mut self, sampler: &mut Sampler) -> Option<Vec<u8>> {
+        const TRIES: usize = 100;
+        let (database, now, keyspace) = (
+            self.locked.database,
+            self.locked.now,
+            self.locked.keyspace(),
+        );
+        let partitions = usize::from(self.locked.keyspace().partition_count());
+        for _ in 0..TRIES {
+            let id = PartitionId(sampler.below(partitions) as u16);
+            let choice = sampler.bits();
+            if !(self.mine)(id) {
+                continue;
+            }
+            let found = self.locked.with_partition(id, |partition| {
+                let space = partition.space(database)?;
+                let live: Vec<_> = space
+                    .table
+                    .sample_page(choice)
+                    .filter(|slot| {
+                        Select::Live
+                            .in_table((keyspace, space), &slot.entry, now)
+                            .is_some()
+                    })
+                    .collect();
+                let index = ((u128::from(choice) * live.len() as u128) >> 64) as usize;
+                live.get(index).map(|slot| slot.entry.key().to_vec())
+            });
+            if found.is_some() {
+                return found;
+            }
+        }
+        let start = cursor_of(PartitionId(sampler.below(partitions) as u16), Token(0));
+        let found = self.first_key(start);
+        found.or_else(|| self.first_key(0))
+    }
+
+    fn first_key(&mut self, mut cursor: u64) -> Option<Vec<u8>> {
+        loop {
+            let step = self.step(Select::Live, cursor, 1);
+            if step.cursor == 0 || !step.keys.is_empty() {
+                return step.keys.into_iter().next().map(|(key, _)| key);
+            }
+            cursor = step.cursor;
+            let (id, _) = place_of(cursor);
+            if !(self.mine)(id) {
+                let next = PartitionId(id.0 + 1);
+                if next.0 >= self.locked.keyspace().partition_count() {
+                    return None;
+                }
+                cursor = cursor_of(next, Token(0));
+            }
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The write path of strings.
 //!
 //! Under the partition's lock, a write assigns a dot, builds the record, updates the key count and expiry index, and
-//! stages a log entry. A record with one version and one actor takes a fast path that never decodes it. The general
+//! batches a log entry. A record with one version and one actor takes a fast path that never decodes it. The general
 //! path uses [`Record::write`].
 
 mod contexts;
@@ -9,9 +9,12 @@ mod counter;
 mod install;
 pub(crate) mod patch;
 mod single_version;
+mod trim;
 mod ttl;
 
 pub(in crate::node) use install::{Write, drop_collection, is_tree, unindex};
+pub(super) use single_version::merge_plain;
+pub(in crate::node) use trim::Trimmer;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -22,6 +25,7 @@ use super::Place;
 use super::events::SIBLINGS;
 use super::large_values::AHEAD_BYTES;
 use super::locked::{Locked, Refusal};
+use crate::node::sim_hooks::observer;
 use crate::node::transaction::ReservedDots;
 use crate::record::{self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple};
 use crate::store::table::{Content, entry};
@@ -188,7 +192,7 @@ impl Locked<'_> {
         }
         let stamp = stamp.or(self.backdated);
         if !self.fits_simple_record(place, key)? {
-            if self.overwrite_plain(place, key, value, expiry, stamp)? {
+            if single_version::overwrite_plain(self, place, key, value, expiry, stamp)? {
                 return Ok(());
             }
             return self.overwrite_general(place, key, value, expiry, stamp);
@@ -207,10 +211,10 @@ impl Locked<'_> {
 
     #[inline]
     fn enter(&mut self, write: &Write<'_>, content: impl install::NewRecord) {
-        self.changing(write.place, write.key);
+        observer::changing(self, write.place, write.key);
         let (partition, write_batch) = self.partition_and_write_batch(write.place.partition);
         write.apply(partition, write_batch, content);
-        self.changed(write.place, write.key);
+        observer::changed(self, write.place, write.key);
     }
 
     #[inline]
@@ -320,7 +324,7 @@ impl Locked<'_> {
             // The collection has been emptied, and another owner may have missed a removal that only the floor covers.
             record.know(&self.partition(place.partition).floor);
         } else if !had_parts {
-            self.trim(place, &mut record, &seen);
+            Trimmer::at(self, place).trim(&mut record, &seen);
         }
         self.put_record(place, key, &record, mint.dot.hlc);
         Ok(())

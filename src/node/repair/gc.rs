@@ -10,7 +10,7 @@
 //! - A node's own entry stays below the dots that it has reserved for intents.
 //! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold.
 
-mod horizon;
+pub(crate) mod horizon;
 pub(crate) mod retirement;
 pub(crate) mod tombstones;
 

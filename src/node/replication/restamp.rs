@@ -10,6 +10,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::partition::Known;
 use crate::node::keyspace::policy::Conflict;
+use crate::node::keyspace::write::Trimmer;
 use crate::record::{self, Peek};
 
 impl Locked<'_> {
@@ -54,7 +55,7 @@ impl Locked<'_> {
         if !record.remint_own(first, mint) {
             return Ok(false);
         }
-        self.trim(place, &mut record, &[first]);
+        Trimmer::at(self, place).trim(&mut record, &[first]);
         self.put_record(place, key, &record, mint.dot.hlc);
         Ok(true)
     }

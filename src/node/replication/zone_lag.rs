@@ -54,7 +54,7 @@ pub(crate) struct Lag {
     pub(crate) is_unverified: bool,
 }
 
-/// The state behind [`Node::zone_lags`].
+/// The state behind [`LagMeter`].
 #[derive(Debug)]
 pub(crate) struct ZoneLag {
     /// This process has seen a node of another zone. Until then, nothing is measured.
@@ -203,10 +203,22 @@ impl Node {
         let ago_ms = self.mono_us().saturating_sub(mono_us) / 1_000;
         WallMs(self.clock.wall().0.saturating_sub(ago_ms))
     }
+}
+
+/// Adds up the links, hints, missed lists and unverified partitions of each peer and zone.
+#[derive(Clone, Copy)]
+pub(crate) struct LagMeter<'n> {
+    node: &'n Node,
+}
+
+impl<'n> LagMeter<'n> {
+    pub(crate) fn of(node: &'n Node) -> Self {
+        Self { node }
+    }
 
     /// The writes that each peer has not confirmed.
-    pub(crate) fn backlogs(&self, routing: &RoutingTable) -> Backlogs {
-        let (lag, mut all) = (&self.zone_lag, Backlogs::new());
+    pub(crate) fn backlogs(self, routing: &RoutingTable) -> Backlogs {
+        let (lag, mut all) = (&self.node.zone_lag, Backlogs::new());
         let mut add = |peer: NodeId, more: Backlog| {
             all.entry(peer)
                 .and_modify(|it| *it = it.plus(more))
@@ -217,15 +229,17 @@ impl Node {
                 add(
                     known.id,
                     Backlog {
-                        since: self.wall_at(since_us),
+                        since: self.node.wall_at(since_us),
                         bytes,
                     },
                 );
             }
         }
-        for (owner, backlog) in self.keyspace.handoff.backlogs() {
+        for (owner, backlog) in self.node.keyspace.handoff.backlogs() {
             // Only notes that a layout change has passed to a new owner stay undated.
-            let since = self.wall_at(self.others.written_since().0 * 1_000);
+            let since = self
+                .node
+                .wall_at(self.node.others.written_since().0 * 1_000);
             add(owner, backlog.unwrap_or(Backlog { since, bytes: 0 }));
         }
         for peer in lag
@@ -242,11 +256,14 @@ impl Node {
     }
 
     /// The lag of each other zone, by name.
-    pub(crate) fn zone_lags(&self) -> Vec<Lag> {
-        let routing = self.shared_routing();
+    pub(crate) fn zone_lags(self) -> Vec<Lag> {
+        let routing = self.node.shared_routing();
         let zones: BTreeSet<&str> = routing.remote_nodes().map(|it| it.zone.as_str()).collect();
-        let (backlogs, unverified) = (self.backlogs(&routing), self.zone_lag.unverified_peers());
-        let now = self.clock.wall();
+        let (backlogs, unverified) = (
+            self.backlogs(&routing),
+            self.node.zone_lag.unverified_peers(),
+        );
+        let now = self.node.clock.wall();
         let lag = |zone: &str| {
             let owners = routing.routes.iter().map(|route| {
                 let owners = route.owners.iter().filter_map(|it| routing.node(*it));

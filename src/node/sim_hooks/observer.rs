@@ -118,69 +118,79 @@ pub(in crate::node) fn committed(id: TransactionId, key: &Key) {
     });
 }
 
-impl Locked<'_> {
-    /// A key is about to change.
-    #[inline]
-    pub(in crate::node) fn changing(&self, place: Place, key: &[u8]) {
-        if is_observing() && self.stage.is_writing() {
-            self.tell(key, Change::Writing(self.copy_at(place, key)));
-        }
+/// A key is about to change.
+#[inline]
+pub(in crate::node) fn changing(locked: &Locked<'_>, place: Place, key: &[u8]) {
+    if is_observing() && locked.stage.is_writing() {
+        tell_change(locked, key, Change::Writing(copy_at(locked, place, key)));
     }
+}
 
-    /// A key has changed.
-    #[inline]
-    pub(in crate::node) fn changed(&self, place: Place, key: &[u8]) {
-        if is_observing() {
-            let written = self.stage.is_writing().then(|| self.copy_at(place, key));
-            self.tell(key, written.map_or(Change::Merged, Change::Written));
-        }
+/// A key has changed.
+#[inline]
+pub(in crate::node) fn changed(locked: &Locked<'_>, place: Place, key: &[u8]) {
+    if is_observing() {
+        let written = locked
+            .stage
+            .is_writing()
+            .then(|| copy_at(locked, place, key));
+        tell_change(locked, key, written.map_or(Change::Merged, Change::Written));
     }
+}
 
-    /// The write that follows has come with a context.
-    #[inline]
-    pub(in crate::node) fn has_seen(&self, key: &[u8], context: &History) {
-        if is_observing() {
-            let seen = stretches(context, Floor::NONE, &self.keyspace.actors.lock());
-            self.tell(key, Change::Seen(seen));
-        }
+/// The write that follows has come with a context.
+#[inline]
+pub(in crate::node) fn has_seen(locked: &Locked<'_>, key: &[u8], context: &History) {
+    if is_observing() {
+        let seen = stretches(context, Floor::NONE, &locked.keyspace.actors.lock());
+        tell_change(locked, key, Change::Seen(seen));
     }
+}
 
-    /// A dry run that began at this time has produced these writes.
-    pub(in crate::node) fn prepared(&mut self, id: TransactionId, began: Hlc, writes: &[Write]) {
-        if !is_observing() {
-            return;
-        }
-        let mut joined: BTreeMap<&Key, Record> = BTreeMap::new();
-        for write in writes {
-            let record = record_of(write).unwrap_or_default();
-            joined
-                .entry(&write.key)
-                .or_default()
-                .merge_into(Floor::NONE, record, Floor::NONE);
-        }
-        for (key, record) in joined {
-            self.database = key.database;
-            let held = self.copy_at(self.keyspace.place(&key.name), &key.name).live;
-            let write = PreparedWrite {
-                held: held.into_iter().map(|(name, _)| name).collect(),
-                began,
-                deltas: self.keyspace.copy_of(&record, Floor::NONE, 0),
-            };
-            self.tell(&key.name, Change::Prepared((id.actor, id.number), write));
-        }
+/// A dry run that began at this time has produced these writes.
+pub(in crate::node) fn prepared(
+    locked: &mut Locked<'_>,
+    id: TransactionId,
+    began: Hlc,
+    writes: &[Write],
+) {
+    if !is_observing() {
+        return;
     }
+    let mut joined: BTreeMap<&Key, Record> = BTreeMap::new();
+    for write in writes {
+        let record = record_of(write).unwrap_or_default();
+        joined
+            .entry(&write.key)
+            .or_default()
+            .merge_into(Floor::NONE, record, Floor::NONE);
+    }
+    for (key, record) in joined {
+        locked.database = key.database;
+        let held = copy_at(locked, locked.keyspace.place(&key.name), &key.name).live;
+        let write = PreparedWrite {
+            held: held.into_iter().map(|(name, _)| name).collect(),
+            began,
+            deltas: locked.keyspace.copy_of(&record, Floor::NONE, 0),
+        };
+        tell_change(
+            locked,
+            &key.name,
+            Change::Prepared((id.actor, id.number), write),
+        );
+    }
+}
 
-    fn tell(&self, key: &[u8], change: Change) {
-        tell(|| Happened::To(self.database, key.into(), change));
-    }
+fn tell_change(locked: &Locked<'_>, key: &[u8], change: Change) {
+    tell(|| Happened::To(locked.database, key.into(), change));
+}
 
-    fn copy_at(&self, place: Place, key: &[u8]) -> KeyCopy {
-        let partition = self.partition(place.partition);
-        let copy = self
-            .keyspace
-            .copy_in(partition, (self.database, place), key);
-        copy.unwrap_or_default()
-    }
+fn copy_at(locked: &Locked<'_>, place: Place, key: &[u8]) -> KeyCopy {
+    let partition = locked.partition(place.partition);
+    let copy = locked
+        .keyspace
+        .copy_in(partition, (locked.database, place), key);
+    copy.unwrap_or_default()
 }
 
 impl Keyspace {

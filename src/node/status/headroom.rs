@@ -39,10 +39,23 @@ const MARGIN_FRACTION: u64 = 8;
 const GATHERED_FRACTION: u64 = 6;
 
 impl Node {
+    #[inline]
+    pub(crate) fn headroom(&self) -> Headroom<'_> {
+        Headroom { node: self }
+    }
+}
+
+/// Checks large values against the free memory. The node's settings decide how many copies a value needs.
+#[derive(Clone, Copy)]
+pub(crate) struct Headroom<'n> {
+    node: &'n Node,
+}
+
+impl Headroom<'_> {
     /// Checks that a string of `before` bytes may grow to `after`. The error is the reply. Small steps are checked
     /// whenever they add up to [`CHECKED_BYTES`].
     #[inline]
-    pub(crate) fn check_growth(&self, before: usize, after: usize) -> Result<(), String> {
+    pub(crate) fn check_growth(self, before: usize, after: usize) -> Result<(), String> {
         if after / CHECKED_BYTES <= before / CHECKED_BYTES {
             return Ok(());
         }
@@ -51,14 +64,14 @@ impl Node {
 
     /// Checks that a command may store a value that it has built, as if a request had carried it.
     #[inline]
-    pub(crate) fn check_value(&self, bytes: usize) -> Result<(), String> {
+    pub(crate) fn check_value(self, bytes: usize) -> Result<(), String> {
         self.admit_request(&mut Vec::new(), bytes, 0)
     }
 
     /// Checks that a client's request of `bytes` fits, and makes room in `buffer` for those that are `missing`.
     #[inline]
     pub(crate) fn admit_request(
-        &self,
+        self,
         buffer: &mut Vec<u8>,
         bytes: usize,
         missing: usize,
@@ -67,12 +80,12 @@ impl Node {
             return Ok(());
         }
         // Each margin also lets a replica with equal memory accept what its peer has accepted.
-        let is_alone = self.routing().alone;
-        let has_strong = self.keyspace.policies.load().has_strong();
-        let copies = if !is_alone && (has_strong || self.has_only_safe_writes()) {
+        let is_alone = self.node.routing().alone;
+        let has_strong = self.node.keyspace.policies.load().has_strong();
+        let copies = if !is_alone && (has_strong || self.node.has_only_safe_writes()) {
             // The request is incomplete, so it may be such a write.
             TRANSACTION_COPIES + 1
-        } else if self.is_logged() {
+        } else if self.node.is_logged() {
             // The compaction of an earlier value can overlap with this one.
             2 * COPIES
         } else {
@@ -83,13 +96,18 @@ impl Node {
     }
 
     /// Like [`Self::admit_request`], for a peer's frame whose start is in `buffer`.
-    pub(crate) fn admit_frame(&self, buffer: &mut Vec<u8>, missing: usize) -> Result<(), String> {
+    pub(crate) fn admit_frame(self, buffer: &mut Vec<u8>, missing: usize) -> Result<(), String> {
         let bytes = buffer.len() + missing;
         if bytes < CHECKED_BYTES {
             return Ok(());
         }
         // The cache can still hold the record during its compaction.
-        admit(buffer, bytes, missing, COPIES + u64::from(self.is_logged()))
+        admit(
+            buffer,
+            bytes,
+            missing,
+            COPIES + u64::from(self.node.is_logged()),
+        )
     }
 }
 

@@ -98,12 +98,10 @@ impl Readings {
     }
 }
 
-impl Node {
-    /// Housekeeping calls this at each step.
-    pub(crate) fn record_traffic(&self) {
-        let now = (self.clock.wall().0, self.mono_ms());
-        self.stats.history.lock().tick(now, || Counters::of(self));
-    }
+/// Housekeeping calls this at each step.
+pub(crate) fn record_traffic(node: &Node) {
+    let now = (node.clock.wall().0, node.mono_ms());
+    node.stats.history.lock().tick(now, || Counters::of(node));
 }
 
 #[cfg(test)]

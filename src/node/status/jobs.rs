@@ -178,20 +178,20 @@ impl Node {
     pub(crate) fn record_job<T>(&self, scope: Scope, result: &Result<T, impl Display>) {
         match result {
             Ok(_) => self.stats.jobs.succeeded(scope, self.clock.wall()),
-            Err(error) => self.job_failed(scope, error),
+            Err(error) => record_failure(self, scope, error),
         }
     }
+}
 
-    fn job_failed(&self, scope: Scope, error: &dyn Display) {
-        let routing = self.routing();
-        let is_up = |peer| {
-            routing
-                .index_of(peer)
-                .is_some_and(|it| routing.is_reachable(it))
-        };
-        if scope.peer.is_none_or(is_up) {
-            self.stats.jobs.failed(scope, error, self.mono_ms());
-        }
+fn record_failure(node: &Node, scope: Scope, error: &dyn Display) {
+    let routing = node.routing();
+    let is_up = |peer| {
+        routing
+            .index_of(peer)
+            .is_some_and(|it| routing.is_reachable(it))
+    };
+    if scope.peer.is_none_or(is_up) {
+        node.stats.jobs.failed(scope, error, node.mono_ms());
     }
 }
 

@@ -28,7 +28,7 @@ pub mod memory;
 pub(crate) mod memory_watch;
 pub(crate) mod obstacles;
 pub(super) mod peers;
-mod policy_advice;
+pub(crate) mod policy_advice;
 mod readiness;
 pub(crate) mod redis_files;
 pub(crate) mod second_cluster;

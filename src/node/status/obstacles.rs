@@ -150,50 +150,50 @@ impl Obstacle {
     }
 }
 
-impl Node {
-    /// The present obstacles, the worst first.
-    pub(crate) fn obstacles(&self) -> impl Iterator<Item = &'static Obstacle> {
-        OBSTACLES.iter().filter(|it| it.is_present(self))
-    }
+/// The present obstacles, the worst first.
+pub(crate) fn present_obstacles(node: &Node) -> impl Iterator<Item = &'static Obstacle> {
+    OBSTACLES.iter().filter(|it| it.is_present(node))
+}
 
-    /// Times and logs the obstacles. It must not run on a worker, which a stalled disk can block.
-    pub(crate) async fn watch_obstacles(self: Arc<Self>) {
-        loop {
-            sleep(Duration::from_millis(100)).await;
-            self.note_obstacles();
+/// Times and logs the obstacles. It must not run on a worker, which a stalled disk can block.
+pub(crate) async fn watch_obstacles(node: Arc<Node>) {
+    loop {
+        sleep(Duration::from_millis(100)).await;
+        note_obstacles(&node);
+    }
+}
+
+fn note_obstacles(node: &Node) {
+    let (state, now_ms) = (&node.stats.obstacles, node.mono_ms());
+    for obstacle in OBSTACLES {
+        let reason = obstacle.name;
+        if !(obstacle.holds)(node) {
+            state.since_ms.lock().remove(reason);
+            continue;
+        }
+        state.since_ms.lock().entry(reason).or_insert(now_ms);
+        let mut logged = state.logged_ms.lock();
+        let is_due = logged
+            .get(reason)
+            .is_none_or(|at| now_ms >= at + LOG_INTERVAL_MS);
+        if is_due && obstacle.is_present(node) {
+            logged.insert(reason, now_ms);
+            tracing::warn!(reason, "requests are blocked: {}", obstacle.cause);
         }
     }
+}
 
-    fn note_obstacles(&self) {
-        let (state, now_ms) = (&self.stats.obstacles, self.mono_ms());
-        for obstacle in OBSTACLES {
-            let reason = obstacle.name;
-            if !(obstacle.holds)(self) {
-                state.since_ms.lock().remove(reason);
-                continue;
-            }
-            state.since_ms.lock().entry(reason).or_insert(now_ms);
-            let mut logged = state.logged_ms.lock();
-            let is_due = logged
-                .get(reason)
-                .is_none_or(|at| now_ms >= at + LOG_INTERVAL_MS);
-            if is_due && obstacle.is_present(self) {
-                logged.insert(reason, now_ms);
-                tracing::warn!(reason, "requests are blocked: {}", obstacle.cause);
-            }
-        }
-    }
-
+impl StorageUse {
     /// `None` without a limit, or if the node can evict every key.
-    pub(crate) fn storage_use(&self) -> Option<StorageUse> {
-        let (mut used, limit) = if let Some(engine) = &self.durable {
+    pub(crate) fn of(node: &Node) -> Option<Self> {
+        let (mut used, limit) = if let Some(engine) = &node.durable {
             (engine.stored_bytes(), engine.max_disk()?.admitted_bytes())
         } else {
-            let used = self.keyspace.sums.table_bytes.load(Relaxed).max(0) as u64;
-            (used, self.config.load().storage.max_memory)
+            let used = node.keyspace.sums.table_bytes.load(Relaxed).max(0) as u64;
+            (used, node.config.load().storage.max_memory)
         };
-        let eviction = &self.keyspace.eviction;
-        let has_strong = self.keyspace.policies.load().has_strong();
+        let eviction = &node.keyspace.eviction;
+        let has_strong = node.keyspace.policies.load().has_strong();
         let spared = match (eviction.policy().only_volatile(), has_strong) {
             _ if !eviction.has_policy() => None,
             (true, true) => Some("Strong keys and keys without a TTL"),
@@ -202,24 +202,24 @@ impl Node {
             (false, false) => return None,
         };
         if spared.is_some() {
-            used = used.min(self.stats.obstacles.unevictable_bytes.load(Relaxed));
+            used = used.min(node.stats.obstacles.unevictable_bytes.load(Relaxed));
         }
-        (limit > 0).then_some(StorageUse {
+        (limit > 0).then_some(Self {
             used,
             limit,
             spared,
         })
     }
+}
 
-    /// Measures what the memory engine cannot evict. The disk engine does so in each cycle of eviction.
-    pub(crate) fn measure_unevictable(&self) {
-        let eviction = &self.keyspace.eviction;
-        if eviction.policy().only_volatile()
-            && eviction.is_on()
-            && !self.is_logged()
-            && let Some(bytes) = unevictable_bytes(&self.keyspace)
-        {
-            self.stats.obstacles.unevictable_bytes.store(bytes, Relaxed);
-        }
+/// Measures what the memory engine cannot evict. The disk engine does so in each cycle of eviction.
+pub(crate) fn measure_unevictable(node: &Node) {
+    let eviction = &node.keyspace.eviction;
+    if eviction.policy().only_volatile()
+        && eviction.is_on()
+        && !node.is_logged()
+        && let Some(bytes) = unevictable_bytes(&node.keyspace)
+    {
+        node.stats.obstacles.unevictable_bytes.store(bytes, Relaxed);
     }
 }

@@ -74,19 +74,29 @@ fn missed_prefix<'k>(policies: &Policies, key: &'k [u8]) -> Option<&'k [u8]> {
         .filter(|_| own.is_none_or(|(it, _)| !it.contains(&b'{')))
 }
 
-impl Node {
+/// Samples keys, and describes what is wrong with their policies.
+#[derive(Clone, Copy)]
+pub(crate) struct PolicyAdvisor<'n> {
+    node: &'n Node,
+}
+
+impl<'n> PolicyAdvisor<'n> {
+    pub(crate) fn of(node: &'n Node) -> Self {
+        Self { node }
+    }
+
     /// Starts the next samples, and logs new mistakes in the policies. Runs periodically.
-    pub(crate) fn watch_policies(&self) {
-        let advice = &self.stats.policy_advice;
-        if self.keyspace.policies.load().has_strong() || self.needs_strong() {
+    pub(crate) fn watch(self) {
+        let advice = &self.node.stats.policy_advice;
+        if self.node.keyspace.policies.load().has_strong() || self.needs_strong() {
             advice.samples_left.store(SAMPLES_PER_STEP, Relaxed);
-            self.monitors.set_sampling(true);
+            self.node.monitors.set_sampling(true);
         }
-        let policies = self.keyspace.policies.load();
+        let policies = self.node.keyspace.policies.load();
         advice
             .claimed
             .remove_if(|prefix| policies.is_strong(prefix));
-        let (mistakes, mut logged) = (self.policy_mistakes(), advice.logged.lock());
+        let (mistakes, mut logged) = (self.mistakes(), advice.logged.lock());
         for mistake in mistakes {
             if logged.len() < LOGGED_MAX && !logged.contains(&mistake) {
                 tracing::warn!("{mistake}");
@@ -96,23 +106,26 @@ impl Node {
     }
 
     /// Whether both sides of a network partition can have a write quorum, and the engine allows strong keys.
-    fn needs_strong(&self) -> bool {
-        if !self.is_logged() {
+    fn needs_strong(self) -> bool {
+        if !self.node.is_logged() {
             return false;
         }
-        let routing = self.routing();
+        let routing = self.node.routing();
         let mut writers = routing.nodes.iter().filter(|it| it.member).count();
-        if !self.config.load().cluster.sloppy {
+        if !self.node.config.load().cluster.sloppy {
             writers = writers.min(routing.n.into());
         }
         writers >= 2 * usize::from(routing.w.max(1))
     }
 
     /// Samples a command by its first key. `is_claim`: the command takes a lock or a job.
-    pub(crate) fn sample_key(&self, key: Option<&[u8]>, is_claim: bool) {
-        let (advice, policies) = (&self.stats.policy_advice, self.keyspace.policies.load());
+    pub(crate) fn sample_key(self, key: Option<&[u8]>, is_claim: bool) {
+        let (advice, policies) = (
+            &self.node.stats.policy_advice,
+            self.node.keyspace.policies.load(),
+        );
         if advice.samples_left.fetch_sub(1, Relaxed) <= 1 {
-            self.monitors.set_sampling(false);
+            self.node.monitors.set_sampling(false);
         }
         let Some(key) = key.filter(|it| !policies.is_strong(it) && !policies.is_local(it, None))
         else {
@@ -122,16 +135,16 @@ impl Node {
         if key.contains(&b'{')
             && let Some(prefix) = missed_prefix(&policies, key)
         {
-            advice.missed.add(prefix, self.mono_ms());
+            advice.missed.add(prefix, self.node.mono_ms());
         } else if is_claim && let Some(prefix) = key.split_inclusive(|it| *it == b':').next() {
-            advice.claimed.add_key(prefix, key, self.mono_ms());
+            advice.claimed.add_key(prefix, key, self.node.mono_ms());
         }
     }
 
     /// Describes each policy that misses its keys, with the remedy.
-    pub(super) fn policy_mistakes(&self) -> Vec<String> {
+    pub(super) fn mistakes(self) -> Vec<String> {
         const LITERAL: &str = "has a policy that takes its * literally";
-        let (policies, mut found) = (self.keyspace.policies.load(), Vec::new());
+        let (policies, mut found) = (self.node.keyspace.policies.load(), Vec::new());
         for (prefix, policy) in policies.iter().filter(|(it, _)| it.contains(&b'*')) {
             let meant = prefix.strip_suffix(b"*").unwrap_or(prefix);
             if meant.contains(&b'*') {
@@ -145,7 +158,13 @@ impl Node {
                 found.push(describe(prefix, LITERAL, &remedy("SET", meant, &options)));
             }
         }
-        for (_, prefix) in self.stats.policy_advice.missed.at_least(1, self.mono_ms()) {
+        for (_, prefix) in self
+            .node
+            .stats
+            .policy_advice
+            .missed
+            .at_least(1, self.node.mono_ms())
+        {
             if !policies.is_strong(&prefix) && policies.get(&prefix).is_none() {
                 let problem = "has a hash tag that makes a strong policy miss";
                 found.push(describe(&prefix, problem, &make_strong(&policies, &prefix)));
@@ -155,9 +174,12 @@ impl Node {
     }
 
     /// Describes each prefix whose locks or jobs a network partition could hand out twice, with the remedy.
-    pub(super) fn unprotected_claims(&self) -> Vec<String> {
-        let (advice, policies) = (&self.stats.policy_advice, self.keyspace.policies.load());
-        let mut found = advice.claimed.at_least(CLAIMS_MIN, self.mono_ms());
+    pub(super) fn unprotected_claims(self) -> Vec<String> {
+        let (advice, policies) = (
+            &self.node.stats.policy_advice,
+            self.node.keyspace.policies.load(),
+        );
+        let mut found = advice.claimed.at_least(CLAIMS_MIN, self.node.mono_ms());
         found.retain(|(_, prefix)| self.needs_strong() && !policies.is_strong(prefix));
         let advise = |(_, common): &(u64, Box<[u8]>)| {
             let colon = common.iter().rposition(|it| *it == b':');

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
-use crate::node::status::obstacles::Effect;
+use crate::node::status::obstacles::{Effect, present_obstacles};
 use crate::node::status::peers::STEADY_MS;
 use crate::node::storage::DiskEngine;
 use crate::types::MonoMs;
@@ -37,7 +37,10 @@ impl Node {
     /// Describes how this node handles writes: `taken`, or why it does not store them.
     pub fn takes_writes(&self) -> String {
         match self.refusal() {
-            None => match self.obstacles().next().map(|it| (it.effect, it.cause)) {
+            None => match present_obstacles(self)
+                .next()
+                .map(|it| (it.effect, it.cause))
+            {
                 Some((Effect::Fails | Effect::RefusesWrites, cause)) => format!("refused: {cause}"),
                 Some((Effect::StallsWrites, cause)) => format!("stalled: {cause}"),
                 Some((Effect::RefusesClients, _)) | None => "taken".to_owned(),

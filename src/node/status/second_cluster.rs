@@ -67,24 +67,22 @@ impl SecondClusters {
     }
 }
 
-impl Node {
-    /// Records for the doctor, and logs, that the node at `address` belongs to another cluster.
-    pub(crate) fn saw_second_cluster(&self, how: Sighting, cluster: ClusterId, address: &str) {
-        let who = match how {
-            Sighting::Seed => format!("The seed {address}"),
-            Sighting::Caller => format!("A node at {address} connects to this one, but"),
-        };
-        let what = format!(
-            "{who} belongs to another cluster ({cluster}, not {}). The two clusters share no data.",
-            self.cluster
-        );
-        if self
-            .others
-            .clusters
-            .note((cluster, how), &what, self.mono_ms())
-        {
-            tracing::warn!("{what} {}", SECOND_CLUSTER.advice);
-        }
+/// Records for the doctor, and logs, that the node at `address` belongs to another cluster.
+pub(crate) fn report_second_cluster(node: &Node, how: Sighting, cluster: ClusterId, address: &str) {
+    let who = match how {
+        Sighting::Seed => format!("The seed {address}"),
+        Sighting::Caller => format!("A node at {address} connects to this one, but"),
+    };
+    let what = format!(
+        "{who} belongs to another cluster ({cluster}, not {}). The two clusters share no data.",
+        node.cluster
+    );
+    if node
+        .others
+        .clusters
+        .note((cluster, how), &what, node.mono_ms())
+    {
+        tracing::warn!("{what} {}", SECOND_CLUSTER.advice);
     }
 }
 

@@ -4,7 +4,8 @@
 
 use super::select;
 use crate::datatypes::string::parse_integer;
-use crate::node::{Change, Deadline, Locked, Refusal};
+use crate::node::keyspace::write::patch::LongString;
+use crate::node::{BeforeWrite, Change, Deadline, Locked, Refusal};
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
 use crate::record::Kind;
 use crate::record::collection::{Element, Value};
@@ -64,7 +65,8 @@ pub(super) fn apply(
             if captured.is_some_and(|it| it.is_hollow(keys.database, key)) {
                 keys.set(key, b"", deadline)?;
             } else {
-                keys.put_pieces(key, &super::patches::borrowed(pieces), deadline)?;
+                LongString::at(keys, key)
+                    .put_pieces(&super::patches::borrowed(pieces), deadline)?;
             }
         }
         Operation::Remove { kind, names } => {
@@ -125,7 +127,7 @@ pub(super) fn put_with(
     elements: &[(Text, Text)],
     put: impl Fn(&mut Change<'_, '_>, &[u8], &[u8]),
 ) -> Result<(), Refusal> {
-    let before = keys.before_write(key);
+    let before = BeforeWrite::of(keys, key);
     let mut change = keys.change(key, kind)?;
     let is_there = |(name, value): &(Text, Text)| {
         let element = change.collection().element(kind, name);
@@ -137,7 +139,7 @@ pub(super) fn put_with(
     }
     drop(change);
     if is_same {
-        keys.changed_nothing(key, before);
+        before.changed_nothing(keys, key);
     }
     Ok(())
 }

@@ -107,60 +107,60 @@ impl Locked<'_> {
                 .record_bytes_at(place, key)
                 .is_some_and(|it| it.len() >= LONG_BYTES)
         {
-            self.save_bases(place, key, &has_seen);
+            save_bases(self, place, key, &has_seen);
         }
     }
+}
 
-    #[cold]
-    fn save_bases(&mut self, place: Place, key: &[u8], has_seen: &dyn Fn(Dot) -> bool) {
-        if is_planted(Wrong::BaseIsNotSaved) {
-            return;
-        }
-        // A dry run changes only copies.
-        if self.stage.captured.is_some() {
-            return;
-        }
-        let database = self.database;
-        for one in self.dependents_of(place, key) {
-            let is_merged = |made| has_seen(made) || self.floor_covers(place, made);
-            if one.made.is_some_and(is_merged) || self.ledger_at(place.partition).has(one.field) {
-                continue;
-            }
-            let record = self.record_bytes_at(place, key);
-            let value = record.and_then(|it| crate::record::plain(it).ok()??.version.value);
-            let value = Text::from(value.expect("a base has one version, with a value"));
-            change_ledger(self, place.partition, |it| it.put(one.field, &value));
-            self.database = database;
-        }
+#[cold]
+fn save_bases(keys: &mut Locked<'_>, place: Place, key: &[u8], has_seen: &dyn Fn(Dot) -> bool) {
+    if is_planted(Wrong::BaseIsNotSaved) {
+        return;
     }
+    // A dry run changes only copies.
+    if keys.stage.captured.is_some() {
+        return;
+    }
+    let database = keys.database;
+    for one in dependents_of(keys, place, key) {
+        let is_merged = |made| has_seen(made) || keys.floor_covers(place, made);
+        if one.made.is_some_and(is_merged) || ledger_at(keys, place.partition).has(one.field) {
+            continue;
+        }
+        let record = keys.record_bytes_at(place, key);
+        let value = record.and_then(|it| crate::record::plain(it).ok()??.version.value);
+        let value = Text::from(value.expect("a base has one version, with a value"));
+        change_ledger(keys, place.partition, |it| it.put(one.field, &value));
+        keys.database = database;
+    }
+}
 
-    /// Whether this node is a holder of the key's current version, which must be `base`.
-    pub(in crate::node) fn holds_base(&self, place: Place, key: &[u8], base: Dot) -> bool {
-        if is_planted(Wrong::AnyOwnerIsAHolder) {
-            return true;
-        }
-        self.dependents_of(place, key)
-            .iter()
-            .any(|it| it.base == base)
+/// Whether this node is a holder of the key's current version, which must be `base`.
+pub(in crate::node) fn holds_base(keys: &Locked<'_>, place: Place, key: &[u8], base: Dot) -> bool {
+    if is_planted(Wrong::AnyOwnerIsAHolder) {
+        return true;
     }
+    dependents_of(keys, place, key)
+        .iter()
+        .any(|it| it.base == base)
+}
 
-    /// The patches whose base is the only version of this key.
-    fn dependents_of(&self, place: Place, key: &[u8]) -> Vec<Dependent> {
-        let Some(current) = self.record_bytes_at(place, key).and_then(Outline::of) else {
-            return Vec::new();
-        };
-        let scope = Scope::Keys([lock_id(self.keyspace, self.database, key)].into());
-        let ledger = self.ledger_at(place.partition);
-        let mut all = ledger.dependents(self.keyspace, |_, it| Intent::may_lock(it, &scope));
-        all.retain(|it| {
-            it.base == current.dot() && it.key.database == self.database && *it.key.name == *key
-        });
-        all
-    }
+/// The patches whose base is the only version of this key.
+fn dependents_of(keys: &Locked<'_>, place: Place, key: &[u8]) -> Vec<Dependent> {
+    let Some(current) = keys.record_bytes_at(place, key).and_then(Outline::of) else {
+        return Vec::new();
+    };
+    let scope = Scope::Keys([lock_id(keys.keyspace, keys.database, key)].into());
+    let ledger = ledger_at(keys, place.partition);
+    let mut all = ledger.dependents(keys.keyspace, |_, it| Intent::may_lock(it, &scope));
+    all.retain(|it| {
+        it.base == current.dot() && it.key.database == keys.database && *it.key.name == *key
+    });
+    all
+}
 
-    fn ledger_at(&self, at: PartitionId) -> LedgerView<'_> {
-        LedgerView::of(self.keyspace, at, self.partition(at))
-    }
+fn ledger_at<'k>(keys: &'k Locked<'_>, at: PartitionId) -> LedgerView<'k> {
+    LedgerView::of(keys.keyspace, at, keys.partition(at))
 }
 
 /// Writes to the ledger of any owner. The missed lists then deliver the whole ledger, so a saved base travels with its
@@ -209,7 +209,8 @@ pub(in crate::node) fn load_ledgers(keyspace: &Keyspace, durable: &DiskEngine) {
     for at in keyspace.partition_ids() {
         let mut keys = Locked::new(keyspace, Database::INTERNAL, WallMs(0), &mut write_batch);
         keys.lock_at(at);
-        while matches!(keys.ledger_at(at), LedgerView::Cold) && Ledger::new(&mut keys, at).is_cold()
+        while matches!(ledger_at(&keys, at), LedgerView::Cold)
+            && Ledger::new(&mut keys, at).is_cold()
         {
             let name = keyspace.ledger_key(at);
             let of = (keyspace.place(name), Database::INTERNAL, name);
@@ -243,12 +244,12 @@ impl BaseUpkeep {
             if keys.try_lock_one(name, None).is_err() {
                 continue;
             }
-            if keys.ledger_at(at).is_unknown() && Ledger::new(&mut keys, at).is_cold() {
+            if ledger_at(&keys, at).is_unknown() && Ledger::new(&mut keys, at).is_cold() {
                 drop(keys);
                 node.load_soon(Database::INTERNAL, name);
                 continue;
             }
-            let ledger = keys.ledger_at(at);
+            let ledger = ledger_at(&keys, at);
             let mut leftovers = Vec::new();
             for (field, _) in ledger.entries() {
                 if let Field::Intent { id } | Field::Base { id, .. } = field {

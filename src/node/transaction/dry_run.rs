@@ -12,6 +12,8 @@ use super::select;
 use crate::node::Locked;
 use crate::node::backup::portable;
 use crate::node::keyspace::partition::Space;
+use crate::node::keyspace::write::patch::LongString;
+use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::deltas::{Deltas, Write};
@@ -149,7 +151,7 @@ impl DryRun {
         keys.partition_mut(self.partition)
             .reservations
             .insert(reservation);
-        keys.prepared(id, self.began, &captured.writes);
+        observer::prepared(keys, id, self.began, &captured.writes);
         Deltas {
             actors: actors_of(keys, &captured.writes),
             writes: captured.writes,
@@ -173,8 +175,8 @@ impl DryRun {
 fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured: &mut Captured) {
     let name = select(keys, &effect.key);
     // This also lets the copy of any long string share its record.
-    let hollowed = keys
-        .share_long_string(name)
+    let hollowed = LongString::at(keys, name)
+        .share()
         .and_then(|(base, value)| Hollowed::of(effect, base, value));
     let place = keys.place(name);
     let space = keys.partition(place.partition).space(keys.database);

@@ -10,7 +10,7 @@ use crate::node::keyspace::merge::{translated_delta, translated_record};
 use crate::node::keyspace::write::patch::{LONG_BYTES, Outline, translated_patch};
 use crate::node::replication::outbox::Named;
 use crate::node::sim_hooks::observer;
-use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed};
+use crate::node::{Absorbed, BeforeWrite, Incoming, Locked, Node, NotAbsorbed};
 use crate::protocol::transaction::deltas::{Deltas, Write};
 use crate::protocol::transaction::{Branch, Key};
 use crate::record::{CodecError, Patch};
@@ -135,7 +135,7 @@ fn merge(
         actors,
     };
     // Without the locks, a client may have removed the member that this write adds again.
-    let before = (write.is_silent && is_isolated).then(|| keys.before_write(key));
+    let before = (write.is_silent && is_isolated).then(|| BeforeWrite::of(keys, key));
     let absorbed = if write.is_patch() {
         keys.absorb_patch(&incoming)?
     } else if write.is_delta {
@@ -144,7 +144,7 @@ fn merge(
         keys.absorb_at_once(&incoming)?
     };
     if let Some(before) = before.filter(|_| absorbed != Absorbed::Cold) {
-        keys.changed_nothing(key, before);
+        before.changed_nothing(keys, key);
     }
     Ok(absorbed)
 }

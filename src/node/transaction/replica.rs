@@ -14,6 +14,7 @@ use super::snapshot::{digest_of, local_excerpt, snapshot_of};
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
 use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::write::patch::LongString;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::{Keyspace, Locked, Node, WriteBatch};
 use crate::protocol::transaction::Key;
@@ -124,7 +125,7 @@ impl Replica {
     /// A reference to the value of a long string. `None`: this replica lacks the version with that fingerprint.
     pub(super) fn string(&self, key: &Key, fingerprint: u64, now: WallMs) -> Option<Bytes> {
         self.read(key, now, |keys| {
-            let (_, value) = keys.share_long_string(&key.name)?;
+            let (_, value) = LongString::at(keys, &key.name).share()?;
             (keys.fingerprint(&key.name) == fingerprint).then_some(value)
         })
     }

@@ -146,11 +146,21 @@ impl Keyspace {
     }
 }
 
-impl Node {
+/// Searches the ledgers of all partitions for dots that exist only in an intent.
+#[derive(Clone, Copy)]
+pub(crate) struct LedgerScan<'n> {
+    node: &'n Node,
+}
+
+impl<'n> LedgerScan<'n> {
+    pub(crate) fn of(node: &'n Node) -> Self {
+        Self { node }
+    }
+
     /// The reservations whose intents have left this node's ledgers.
-    pub(crate) fn abandoned_reservations(&self) -> Vec<Branch> {
+    pub(crate) fn abandoned_reservations(self) -> Vec<Branch> {
         let mut abandoned = Vec::new();
-        for at in self.keyspace.partition_ids() {
+        for at in self.node.keyspace.partition_ids() {
             self.with_ledger(at, |ledger, reservations| {
                 let ids = reservations.open.iter().map(|it| it.id);
                 let gone = ids.filter(|id| !ledger.holds_deltas_of(*id));
@@ -161,9 +171,9 @@ impl Node {
     }
 
     /// The actors that have prepared the intents in this node's ledgers. `None`: a ledger cannot be read now.
-    pub(crate) fn actors_with_intents(&self) -> Option<BTreeSet<Actor>> {
+    pub(crate) fn actors_with_intents(self) -> Option<BTreeSet<Actor>> {
         let (mut actors, mut is_complete) = (Vec::new(), true);
-        for at in self.keyspace.partition_ids() {
+        for at in self.node.keyspace.partition_ids() {
             is_complete &= self.with_ledger(at, |ledger, _| {
                 for (field, value) in ledger.entries() {
                     if matches!(field, Field::Intent { .. }) {
@@ -182,17 +192,18 @@ impl Node {
     /// Calls `visit` under the partition's lock. Returns false instead if a long script holds the partition, or if the
     /// ledger's entries are unknown.
     fn with_ledger(
-        &self,
+        self,
         at: PartitionId,
         visit: impl FnOnce(LedgerView<'_>, &Reservations),
     ) -> bool {
-        let Ok(partition) = self.keyspace.lock_unless_busy(at) else {
+        let Ok(partition) = self.node.keyspace.lock_unless_busy(at) else {
             return false;
         };
-        let ledger = LedgerView::of(&self.keyspace, at, &partition);
+        let ledger = LedgerView::of(&self.node.keyspace, at, &partition);
         if ledger.is_unknown() {
             drop(partition);
-            self.load_soon(Database::INTERNAL, self.keyspace.ledger_key(at));
+            self.node
+                .load_soon(Database::INTERNAL, self.node.keyspace.ledger_key(at));
             return false;
         }
         visit(ledger, &partition.reservations);

@@ -7,6 +7,7 @@ use super::select;
 use super::string_excerpt::EXCERPT_BYTES_MIN;
 use crate::node::backup::portable::{self, Portable};
 use crate::node::keyspace::merge::translated;
+use crate::node::keyspace::write::patch::LongString;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
@@ -81,8 +82,8 @@ fn string_parts(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option<Con
         Parts::Touched { ranges, .. } => ranges,
         Parts::All | Parts::Listed { .. } | Parts::Digest => return None,
     };
-    let length = keys
-        .long_string(name)
+    let length = LongString::at(keys, name)
+        .outline()
         .filter(|it| it.length >= EXCERPT_BYTES_MIN)?
         .length as u64;
     let shown = keys.peek(name).ok()??;

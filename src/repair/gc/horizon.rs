@@ -8,6 +8,7 @@ use super::period_ms;
 use super::replication_barrier::Barrier;
 use crate::env::task;
 use crate::node::Node;
+use crate::node::repair::gc::horizon::HorizonInputs;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::protocol::gc::retirement::{Pair, Progress};
 use crate::repair::anti_entropy::{may_compare, others};
@@ -56,12 +57,12 @@ impl RepairDriver {
         };
         if routing.alone
             || interval_ms(node).is_none_or(|it| now_ms < since_ms + it)
-            || node.is_split(routing)
+            || HorizonInputs::of(node).is_split(routing)
         {
             return;
         }
         floors.awaits_horizon.store(false, Relaxed);
-        let (now, compares) = (node.horizon_now(), may_compare(node));
+        let (now, compares) = (HorizonInputs::of(node).now(), may_compare(node));
         let is_compared = |(with, id): Pair| {
             compares && routing.route(id).mine && others(routing, id).contains(&with)
         };
@@ -77,7 +78,7 @@ impl RepairDriver {
             let is_delivered = Barrier(&this.worker).is_on_reachable_owners(within).await;
             let node = &this.worker.node;
             let routing = node.routing();
-            if is_delivered && !node.is_split(&routing) {
+            if is_delivered && !HorizonInputs::of(node).is_split(&routing) {
                 node.keyspace
                     .floors
                     .horizon

@@ -10,9 +10,10 @@ use super::period_ms;
 use super::replication_barrier::Barrier;
 use crate::env::clock::sleep;
 use crate::env::task;
-use crate::node::repair::gc::retirement::Retired;
+use crate::node::repair::gc::retirement::{Retired, census_answer};
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::jobs::Job;
+use crate::node::transaction::LedgerScan;
 use crate::protocol::gc::Floors;
 use crate::protocol::gc::retirement::{Census, Next, Pair, Progress, Round};
 use crate::protocol::seat::Partitions;
@@ -97,7 +98,7 @@ impl RepairDriver {
             .any(|(actor, _)| is_dead(actor));
         let members = routing.nodes.iter().filter(|known| !known.gone).count();
         let is_done = inputs.actors <= members || inputs == rounds.done_for.get() && !is_awaited;
-        let abandoned = node.abandoned_reservations();
+        let abandoned = LedgerScan::of(node).abandoned_reservations();
         if is_done && abandoned.is_empty() {
             return;
         }
@@ -183,7 +184,7 @@ impl RepairDriver {
     /// owners and that no other node holds any. Returns `None` if a step fails.
     async fn census(&self, routing: &RoutingTable) -> Option<Census> {
         let node = &self.worker.node;
-        let mut census = Census::from([(node.id, node.presence()?)]);
+        let mut census = Census::from([(node.id, census_answer(node)?)]);
         for known in routing
             .nodes
             .iter()

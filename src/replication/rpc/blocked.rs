@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::call::{Arguments, Words};
-use crate::node::{Locked, Node, Waiter};
+use crate::node::{Locked, Node, WaitQueue, Waiter};
 use crate::record::Kind;
 use crate::session::Turn;
 use crate::types::NodeId;
@@ -81,26 +81,23 @@ impl WaitRequest {
         // Join all queues before any key is loaded, because requests that wait for a load resume in any order.
         for key in &self.keys {
             locked.lock_one(key);
-            locked.take_place(
-                key,
-                (kind, self.group.clone()),
-                waiter,
-                waiter.node != node.id,
-            );
+            let renews = waiter.node != node.id;
+            WaitQueue::of(locked, key).join(kind, self.group.clone(), waiter, renews);
         }
         for key in &self.keys {
             locked.lock_one(key);
             if locked.lacks_cells(key, std::iter::empty()) {
                 return Err(key.clone());
             }
-            if locked.has_elements(key, kind) {
-                if locked.is_behind(key, kind, waiter) {
+            let mut queue = WaitQueue::of(locked, key);
+            if queue.has_elements(kind) {
+                if queue.is_behind(kind, waiter) {
                     is_behind = true;
                 } else {
                     some += 1;
                 }
             }
-            has_earlier |= locked.has_earlier(key, waiter);
+            has_earlier |= queue.has_earlier(waiter);
             exists |= locked.exists(key).unwrap_or(true);
         }
         Ok(match some {

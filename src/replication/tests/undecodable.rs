@@ -3,7 +3,7 @@
 use super::steps::{COMMIT, RunningStep, ordinary_terms};
 use super::*;
 use crate::node::Locked;
-use crate::node::transaction::Ledger;
+use crate::node::transaction::{Ledger, LedgerScan};
 use crate::protocol::transaction::ledger::{Decision, Field};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Parts, Step, Want};
@@ -55,7 +55,10 @@ fn an_undecodable_intent_is_not_applied_and_locks_its_partition() {
     let mut seat = Damaged::new(Field::Intent { id });
     assert!(matches!(seat.run(COMMIT), Answer::Refused { .. }));
     assert_eq!(seat.lock(), Answer::retry(CONTENDED));
-    assert_eq!(seat.world.peers[0].plane.node.actors_with_intents(), None);
+    assert_eq!(
+        LedgerScan::of(&seat.world.peers[0].plane.node).actors_with_intents(),
+        None
+    );
 }
 
 #[test]
@@ -76,7 +79,7 @@ fn an_unreadable_ledger_is_not_empty() {
     let node = &seat.world.peers[0].plane.node;
     let ledger = node.keyspace.ledger_key(seat.partition);
     node.keyspace.make_unreadable_in(Database::INTERNAL, ledger);
-    assert_eq!(node.actors_with_intents(), None);
+    assert_eq!(LedgerScan::of(node).actors_with_intents(), None);
     assert!(matches!(seat.run(COMMIT), Answer::Refused { .. }));
     assert!(matches!(seat.lock(), Answer::Refused { .. }));
 }
@@ -99,7 +102,7 @@ fn a_field_with_an_undecodable_name_makes_its_ledger_unreadable() {
         .put_field(&[1, 99], b"");
     assert!(is_locked(&keys));
     drop(keys);
-    assert_eq!(node.actors_with_intents(), None);
+    assert_eq!(LedgerScan::of(&node).actors_with_intents(), None);
     assert!(matches!(seat.run(COMMIT), Answer::Refused { .. }));
     assert!(matches!(seat.lock(), Answer::Refused { .. }));
 }

@@ -13,6 +13,7 @@ use crate::commands::dispatch::Ended;
 use crate::commands::{Trait, resolve};
 use crate::env::task;
 use crate::node::WriteBatch;
+use crate::node::backup::SnapshotSteps;
 use crate::node::clients::message_bus::Bus;
 use crate::protocol::codec::decode;
 use crate::repair::gc::replication_barrier::Barrier;
@@ -137,7 +138,8 @@ impl Forwarded {
                 rpc::Transaction::reply(&answers, out);
             }
             Request::Snapshot((id, step)) => {
-                rpc::Snapshot::reply(&node.snapshot_step(id, step).await, out);
+                let answer = SnapshotSteps::new(node, id).run(step).await;
+                rpc::Snapshot::reply(&answer, out);
             }
             Request::SyncPage(page) => {
                 let answer = Box::pin(self.repair.answer_offer(self.peer, page)).await?;

@@ -48,7 +48,7 @@ impl Pipeline {
         }
         worker.node.load_with(database, key, batch).await;
         // A few large values fill the cache too, and would displace each other.
-        if self.held.loads > 1 && worker.node.has_large_record(database, key) {
+        if self.held.loads > 1 && worker.node.keyspace.has_large_record(database, key) {
             self.held.loads += LOADS_UNHELD;
         }
     }

@@ -9,6 +9,7 @@ use crate::commands::dispatch::Ended;
 use crate::commands::{Wait, audit};
 use crate::env::clock::sleep;
 use crate::env::net::has_ended;
+use crate::node::clients::departures::give_way_to_departed;
 use crate::replication::Split;
 use crate::resp::Reply;
 use crate::server::multi_node::{self, script_search, snapshot, wait_command};
@@ -105,7 +106,7 @@ impl Pipeline {
             if has_left && socket.departure.is_none() {
                 socket.departure = Some(node.departures.add(handle.id));
             }
-            node.give_way_to_departed(socket.departure.as_ref()).await;
+            give_way_to_departed(node, socket.departure.as_ref()).await;
         }
     }
 

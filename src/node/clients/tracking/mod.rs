@@ -226,55 +226,6 @@ impl Tracking {
 }
 
 impl Node {
-    /// Registers a connection that has a tracker, or takes on its new options.
-    pub(crate) fn start_tracking(&self, session: &mut Session) {
-        let (tracking, handle) = (&self.keyspace.tracking, &session.handle);
-        let options = handle.with_tracker(|it| (it.no_loop, it.prefixes.clone()));
-        let (no_loop, prefixes) = options.unwrap_or_default();
-        session.is_tracking = true;
-        session.writer = no_loop.then_some((self.id, handle.id));
-        let default = Arc::clone(&self.users.default);
-        let client = Client::new(Arc::clone(handle), session.writer, prefixes, default);
-        let mut table = tracking.table.lock();
-        table.add(client);
-        if !tracking.has_clients.swap(true, Relaxed) {
-            tracking.work.notify_one();
-        }
-    }
-
-    /// CLIENT TRACKING OFF, RESET, or the end of a connection.
-    pub(crate) fn stop_tracking(&self, session: &mut Session) {
-        if !std::mem::take(&mut session.is_tracking) {
-            return;
-        }
-        let (tracking, handle) = (&self.keyspace.tracking, &session.handle);
-        session.writer = None;
-        let mut table = tracking.table.lock();
-        let has_clients = table.remove(handle.id);
-        tracking.has_clients.store(has_clients, Relaxed);
-        if let Some(mut tracker) = handle.tracker.lock().take() {
-            tracker.replied(handle);
-        }
-    }
-
-    /// The peers whose feeds this node must read.
-    pub(crate) fn tracked_peers(&self) -> Vec<NodeId> {
-        let routing = self.routing();
-        let linked = routing.nodes.iter().skip(1).filter(|known| known.linked);
-        linked.map(|known| known.id).collect()
-    }
-
-    /// Whether this node has tried to read the feed of every peer.
-    pub(crate) fn has_tried_feeds(&self) -> bool {
-        let sources = self.keyspace.tracking.sources.lock();
-        let is_tried = |peer| {
-            sources
-                .get(peer)
-                .is_some_and(|it| it.is_tried.load(Relaxed))
-        };
-        self.tracked_peers().iter().all(is_tried)
-    }
-
     /// Records that this node answers a read from a copy that the seat has not confirmed. The seat may have reported a
     /// newer write already, so this node reports that write again when it arrives.
     #[inline]
@@ -284,7 +235,7 @@ impl Node {
         }
         let tracking = &self.keyspace.tracking;
         if tracking.is_on() {
-            self.extend_reports(&tracking.echoes_until);
+            extend_reports(self, &tracking.echoes_until);
         }
     }
 
@@ -294,16 +245,65 @@ impl Node {
     pub(crate) fn note_replica_read(&self, token: Token) {
         let tracking = &self.keyspace.tracking;
         if tracking.is_on() {
-            self.extend_reports(tracking.shown_slot(token));
+            extend_reports(self, tracking.shown_slot(token));
         }
     }
+}
 
-    /// Raises `until` to the latest time that a seat's clock can show now.
-    fn extend_reports(&self, until: &AtomicU64) {
-        let now = self.keyspace.clock.last().wall().0.max(self.clock.wall().0);
-        let latest = Hlc::from_wall(WallMs(now + SKEW_MS));
-        if until.load(Relaxed) < latest.0 {
-            until.fetch_max(latest.0, Relaxed);
-        }
+/// Raises `until` to the latest time that a seat's clock can show now.
+fn extend_reports(node: &Node, until: &AtomicU64) {
+    let now = node.keyspace.clock.last().wall().0.max(node.clock.wall().0);
+    let latest = Hlc::from_wall(WallMs(now + SKEW_MS));
+    if until.load(Relaxed) < latest.0 {
+        until.fetch_max(latest.0, Relaxed);
+    }
+}
+
+/// The peers whose feeds this node must read.
+pub(crate) fn tracked_peers(node: &Node) -> Vec<NodeId> {
+    let routing = node.routing();
+    let linked = routing.nodes.iter().skip(1).filter(|known| known.linked);
+    linked.map(|known| known.id).collect()
+}
+
+/// Whether this node has tried to read the feed of every peer.
+pub(crate) fn has_tried_feeds(node: &Node) -> bool {
+    let sources = node.keyspace.tracking.sources.lock();
+    let is_tried = |peer| {
+        sources
+            .get(peer)
+            .is_some_and(|it| it.is_tried.load(Relaxed))
+    };
+    tracked_peers(node).iter().all(is_tried)
+}
+
+/// Registers a connection that has a tracker, or takes on its new options.
+pub(crate) fn start_tracking(node: &Node, session: &mut Session) {
+    let (tracking, handle) = (&node.keyspace.tracking, &session.handle);
+    let options = handle.with_tracker(|it| (it.no_loop, it.prefixes.clone()));
+    let (no_loop, prefixes) = options.unwrap_or_default();
+    session.is_tracking = true;
+    session.writer = no_loop.then_some((node.id, handle.id));
+    let default = Arc::clone(&node.users.default);
+    let client = Client::new(Arc::clone(handle), session.writer, prefixes, default);
+    let mut table = tracking.table.lock();
+    table.add(client);
+    if !tracking.has_clients.swap(true, Relaxed) {
+        tracking.work.notify_one();
+    }
+}
+
+/// CLIENT TRACKING OFF, RESET, or the end of a connection.
+pub(crate) fn stop_tracking(node: &Node, session: &mut Session) {
+    if !std::mem::take(&mut session.is_tracking) {
+        return;
+    }
+    let (tracking, handle) = (&node.keyspace.tracking, &session.handle);
+    session.writer = None;
+    let mut table = tracking.table.lock();
+    let has_clients = table.remove(handle.id);
+    tracking.has_clients.store(has_clients, Relaxed);
+    if let Some(mut tracker) = handle.tracker.lock().take() {
+        tracker.replied(handle);
     }
 }

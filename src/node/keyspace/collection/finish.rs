@@ -11,6 +11,7 @@ use crate::node::keyspace::eviction::victims::Use;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::keyspace::write::{Write, drop_collection, is_tree, unindex};
+use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::{Shape, WriteBatch};
 use crate::record::{self, Collection, Record};
 use crate::store::table::{Content, Entry, entry};
@@ -68,7 +69,7 @@ impl Locked<'_> {
             Collection::from_record(record.clone(), generation, key, &actors)
         };
         let shape = Shape::Record(encoded);
-        self.changing(place, key);
+        observer::changing(self, place, key);
         self.settle(
             (place, key, None),
             Box::new(collection),
@@ -101,7 +102,7 @@ impl Locked<'_> {
         };
         let (partition, write_batch) = self.partition_and_write_batch(place.partition);
         settled.settle(partition, write_batch, collection, shape);
-        self.changed(place, key);
+        observer::changed(self, place, key);
     }
 }
 

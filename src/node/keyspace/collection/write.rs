@@ -22,6 +22,7 @@ use crate::datatypes::position::{self, Position};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
+use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Written;
 use crate::record::collection::{Brief, Element, RunRules, Stood, Value};
@@ -337,7 +338,7 @@ impl Change<'_, '_> {
         };
         let (partition, write_batch) = self.locked.partition_and_write_batch(self.place.partition);
         settled.settle(partition, write_batch, collection, Shape::Delta(&bytes));
-        self.locked.changed(self.place, self.key);
+        observer::changed(self.locked, self.place, self.key);
     }
 }
 

@@ -545,7 +545,7 @@ impl Locked<'_> {
             Record::from_parts(seen.context(&self.floor_at(place.partition)), Vec::new());
         if self.partly(key).is_some() {
             // The simulator cannot list the elements that are on disk.
-            self.has_seen(key, removal.history());
+            crate::node::sim_hooks::observer::has_seen(self, key, removal.history());
         }
         let mint = self.mint_for(place, key, removal.history());
         removal.cover(mint);

@@ -11,6 +11,7 @@ use super::Incoming;
 use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::expiry;
 use crate::node::keyspace::fixture::Fixture;
+use crate::node::keyspace::flushdb::flush_below;
 use crate::node::keyspace::write::Deadline;
 use crate::node::replication::outbox::Fanout;
 use crate::node::replication::routing_table::RoutingTable;
@@ -123,7 +124,7 @@ fn hear(fixture: &mut Fixture, heard: &Heard) {
         Heard::Flush(database, marker) => {
             let marker = marker.iter().map(|(actor, at)| (index(actor), *at));
             let marker: Floor = marker.collect();
-            fixture.run(|l| l.flush_below(&[(*database, marker)]));
+            fixture.run(|l| flush_below(l, &[(*database, marker)]));
         }
     }
     // Merged data is not sent on.

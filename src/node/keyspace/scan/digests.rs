@@ -79,7 +79,7 @@ impl Locked<'_> {
         {
             self.database = at.database;
             let left = wanted.items - page.keys.len();
-            let (mut found, end) = self.found(wanted, at, left, durable, actors)?;
+            let (mut found, end) = read_digests(self, wanted, at, left, durable, actors)?;
             found.sort_unstable();
             for (token, key, digest) in found {
                 let (database, digest) = (at.database, named(&key, digest));
@@ -98,68 +98,68 @@ impl Locked<'_> {
         page.end = page.end.or(wanted.stretch.to);
         Some(page)
     }
+}
 
-    /// The records of one database from `at`, and the token at which they stop, if any. The tree is read after the
-    /// memtable, so a record that moves between them is not missed.
-    fn found(
-        &mut self,
-        wanted: &Wanted,
-        at: Place,
-        items: usize,
-        durable: Option<&DiskEngine>,
-        actors: &[Actor],
-    ) -> Option<(Vec<Found>, Option<Token>)> {
-        let (id, database, from) = (wanted.partition, at.database, at.token);
-        let has = |token| wanted.has(Place { database, token });
-        let mut gone: BTreeSet<Vec<u8>> = BTreeSet::new();
-        let (mut found, mut end, complete) = self.with_partition(id, |partition| {
-            let Some(space) = partition.space(database) else {
-                return (Vec::new(), None, partition.complete);
-            };
-            let (slots, end) = space.table.page_sorted(from);
-            let loading = slots.iter().any(|slot| slot.entry.is(entry::LOADING));
-            let mut found: Vec<Found> = Vec::new();
-            for slot in slots.iter().filter(|slot| !slot.entry.is(entry::LOADING)) {
-                if !has(slot.token) {
-                    continue;
-                }
-                let key = slot.entry.key().to_vec();
-                if slot.entry.is(entry::ABSENT) {
-                    gone.insert(key);
-                } else {
-                    let digest = digest_in(&space.collections, slot.entry.record(), actors);
-                    found.push((slot.token, key, digest));
-                }
+/// The records of one database from `at`, and the token at which they stop, if any. The tree is read after the
+/// memtable, so a record that moves between them is not missed.
+fn read_digests(
+    locked: &mut Locked<'_>,
+    wanted: &Wanted,
+    at: Place,
+    items: usize,
+    durable: Option<&DiskEngine>,
+    actors: &[Actor],
+) -> Option<(Vec<Found>, Option<Token>)> {
+    let (id, database, from) = (wanted.partition, at.database, at.token);
+    let has = |token| wanted.has(Place { database, token });
+    let mut gone: BTreeSet<Vec<u8>> = BTreeSet::new();
+    let (mut found, mut end, complete) = locked.with_partition(id, |partition| {
+        let Some(space) = partition.space(database) else {
+            return (Vec::new(), None, partition.complete);
+        };
+        let (slots, end) = space.table.page_sorted(from);
+        let loading = slots.iter().any(|slot| slot.entry.is(entry::LOADING));
+        let mut found: Vec<Found> = Vec::new();
+        for slot in slots.iter().filter(|slot| !slot.entry.is(entry::LOADING)) {
+            if !has(slot.token) {
+                continue;
             }
-            (found, end, partition.complete && !loading)
-        });
-        let Some(durable) = durable.filter(|_| !complete) else {
-            return Some((found, end));
-        };
-        // Limit the disk read to the requested leaves.
-        let leaves = wanted.stretch.leaves.as_ref();
-        if let Some(last) = leaves.and_then(|leaves| leaves.end(at))
-            && end.is_none_or(|end| last < end)
-        {
-            end = Some(last);
-            found.retain(|(token, ..)| *token < last);
+            let key = slot.entry.key().to_vec();
+            if slot.entry.is(entry::ABSENT) {
+                gone.insert(key);
+            } else {
+                let digest = digest_in(&space.collections, slot.entry.record(), actors);
+                found.push((slot.token, key, digest));
+            }
         }
-        let hot: BTreeSet<&[u8]> = found.iter().map(|(_, key, _)| key.as_slice()).collect();
-        let known = |key: &[u8]| hot.contains(key) || gone.contains(key);
-        let at = Where {
-            partition: id,
-            database,
-            from,
-            to: end,
-        };
-        let (cold, stopped) = stored(self.keyspace(), durable, at, items, actors, known)?;
-        if let Some(stopped) = stopped {
-            end = Some(stopped);
-            found.retain(|(token, ..)| *token < stopped);
-        }
-        found.extend(cold.into_iter().filter(|(token, ..)| has(*token)));
-        Some((found, end))
+        (found, end, partition.complete && !loading)
+    });
+    let Some(durable) = durable.filter(|_| !complete) else {
+        return Some((found, end));
+    };
+    // Limit the disk read to the requested leaves.
+    let leaves = wanted.stretch.leaves.as_ref();
+    if let Some(last) = leaves.and_then(|leaves| leaves.end(at))
+        && end.is_none_or(|end| last < end)
+    {
+        end = Some(last);
+        found.retain(|(token, ..)| *token < last);
     }
+    let hot: BTreeSet<&[u8]> = found.iter().map(|(_, key, _)| key.as_slice()).collect();
+    let known = |key: &[u8]| hot.contains(key) || gone.contains(key);
+    let at = Where {
+        partition: id,
+        database,
+        from,
+        to: end,
+    };
+    let (cold, stopped) = stored(locked.keyspace(), durable, at, items, actors, known)?;
+    if let Some(stopped) = stopped {
+        end = Some(stopped);
+        found.retain(|(token, ..)| *token < stopped);
+    }
+    found.extend(cold.into_iter().filter(|(token, ..)| has(*token)));
+    Some((found, end))
 }
 
 impl HeldPage {

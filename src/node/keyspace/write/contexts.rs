@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::dots;
+use super::{Trimmer, dots};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::sim_hooks::injected_bugs;
+use crate::node::sim_hooks::{injected_bugs, observer};
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::Arrival;
 use crate::record::{self, Kind, Payload, Record, SIBLINGS_MAX};
@@ -40,7 +40,7 @@ impl Locked<'_> {
             return Err(Refusal::TooManySiblings(before));
         }
         let mint = self.mint_for(place, key, record.history());
-        self.has_seen(key, context);
+        observer::has_seen(self, key, context);
         let wrong = injected_bugs::context(&record, context, mint);
         let context = wrong.as_ref().unwrap_or(context);
         let seen = dots(&record);
@@ -53,7 +53,7 @@ impl Locked<'_> {
         }
         record.backdate(mint.dot, self.backdated);
         self.note_siblings(key, before, after);
-        self.trim(place, &mut record, &seen);
+        Trimmer::at(self, place).trim(&mut record, &seen);
         self.stage.exact(true);
         self.put_record(place, key, &record, mint.dot.hlc);
         self.stage.exact(false);
@@ -69,7 +69,7 @@ impl Locked<'_> {
         expiry: Option<WallMs>,
     ) -> (Record, Dot) {
         let mint = self.mint_for(place, key, &clock);
-        self.has_seen(key, context);
+        observer::has_seen(self, key, context);
         clock.join(context);
         let mut record = Record::from_parts(clock, Vec::new());
         match value.map(|value| Payload::value(value.to_vec()).expiring(expiry)) {
@@ -109,8 +109,8 @@ impl Locked<'_> {
         }
         let clock = ours.clock().clone();
         let mint = self.mint_for(place, key, &clock);
-        self.has_seen(key, context);
-        self.changing(place, key);
+        observer::has_seen(self, key, context);
+        observer::changing(self, place, key);
         arrival.history.insert(mint.dot.actor, mint.interval());
         // Only the delete's history is logged and replicated, without the surviving elements.
         let mut encoded = Vec::new();
@@ -149,9 +149,9 @@ impl Locked<'_> {
         let place = self.place(key);
         let mint = self.mint_for(place, key, record.history());
         let seen = dots(&record);
-        self.has_seen(key, context);
+        observer::has_seen(self, key, context);
         record.delete_kind(context, mint, kind);
-        self.trim(place, &mut record, &seen);
+        Trimmer::at(self, place).trim(&mut record, &seen);
         self.stage.exact(true);
         self.put_record(place, key, &record, mint.dot.hlc);
         self.stage.exact(false);

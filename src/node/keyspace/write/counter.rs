@@ -5,19 +5,16 @@
 
 use bytes::Bytes;
 
-use super::dots;
+use super::{Trimmer, dots};
 use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::collection::Value;
 use crate::record::counter::{IntentTag, IntentTags};
-use crate::record::{self, Below, Counted, Kind, Payload, Peek, Record, Simple};
+use crate::record::{self, Below, Counted, Kind, Payload, Peek, Simple};
 use crate::store::table::entry;
 use crate::types::{Hlc, WallMs};
-use crate::version::{Dot, Floor, History};
-
-/// In a cluster, a history of up to this many intervals is not trimmed.
-const KEPT_INTERVALS: usize = 8;
+use crate::version::{Dot, Floor};
 
 /// Whether a key qualifies for the fast path.
 enum Found<'r> {
@@ -27,6 +24,30 @@ enum Found<'r> {
     Ours(Simple<'r>),
     /// Anything else.
     Other,
+}
+
+impl<'r> Found<'r> {
+    #[inline]
+    fn at(locked: &'r Locked<'_>, place: Place, key: &[u8]) -> Result<Self, Refusal> {
+        let space = locked.partition(place.partition).space(locked.database);
+        let found = space.and_then(|space| space.table.get(place.token, key));
+        let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
+            let begins = locked.may_extend(place, key, false);
+            let is_plain = begins && locked.policy_expiry(key).is_none();
+            return Ok(if is_plain { Self::Nothing } else { Self::Other });
+        };
+        Ok(match record::peek(found.record())? {
+            Peek::Simple(simple)
+                if simple.value.is_some()
+                    && simple.expiry.is_none_or(|at| locked.now < at)
+                    && locked.may_extend(place, key, found.is(entry::MINE))
+                    && simple.dot.actor == locked.keyspace.actor() =>
+            {
+                Self::Ours(simple)
+            }
+            _ => Self::Other,
+        })
+    }
 }
 
 impl Locked<'_> {
@@ -41,7 +62,7 @@ impl Locked<'_> {
             self.note_increment(key);
         }
         let place = self.place(key);
-        let (actor, total, expiry, counted) = match self.find_number(place, key)? {
+        let (actor, total, expiry, counted) = match Found::at(self, place, key)? {
             Found::Other => return self.increment_general(key, None, sum),
             Found::Nothing => (self.keyspace.actor(), sum(b"0")?, None, None),
             Found::Ours(simple) => {
@@ -89,7 +110,7 @@ impl Locked<'_> {
             value: Some(value),
             counted: Some(mut counted),
             ..
-        }) = self.find_number(place, key)?
+        }) = Found::at(self, place, key)?
         else {
             return Ok(false);
         };
@@ -124,32 +145,6 @@ impl Locked<'_> {
         self.stage
             .draft()
             .incremented(database, key, Kind::String, b"", before.as_ref());
-    }
-
-    #[inline]
-    fn find_number(&self, place: Place, key: &[u8]) -> Result<Found<'_>, Refusal> {
-        let space = self.partition(place.partition).space(self.database);
-        let found = space.and_then(|space| space.table.get(place.token, key));
-        let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
-            let begins = self.may_extend(place, key, false);
-            let is_plain = begins && self.policy_expiry(key).is_none();
-            return Ok(if is_plain {
-                Found::Nothing
-            } else {
-                Found::Other
-            });
-        };
-        Ok(match record::peek(found.record())? {
-            Peek::Simple(simple)
-                if simple.value.is_some()
-                    && simple.expiry.is_none_or(|at| self.now < at)
-                    && self.may_extend(place, key, found.is(entry::MINE))
-                    && simple.dot.actor == self.keyspace.actor() =>
-            {
-                Found::Ours(simple)
-            }
-            _ => Found::Other,
-        })
     }
 
     /// The general path of [`Self::increment`]. It decodes the record, and can store a transaction's tag in it.
@@ -218,7 +213,7 @@ impl Locked<'_> {
         }
         drop(actors);
         self.note_siblings(key, siblings, record.sibling_count());
-        self.trim(place, &mut record, &seen);
+        Trimmer::at(self, place).trim(&mut record, &seen);
         self.put_record(place, key, &record, mint.dot.hlc);
         Ok(total)
     }
@@ -226,38 +221,5 @@ impl Locked<'_> {
     /// Whether this is a single node, which replicates nothing.
     pub(in crate::node) fn is_alone(&self) -> bool {
         self.stage.fanout.is_none()
-    }
-
-    /// Whether to omit the dots that the floor covers from this history. In a cluster, a short history is kept in full.
-    /// An owner that missed a write then learns from the next one what is superseded, and shows no false sibling while
-    /// it waits for anti-entropy.
-    pub(super) fn trims_history(&self, past: &History) -> bool {
-        self.is_alone() || past.len() > KEPT_INTERVALS
-    }
-
-    /// Asks for higher floors if a trimmed history is still long. It then holds the last writes of killed actors.
-    pub(super) fn note_trimmed(&self, place: Place, history: &History) {
-        if history.len() > KEPT_INTERVALS {
-            let floor = &self.partition(place.partition).floor;
-            self.keyspace.floors.retirement.want_covered(history, floor);
-        }
-    }
-
-    /// Removes redundant history from a changed record. `seen` holds its dots before the change.
-    pub(in crate::node) fn trim(&self, place: Place, record: &mut Record, seen: &[Dot]) {
-        if self.trims_history(record.history()) {
-            record.trim_after(&self.partition(place.partition).floor, seen);
-            self.note_trimmed(place, record.history());
-        }
-        if record.is_counted()
-            && let Some(retired) = self.retired(place.partition)
-        {
-            record.fold_notes(&retired);
-        }
-        if record.is_counted()
-            && let Some(settled) = self.settled(place.partition)
-        {
-            record.forget_seen(&settled);
-        }
     }
 }

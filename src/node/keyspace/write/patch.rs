@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::Deadline;
+use super::{Deadline, Trimmer};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed, translate};
 use crate::node::keyspace::policy::Conflict;
+use crate::node::transaction::holds_base;
 use crate::record::{self, Patch, Piece, Plain, length_with, write_pieces};
 use crate::store::table::entry::{self, Splice};
 use crate::types::ActorIndex;
@@ -63,26 +64,7 @@ impl Locked<'_> {
             // A new version of the placeholder marks the key as written.
             return self.set_expiry(key, expiry).map(drop);
         }
-        self.put_pieces(key, &[(at, part)], Deadline::Keep)
-    }
-
-    /// Like [`Self::put_part`], for one or more parts in one write.
-    pub(in crate::node) fn put_pieces(
-        &mut self,
-        key: &[u8],
-        pieces: &[Piece<'_>],
-        deadline: Deadline,
-    ) -> Result<(), Refusal> {
-        if self.edit(key, pieces, deadline) {
-            return Ok(());
-        }
-        let mut value = self
-            .get(key)?
-            .map_or_else(Vec::new, |shown| shown.value.to_vec());
-        write_pieces(&mut value, pieces);
-        self.with_part(key, value.len(), pieces, |locked| {
-            locked.set(key, &value, deadline)
-        })
+        LongString::at(self, key).put_pieces(&[(at, part)], Deadline::Keep)
     }
 
     /// Sets a value that differs from the previous one only in `part` and in its length. Keeps the TTL.
@@ -95,111 +77,9 @@ impl Locked<'_> {
         let piece = value
             .get(part.clone())
             .map_or((0, value), |bytes| (part.start, bytes));
-        self.with_part(key, value.len(), &[piece], |locked| {
+        LongString::at(self, key).with_part(value.len(), &[piece], |locked| {
             locked.set(key, value, Deadline::Keep)
         })
-    }
-
-    /// Runs `write`, which changes only these pieces of a string of this length, so that it can be staged as a patch.
-    pub(super) fn with_part<T>(
-        &mut self,
-        key: &[u8],
-        length: usize,
-        pieces: &[Piece<'_>],
-        write: impl FnOnce(&mut Self) -> T,
-    ) -> T {
-        if length >= LONG_BYTES
-            && pieces.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() < length / 2
-            && let Some(old) = self.long_string(key)
-        {
-            self.begin_part(old.dot(), pieces);
-        }
-        let done = write(self);
-        self.stage.parts.end();
-        done
-    }
-
-    /// Writes a new version in place. Without pieces, it keeps the LWW timestamp. Returns false, and changes nothing,
-    /// if the value must be copied.
-    pub(super) fn edit(&mut self, key: &[u8], pieces: &[Piece<'_>], deadline: Deadline) -> bool {
-        let Some(old) = self.long_string(key) else {
-            return false;
-        };
-        let (place, mut hollow) = (self.place(key), old.hollow.clone());
-        let mint = self.mint_for(place, key, &hollow.history);
-        hollow.history.insert(mint.dot.actor, mint.interval());
-        hollow.version.dot = mint.dot;
-        let stays_simple = old.hollow.is_simple() && hollow.is_simple();
-        if !stays_simple && self.floor_covers(place, old.dot()) {
-            return false;
-        }
-        hollow.version.expiry = match deadline {
-            Deadline::At(at) => Some(at),
-            Deadline::Keep => hollow.version.expiry,
-            Deadline::Unset => self.policy_expiry(key),
-            Deadline::Never => None,
-        };
-        if !pieces.is_empty() {
-            hollow.version.stamp = self.backdated.unwrap_or(mint.dot.hlc);
-            if let Some(draft) = &mut self.stage.draft {
-                draft.replaced(self.database, key);
-            }
-        }
-        let length = length_with(old.length, pieces);
-        self.splice((place, key), &old, Outline { hollow, length }, pieces, true);
-        true
-    }
-
-    fn splice(
-        &mut self,
-        (place, key): (Place, &[u8]),
-        old: &Outline,
-        Outline { mut hollow, length }: Outline,
-        pieces: &[Piece<'_>],
-        mine: bool,
-    ) {
-        self.keep_base(place, key, |dot| hollow.history.covers(dot));
-        let mut write = self.write_of(place, key, &hollow.version, mine);
-        write.hlc = write.hlc.max(hollow.history.last());
-        if !hollow.is_simple() {
-            hollow.history = self.trimmed(place, hollow.history);
-        }
-        let splice = Splice {
-            head: &hollow.head(length),
-            old_value_len: old.length,
-            value_len: length,
-            pieces,
-        };
-        self.begin_part(old.dot(), pieces);
-        self.enter(&write, splice);
-        self.stage.parts.end();
-    }
-
-    fn begin_part(&mut self, base: Dot, pieces: &[Piece<'_>]) {
-        let resets = self.keyspace.resets.load(Ordering::Acquire);
-        self.stage.parts.begin(base, pieces, resets);
-    }
-
-    /// A key's only version, if that is a long live string. `None` under the policy `siblings`, which always uses full
-    /// records.
-    pub(in crate::node) fn long_string(&mut self, key: &[u8]) -> Option<Outline> {
-        let place = self.place(key);
-        let record = self
-            .record_bytes_at(place, key)
-            .filter(|it| it.len() >= LONG_BYTES)?;
-        Outline::of(record).filter(|it| {
-            it.hollow.version.expiry.is_none_or(|at| self.now < at)
-                && self.keyspace.policies.load().of(key).conflict != Conflict::Siblings
-        })
-    }
-
-    /// Like [`Self::long_string`], with a reference to the value. While that exists, an edit must copy the value.
-    pub(in crate::node) fn share_long_string(&mut self, key: &[u8]) -> Option<(Outline, Bytes)> {
-        let (outline, place, database) = (self.long_string(key)?, self.place(key), self.database);
-        let space = self.partition_mut(place.partition).space_mut(database);
-        let record = space.table.get_mut(place.token, key, false)?.share();
-        let value = record.slice(record.len() - outline.length..);
-        Some((outline, value))
     }
 
     /// Merges a patch from another node. One that makes no new version only asks whether this node is a
@@ -212,12 +92,12 @@ impl Locked<'_> {
             return Ok(Absorbed::Cold);
         }
         if patch.made == patch.changed {
-            let is_holder = self.holds_base(place, key, patch.changed);
+            let is_holder = holds_base(self, place, key, patch.changed);
             return is_holder
                 .then_some(Absorbed::Known)
                 .ok_or(NotAbsorbed::Unfounded);
         }
-        if self.edit_from(place, key, &patch).is_some() {
+        if LongString::at(self, key).apply(place, &patch).is_some() {
             return Ok(Absorbed::Changed { hidden: false });
         }
         let here = self.record_bytes_at(place, key).map(record::plain);
@@ -227,7 +107,7 @@ impl Locked<'_> {
             _ => None,
         };
         let whole = Patch::decode(incoming.record)?.apply(base.ok_or(NotAbsorbed::Unfounded)?);
-        self.begin_part(patch.changed, &patch.pieces());
+        LongString::at(self, key).begin_part(patch.changed, &patch.pieces());
         let absorbed = self.absorb(&Incoming {
             record: &whole,
             ..*incoming
@@ -235,26 +115,176 @@ impl Locked<'_> {
         self.stage.parts.end();
         absorbed
     }
+}
+
+/// A locked key that may hold a long string.
+pub(in crate::node) struct LongString<'l, 'a> {
+    locked: &'l mut Locked<'a>,
+    key: &'l [u8],
+}
+
+impl<'l, 'a> LongString<'l, 'a> {
+    #[inline]
+    pub(in crate::node) fn at(locked: &'l mut Locked<'a>, key: &'l [u8]) -> Self {
+        Self { locked, key }
+    }
+
+    /// Like [`Locked::put_part`], for one or more parts in one write.
+    pub(in crate::node) fn put_pieces(
+        &mut self,
+        pieces: &[Piece<'_>],
+        deadline: Deadline,
+    ) -> Result<(), Refusal> {
+        if self.edit(pieces, deadline) {
+            return Ok(());
+        }
+        let mut value = self
+            .locked
+            .get(self.key)?
+            .map_or_else(Vec::new, |shown| shown.value.to_vec());
+        write_pieces(&mut value, pieces);
+        let key = self.key;
+        self.with_part(value.len(), pieces, |locked| {
+            locked.set(key, &value, deadline)
+        })
+    }
+
+    /// Runs `write`, which changes only these pieces of a string of this length, so that it can be logged as a patch.
+    pub(super) fn with_part<T>(
+        &mut self,
+        length: usize,
+        pieces: &[Piece<'_>],
+        write: impl FnOnce(&mut Locked<'a>) -> T,
+    ) -> T {
+        if length >= LONG_BYTES
+            && pieces.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() < length / 2
+            && let Some(old) = self.outline()
+        {
+            self.begin_part(old.dot(), pieces);
+        }
+        let done = write(self.locked);
+        self.locked.stage.parts.end();
+        done
+    }
+
+    /// Writes a new version in place. Without pieces, it keeps the LWW timestamp. Returns false, and changes nothing,
+    /// if the value must be copied.
+    pub(super) fn edit(&mut self, pieces: &[Piece<'_>], deadline: Deadline) -> bool {
+        let Some(old) = self.outline() else {
+            return false;
+        };
+        let (place, mut hollow) = (self.locked.place(self.key), old.hollow.clone());
+        let mint = self.locked.mint_for(place, self.key, &hollow.history);
+        hollow.history.insert(mint.dot.actor, mint.interval());
+        hollow.version.dot = mint.dot;
+        let stays_simple = old.hollow.is_simple() && hollow.is_simple();
+        if !stays_simple && self.locked.floor_covers(place, old.dot()) {
+            return false;
+        }
+        hollow.version.expiry = match deadline {
+            Deadline::At(at) => Some(at),
+            Deadline::Keep => hollow.version.expiry,
+            Deadline::Unset => self.locked.policy_expiry(self.key),
+            Deadline::Never => None,
+        };
+        if !pieces.is_empty() {
+            hollow.version.stamp = self.locked.backdated.unwrap_or(mint.dot.hlc);
+            if let Some(draft) = &mut self.locked.stage.draft {
+                draft.replaced(self.locked.database, self.key);
+            }
+        }
+        let length = length_with(old.length, pieces);
+        self.splice(place, &old, Outline { hollow, length }, pieces, true);
+        true
+    }
+
+    fn splice(
+        &mut self,
+        place: Place,
+        old: &Outline,
+        Outline { mut hollow, length }: Outline,
+        pieces: &[Piece<'_>],
+        mine: bool,
+    ) {
+        self.locked
+            .keep_base(place, self.key, |dot| hollow.history.covers(dot));
+        let mut write = self.locked.write_of(place, self.key, &hollow.version, mine);
+        write.hlc = write.hlc.max(hollow.history.last());
+        if !hollow.is_simple() {
+            hollow.history = Trimmer::at(self.locked, place).trimmed(hollow.history);
+        }
+        let splice = Splice {
+            head: &hollow.head(length),
+            old_value_len: old.length,
+            value_len: length,
+            pieces,
+        };
+        self.begin_part(old.dot(), pieces);
+        self.locked.enter(&write, splice);
+        self.locked.stage.parts.end();
+    }
+
+    fn begin_part(&mut self, base: Dot, pieces: &[Piece<'_>]) {
+        let resets = self.locked.keyspace.resets.load(Ordering::Acquire);
+        self.locked.stage.parts.begin(base, pieces, resets);
+    }
+
+    /// A key's only version, if that is a long live string. `None` under the policy `siblings`, which always uses full
+    /// records.
+    pub(in crate::node) fn outline(&mut self) -> Option<Outline> {
+        let place = self.locked.place(self.key);
+        let record = self
+            .locked
+            .record_bytes_at(place, self.key)
+            .filter(|it| it.len() >= LONG_BYTES)?;
+        Outline::of(record).filter(|it| {
+            it.hollow
+                .version
+                .expiry
+                .is_none_or(|at| self.locked.now < at)
+                && self.locked.keyspace.policies.load().of(self.key).conflict != Conflict::Siblings
+        })
+    }
+
+    /// Like [`Self::outline`], with a reference to the value. While that exists, an edit must copy the value.
+    pub(in crate::node) fn share(&mut self) -> Option<(Outline, Bytes)> {
+        let (outline, place, database) = (
+            self.outline()?,
+            self.locked.place(self.key),
+            self.locked.database,
+        );
+        let space = self
+            .locked
+            .partition_mut(place.partition)
+            .space_mut(database);
+        let record = space.table.get_mut(place.token, self.key, false)?.share();
+        let value = record.slice(record.len() - outline.length..);
+        Some((outline, value))
+    }
 
     /// Applies a translated patch in place. `None`: it needs the general merge.
-    fn edit_from(&mut self, place: Place, key: &[u8], patch: &Patch<'_>) -> Option<()> {
-        let space = self.partition(place.partition).space(self.database)?;
-        let found = space.table.get(place.token, key)?;
+    fn apply(&mut self, place: Place, patch: &Patch<'_>) -> Option<()> {
+        let space = self
+            .locked
+            .partition(place.partition)
+            .space(self.locked.database)?;
+        let found = space.table.get(place.token, self.key)?;
         let (old, mine) = (Outline::of(found.record())?, found.is(entry::MINE));
         let new = old.after(patch)?;
         let stays_simple = old.hollow.is_simple() && new.hollow.is_simple();
-        let is_settled =
-            |dot| self.is_flushed_dot(dot) || !stays_simple && self.floor_covers(place, dot);
+        let is_settled = |dot| {
+            self.locked.is_flushed_dot(dot) || !stays_simple && self.locked.floor_covers(place, dot)
+        };
         if is_settled(patch.changed) || is_settled(patch.made) {
             return None;
         }
-        let me = self.keyspace.actor();
-        self.detect_rollback(
+        let me = self.locked.keyspace.actor();
+        self.locked.detect_rollback(
             place,
             old.hollow.history.top(me),
             new.hollow.history.top(me),
         );
-        self.splice((place, key), &old, new, &patch.pieces(), mine);
+        self.splice(place, &old, new, &patch.pieces(), mine);
         Some(())
     }
 }

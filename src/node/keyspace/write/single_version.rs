@@ -4,6 +4,7 @@
 //! every SET meets one, on the seat and on the replicas. They are rewritten without full decoding. Anything more
 //! complex falls back to the general path.
 
+use super::Trimmer;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::large_values::AHEAD_BYTES;
 use crate::node::keyspace::locked::{Locked, Refusal};
@@ -13,127 +14,113 @@ use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, History};
 
-impl Locked<'_> {
-    /// Overwrites a plain record. Returns false, and changes nothing, if the general path is needed.
-    pub(super) fn overwrite_plain(
-        &mut self,
-        place: Place,
-        key: &[u8],
-        value: Option<&[u8]>,
-        expiry: Option<WallMs>,
-        stamp: Option<Hlc>,
-    ) -> Result<bool, Refusal> {
-        let Some(bytes) = self.record_bytes_at(place, key) else {
-            return Ok(false);
-        };
-        let Some(Plain {
-            mut history,
-            version,
-        }) = record::plain(bytes)?
-        else {
-            return Ok(false);
-        };
-        if self.floor_covers(place, version.dot) {
-            return Ok(false);
-        }
-        let mint = self.mint_for(place, key, &history);
-        history.insert(mint.dot.actor, mint.interval());
-        let version = Simple {
-            dot: mint.dot,
-            stamp: stamp.unwrap_or(mint.dot.hlc),
-            expiry,
-            value,
-            counted: None,
-        };
-        self.put_plain(place, key, history, version, true);
-        Ok(true)
+/// Overwrites a plain record. Returns false, and changes nothing, if the general path is needed.
+pub(super) fn overwrite_plain(
+    locked: &mut Locked<'_>,
+    place: Place,
+    key: &[u8],
+    value: Option<&[u8]>,
+    expiry: Option<WallMs>,
+    stamp: Option<Hlc>,
+) -> Result<bool, Refusal> {
+    let Some(bytes) = locked.record_bytes_at(place, key) else {
+        return Ok(false);
+    };
+    let Some(Plain {
+        mut history,
+        version,
+    }) = record::plain(bytes)?
+    else {
+        return Ok(false);
+    };
+    if locked.floor_covers(place, version.dot) {
+        return Ok(false);
     }
+    let mint = locked.mint_for(place, key, &history);
+    history.insert(mint.dot.actor, mint.interval());
+    let version = Simple {
+        dot: mint.dot,
+        stamp: stamp.unwrap_or(mint.dot.hlc),
+        expiry,
+        value,
+        counted: None,
+    };
+    put_plain(locked, place, key, history, version, true);
+    Ok(true)
+}
 
-    /// Merges a plain record that supersedes the local one. Returns `None`, and changes nothing, if the general path is
-    /// needed.
-    pub(in crate::node::keyspace) fn merge_plain(
-        &mut self,
-        incoming: &Incoming<'_>,
-        mine: bool,
-    ) -> Result<Option<Absorbed>, NotAbsorbed> {
-        let Incoming { place, key, .. } = *incoming;
-        let theirs = record::plain(incoming.record)?;
-        inject!(Wrong::OverwritesInsteadOfMerging, theirs = None);
-        let Some(theirs) = theirs else {
-            return Ok(None);
-        };
-        let here = self.record_bytes_at(place, key);
-        let is_long = incoming.record.len().max(here.map_or(0, <[u8]>::len)) > AHEAD_BYTES;
-        let Some(ours) = here.map(record::plain).transpose()?.flatten() else {
-            return Ok(None);
-        };
-        let mut history = History::default();
-        for (actor, interval) in theirs.history.iter() {
-            history.insert(translate(actor, incoming.actors)?, interval);
-        }
-        let actor = translate(theirs.version.dot.actor, incoming.actors)?;
-        let dot = Dot::new(actor, theirs.version.dot.hlc);
-        let old = ours.version.dot;
-        let supersedes = history.covers(old) && !ours.history.covers(dot);
-        // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a
-        // large value under the lock.
-        let is_same =
-            dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
-        let has_consumer = ours.history.covers(dot) || self.floor_covers(place, dot);
-        let is_late = has_consumer && dot != old && !history.covers(old);
-        if is_long && (is_same || is_late) {
-            return Ok(Some(Absorbed::Known));
-        }
-        let is_settled = |dot| self.floor_covers(place, dot) || self.is_flushed_dot(dot);
-        if !supersedes || is_settled(dot) || is_settled(old) {
-            return Ok(None);
-        }
-        let me = self.keyspace.actor();
-        self.detect_rollback(place, ours.history.top(me), history.top(me));
-        history.join(&ours.history);
-        let version = Simple {
-            dot,
-            ..theirs.version
-        };
-        self.put_plain(place, key, history, version, mine);
-        Ok(Some(Absorbed::Changed { hidden: false }))
+/// Merges a plain record that supersedes the local one. Returns `None`, and changes nothing, if the general path is
+/// needed.
+pub(in crate::node::keyspace) fn merge_plain(
+    locked: &mut Locked<'_>,
+    incoming: &Incoming<'_>,
+    mine: bool,
+) -> Result<Option<Absorbed>, NotAbsorbed> {
+    let Incoming { place, key, .. } = *incoming;
+    let theirs = record::plain(incoming.record)?;
+    inject!(Wrong::OverwritesInsteadOfMerging, theirs = None);
+    let Some(theirs) = theirs else {
+        return Ok(None);
+    };
+    let here = locked.record_bytes_at(place, key);
+    let is_long = incoming.record.len().max(here.map_or(0, <[u8]>::len)) > AHEAD_BYTES;
+    let Some(ours) = here.map(record::plain).transpose()?.flatten() else {
+        return Ok(None);
+    };
+    let mut history = History::default();
+    for (actor, interval) in theirs.history.iter() {
+        history.insert(translate(actor, incoming.actors)?, interval);
     }
+    let actor = translate(theirs.version.dot.actor, incoming.actors)?;
+    let dot = Dot::new(actor, theirs.version.dot.hlc);
+    let old = ours.version.dot;
+    let supersedes = history.covers(old) && !ours.history.covers(dot);
+    // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a
+    // large value under the lock.
+    let is_same = dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
+    let has_consumer = ours.history.covers(dot) || locked.floor_covers(place, dot);
+    let is_late = has_consumer && dot != old && !history.covers(old);
+    if is_long && (is_same || is_late) {
+        return Ok(Some(Absorbed::Known));
+    }
+    let is_settled = |dot| locked.floor_covers(place, dot) || locked.is_flushed_dot(dot);
+    if !supersedes || is_settled(dot) || is_settled(old) {
+        return Ok(None);
+    }
+    let me = locked.keyspace.actor();
+    locked.detect_rollback(place, ours.history.top(me), history.top(me));
+    history.join(&ours.history);
+    let version = Simple {
+        dot,
+        ..theirs.version
+    };
+    put_plain(locked, place, key, history, version, mine);
+    Ok(Some(Absorbed::Changed { hidden: false }))
+}
 
-    /// The history to store for a plain record whose previous version was above the floor.
-    #[inline]
-    pub(super) fn trimmed(&self, place: Place, history: History) -> History {
-        if !self.trims_history(&history) {
-            return history;
-        }
-        let trimmed = history.without_floor(&self.floor_at(place.partition));
-        self.note_trimmed(place, &trimmed);
-        trimmed
+fn put_plain(
+    locked: &mut Locked<'_>,
+    place: Place,
+    key: &[u8],
+    history: History,
+    version: Simple<'_>,
+    mine: bool,
+) {
+    /// Enough for a history of three actors and a version's header.
+    const HEAD_BYTES: usize = 64;
+    locked.keep_base(place, key, |dot| history.covers(dot));
+    let last = history.last().max(version.dot.hlc);
+    let history = Trimmer::at(locked, place).trimmed(history);
+    let (plain, shown) = (
+        Plain { history, version },
+        (version.value.is_some(), version.expiry),
+    );
+    if let Some(shared) = locked.stage.ahead.take_plain(&plain) {
+        return locked.put_encoded(place, key, shared, shown, last, mine);
     }
-
-    fn put_plain(
-        &mut self,
-        place: Place,
-        key: &[u8],
-        history: History,
-        version: Simple<'_>,
-        mine: bool,
-    ) {
-        /// Enough for a history of three actors and a version's header.
-        const HEAD_BYTES: usize = 64;
-        self.keep_base(place, key, |dot| history.covers(dot));
-        let last = history.last().max(version.dot.hlc);
-        let history = self.trimmed(place, history);
-        let (plain, shown) = (
-            Plain { history, version },
-            (version.value.is_some(), version.expiry),
-        );
-        if let Some(shared) = self.stage.ahead.take_plain(&plain) {
-            return self.put_encoded(place, key, shared, shown, last, mine);
-        }
-        let mut encoded = Vec::with_capacity(HEAD_BYTES + version.value.map_or(0, <[u8]>::len));
-        plain.encode(&mut encoded);
-        self.put_encoded(place, key, encoded, shown, last, mine);
-    }
+    let mut encoded = Vec::with_capacity(HEAD_BYTES + version.value.map_or(0, <[u8]>::len));
+    plain.encode(&mut encoded);
+    locked.put_encoded(place, key, encoded, shown, last, mine);
 }
 
 #[cfg(test)]
@@ -204,7 +191,7 @@ mod tests {
             let actors: Vec<ActorIndex> = (0..4).map(ActorIndex).collect();
             let bytes = encoded(&theirs);
             let incoming = Incoming { place, key: b"k", record: &bytes, actors: &actors };
-            let taken = fixture.run(|locked| locked.merge_plain(&incoming, false));
+            let taken = fixture.run(|locked| merge_plain(locked, &incoming, false));
             let after = fixture.run(|locked| locked.record(b"k")).expect("decodes");
             let mut merged = ours.clone();
             merged.merge_into(Floor::NONE, theirs, Floor::NONE);
@@ -262,7 +249,7 @@ mod tests {
             counted: None,
         };
         let newest = fixture.run(|locked| {
-            locked.put_plain(place, b"k", history, version, false);
+            put_plain(locked, place, b"k", history, version, false);
             let space = locked.partition(place.partition).space(locked.database);
             space.map(|space| space.newest)
         });
@@ -282,7 +269,7 @@ mod tests {
         });
         fixture.run(|locked| locked.put_whole(b"k", &past));
         let place = fixture.keyspace.place(b"k");
-        let done = fixture.run(|l| l.overwrite_plain(place, b"k", Some(b"new"), None, None));
+        let done = fixture.run(|l| overwrite_plain(l, place, b"k", Some(b"new"), None, None));
         assert_eq!(done, Ok(true));
         let record = fixture.run(|locked| locked.record(b"k")).expect("decodes");
         assert!(record.history().covers(theirs));

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::dots;
+use super::patch::LongString;
+use super::{Trimmer, dots};
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::Kind;
 use crate::types::planted::{Wrong, inject};
@@ -24,7 +25,7 @@ impl Locked<'_> {
         {
             return Ok(true);
         }
-        if self.edit(key, &[], super::Deadline::exactly(expiry)) {
+        if LongString::at(self, key).edit(&[], super::Deadline::exactly(expiry)) {
             return Ok(true);
         }
         match self.kind(key)? {
@@ -67,7 +68,7 @@ impl Locked<'_> {
                 // Nodes that all extend a TTL would otherwise add a sibling with each round trip.
                 record.drop_retimed_copies(&self.keyspace.actors.read());
             }
-            self.trim(place, &mut record, &seen);
+            Trimmer::at(self, place).trim(&mut record, &seen);
             self.put_record(place, key, &record, mint.dot.hlc);
             return Ok(true);
         }
@@ -78,7 +79,7 @@ impl Locked<'_> {
         let (value, stamp) = (only.value.clone(), Some(only.stamp));
         inject!(Wrong::ExpireIsAWrite, stamp = None);
         let length = value.as_ref().map_or(0, Bytes::len);
-        self.with_part(key, length, &[], |locked| {
+        LongString::at(self, key).with_part(length, &[], |locked| {
             locked.overwrite(key, value.as_deref(), expiry, stamp)
         })?;
         Ok(true)

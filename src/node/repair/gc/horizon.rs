@@ -90,25 +90,35 @@ impl RoutingTable {
     }
 }
 
-impl Node {
+/// What the horizon must know of this node: the time, and whether unreachable members can be writing.
+#[derive(Clone, Copy)]
+pub(crate) struct HorizonInputs<'n> {
+    node: &'n Node,
+}
+
+impl<'n> HorizonInputs<'n> {
+    pub(crate) fn of(node: &'n Node) -> Self {
+        Self { node }
+    }
+
     /// Whether the unreachable members are enough to acknowledge a write. Any W nodes are, through fallbacks.
-    pub(crate) fn is_split(&self, routing: &RoutingTable) -> bool {
+    pub(crate) fn is_split(self, routing: &RoutingTable) -> bool {
         // Routing table 0 describes a single node even if the node belongs to a cluster.
         if routing.number == 0 || !routing.has_layout() {
             return true;
         }
-        let policies = self.keyspace.policies.load();
+        let policies = self.node.keyspace.policies.load();
         let least_w = if policies.has_local() {
             1
         } else {
-            let chosen = self.keyspace.floors.least_chosen_w.load(Relaxed);
+            let chosen = self.node.keyspace.floors.least_chosen_w.load(Relaxed);
             policies
                 .iter()
                 .filter_map(|(_, policy)| policy.w)
                 .fold(routing.w.min(chosen), u8::min)
         };
         let absent = routing.absent_members();
-        let announced = self.keyspace.floors.announced_ws.lock();
+        let announced = self.node.keyspace.floors.announced_ws.lock();
         let theirs = absent
             .clone()
             .filter_map(|it| announced.get(&it.id).copied());
@@ -116,24 +126,24 @@ impl Node {
     }
 
     /// The present time, later than every write that this node has seen.
-    pub(crate) fn horizon_now(&self) -> Time {
-        let wall = self.clock.wall();
+    pub(crate) fn now(self) -> Time {
+        let wall = self.node.clock.wall();
         Time {
-            hlc: self.keyspace.tick(wall),
+            hlc: self.node.keyspace.tick(wall),
             wall,
         }
     }
 
     /// Tells the horizon about the current routing table.
-    pub(crate) fn observe_horizon(&self) {
-        let routing = self.routing();
+    pub(crate) fn observe(self) {
+        let routing = self.node.routing();
         let is_split = self.is_split(&routing);
         let now = Time {
-            hlc: self.keyspace.clock.last(),
-            wall: self.clock.wall(),
+            hlc: self.node.keyspace.clock.last(),
+            wall: self.node.clock.wall(),
         };
-        let floors = &self.keyspace.floors;
-        floors.observe_split(self.mono_ms(), is_split, now.hlc);
+        let floors = &self.node.keyspace.floors;
+        floors.observe_split(self.node.mono_ms(), is_split, now.hlc);
         if routing.alone && !is_split {
             floors.horizon.lock().advance(now);
         }
@@ -162,7 +172,7 @@ mod tests {
                     .iter_mut()
                     .skip(3 - absent)
                     .for_each(|it| it.reachable = false);
-                node.is_split(&routing)
+                HorizonInputs::of(&node).is_split(&routing)
             })
         };
         for (policy, is_one_enough) in [

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::membership::Capability;
+use crate::node::transaction::LedgerScan;
 use crate::node::{Locked, Node};
 use crate::protocol::gc::retirement::Presence;
 use crate::protocol::seat::Partitions;
@@ -107,26 +108,24 @@ impl Retirement {
     }
 }
 
-impl Node {
-    /// This node's answer to a census. Returns `None` if the node has lost writes, evicts keys, is still closing old
-    /// connections, or cannot read a ledger now.
-    pub(crate) fn presence(&self) -> Option<Presence> {
-        let keyspace = &self.keyspace;
-        if keyspace.is_forgetful() || keyspace.eviction.is_on() {
-            return None;
-        }
-        let retirement = &keyspace.floors.retirement;
-        let mut connected = retirement.connected_actors()?;
-        connected.extend(self.actors_with_intents()?);
-        let actor = keyspace.actors.lock().actor(keyspace.actor())?;
-        Some(Presence {
-            actor,
-            connected,
-            clock: keyspace.tick(self.clock.wall()),
-            layout: self.routing().written,
-            restored: retirement.restored.load(Relaxed),
-        })
+/// This node's answer to a census. Returns `None` if the node has lost writes, evicts keys, is still closing old
+/// connections, or cannot read a ledger now.
+pub(crate) fn census_answer(node: &Node) -> Option<Presence> {
+    let keyspace = &node.keyspace;
+    if keyspace.is_forgetful() || keyspace.eviction.is_on() {
+        return None;
     }
+    let retirement = &keyspace.floors.retirement;
+    let mut connected = retirement.connected_actors()?;
+    connected.extend(LedgerScan::of(node).actors_with_intents()?);
+    let actor = keyspace.actors.lock().actor(keyspace.actor())?;
+    Some(Presence {
+        actor,
+        connected,
+        clock: keyspace.tick(node.clock.wall()),
+        layout: node.routing().written,
+        restored: retirement.restored.load(Relaxed),
+    })
 }
 
 impl Locked<'_> {

@@ -14,7 +14,8 @@ use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::status::jobs::JobReport;
-use crate::node::status::obstacles::{Effect, StorageUse};
+use crate::node::status::obstacles::{Effect, StorageUse, present_obstacles};
+use crate::node::status::policy_advice::PolicyAdvisor;
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -229,10 +230,12 @@ impl Facts {
                 node.transactions.stats.orphans.load(Relaxed),
                 node.transactions.stats.oldest_orphan_ms.load(Relaxed),
             ),
-            obstacles: node.obstacles().map(|it| (it.effect, it.cause)).collect(),
-            storage_use: node.storage_use(),
-            policy_mistakes: node.policy_mistakes(),
-            unprotected_claims: node.unprotected_claims(),
+            obstacles: present_obstacles(node)
+                .map(|it| (it.effect, it.cause))
+                .collect(),
+            storage_use: StorageUse::of(node),
+            policy_mistakes: PolicyAdvisor::of(node).mistakes(),
+            unprotected_claims: PolicyAdvisor::of(node).unprotected_claims(),
             not_imported: node.stats.redis_files.advice(node.cluster),
             failing_jobs: failing_jobs(node, &routing, now),
             pending_strong: node.facts.activation.pending(),

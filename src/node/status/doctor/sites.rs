@@ -6,7 +6,7 @@ use super::words::{size, span};
 use super::{Facts, Findings, catalog};
 use crate::node::Node;
 use crate::node::replication::routing_table::{Route, RoutingTable};
-use crate::node::replication::zone_lag::Lag;
+use crate::node::replication::zone_lag::{Lag, LagMeter};
 
 /// A zone catches up within this time after a brief outage.
 const LAG_MS: u64 = 10_000;
@@ -47,7 +47,7 @@ impl Sites {
             has_local: node.keyspace.policies.load().has_local(),
             serves_local: routing.serves_zone,
             unowned: routing.routes.iter().filter(|it| here(it) == 0).count(),
-            lags: node.zone_lags(),
+            lags: LagMeter::of(node).zone_lags(),
         }
     }
 }

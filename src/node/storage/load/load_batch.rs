@@ -209,17 +209,6 @@ impl DiskEngine {
 }
 
 impl Node {
-    /// Whether the key is in memory, and as large as a whole batch may be.
-    pub(crate) fn has_large_record(&self, database: Database, key: &[u8]) -> bool {
-        let place = self.keyspace.place(key);
-        self.keyspace
-            .lock_unless_busy(place.partition)
-            .is_ok_and(|partition| {
-                let known = partition.look(database, place.token, key);
-                matches!(known, Known::Here(found) if found.bytes() >= BATCH_BYTES)
-            })
-    }
-
     /// [`Self::load`], together with the keys of a batch.
     pub(crate) async fn load_with(&self, database: Database, key: &[u8], mut batch: LoadBatch<'_>) {
         if let Some(durable) = &self.durable {
@@ -239,5 +228,17 @@ impl Node {
             Some(durable) => durable.load_ahead(keys).await,
             None => keys.count(),
         }
+    }
+}
+
+impl Keyspace {
+    /// Whether the key is in memory, and as large as a whole batch may be.
+    pub(crate) fn has_large_record(&self, database: Database, key: &[u8]) -> bool {
+        let place = self.place(key);
+        self.lock_unless_busy(place.partition)
+            .is_ok_and(|partition| {
+                let known = partition.look(database, place.token, key);
+                matches!(known, Known::Here(found) if found.bytes() >= BATCH_BYTES)
+            })
     }
 }

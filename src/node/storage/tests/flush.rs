@@ -6,6 +6,7 @@ use super::hashes::roots;
 use super::partial::LARGE;
 use super::sweep::soon;
 use super::*;
+use crate::node::keyspace::flushdb::flush_below;
 use crate::node::keyspace::merge::Incoming;
 use crate::node::keyspace::partition::Known;
 use crate::record::collection::delta::Delta;
@@ -74,7 +75,7 @@ fn hear_marker(store: &Store, marker: Floor) {
         &mut write_batch,
     );
     locked.lock_all();
-    let left = locked.flush_below(&[(Database(0), marker)]);
+    let left = flush_below(&mut locked, &[(Database(0), marker)]);
     store
         .durable
         .log_flush(&[Database(0)], &left)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::node::keyspace::flushdb::flush_below;
 use crate::node::keyspace::merge::{Absorbed, Incoming};
 use crate::record::{self, Kind, Peek, Record};
 use crate::types::{Actor, ActorIndex};
@@ -240,7 +241,7 @@ fn flushdb_deletes_unloaded_members() {
     let marker: Floor = others.map(|actor| (actor, last)).collect();
     store.on_members("s", &[], |l| {
         l.lock_all();
-        let left = l.flush_below(&[(Database(0), marker)]);
+        let left = flush_below(l, &[(Database(0), marker)]);
         let logged = store.durable.log_flush(&[Database(0)], &left);
         assert!(logged.is_ok());
     });

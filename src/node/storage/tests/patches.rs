@@ -1,6 +1,7 @@
 //! Tests of partial writes of long strings in the log.
 
 use super::*;
+use crate::node::keyspace::flushdb::flush_below;
 use crate::version::Floor;
 
 /// A worker, whose write batch remembers string versions across commits.
@@ -112,7 +113,7 @@ fn flushdb_covers_a_patch_that_is_logged_late() {
         let now = store.clock.wall();
         let mut locked = Locked::new(&store.keyspace, Database(0), now, &mut write_batch);
         locked.lock_all();
-        locked.flush_below(&[(Database(0), marker)]);
+        flush_below(&mut locked, &[(Database(0), marker)]);
         drop(locked);
         let logged = store.durable.log_flush(&[Database(0)], &[]);
         logged.expect("logs");

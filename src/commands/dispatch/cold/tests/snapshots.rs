@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::node::Node;
-use crate::node::backup::{Answer, Collector, Frame, SavedValue, Step};
+use crate::node::backup::{Answer, Collector, Frame, SavedValue, SnapshotSteps, Step};
 use crate::types::PartitionId;
 
 const READS: [&str; 7] = [
@@ -31,7 +31,7 @@ fn step(node: &Arc<Node>, id: u64, step: Step) -> Answer {
         .build();
     runtime
         .expect("a runtime")
-        .block_on(node.snapshot_step(id, step))
+        .block_on(SnapshotSteps::new(node, id).run(step))
 }
 
 fn freeze(node: &Arc<Node>, id: u64) {

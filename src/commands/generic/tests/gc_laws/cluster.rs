@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::testing::Bench;
 use crate::node::keyspace::expiry::{Overdue, forget, reap_due};
+use crate::node::repair::gc::horizon::HorizonInputs;
 use crate::node::repair::gc::retirement::Retired;
 use crate::node::replication::outbox::Fanout;
 use crate::node::{Incoming, Locked};
@@ -170,7 +171,7 @@ impl Cluster {
     /// A floor for the replica `at` that covers the former actors of the replicas that `is_wanted` selects.
     fn former_floor(&self, at: usize, is_wanted: impl Fn(usize) -> bool) -> Floor {
         let node = &self.replicas[at].node;
-        let now = node.horizon_now().hlc;
+        let now = HorizonInputs::of(node).now().hlc;
         let former = self.former.iter().filter(|(of, _)| is_wanted(*of));
         former
             .map(|(_, actor)| (node.intern_actor(*actor).expect("there is no log"), now))
@@ -227,7 +228,7 @@ impl Cluster {
             let node = &self.replicas[from].node;
             if self.has_gc {
                 let mut own = self.former_floor(from, |of| of == from);
-                own.raise(node.keyspace.actor(), node.horizon_now().hlc);
+                own.raise(node.keyspace.actor(), HorizonInputs::of(node).now().hlc);
                 self.replicas[from].learn(own);
             }
             for to in self.peers(from) {
@@ -242,7 +243,7 @@ impl Cluster {
             // Nothing is in flight, so every barrier succeeds.
             for _ in (0..3).filter(|_| is_whole) {
                 let ticket = horizon
-                    .begin(node.horizon_now(), |_| true)
+                    .begin(HorizonInputs::of(node).now(), |_| true)
                     .expect("nothing is compared");
                 horizon.confirm(ticket, Vec::new);
             }

@@ -3,7 +3,8 @@
 use super::*;
 use crate::commands::testing::intents::Intents;
 use crate::node::keyspace::expiry::forget;
-use crate::node::transaction::{Ledger, Unmerged};
+use crate::node::repair::gc::retirement::census_answer;
+use crate::node::transaction::{Ledger, LedgerScan, Unmerged};
 use crate::protocol::gc::horizon::Time;
 use crate::protocol::transaction::Verdict;
 use crate::protocol::transaction::deltas::Deltas;
@@ -224,7 +225,7 @@ fn a_reservation_holds_back_the_reported_floor_of_its_partition_only() {
         keyspace.partition_ids().filter(is_held).collect()
     };
     collect_garbage(&mut seat);
-    assert_eq!(seat.node.abandoned_reservations().len(), 1);
+    assert_eq!(LedgerScan::of(&seat.node).abandoned_reservations().len(), 1);
     intents.merge(&mut seat);
     assert_eq!(
         held(),
@@ -259,8 +260,12 @@ fn an_intent_in_the_ledger_keeps_its_reservation_and_its_actor_alive() {
         .put(Field::Intent { id }, &intent)
         .unwrap();
     drop(keys);
-    assert!(seat.node.abandoned_reservations().is_empty());
-    assert_eq!(seat.node.presence().unwrap().connected, [Actor(6)]);
+    assert!(
+        LedgerScan::of(&seat.node)
+            .abandoned_reservations()
+            .is_empty()
+    );
+    assert_eq!(census_answer(&seat.node).unwrap().connected, [Actor(6)]);
 }
 
 #[test]

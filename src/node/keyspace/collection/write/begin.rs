@@ -7,6 +7,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::finish::is_noted;
 use crate::node::keyspace::collection::slab::Lent;
 use crate::node::keyspace::locked::{Locked, Refusal};
+use crate::node::sim_hooks::observer;
 use crate::node::transaction::ReservedDots;
 use crate::record::{self, Collection, Kind};
 use crate::store::table::{Entry, entry};
@@ -47,7 +48,7 @@ impl<'a> Locked<'a> {
     fn open_for_write(&mut self, key: &[u8], kind: Kind) -> Result<Taken, Refusal> {
         let (used, logged) = (self.used, self.stage.logged);
         let place = self.place(key);
-        self.changing(place, key);
+        observer::changing(self, place, key);
         let is_behind = ReservedDots::of(self, place).are_ahead_of(key);
         let (database, now, keyspace) = (self.database, self.now, self.keyspace);
         let space = self.partition_mut(place.partition).space_mut(database);

@@ -1,0 +1,75 @@
+//! Trims a record's causal history before it is stored: the partition's floor already says that old dots were seen.
+//!
+//! `collection/trim.rs` does the same for the clock of a collection.
+
+use crate::node::keyspace::Place;
+use crate::node::keyspace::locked::Locked;
+use crate::record::Record;
+use crate::types::PartitionId;
+use crate::version::{Dot, Floor, History};
+
+/// In a cluster, a history of up to this many intervals is not trimmed.
+const KEPT_INTERVALS: usize = 8;
+
+/// Trims histories against the floor of one locked partition.
+#[derive(Clone, Copy)]
+pub(in crate::node) struct Trimmer<'l, 'a> {
+    locked: &'l Locked<'a>,
+    partition: PartitionId,
+}
+
+impl<'l, 'a> Trimmer<'l, 'a> {
+    #[inline]
+    pub(in crate::node) fn at(locked: &'l Locked<'a>, place: Place) -> Self {
+        let partition = place.partition;
+        Self { locked, partition }
+    }
+
+    /// Removes redundant history from a changed record. `seen` holds its dots before the change.
+    pub(in crate::node) fn trim(self, record: &mut Record, seen: &[Dot]) {
+        if self.should_trim(record.history()) {
+            record.trim_after(self.floor(), seen);
+            self.note_trimmed(record.history());
+        }
+        if record.is_counted()
+            && let Some(retired) = self.locked.retired(self.partition)
+        {
+            record.fold_notes(&retired);
+        }
+        if record.is_counted()
+            && let Some(settled) = self.locked.settled(self.partition)
+        {
+            record.forget_seen(&settled);
+        }
+    }
+
+    /// The history to store for a plain record whose previous version was above the floor.
+    #[inline]
+    pub(super) fn trimmed(self, history: History) -> History {
+        if !self.should_trim(&history) {
+            return history;
+        }
+        let trimmed = history.without_floor(self.floor());
+        self.note_trimmed(&trimmed);
+        trimmed
+    }
+
+    fn floor(self) -> &'l Floor {
+        &self.locked.partition(self.partition).floor
+    }
+
+    /// Whether to omit the dots that the floor covers from this history. In a cluster, a short history is kept in full.
+    /// An owner that missed a write then learns from the next one what is superseded, and shows no false sibling while
+    /// it waits for anti-entropy.
+    fn should_trim(self, history: &History) -> bool {
+        self.locked.is_alone() || history.len() > KEPT_INTERVALS
+    }
+
+    /// Asks for higher floors if a trimmed history is still long. It then holds the last writes of killed actors.
+    fn note_trimmed(self, history: &History) {
+        if history.len() > KEPT_INTERVALS {
+            let retirement = &self.locked.keyspace.floors.retirement;
+            retirement.want_covered(history, self.floor());
+        }
+    }
+}
