@@ -38,7 +38,7 @@ pub(super) fn check_elements(
 pub(super) struct Growth {
     meter: Meter,
     /// The size of the write batch before the last command, if that one can add data.
-    staged: Option<usize>,
+    bytes_before: Option<usize>,
 }
 
 impl Growth {
@@ -50,11 +50,11 @@ impl Growth {
         (command, argv): (&Command, Argv<'_>),
     ) -> Result<(), CommandError> {
         let adds = command.denyoom || command.publishes;
-        if !adds && self.staged.is_none() {
+        if !adds && self.bytes_before.is_none() {
             return Ok(());
         }
-        let now = context.keys.stage.staged_bytes();
-        if let Some(before) = std::mem::replace(&mut self.staged, adds.then_some(now)) {
+        let now = context.keys.stage.batched_bytes();
+        if let Some(before) = std::mem::replace(&mut self.bytes_before, adds.then_some(now)) {
             self.meter.add(now.saturating_sub(before));
         }
         if command.publishes {

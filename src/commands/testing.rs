@@ -117,7 +117,7 @@ impl Bench {
             .map(|actor| keyspace.actors.lock().intern(actor).0)
             .collect();
         for entry in Entries::new(log) {
-            let entry = entry.expect("what was staged");
+            let entry = entry.expect("a batched entry");
             let (key, record, is_delta) = match entry.body {
                 Body::Record { key, record, .. } => (key, record, false),
                 // These entries are local and are not replicated.
@@ -144,7 +144,7 @@ impl Bench {
             } else {
                 locked.absorb_at_once(&incoming)
             };
-            taken.expect("what was staged decodes");
+            taken.expect("a batched entry decodes");
         }
     }
 

@@ -3,7 +3,7 @@
 //! One task drives all these state machines. Their decisions reach the workers as a new routing table, [`RoutingTable`].
 //!
 //! ```text
-//!   accepted and dialled control connections ─► events ─► machines ─► effects ─► frames, files, view
+//!   accepted and dialled control connections ─► events ─► machines ─► effects ─► frames, files, routing table
 //!   workers: connection lost, refused, pulses ───┘
 //! ```
 //!

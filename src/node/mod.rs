@@ -112,7 +112,7 @@ pub struct Node {
     pub faults: Faults,
     /// The current routing table. Read it with [`Self::routing`]. The field keeps its released name.
     pub view: ArcSwap<RoutingTable>,
-    /// Notified when the routing table changes.
+    /// Notified when the routing table changes. The field keeps its released name.
     pub viewed: Notify,
     /// Events from workers for the seat machine.
     pub seats: SeatEvents,

@@ -101,9 +101,9 @@ pub(crate) async fn deliver_hints(repair: Rc<Repair>) {
     let node = Rc::clone(&driver.worker).node.clone();
     loop {
         // Subscribe before the check, so that no new routing table is missed.
-        let viewed = node.viewed.notified();
+        let rerouted = node.viewed.notified();
         if node.routing().alone {
-            viewed.await;
+            rerouted.await;
         }
         let is_idle = node.keyspace.handoff.is_empty();
         let step = match (is_idle, driver.sent.is_empty()) {

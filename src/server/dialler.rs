@@ -22,7 +22,7 @@ pub(super) async fn dial_all(worker: Rc<Worker>, events: mpsc::Sender<Event>) {
     let mut dialling: BTreeMap<NodeIndex, JoinHandle<()>> = BTreeMap::new();
     loop {
         // Subscribe before the check, so that no update is missed.
-        let viewed = worker.node.viewed.notified();
+        let rerouted = worker.node.viewed.notified();
         let routing = worker.node.shared_routing();
         dialling.retain(|_, link| !link.is_finished());
         for (place, known) in routing.nodes.iter().enumerate().skip(1) {
@@ -36,7 +36,7 @@ pub(super) async fn dial_all(worker: Rc<Worker>, events: mpsc::Sender<Event>) {
                 task::local("peer link", run)
             });
         }
-        viewed.await;
+        rerouted.await;
     }
 }
 

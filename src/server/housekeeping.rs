@@ -332,8 +332,8 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
         count_dead(&node.keyspace);
     }
     // No reply depends on these writes, so one group commits all chunks.
-    let is_staged = !worker.write_batch.borrow().is_empty();
-    if is_staged {
+    let has_writes = !worker.write_batch.borrow().is_empty();
+    if has_writes {
         worker.commit(worker.group()).await;
     }
     looked > 0

@@ -153,13 +153,13 @@ async fn needless(worker: &Worker, to: NodeIndex) {
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     loop {
         // Subscribe before the check, so that no update is missed.
-        let viewed = worker.node.viewed.notified();
+        let rerouted = worker.node.viewed.notified();
         let routing = worker.node.shared_routing();
         if worker.plane.borrow().is_needless(&routing, to) {
             return;
         }
         if routing.node(to).is_some_and(|known| known.linked) {
-            viewed.await;
+            rerouted.await;
         } else {
             sleep(POLL_INTERVAL).await;
         }

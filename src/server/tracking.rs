@@ -35,8 +35,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(super) async fn drive(worker: Rc<Worker>) {
     let (node, tracking) = (&worker.node, &worker.node.keyspace.tracking);
     loop {
-        // Created first, so that no newer view is missed.
-        let viewed = node.viewed.notified();
+        // Created first, so that no newer routing table is missed.
+        let rerouted = node.viewed.notified();
         let has_clients = tracking.has_clients();
         if has_clients {
             for peer in tracked_peers(node) {
@@ -56,7 +56,7 @@ pub(super) async fn drive(worker: Rc<Worker>) {
         tokio::select! {
             biased;
             () = tracking.work.notified() => {}
-            () = viewed, if has_clients => {}
+            () = rerouted, if has_clients => {}
             () = sleep(PERIOD), if behind.is_some() => {}
         }
     }

@@ -56,8 +56,8 @@ impl Worker {
             return true;
         };
         let open = self.node.keyspace.open_groups();
-        let is_staged = !self.write_batch.borrow().is_empty();
-        if is_staged && !self.commit(self.group()).await {
+        let has_writes = !self.write_batch.borrow().is_empty();
+        if has_writes && !self.commit(self.group()).await {
             return false;
         }
         while !open.is_settled() {

@@ -87,6 +87,6 @@ pub(crate) enum Event {
     Incarnation(NodeId, Actor),
     /// The workers have sent all writes made before a handover.
     HandedOver(Writes, u64),
-    /// Workers route by the view that was published for this ticket.
+    /// Workers route by the routing table that was published for this ticket.
     Settled(u64),
 }

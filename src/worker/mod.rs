@@ -148,7 +148,7 @@ impl Worker {
         }
     }
 
-    /// The group that writes staged now belong to.
+    /// The commit group of the writes in the current batch.
     pub(super) fn group(&self) -> u64 {
         self.group.get()
     }

@@ -18,7 +18,7 @@ const HANDOVER_MS: u64 = 200;
 /// What the driver does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Give workers a view with the present [`Seating::map`].
+    /// Give workers a routing table with the present [`Seating::map`].
     Publish,
     /// Send a seat frame with this body; it may be lost.
     Send {
@@ -27,7 +27,7 @@ pub enum Act {
         /// The message.
         body: Vec<u8>,
     },
-    /// Take each partition's lock once, so that no command decided under an older view runs any more;
+    /// Take each partition's lock once, so that no command decided under an older routing table runs any more;
     /// then let the workers send what they have, and call [`Seating::handed_over`] once the claimant
     /// has acknowledged it.
     HandOver {

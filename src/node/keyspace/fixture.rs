@@ -44,7 +44,7 @@ pub(in crate::node) struct Fixture {
 }
 
 impl Fixture {
-    /// An empty keyspace without cold keys. With `logged`, writes are staged as if there were a log.
+    /// An empty keyspace without cold keys. With `logged`, writes are batched as if there were a log.
     pub(in crate::node) fn new(partitions: u16, logged: bool) -> Self {
         Self::of(Actor(7), partitions, logged)
     }

@@ -2,7 +2,7 @@
 //!
 //! It holds the partitions, each with a briefly held lock, the hybrid clock, and the policies and limits that writes
 //! need. A command runs on the thread that received it. Through [`locked::Locked`], it locks its keys' partitions,
-//! reads, assigns dots, changes the memtable and stages a log entry.
+//! reads, assigns dots, changes the memtable and adds a log entry to the write batch.
 //!
 //! - `partition`, `cold_filter`, `locked`, `long_scripts`: data in memory, and access to it.
 //! - `write`, `collection`, `merge`: local writes and replicated writes.
@@ -50,7 +50,7 @@ use siphasher::sip::SipHasher13;
 use super::clients::tracking::Tracking;
 use super::repair::gc::Floors;
 use super::repair::hints::Handoff;
-use super::storage::wal::barrier::Staged;
+use super::storage::wal::barrier::WriteBatches;
 use super::transaction::{LedgerKeys, Unconfirmed};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
@@ -123,7 +123,7 @@ pub struct Keyspace {
     /// The state of tombstone GC.
     pub floors: Floors,
     /// The open write batches.
-    pub(super) staged: Staged,
+    pub(super) write_batches: WriteBatches,
     /// The FLUSHDB marker of each database. Dots at or below it are dead.
     pub flushed: ArcSwap<Vec<Floor>>,
     /// Counts the FLUSHDB markers and partition releases that have removed keys without writing them.
@@ -177,7 +177,7 @@ impl Keyspace {
             actors: Arc::new(SharedActors::new(founding.actors)),
             clock: HybridClock::new(founding.clock_from, founding.ceiling),
             floors,
-            staged: Staged::default(),
+            write_batches: WriteBatches::default(),
             flushed: ArcSwap::from_pointee(Vec::new()),
             resets: AtomicU64::new(0),
             policies: ArcSwap::from_pointee(Policies::default()),

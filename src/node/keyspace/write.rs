@@ -1,8 +1,8 @@
 //! The write path of strings.
 //!
 //! Under the partition's lock, a write assigns a dot, builds the record, updates the key count and expiry index, and
-//! batches a log entry. A record with one version and one actor takes a fast path that never decodes it. The general
-//! path uses [`Record::write`].
+//! adds a log entry to the write batch. A record with one version and one actor takes a fast path that never decodes
+//! it. The general path uses [`Record::write`].
 
 mod contexts;
 mod counter;

@@ -1,7 +1,7 @@
 //! `RoutingTable`: the routing table.
 //!
 //! It lists the known nodes and their reachability, and each partition's owners, seat and write targets. It is an
-//! immutable snapshot that is replaced on every change. A worker uses one view for a whole pipeline batch.
+//! immutable snapshot that is replaced on every change. A worker uses one table for a whole pipeline batch.
 //!
 //! While partitions move, several layouts are *live*. Reads use one of them, and writes go to all.
 
@@ -169,7 +169,7 @@ pub struct RoutingTable {
     pub least: u64,
     /// All nodes seen since the start, this node first.
     pub nodes: Vec<NodeInfo>,
-    /// Indexed by partition. Successive views share it while the routes are unchanged.
+    /// Indexed by partition. Successive tables share it while the routes are unchanged.
     pub routes: Arc<[Route]>,
     /// The number of replicas in the read layout. It is at most the number of members.
     pub n: u8,
@@ -336,7 +336,7 @@ impl RoutingTable {
     pub fn route(&self, partition: PartitionId) -> &Route {
         self.routes
             .get(usize::from(partition.0))
-            .expect("a view has a route for every partition of the ring")
+            .expect("a routing table has a route for every partition of the ring")
     }
 
     /// Whether the owners among `nodes` are a majority in each live layout.

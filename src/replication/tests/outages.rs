@@ -25,7 +25,7 @@ fn a_read_overtaken_by_a_replicated_write_runs_again() {
 
 /// A worker that starts after the cluster has formed never sees the routing table change.
 #[test]
-fn the_first_view_of_a_worker_fans_out_too() {
+fn the_first_routing_table_of_a_worker_fans_out_too() {
     let world = World::of_three();
     let node = Arc::clone(&world.peers[0].node);
     let (mut plane, mut write_batch) = (DataPlane::new(node, 32 << 20), WriteBatch::unlogged());

@@ -66,11 +66,11 @@ pub(crate) fn is_reachable(node: &Node, id: NodeId) -> bool {
 pub(crate) async fn until(node: &Node, id: NodeId, holds: impl Fn(&NodeInfo) -> bool) {
     loop {
         // Made before the check, so that no newer table is missed.
-        let viewed = node.viewed.notified();
+        let rerouted = node.viewed.notified();
         if look_up(node, id, &holds) {
             return;
         }
-        viewed.await;
+        rerouted.await;
     }
 }
 

@@ -52,10 +52,10 @@ pub(crate) async fn silent(worker: &Worker, peer: NodeIndex) {
     let mut down = 0;
     loop {
         // Subscribe before the check, so that no update is missed.
-        let viewed = node.viewed.notified();
+        let rerouted = node.viewed.notified();
         if node.routing().is_reachable(peer) {
             down = 0;
-            viewed.await;
+            rerouted.await;
         } else if down >= POLLS_MAX && !is_responsive() {
             return;
         } else {
@@ -70,7 +70,7 @@ pub(crate) async fn silent(worker: &Worker, peer: NodeIndex) {
 pub(crate) async fn answering(node: &Node, peer: NodeIndex) {
     loop {
         // Subscribe before the check, so that no update is missed.
-        let viewed = node.viewed.notified();
+        let rerouted = node.viewed.notified();
         let is_silent = node
             .routing()
             .node(peer)
@@ -78,7 +78,7 @@ pub(crate) async fn answering(node: &Node, peer: NodeIndex) {
         if !is_silent {
             return;
         }
-        viewed.await;
+        rerouted.await;
     }
 }
 

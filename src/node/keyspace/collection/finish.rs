@@ -211,7 +211,7 @@ impl Settled<'_> {
         }
     }
 
-    /// Writes a packed collection into its entry, as a string is written. Only the change is staged.
+    /// Writes a packed collection into its entry, as a string is written. Only the change enters the write batch.
     fn settle_packed(
         &self,
         space: &mut Space,

@@ -6,7 +6,7 @@
 //! Invariants:
 //!
 //! - A removal is always followed by a new dot, if necessary one without a version (counterexample G1).
-//! - Changes are staged even if the command fails halfway, so the memtable, the log and the replicas agree.
+//! - Changes are batched even if the command fails halfway, so the memtable, the log and the replicas agree.
 //! - A collection without elements ceases to exist.
 
 mod begin;
@@ -37,7 +37,7 @@ const OPENED_FOR_WRITE: &str = "taken in hand by `change`, and held until the en
 /// A write of up to this many elements keeps their versions for its delta. More would need an allocation.
 const WRITTEN_MAX: usize = 8;
 
-/// A handle for writing one collection. Dropping it stores the collection and stages the delta.
+/// A handle for writing one collection. Dropping it stores the collection and adds the delta to the write batch.
 pub struct Change<'c, 'a> {
     locked: &'c mut Locked<'a>,
     place: Place,

@@ -65,12 +65,12 @@ fn write(l: &mut Locked<'_>, key: &[u8], what: u8, text: &str) -> Result<(), Ref
     Ok(())
 }
 
-/// What a node has staged for others since the last time.
-fn staged(fixture: &mut Fixture) -> Vec<Heard> {
+/// What a node has batched for others since the last time.
+fn batched(fixture: &mut Fixture) -> Vec<Heard> {
     let log = std::mem::take(&mut fixture.write_batch.log);
     let actors = fixture.keyspace.actors.lock().entries().to_vec();
     let heard = |entry: Result<_, _>| {
-        let entry: crate::store::log::EntryRef<'_> = entry.expect("what was staged");
+        let entry: crate::store::log::EntryRef<'_> = entry.expect("a batched entry");
         let (database, key, bytes) = match entry.body {
             Body::Record {
                 database,
@@ -119,7 +119,7 @@ fn hear(fixture: &mut Fixture, heard: &Heard) {
                     l.absorb(&incoming)
                 }
             });
-            taken.expect("what was staged decodes");
+            taken.expect("a batched entry decodes");
         }
         Heard::Flush(database, marker) => {
             let marker = marker.iter().map(|(actor, at)| (index(actor), *at));
@@ -194,7 +194,7 @@ fn final_states(steps: &[Step], order: &[u16]) -> Vec<Vec<String>> {
                     l.database = database;
                     write(l, KEYS[*key], *what, &text)
                 });
-                said.extend(staged(node));
+                said.extend(batched(node));
             }
             FLUSH => {
                 // The first round of FLUSHDB. The marker is delivered later.
@@ -320,7 +320,7 @@ fn forget(node: &mut Fixture) {
 /// Exchanges all writes, and raises both floors to cover them.
 fn meet(nodes: &mut [Fixture; 2]) {
     let now = nodes.each_ref().map(|node| node.now);
-    let said = nodes.each_mut().map(staged);
+    let said = nodes.each_mut().map(batched);
     for (node, said) in nodes.iter_mut().zip(said.iter().rev()) {
         said.iter().for_each(|heard| hear(node, heard));
     }
@@ -421,7 +421,7 @@ impl Sides {
     }
 
     fn exchange(&mut self) {
-        let said: Vec<Heard> = self.0.iter_mut().flat_map(staged).collect();
+        let said: Vec<Heard> = self.0.iter_mut().flat_map(batched).collect();
         for node in &mut self.0 {
             for heard in &said {
                 hear(node, heard);
@@ -467,7 +467,7 @@ fn increments_that_only_a_losing_set_had_seen_stay_replaced() {
     for resolver in 0..3 {
         let mut sides = Sides::new();
         sides.run(2, &[INCR, INCR]);
-        for heard in staged(&mut sides.0[2]) {
+        for heard in batched(&mut sides.0[2]) {
             hear(&mut sides.0[0], &heard);
         }
         sides.run(0, &[SET]);

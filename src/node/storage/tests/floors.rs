@@ -174,7 +174,7 @@ fn a_logged_floor_does_not_cover_an_unlogged_write() {
     assert!(store.log_own_floor());
     let mut slow = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"new", Deadline::Unset);
-    store.write_batch(&mut slow, "k", set).expect("sets");
+    store.write_uncommitted(&mut slow, "k", set).expect("sets");
     let sent = store.on("k", |l| l.record(b"k")).expect("decodes");
     for _ in 0..3 {
         // Time passes, and the slow worker still has not committed.
@@ -197,7 +197,7 @@ fn a_learned_floor_waits_for_open_write_batches() {
     let store = open_cluster_member(directory.path());
     let mut slow = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"v", Deadline::Unset);
-    store.write_batch(&mut slow, "k", set).expect("sets");
+    store.write_uncommitted(&mut slow, "k", set).expect("sets");
     let (by, at) = (store.keyspace.actor(), store.keyspace.clock.last());
     let floor: Floor = [(by, at)].into_iter().collect();
     let partition = store.keyspace.partition_of(b"k");

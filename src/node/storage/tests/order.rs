@@ -26,7 +26,7 @@ impl Worker {
 
 impl Store {
     /// Writes, as a worker does, and leaves the group to be committed later.
-    pub(super) fn write_batch<T>(
+    pub(super) fn write_uncommitted<T>(
         &self,
         worker: &mut Worker,
         key: &str,
@@ -65,7 +65,7 @@ fn a_late_group_does_not_override_a_newer_write() {
     let mut late = Worker::of(&store);
     for key in ["set", "deleted"] {
         let set = |l: &mut Locked<'_>| l.set(key.as_bytes(), b"older", Deadline::Unset);
-        store.write_batch(&mut late, key, set).expect("sets");
+        store.write_uncommitted(&mut late, key, set).expect("sets");
     }
     store.set("set", "newer");
     assert!(store.delete("deleted"));
@@ -105,7 +105,7 @@ fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
     let mut store = open();
     let mut late = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"older", Deadline::Unset);
-    store.write_batch(&mut late, "k", set).expect("sets");
+    store.write_uncommitted(&mut late, "k", set).expect("sets");
     assert!(store.delete("k"));
     store.durable.ingest_dirty().expect("flushes");
     store.commit(&mut late);
@@ -208,7 +208,7 @@ fn acknowledged_writes_survive_any_commit_order() {
                         names[key].as_bytes(),
                         format!("{}", life * 100 + step as u64),
                     );
-                    let wrote = store.write_batch(worker, &names[key], |l| {
+                    let wrote = store.write_uncommitted(worker, &names[key], |l| {
                         if what < 8 {
                             l.delete(name)
                         } else if key.is_multiple_of(2) {

@@ -122,7 +122,7 @@ fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
     let store = Store::open(&cold);
     let mut late = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"older", Deadline::Unset);
-    store.write_batch(&mut late, "k", set).expect("sets");
+    store.write_uncommitted(&mut late, "k", set).expect("sets");
     assert!(store.delete("k"));
     store.drain();
     store.commit(&mut late);

@@ -115,7 +115,7 @@ impl DiskEngine {
         Ok((sequence, is_written))
     }
 
-    /// Appends entries that no worker staged: leases, actors, policies, flush markers. After
+    /// Appends entries that are in no write batch: leases, actors, policies, flush markers. After
     /// [`LogError::Full`] the entries are in the backlog and `change` has been made.
     pub(in crate::node::storage) fn append_own(
         &self,

@@ -40,9 +40,9 @@ impl Groups {
 
 /// The counters of all logged write batches, and the total number of groups of dropped batches.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Staged(Mutex<(Vec<Groups>, u64)>);
+pub(in crate::node) struct WriteBatches(Mutex<(Vec<Groups>, u64)>);
 
-impl Staged {
+impl WriteBatches {
     fn join(&self) -> Groups {
         let (all, gone) = &mut *self.0.lock();
         // Keep the counter of a batch that was dropped with an open group, which will never be logged.
@@ -101,7 +101,7 @@ impl Moment {
 
     /// Like [`Self::is_logged`], but ignores dropped batches, such as that of a worker that has ended.
     pub fn is_settled(&self) -> bool {
-        // `Staged` holds one reference, and this moment another.
+        // `WriteBatches` holds one reference, and this moment another.
         const OURS: usize = 2;
         let is_over = |(groups, number): &(Groups, u64)| {
             groups.0.load(Ordering::Acquire) != *number || Arc::strong_count(&groups.0) <= OURS
@@ -122,7 +122,7 @@ impl Keyspace {
         let mut write_batch = WriteBatch::unlogged();
         write_batch.notices = Notices::of(&self.tracking);
         if logged {
-            write_batch.log_as(self.staged.join());
+            write_batch.log_as(self.write_batches.join());
         }
         write_batch
     }
@@ -152,7 +152,7 @@ impl Keyspace {
     }
 
     fn moment_at(&self, at: Hlc, limits: FloorLimits) -> Moment {
-        let (groups, under_way) = self.staged.under_way();
+        let (groups, under_way) = self.write_batches.under_way();
         Moment {
             at,
             limits,

@@ -48,7 +48,7 @@ pub enum Shape<'a> {
     Delta(&'a [u8]),
 }
 
-/// Staged writes of one worker.
+/// The uncommitted writes of one worker.
 #[derive(Debug)]
 pub struct WriteBatch {
     /// The encoded log entries, without the bytes of large records. Empty if there is no log.
@@ -104,7 +104,7 @@ pub struct WriteBatch {
 }
 
 impl WriteBatch {
-    /// An empty stage without a log; [`Keyspace::stage`](crate::node::Keyspace::stage) makes those with one.
+    /// An empty batch without a log. [`Keyspace::write_batch`](crate::node::Keyspace::write_batch) makes logged ones.
     pub fn unlogged() -> Self {
         Self::sampling(Sampler::from_system())
     }
@@ -141,7 +141,7 @@ impl WriteBatch {
         }
     }
 
-    /// The draft of a stage that belongs to a transaction's copies.
+    /// The draft of a batch that belongs to a transaction's copies.
     pub(crate) fn draft(&mut self) -> &mut Draft {
         self.draft.get_or_insert_default()
     }
@@ -402,7 +402,7 @@ impl WriteBatch {
 
     /// The bytes that the writes of this batch take in the memtable, the log and the copies for other nodes.
     #[inline]
-    pub(crate) fn staged_bytes(&self) -> usize {
+    pub(crate) fn batched_bytes(&self) -> usize {
         self.waiting_bytes() + self.table_bytes.max(0).cast_unsigned()
     }
 
@@ -433,7 +433,7 @@ impl WriteBatch {
         self.entries == 0
     }
 
-    /// Empties the stage and keeps its memory, unless a burst made it large.
+    /// Empties the batch and keeps its memory, unless a burst made it large.
     pub fn clear(&mut self) {
         const KEPT_BYTES: usize = 1 << 20;
         if self.log.capacity() > KEPT_BYTES {

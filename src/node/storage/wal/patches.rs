@@ -1,6 +1,6 @@
 //! Decides whether a worker may log and send a partial write of a long string as a [`Patch`].
 //!
-//! The receiver must have the base version. That holds if the same worker staged it: a worker's log entries are
+//! The receiver must have the base version. That holds if the same worker batched it: a worker's log entries are
 //! ordered, and so are its messages under one routing table. An owner that lacks the base anyway refuses the patch, and
 //! later gets the full record as a missed write.
 
@@ -19,7 +19,7 @@ const KNOWN_MAX: usize = 4_096;
 /// Where a key lives.
 type Named = (PartitionId, Database, Token);
 
-/// A version that this worker has staged.
+/// A version that this worker has batched.
 #[derive(Clone, Copy, Debug)]
 struct StagedVersion {
     version: Dot,
@@ -34,7 +34,7 @@ struct Changed {
     ranges: SmallVec<[Range<usize>; 1]>,
 }
 
-/// The long strings that a worker has staged recently, and the ranges that the current write changes.
+/// The long strings that a worker has batched recently, and the ranges that the current write changes.
 #[derive(Debug, Default)]
 pub struct Parts {
     known: BTreeMap<Named, StagedVersion>,
@@ -51,8 +51,8 @@ pub(super) struct Patched {
 }
 
 impl Parts {
-    /// Tracks a long record that is being staged, and sent under routing table `sent`. Returns a patch if this worker
-    /// also staged its base version.
+    /// Tracks a long record that is being batched, and sent under routing table `sent`. Returns a patch if this worker
+    /// also batched its base version.
     pub(super) fn note(&mut self, of: Named, record: &[u8], sent: Option<u64>) -> Option<Patched> {
         let new = record::plain(record).ok()??;
         let (version, value) = (new.version.dot, new.version.value?);
@@ -74,7 +74,7 @@ impl Parts {
         })
     }
 
-    /// Records that a staged version has now been sent under this routing table.
+    /// Records that a batched version has now been sent under this routing table.
     pub(in crate::node) fn note_sent(&mut self, of: Named, version: Dot, table: u64) {
         if let Some(known) = self.known.get_mut(&of).filter(|it| it.version == version) {
             known.sent = Some(table);

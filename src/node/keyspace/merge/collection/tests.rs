@@ -13,7 +13,7 @@ use crate::store::log::{Body, DeltaRef, Entries};
 use crate::types::planted::{Wrong, plant};
 use crate::types::{Actor, ActorIndex, WallMs};
 
-/// Merges the staged writes of `from` into `to`, as writes of actor 8.
+/// Merges the batched writes of `from` into `to`, as writes of actor 8.
 fn deliver(from: &mut Fixture, to: &mut Fixture) -> Vec<Absorbed> {
     let (index, _) = to.keyspace.actors.lock().intern(Actor(8));
     deliver_named(from, to, &[index])
@@ -32,7 +32,7 @@ fn deliver_named(from: &mut Fixture, to: &mut Fixture, actors: &[ActorIndex]) ->
     let log = std::mem::take(&mut from.write_batch.log);
     let mut answers = Vec::new();
     for entry in Entries::new(&log) {
-        let entry = entry.expect("what was staged");
+        let entry = entry.expect("a batched entry");
         let (key, bytes) = match entry.body {
             Body::Record { key, record, .. } => (key, record),
             // This entry is not replicated.
