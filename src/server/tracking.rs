@@ -20,7 +20,7 @@ use crate::node::status::jobs::Job;
 use crate::protocol::tracking::Cursor;
 use crate::replication::rpc;
 use crate::session::{ClientHandle, Session};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{MonoMs, NodeId};
 use crate::worker::Worker;
 
@@ -78,9 +78,11 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
             node.record_job(Job::ChangeFeed.with(peer), &answer);
         }
         let notices = cursor.advance(answer.as_ref().ok().map(|it| &*it.0));
-        if notices.is_some() || !is_planted(Wrong::FeedGapsAreIgnored) {
-            tracking.invalidate(notices.as_deref());
-        }
+        inject!(
+            Wrong::FeedGapsAreIgnored,
+            notices = notices.or(Some(Vec::new()))
+        );
+        tracking.invalidate(notices.as_deref());
         source.is_tried.store(true, Relaxed);
         drop(waiting);
         let due = async {

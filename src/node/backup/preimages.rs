@@ -98,7 +98,10 @@ impl Space {
     /// LSM tree has it.
     #[inline]
     pub(in crate::node) fn preserve(&mut self, token: Token, key: &[u8]) {
-        if !self.snapshots.0.is_empty() && !is_planted(Wrong::SnapshotReadsLiveData) {
+        if is_planted(Wrong::SnapshotReadsLiveData) {
+            return;
+        }
+        if !self.snapshots.0.is_empty() {
             self.for_each_snapshot(|it, space| it.preserve(space, token, key));
         }
     }

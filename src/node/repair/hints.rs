@@ -352,14 +352,13 @@ impl Handoff {
 
 fn hint_limits() -> HintLimits {
     let shipped = HintLimits::default();
-    HintLimits {
-        alarm_age_ms: if is_planted(Wrong::HintsGoByAge) {
-            1
-        } else {
-            shipped.alarm_age_ms
-        },
-        ..shipped
+    if is_planted(Wrong::HintsGoByAge) {
+        return HintLimits {
+            alarm_age_ms: 1,
+            ..shipped
+        };
     }
+    shipped
 }
 
 fn hint_faults() -> HintFaults {

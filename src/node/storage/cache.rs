@@ -23,7 +23,7 @@ use crate::node::transaction::LedgerView;
 use crate::record::collection::{Lack, packed_deadline};
 use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Entry, Slot, entry};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, PartitionId, Token};
 
 /// Pages of each memtable that are sampled for eviction.
@@ -216,15 +216,15 @@ impl DiskEngine {
         let mut gone = 0;
         for victim in victims {
             let (database, token) = (victim.database, victim.token);
-            if victim.is_stored && !is_planted(Wrong::FilterMissesEvictions) {
+            let is_stored = victim.is_stored;
+            inject!(Wrong::FilterMissesEvictions, is_stored = false);
+            if is_stored {
                 partition.cold.add((database, token), keys, budget);
             }
             let space = partition.space_mut(database);
             gone += usize::from(self.evict_key(space, token, &victim.key));
             debug_assert!(
-                !victim.is_stored
-                    || !(partition.complete || partition.cold.excludes(database, token))
-                    || is_planted(Wrong::FilterMissesEvictions),
+                !is_stored || !(partition.complete || partition.cold.excludes(database, token)),
                 "invariant 7: an evicted key does not look absent"
             );
         }
@@ -321,7 +321,8 @@ impl DiskEngine {
 /// Whether the LSM tree has the entry's current state. `epoch` identifies the running flush, or is 0. The entries that
 /// it has collected are no longer dirty, but are not in the tree yet.
 pub(super) fn is_evictable(found: &Entry, epoch: u8) -> bool {
-    let is_in_tree = epoch == 0 || found.epoch() != epoch || is_planted(Wrong::EvictsDuringFlush);
+    let is_in_tree = epoch == 0 || found.epoch() != epoch;
+    inject!(Wrong::EvictsDuringFlush, is_in_tree = true);
     !found.is(entry::DIRTY | entry::LOADING) && is_in_tree
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::stream::Stream;
 use super::{Entry, Incarnation, Message, Page, Position, Push, Wanted};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Actor, NodeId};
 
 /// The subscribers close when a peer's messages have been in doubt for this long. It outlasts a stall of 3 s and the
@@ -291,8 +291,9 @@ impl Inbox {
             let is_stopped = self.streams.get(&peer.id).is_some_and(|it| {
                 it.has_ended() && [None, Some(it.of.actor), it.of.former].contains(&peer.actor)
             });
+            inject!(Wrong::SilentPublisherIsTrusted, is_stopped = true);
             let watch = self.watch(peer.id);
-            if is_stopped || is_planted(Wrong::SilentPublisherIsTrusted) {
+            if is_stopped {
                 watch.doubt = Doubt::Since(running_us);
             }
             if !watch.has_doubted(DOUBT_MAX_US, running_us) {
@@ -366,11 +367,12 @@ impl Inbox {
             let is_older = last.is_none_or(|it| it.since_us.is_none())
                 && self.listened_us(now_us).is_none_or(|it| it < uptime_us);
             let has_gap = !continues && !is_older && from.node != self.me;
+            inject!(Wrong::PublisherRestartIsIgnored, has_gap = false);
             if let Some(watch) = self.watches.get_mut(&from.node) {
                 watch.goal = None;
             }
             self.streams.insert(from.node, Stream::new(from));
-            if has_gap && !is_planted(Wrong::PublisherRestartIsIgnored) {
+            if has_gap {
                 self.close(from.node, Gap::Restarted, now_us, to);
             }
         }
@@ -401,7 +403,10 @@ impl Inbox {
     ) -> Option<usize> {
         let stream = self.streams.get(&node)?;
         if stream.has(entry.number) {
-            return is_planted(Wrong::FetchedMessagesRepeat).then(|| to.deliver(&entry.message));
+            if is_planted(Wrong::FetchedMessagesRepeat) {
+                return Some(to.deliver(&entry.message));
+            }
+            return None;
         }
         let is_next = entry.number == stream.delivered();
         if entry.older_peers.contains(&self.me) {

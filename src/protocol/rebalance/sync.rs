@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::world::is_present;
 use super::{Effect, Wanted, World};
 use crate::ring::{Layout, LayoutId};
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 /// The maximum outstanding syncs. No more are requested than can run, so a seat claim never queues
@@ -39,7 +39,8 @@ impl Sync {
             ..
         } = self;
         let there = |node: &NodeId| is_present(world, *node);
-        let verifies = !is_planted(Wrong::TransferIsUnverified);
+        let requested_max = REQUESTED_MAX;
+        inject!(Wrong::TransferIsUnverified, requested_max = usize::MAX);
         // No result arrives for a removed node that the failure detector never marked down.
         asked.retain(|(_, node)| there(node));
         left.retain(|partition, need| {
@@ -65,7 +66,7 @@ impl Sync {
             }
             let mut under_way = asked.iter().filter(|(of, _)| of == partition).count();
             for node in partners {
-                if had + under_way >= count || asked.len() >= REQUESTED_MAX && verifies {
+                if had + under_way >= count || asked.len() >= requested_max {
                     break;
                 }
                 let what = (*partition, node);
@@ -79,10 +80,13 @@ impl Sync {
                     });
                 }
             }
-            had + under_way < count || verifies
+            if is_planted(Wrong::TransferIsUnverified) {
+                return had + under_way < count;
+            }
+            true
         });
         debug_assert!(
-            asked.len() <= REQUESTED_MAX || !verifies,
+            asked.len() <= requested_max,
             "transfers leave room for the syncs of claims"
         );
     }

@@ -336,18 +336,22 @@ impl Seats {
             "a promise is never withdrawn"
         );
         let Some(claim) = &state.claim else {
+            if planted::is_planted(planted::Wrong::FirstOwnerIsSeat) {
+                return;
+            }
             debug_assert!(
-                !matches!(standing, Standing::Seated { .. })
-                    || planted::is_planted(planted::Wrong::FirstOwnerIsSeat),
+                !matches!(standing, Standing::Seated { .. }),
                 "invariant 10: only a claim makes a seat"
             );
             return;
         };
         let is_promised = state.promise.node == self.me && state.promise.hlc == claim.hlc;
-        debug_assert!(
-            is_promised || is_planted!(self, ServeAfterYield),
-            "invariant 10: a node that has yielded keeps no claim"
-        );
+        if !is_planted!(self, ServeAfterYield) {
+            debug_assert!(
+                is_promised,
+                "invariant 10: a node that has yielded keeps no claim"
+            );
+        }
         debug_assert!(state.bit(self.me) != 0, "only an owner claims a seat");
         debug_assert!(
             state.can_write(state.up(&self.down)),

@@ -26,7 +26,7 @@ use super::ledger::{Decision, Participants};
 use super::message::{
     Answer, Answers, CONTENDED, Guesses, Reads, Replies, Step, Steps, UNANSWERED, Writes,
 };
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{PartitionId, WallMs};
 
 /// A single written partition with more bytes of effects than this commits in one phase, because an intent would copy
@@ -132,7 +132,6 @@ impl Commit {
         };
         let needs_intents = match plan.effects.len() {
             0 => false,
-            1 if plan.is_strong && is_planted(Wrong::StrongCommitsInOnePhase) => false,
             1 if plan.is_strong => true,
             1 if plan.always_prepares && !plan.is_sloppy => true,
             1 if is_revocable || plan.is_sloppy || is_local(home) => false,
@@ -141,6 +140,10 @@ impl Commit {
             }
             _ => true,
         };
+        inject!(
+            Wrong::StrongCommitsInOnePhase,
+            needs_intents = needs_intents && !(plan.is_strong && plan.effects.len() == 1)
+        );
         // A partition that was only read would release its locks before the others have taken theirs.
         debug_assert!(plan.guesses.is_empty() || needs_intents && plan.reads.is_empty());
         let writes = plan.effects.into_iter().map(|(at, effects)| {

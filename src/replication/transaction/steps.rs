@@ -369,7 +369,9 @@ impl<'a> Seat<'a> {
         let verdict = Verdict::Abort;
         let answer = self.decide(keys, partition, &Decision::of_pop(partition, verdict));
         let answer = answer.and_then(|answer| {
-            if answer == (Answer::Decided { verdict }) && !is_planted(Wrong::RevokedPopRemoves) {
+            let is_revoked = answer == Answer::Decided { verdict };
+            inject!(Wrong::RevokedPopRemoves, is_revoked = false);
+            if is_revoked {
                 effects.iter().try_for_each(|effect| renew(keys, effect))?;
             }
             Ok(answer)
