@@ -118,21 +118,23 @@ impl Link {
     }
 
     /// Records the peer's clock from an answer. Ignores answers to abandoned requests, which may be minutes old, and
-    /// large answers, which may take seconds to arrive.
+    /// large answers, which may take seconds to arrive. Returns whether a command still waits for this answer.
     pub(in crate::replication) fn record_peer_clock(
         &mut self,
         number: u64,
         shown_us: Option<u64>,
         now_us: u64,
-    ) {
+    ) -> bool {
+        let is_awaited = self.commands.is_waiting(number);
         if number == CLOCK_PROBE {
             self.dates.reading.told(shown_us, now_us);
             if now_us.saturating_sub(self.dates.probed_us) < PROMPT_US {
                 self.clock.told(shown_us, now_us);
             }
-        } else if self.commands.is_waiting(number) && self.grew_us.is_none() {
+        } else if is_awaited && self.grew_us.is_none() {
             self.clock.told(shown_us, now_us);
         }
+        is_awaited
     }
 
     /// Whether requests wait for the next flush.
@@ -350,8 +352,8 @@ impl Link {
                     continue;
                 }
             };
-            self.record_peer_clock(number, shown_us, now_us);
-            if self.commands.is_waiting(number) {
+            let is_awaited = self.record_peer_clock(number, shown_us, now_us);
+            if is_awaited {
                 self.replied_us = Some(now_us);
             }
             self.answered(number, answered);

@@ -16,7 +16,8 @@ use crate::worker::Worker;
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
 const LOCK_POLL: Duration = Duration::from_millis(10);
 
-/// The removal of an applied intent waits this long for another write of the worker, to share its messages.
+/// The removal of an applied intent waits this long for another write of the worker, to share its messages. It is
+/// in the write batch already and has freed the keys, unlike the entries that wait in `terms/cleanup.rs`.
 const REMOVAL_DELAY: Duration = Duration::from_millis(3);
 
 /// Loads may continue for this long after the request's deadline, because a large key takes seconds.

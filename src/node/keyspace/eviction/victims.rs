@@ -3,11 +3,10 @@
 //! The memory engine deletes keys according to Redis's `maxmemory-policy`. The disk engine uses the same access times
 //! to drop clean copies from its cache, and to evict at `storage.max_disk`.
 
-use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use super::replicated::Pressure;
-use crate::env::rng::Sampler;
+use crate::env::rng::{Sampler, sample_u64};
 use crate::store::table::{Entry, entry};
 
 /// Redis's eviction policies.
@@ -150,7 +149,7 @@ impl Use {
     #[inline]
     pub fn touch(self, entry: &mut Entry) {
         if self.frequency {
-            self.count(entry, random_u32());
+            self.count(entry, sample_u64() as u32);
         } else if entry.used() != self.now {
             entry.set_used(self.now);
         }
@@ -178,21 +177,6 @@ impl Use {
         let grow = count < 255 && chance.is_multiple_of(base * LFU_FACTOR + 1);
         entry.set_used(used_often(self.now, count as u8 + u8::from(grow)));
     }
-}
-
-/// A cheap per-thread xorshift generator for the LFU counters.
-fn random_u32() -> u32 {
-    thread_local! {
-        static STATE: Cell<u32> = const { Cell::new(0x9E37_79B9) };
-    }
-    STATE.with(|state| {
-        let mut x = state.get();
-        x ^= x << 13;
-        x ^= x >> 17;
-        x ^= x << 5;
-        state.set(x);
-        x
-    })
 }
 
 /// Encodes the LFU value of an entry that is accessed now and has this frequency.
