@@ -123,9 +123,9 @@ impl Node {
         };
         let started = clock.wall();
         // The memory engine persists nothing, not even a loss marker.
-        let keeps = durable.is_some();
+        let has_disk = durable.is_some();
         let transactions = super::transaction::Transactions::new(keyspace.partition_count());
-        let zone_lag = ZoneLag::open(keeps.then_some(directory), &keyspace.handoff, started);
+        let zone_lag = ZoneLag::open(has_disk.then_some(directory), &keyspace.handoff, started);
         let node = Arc::new(Self {
             id: identity.node,
             cluster: identity.cluster,
@@ -159,7 +159,7 @@ impl Node {
             messages: super::clients::message_bus::MessageBus::new(identity.node),
             stats: Stats::default(),
             repairs: super::repair::anti_entropy::status::Repairs::default(),
-            wholeness: Wholeness::new(keeps.then(|| directory.to_owned())),
+            wholeness: Wholeness::new(has_disk.then(|| directory.to_owned())),
             zone_lag,
             monitors: Monitors::default(),
             receipts: super::replication::receipts::Receipts::default(),
@@ -262,23 +262,23 @@ fn as_marked(config: DurableConfig) -> DurableConfig {
 /// The policies of a configuration.
 pub(super) fn policies_of(config: &Config) -> Policies {
     let mut policies = Policies::default();
-    for asked in &config.policies {
-        let conflict = if asked.siblings {
+    for section in &config.policies {
+        let conflict = if section.siblings {
             Conflict::Siblings
         } else {
             Conflict::Lww
         };
         let policy = Policy {
             conflict,
-            r: asked.r,
-            w: asked.w,
-            dw: asked.dw,
-            ttl_seconds: asked.ttl_seconds,
-            reads: asked.reads,
-            writes: asked.writes,
-            strong: asked.strong,
+            r: section.r,
+            w: section.w,
+            dw: section.dw,
+            ttl_seconds: section.ttl_seconds,
+            reads: section.reads,
+            writes: section.writes,
+            strong: section.strong,
         };
-        policies.set(asked.prefix.as_bytes(), policy);
+        policies.set(section.prefix.as_bytes(), policy);
     }
     policies
 }

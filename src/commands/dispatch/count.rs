@@ -92,16 +92,16 @@ fn observe(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) {
     }
     // A script counts once for each declared key, because its calls may run on another node.
     if node.monitors.is_counting() && session.script_since_us.is_none() {
-        let (now, client) = (
-            (&node.monitors, node.mono_ms()),
-            (session.handle.id, session.database),
-        );
         // Only a forwarded EXEC still has its queue. The commands of any other come here one by one.
         let queued = transaction::queued(session).filter(|_| transaction::is_exec(command));
         let keys = queued.flat_map(|(command, argv)| command.keys(argv));
-        node.stats
-            .hot_keys
-            .count(now, client, keys.chain(command.keys(argv)));
+        node.stats.hot_keys.count(
+            &node.monitors,
+            node.mono_ms(),
+            session.handle.id,
+            session.database,
+            keys.chain(command.keys(argv)),
+        );
     }
     if node.is_monitored() && !command.has(Flag::SkipMonitor) && !command.has(Flag::Admin) {
         // Redis shows a command after it has run, when RESET has ended its own MONITOR.

@@ -16,14 +16,14 @@ pub(super) fn hot_keys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let (counter, now_ms) = (&node.stats.hot_keys, node.mono_ms());
     if seconds > 0 {
-        counter.extend((&node.monitors, now_ms), seconds * 1_000);
+        counter.extend(&node.monitors, now_ms, seconds * 1_000);
     }
     let (window_ms, rows) = counter.read(now_ms);
     let rows = rows.into_iter().take(KeyCounts::KEYS_MAX);
-    let keys = rows.map(|(commands, db, key)| KeyCount {
-        key: key.into(),
-        db: db.into(),
-        commands,
+    let keys = rows.map(|row| KeyCount {
+        key: row.key.into(),
+        db: row.database.into(),
+        commands: row.count,
     });
     let keys = keys.collect();
     KeyCounts { window_ms, keys }.write(&mut context.reply);

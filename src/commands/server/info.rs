@@ -10,6 +10,7 @@ use crate::config::machine_memory;
 use crate::env::service;
 use crate::node::REDIS_VERSION;
 use crate::node::clients::sentinel::reported_master;
+use crate::node::clients::tracking::Counts;
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::memory;
 use crate::resp::Argv;
@@ -140,7 +141,7 @@ fn clients(context: &mut Context<'_>, out: &mut String) {
         "client_recent_max_input_buffer" => 0,
         "client_recent_max_output_buffer" => 0,
         "blocked_clients" => blocked,
-        "tracking_clients" => context.node.keyspace.tracking.counts()[0],
+        "tracking_clients" => context.node.keyspace.tracking.counts().clients,
         "pubsub_clients" => pubsub,
         "watching_clients" => all.iter().filter(|it| it.watched.load(Relaxed) > 0).count(),
         "clients_in_timeout_table" => 0,
@@ -248,7 +249,12 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
     let sums = &context.node.keyspace.sums;
     let commands = stats.sum(|worker| &worker.total_commands);
     let [operations, read, written] = stats.rates(context.keys.now);
-    let [_, keys, items, prefixes] = context.node.keyspace.tracking.counts();
+    let Counts {
+        keys,
+        items,
+        prefixes,
+        ..
+    } = context.node.keyspace.tracking.counts();
     let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1_024.0);
     fields!(out, "Stats",
         "total_connections_received" => stats.connections.load(Relaxed),

@@ -206,13 +206,16 @@ impl Bus<'_> {
     pub(crate) fn peers(self) -> Vec<Peer> {
         let routing = self.0.routing();
         let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
+        let is_long_unheard = |index| {
+            let (_, heard_us) = self.0.pulses.of(index);
+            heard_us + SILENT_US <= self.0.mono_us()
+        };
         let peer = |(index, known): (NodeIndex, &NodeInfo)| Peer {
             id: known.id,
             actor: self.0.pulses.announced(index),
             is_polled: known.linked && !known.gone && has_backlog(known),
             is_removed: known.gone,
-            is_silent: !known.reachable
-                && self.0.pulses.of(index).1 + SILENT_US <= self.0.mono_us(),
+            is_silent: !known.reachable && is_long_unheard(index),
         };
         others.map(peer).collect()
     }

@@ -60,13 +60,19 @@ struct Status {
     is_active: bool,
 }
 
+/// The last task from a leader.
+#[derive(Clone, Copy, Debug, Default)]
+struct Assignment {
+    task: Option<Task>,
+    is_done: bool,
+}
+
 /// The state that the control task, the commands and the driver share.
 #[derive(Debug, Default)]
 pub(crate) struct Activation {
     by_prefix: Mutex<BTreeMap<Bytes, Status>>,
     is_pending: AtomicBool,
-    /// The last task from a leader, and whether it is done.
-    task: Mutex<(Option<Task>, bool)>,
+    assignment: Mutex<Assignment>,
 }
 
 impl Activation {
@@ -122,19 +128,22 @@ impl Activation {
 
     /// The task that this node has yet to finish.
     pub(crate) fn open_task(&self) -> Option<Task> {
-        let (task, is_done) = *self.task.lock();
+        let Assignment { task, is_done } = *self.assignment.lock();
         task.filter(|_| !is_done && self.is_pending())
     }
 
     pub(crate) fn finish(&self, task: Task) {
-        let (current, is_done) = &mut *self.task.lock();
-        *is_done |= *current == Some(task);
+        let mut current = self.assignment.lock();
+        current.is_done |= current.task == Some(task);
     }
 
-    fn assign(&self, task: Option<Task>) -> (Option<Task>, bool) {
-        let mut current = self.task.lock();
-        if task.is_some() && current.0 != task {
-            *current = (task, false);
+    fn assign(&self, task: Option<Task>) -> Assignment {
+        let mut current = self.assignment.lock();
+        if task.is_some() && current.task != task {
+            *current = Assignment {
+                task,
+                is_done: false,
+            };
         }
         *current
     }
@@ -143,7 +152,7 @@ impl Activation {
 /// Answers a poll, which may bring a new task.
 pub(crate) fn activation_report(node: &Node, task: Option<Task>) -> Report {
     let (activation, routing) = (&node.facts.activation, node.routing());
-    let (task, is_done) = activation.assign(task);
+    let Assignment { task, is_done } = activation.assign(task);
     // Read before `is_unsaved`, which the control task sets before it applies a fact.
     let versions = activation.versions();
     let mut members: Vec<_> = routing

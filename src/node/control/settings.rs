@@ -4,7 +4,7 @@
 //! the gossiped values.
 //!
 //! ```text
-//!   CONFIG SET, POLICY ─► said ─► control task: kept, gossiped ─► learn ─► settings and policies
+//!   CONFIG SET, POLICY ─► queue ─► control task: saved, gossiped ─► learn ─► settings and policies
 //!                                         ▲ other nodes
 //! ```
 //!
@@ -41,16 +41,16 @@ pub type Said = (Bytes, Bytes);
 #[derive(Debug)]
 pub struct Facts {
     /// The changes that the control task has not taken yet.
-    said: Mutex<Queue>,
+    queue: Mutex<Queue>,
     /// The last ticket that the control task has handled.
     kept: watch::Sender<u64>,
     wake: Notify,
     /// A control task consumes the queue.
-    heard: AtomicBool,
+    has_consumer: AtomicBool,
     /// The last attempt to save the cluster's state has failed.
     is_unsaved: AtomicBool,
     /// The local configuration has been compared with the cluster's since the start.
-    compared: AtomicBool,
+    is_compared: AtomicBool,
     /// A hash of the applied registers. It is equal on nodes that agree.
     summary: AtomicU64,
     /// The number of staged changes of members.
@@ -63,19 +63,18 @@ pub struct Facts {
 #[derive(Debug, Default)]
 struct Queue {
     facts: Vec<Said>,
-    /// The last ticket issued.
-    given: u64,
+    last_ticket: u64,
 }
 
 impl Default for Facts {
     fn default() -> Self {
         Self {
-            said: Mutex::default(),
+            queue: Mutex::default(),
             kept: watch::Sender::new(0),
             wake: Notify::new(),
-            heard: AtomicBool::new(false),
+            has_consumer: AtomicBool::new(false),
             is_unsaved: AtomicBool::new(false),
-            compared: AtomicBool::new(false),
+            is_compared: AtomicBool::new(false),
             summary: AtomicU64::new(0),
             staged: AtomicU64::new(0),
             policies: Mutex::default(),
@@ -87,28 +86,28 @@ impl Default for Facts {
 impl Facts {
     /// Registers the control task as the queue's consumer.
     pub fn listen(&self) {
-        self.heard.store(true, Ordering::Release);
+        self.has_consumer.store(true, Ordering::Release);
     }
 
     /// Queues changes, and returns the ticket to wait for. Returns `None` if there are no changes, or no control task
     /// (in tests).
     pub(crate) fn say(&self, facts: Vec<Said>) -> Option<u64> {
-        if facts.is_empty() || !self.heard.load(Ordering::Acquire) {
+        if facts.is_empty() || !self.has_consumer.load(Ordering::Acquire) {
             return None;
         }
-        let mut said = self.said.lock();
-        said.facts.extend(facts);
-        said.given += 1;
-        let ticket = said.given;
-        drop(said);
+        let mut queue = self.queue.lock();
+        queue.facts.extend(facts);
+        queue.last_ticket += 1;
+        let ticket = queue.last_ticket;
+        drop(queue);
         self.wake.notify_one();
         Some(ticket)
     }
 
     /// Takes the queued changes, with the ticket to pass to [`Self::kept`].
     pub fn take(&self) -> (Vec<Said>, u64) {
-        let mut said = self.said.lock();
-        (std::mem::take(&mut said.facts), said.given)
+        let mut queue = self.queue.lock();
+        (std::mem::take(&mut queue.facts), queue.last_ticket)
     }
 
     /// Records that the control task has applied all changes up to this ticket, and has tried to save them.
@@ -151,7 +150,7 @@ impl Facts {
     }
 }
 
-fn shared() -> impl Iterator<Item = &'static Setting> {
+fn shared_settings() -> impl Iterator<Item = &'static Setting> {
     SETTINGS.iter().filter(|setting| setting.shared)
 }
 
@@ -179,7 +178,7 @@ pub(crate) fn joining_facts(
 
 /// Whether the cluster's settings have arrived, beyond the [`joining_facts`].
 pub(crate) fn has_settings(facts: &membership::Facts) -> bool {
-    shared().any(|it| it.name != DATABASES && facts.register(it.name.as_bytes()).is_some())
+    shared_settings().any(|it| it.name != DATABASES && facts.register(it.name.as_bytes()).is_some())
 }
 
 fn fact_of(setting: &Setting, config: &Config) -> Said {
@@ -199,7 +198,7 @@ impl Node {
 
     /// Queues the cluster-wide settings that differ between two configurations.
     pub fn say_settings(&self, before: &Config, now: &Config) -> Option<u64> {
-        let changed = shared().filter(|setting| setting.get(before) != setting.get(now));
+        let changed = shared_settings().filter(|setting| setting.get(before) != setting.get(now));
         self.facts
             .say(changed.map(|setting| fact_of(setting, now)).collect())
     }
@@ -211,8 +210,10 @@ impl Node {
                 "ERR a prefix can have at most {PREFIX_BYTES_MAX} bytes"
             ));
         }
-        let ever = self.facts.policies.lock();
-        if ever.len() >= MAX_POLICIES && !ever.contains([POLICY, prefix].concat().as_slice()) {
+        let policy_facts = self.facts.policies.lock();
+        if policy_facts.len() >= MAX_POLICIES
+            && !policy_facts.contains([POLICY, prefix].concat().as_slice())
+        {
             return Err(format!(
                 "ERR a cluster can have policies for at most {MAX_POLICIES} prefixes, including deleted ones"
             ));
@@ -222,13 +223,13 @@ impl Node {
 
     /// The strong prefixes in this node's file for which the cluster has never had a policy.
     pub(crate) fn ignored_strong_prefixes(&self) -> Vec<String> {
-        if !self.facts.compared.load(Ordering::Acquire) {
+        if !self.facts.is_compared.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let (config, ever) = (self.config.load(), self.facts.policies.lock());
+        let (config, policy_facts) = (self.config.load(), self.facts.policies.lock());
         let strong = config.policies.iter().filter(|it| it.strong);
         strong
-            .filter(|it| !ever.contains([POLICY, it.prefix.as_bytes()].concat().as_slice()))
+            .filter(|it| !policy_facts.contains([POLICY, it.prefix.as_bytes()].concat().as_slice()))
             .map(|it| it.prefix.clone())
             .collect()
     }
@@ -249,7 +250,7 @@ impl Node {
         // Until this is turned on, each node's own value applies, as it does in a cluster from an earlier release.
         let is_unset =
             |it: &Setting| it.name == "client.when_cut_off" && !config.client.closes_when_cut_off;
-        let settings = shared()
+        let settings = shared_settings()
             .filter(|it| !is_unset(it))
             .map(|it| fact_of(it, &config));
         let settings = settings.filter(|(_, value)| !value.is_empty());
@@ -268,10 +269,10 @@ impl Node {
         let one_at_a_time = self.changing.lock();
         let before = self.config.load_full();
         let mut config = (*before).clone();
-        for setting in shared() {
+        for setting in shared_settings() {
             // An empty value counts too: it turns notifications off.
-            let said = facts.register(setting.name.as_bytes());
-            if let Some(text) = said.and_then(|fact| from_utf8(&fact.value).ok())
+            let fact = facts.register(setting.name.as_bytes());
+            if let Some(text) = fact.and_then(|it| from_utf8(&it.value).ok())
                 && let Err(reason) = setting.set(&mut config, text)
             {
                 tracing::warn!(
@@ -282,20 +283,20 @@ impl Node {
                 );
             }
         }
-        let kept = self.keyspace.policies.load_full();
+        let current = self.keyspace.policies.load_full();
         let names = facts.iter().map(|(name, _)| name);
-        let ever: BTreeSet<Bytes> = names
+        let policy_facts: BTreeSet<Bytes> = names
             .filter(|name| name.starts_with(POLICY))
             .cloned()
             .collect();
         // If the cluster has never had policies, keep the local ones.
-        let policies = if ever.is_empty() {
-            (*kept).clone()
+        let policies = if policy_facts.is_empty() {
+            (*current).clone()
         } else {
-            policies_in(facts, &kept)
+            policies_in(facts, &current)
         };
-        *self.facts.policies.lock() = ever;
-        if has_settings(facts) && !self.facts.compared.swap(true, Ordering::AcqRel) {
+        *self.facts.policies.lock() = policy_facts;
+        if has_settings(facts) && !self.facts.is_compared.swap(true, Ordering::AcqRel) {
             warn_of_differences(&before, &config, &policies);
             for prefix in self.ignored_strong_prefixes() {
                 let prefix = ShellWord::new(&prefix);
@@ -305,7 +306,7 @@ impl Node {
                 );
             }
         }
-        if policies != *kept {
+        if policies != *current {
             self.keyspace.policies.store(Arc::new(policies));
             if let Err(error) = self.keep_policies() {
                 tracing::error!(
@@ -342,7 +343,7 @@ fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
 /// Logs both values wherever the local configuration differs from the cluster's.
 fn warn_of_differences(file: &Config, cluster: &Config, policies: &Policies) {
     let shipped = Config::default();
-    for setting in shared() {
+    for setting in shared_settings() {
         let (asked, held) = (setting.get(file), setting.get(cluster));
         if asked != held && asked != setting.get(&shipped) {
             let remedy = if setting.mutable {

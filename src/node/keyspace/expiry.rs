@@ -252,9 +252,9 @@ fn reap(
     record::encode(&decoded, &mut encoded);
     let (before, was_dirty) = (found.bytes() as isize, found.is(entry::DIRTY));
     found.set_record(encoded.len(), |bytes| bytes.copy_from_slice(&encoded));
-    let gone = !decoded.has_value();
+    let is_gone = !decoded.has_value();
     let dirty = if write_batch.logged { entry::DIRTY } else { 0 };
-    let counted = if gone { entry::COUNTED } else { 0 };
+    let counted = if is_gone { entry::COUNTED } else { 0 };
     found.change_state(dirty, counted);
     let after = found.bytes() as isize;
     write_batch.table_bytes += after - before;
@@ -262,7 +262,7 @@ fn reap(
         write_batch.dirty_bytes += after - if was_dirty { before } else { 0 };
     }
     let minted = keyspace.clock.last();
-    let change = -i8::from(gone);
+    let change = -i8::from(is_gone);
     write_batch.record(
         at.id,
         at.database,
@@ -272,7 +272,7 @@ fn reap(
         change,
         minted,
     );
-    if gone {
+    if is_gone {
         keyspace.events.note(EXPIRED, at.database, at.key);
         space.keys = space.keys.saturating_sub(1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
@@ -285,7 +285,7 @@ fn reap(
     } else if let Some(next) = decoded.last_expiry() {
         space.expiring.insert((next, at.token));
     }
-    gone
+    is_gone
 }
 
 /// Updates the tombstone counts in the keyspace's totals. Unpins tombstones if their outage has ended.
@@ -372,15 +372,15 @@ pub(super) fn forget_first(
     };
     let mut forgotten = 0;
     for (_, space) in partition.spaces_mut() {
-        let mut looked = 0;
+        let mut checked = 0;
         while forgotten == 0
-            && looked < CHECKED_ENTRIES_MAX
+            && checked < CHECKED_ENTRIES_MAX
             && let Some(token) = space.dead.pop(until)
         {
             if outage.is_some_and(|outage| space.pin(token, outage)) {
                 return true;
             }
-            looked += 1;
+            checked += 1;
             for key in space.table.keys_of(token) {
                 match forget_one(space, write_batch, token, &key, |it| {
                     it.history().last() <= until
@@ -410,13 +410,13 @@ pub(super) enum Fate {
     Waits,
 }
 
-/// Drops the key's record if it is a tombstone and `goes` accepts it.
+/// Drops the key's record if it is a tombstone and `may_drop` accepts it.
 pub(super) fn forget_one(
     space: &mut Space,
     write_batch: &mut WriteBatch,
     token: Token,
     key: &[u8],
-    goes: impl Fn(&Record) -> bool,
+    may_drop: impl Fn(&Record) -> bool,
 ) -> Fate {
     let Some(found) = space.table.get(token, key) else {
         return Fate::Alive;
@@ -430,7 +430,7 @@ pub(super) fn forget_one(
     if decoded.has_value() {
         return Fate::Alive;
     }
-    if !goes(&decoded) {
+    if !may_drop(&decoded) {
         return Fate::Waits;
     }
     let Some(gone) = space.table.remove(token, key) else {

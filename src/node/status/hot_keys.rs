@@ -60,6 +60,14 @@ struct Periods {
     start_ms: u64,
 }
 
+/// A key, and the number of commands on it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct HotKey {
+    pub(crate) database: u8,
+    pub(crate) key: Vec<u8>,
+    pub(crate) count: u64,
+}
+
 /// The counts of one node's clients.
 #[derive(Debug, Default)]
 pub(crate) struct HotKeys {
@@ -73,13 +81,15 @@ impl HotKeys {
     /// Counts the keys of a command. The first command after the end turns the flag off.
     pub(crate) fn count<'k>(
         &self,
-        (flag, now_ms): (&Monitors, u64),
-        (client, database): (u64, Database),
+        monitors: &Monitors,
+        now_ms: u64,
+        client: u64,
+        database: Database,
         keys: impl Iterator<Item = &'k [u8]>,
     ) {
         if now_ms >= self.until_ms.load(Relaxed) {
             let _periods = self.periods.lock();
-            flag.set_counting(now_ms < self.until_ms.load(Relaxed));
+            monitors.set_counting(now_ms < self.until_ms.load(Relaxed));
         } else if let Some(shard) = self.shards.get(client as usize % SHARDS) {
             let mut shard = shard.lock();
             keys.filter(|key| key.len() <= KEY_BYTES_MAX)
@@ -88,7 +98,7 @@ impl HotKeys {
     }
 
     /// Counts for at least `duration_ms` more. If counting had ended, it starts from zero.
-    pub(crate) fn extend(&self, (flag, now_ms): (&Monitors, u64), duration_ms: u64) {
+    pub(crate) fn extend(&self, monitors: &Monitors, now_ms: u64, duration_ms: u64) {
         let periods = &mut *self.periods.lock();
         let had_ended = now_ms >= self.until_ms.fetch_max(now_ms + duration_ms, Relaxed);
         if had_ended || now_ms >= periods.start_ms + PERIOD_MS {
@@ -100,19 +110,23 @@ impl HotKeys {
             };
             periods.start_ms = now_ms;
         }
-        flag.set_counting(true);
+        monitors.set_counting(true);
     }
 
-    /// The time that the counts cover, and each count with its database and key. The highest is first.
-    pub(crate) fn read(&self, now_ms: u64) -> (u64, Vec<(u64, u8, Vec<u8>)>) {
+    /// The time that the counts cover, and the keys with the highest count first.
+    pub(crate) fn read(&self, now_ms: u64) -> (u64, Vec<HotKey>) {
         let periods = self.periods.lock();
         let counts = self.sum(periods.previous.clone(), |counts| counts.clone());
         let rows = counts.into_iter().filter_map(|(name, count)| {
             let (database, key) = name.split_first()?;
-            Some((count, *database, key.to_vec()))
+            Some(HotKey {
+                database: *database,
+                key: key.to_vec(),
+                count,
+            })
         });
         let mut rows: Vec<_> = rows.collect();
-        rows.cold_sort_by_key(|row| Reverse(row.0));
+        rows.cold_sort_by_key(|row| Reverse(row.count));
         let end_ms = now_ms.min(self.until_ms.load(Relaxed));
         (end_ms.saturating_sub(periods.previous_start_ms), rows)
     }
@@ -138,14 +152,14 @@ mod tests {
     impl Counter {
         fn touch(&self, now_ms: u64, client: u64, key: &str) {
             let keys = std::iter::once(key.as_bytes());
-            self.0.count((&self.1, now_ms), (client, Database(3)), keys);
+            self.0.count(&self.1, now_ms, client, Database(3), keys);
         }
     }
 
     #[test]
     fn a_late_hot_key_is_found_among_many_cold_ones() {
         let it = Counter::default();
-        it.0.extend((&it.1, 0), 1_000);
+        it.0.extend(&it.1, 0, 1_000);
         for number in 0..30_000 {
             it.touch(1, number % 3, &number.to_string());
             if number >= 10_000 && number % 50 == 0 {
@@ -154,23 +168,27 @@ mod tests {
         }
         let (_, rows) = it.0.read(1);
         assert!(rows.len() <= 3 * COUNTERS_MAX);
-        assert_eq!(rows[0].2, b"hot");
-        assert!((400 - 30_400 / 513..=400).contains(&rows[0].0));
+        assert_eq!(rows[0].key, b"hot");
+        assert!((400 - 30_400 / 513..=400).contains(&rows[0].count));
     }
 
     #[test]
     fn counting_ends_by_itself_and_old_periods_are_dropped() {
         let it = Counter::default();
-        let once = |key: &str| (1, 3, key.as_bytes().to_vec());
+        let once = |key: &str| HotKey {
+            database: 3,
+            key: key.into(),
+            count: 1,
+        };
         for (now_ms, key) in [(0, "a"), (10_000, "b"), (20_000, "c")] {
-            it.0.extend((&it.1, now_ms), 15_000);
+            it.0.extend(&it.1, now_ms, 15_000);
             it.touch(now_ms, 1, key);
         }
         assert!(it.1.is_any_on());
         it.touch(35_000, 1, "late");
         assert!(!it.1.is_any_on());
         assert_eq!(it.0.read(99_000), (25_000, vec![once("b"), once("c")]));
-        it.0.extend((&it.1, 99_000), 1_000);
+        it.0.extend(&it.1, 99_000, 1_000);
         assert_eq!(it.0.read(99_005), (5, vec![]));
     }
 }

@@ -48,7 +48,7 @@ pub(super) async fn carry_out(
     let mut all: Vec<Participant> = all
         .map(|(at, step)| Participant::new(at, step, deadline_us))
         .collect();
-    let (mut loads, mut hold) = (0, None);
+    let (mut loads, mut cache_hold) = (0, None);
     loop {
         let (mut pending, mut cold, mut waits) =
             (PendingReplies::default(), ColdKeys::new(), false);
@@ -122,25 +122,31 @@ pub(super) async fn carry_out(
         }
         if !cold.is_empty() {
             loads += 1;
-            if loads > LOADS_UNHELD && hold.is_none() {
-                hold = node.hold_cache().await;
+            if loads > LOADS_UNHELD && cache_hold.is_none() {
+                cache_hold = node.hold_cache().await;
             }
             node.load_each(&cold).await;
         } else if waits {
-            let signalled = std::future::poll_fn(|context| {
-                let mut tickets = all.iter().filter_map(Participant::ticket);
-                let is_raised = tickets.any(|ticket| ticket.subscribe(context.waker()));
-                if is_raised {
-                    Poll::Ready(())
-                } else {
-                    Poll::Pending
-                }
-            });
-            let _ = tokio::time::timeout(LOCK_POLL, signalled).await;
+            await_lock(&all).await;
         }
     }
 }
 
+/// Waits until a lock of one of these steps may be free, or until the next poll.
+async fn await_lock(all: &[Participant]) {
+    let signalled = std::future::poll_fn(|context| {
+        let mut tickets = all.iter().filter_map(Participant::ticket);
+        let is_raised = tickets.any(|ticket| ticket.subscribe(context.waker()));
+        if is_raised {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    });
+    let _ = tokio::time::timeout(LOCK_POLL, signalled).await;
+}
+
+/// Queues the merged ledger entries of the steps for their cleanup, and returns the answers.
 fn conclude(worker: &Rc<Worker>, terms: &Terms, mut all: Vec<Participant>) -> Answers {
     for one in &mut all {
         if let Some(entry) = one
@@ -153,6 +159,7 @@ fn conclude(worker: &Rc<Worker>, terms: &Terms, mut all: Vec<Participant>) -> An
     all.into_iter().map(Participant::into_answer).collect()
 }
 
+/// Commits the group after `REMOVAL_DELAY`, unless another write has done so.
 async fn commit_later(worker: Rc<Worker>, group: u64) {
     sleep(REMOVAL_DELAY).await;
     if worker.group() == group {

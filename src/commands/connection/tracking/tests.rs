@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::commands::testing::{Bench, render};
+use crate::node::clients::tracking::Counts;
 use crate::session::{ClientHandle, Session};
 
 /// A node whose connection redirects its invalidations to a subscriber, with a second connection that writes.
@@ -124,13 +125,24 @@ fn the_table_is_bounded() {
     fixture.write("CONFIG SET tracking-table-max-keys 2");
     fixture.bench.run("MGET a b c d");
     assert_eq!(fixture.heard(), ["[a]", "[b]"]);
-    assert_eq!(fixture.bench.node.keyspace.tracking.counts(), [1, 2, 2, 0]);
+    assert_eq!(
+        fixture.bench.node.keyspace.tracking.counts(),
+        Counts {
+            clients: 1,
+            keys: 2,
+            items: 2,
+            prefixes: 0
+        }
+    );
     fixture.write("CONFIG SET tracking-table-max-keys 1");
     assert_eq!(fixture.heard(), ["nil"]);
     fixture
         .bench
         .check(&[("GET a", "nil"), ("RESET", "+RESET")]);
-    assert_eq!(fixture.bench.node.keyspace.tracking.counts(), [0; 4]);
+    assert_eq!(
+        fixture.bench.node.keyspace.tracking.counts(),
+        Counts::default()
+    );
     assert!(!fixture.bench.node.keyspace.tracking.is_on());
 }
 

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 pub(crate) use self::notices::{Cause, Notices};
+pub(crate) use self::table::Counts;
 use self::table::{Client, Table};
 use crate::env::rng::random_u64;
 use crate::node::Node;
@@ -138,8 +139,7 @@ impl Tracking {
         Some(receiver)
     }
 
-    /// INFO's counts of clients, keys, items and prefixes.
-    pub(crate) fn counts(&self) -> [usize; 4] {
+    pub(crate) fn counts(&self) -> Counts {
         self.table.lock().counts()
     }
 

@@ -80,6 +80,16 @@ impl Client {
     }
 }
 
+/// The sizes of a table, for INFO.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) clients: usize,
+    pub(crate) keys: usize,
+    /// Pairs of a key and a client that has read it.
+    pub(crate) items: usize,
+    pub(crate) prefixes: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Table {
     clients: BTreeMap<u64, Client>,
@@ -94,13 +104,13 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn counts(&self) -> [usize; 4] {
-        [
-            self.clients.len(),
-            self.keys.len(),
-            self.items,
-            self.prefixes.len(),
-        ]
+    pub(super) fn counts(&self) -> Counts {
+        Counts {
+            clients: self.clients.len(),
+            keys: self.keys.len(),
+            items: self.items,
+            prefixes: self.prefixes.len(),
+        }
     }
 
     pub(super) fn limit(&mut self, max_keys: usize) {
@@ -111,7 +121,7 @@ impl Table {
     }
 
     fn is_over_limit(&self) -> bool {
-        (1..self.keys.len()).contains(&self.max_keys)
+        self.max_keys != 0 && self.keys.len() > self.max_keys
     }
 
     /// Adds a client, or replaces its options. A client's prefixes only grow.
