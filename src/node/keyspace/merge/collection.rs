@@ -9,6 +9,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::finish::Settled;
 use crate::node::keyspace::lazy_free::is_large;
 use crate::node::keyspace::locked::Locked;
+use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Delta;
 use crate::record::collection::{Arrival, Puts};
@@ -165,7 +166,7 @@ impl Locked<'_> {
         settled.install_packed(space, write_batch, record, Shape::Delta(&delta));
         drop(merged);
         write_batch.packed = buffer;
-        self.changed(place, key);
+        observer::changed(self, place, key);
         self.detect_rollback(place, ours, puts.history.top(me));
         true
     }
