@@ -6,7 +6,7 @@ use std::ops::Deref;
 use siphasher::sip::SipHasher13;
 
 use super::stream;
-use crate::node::{Change, Deadline, Locked, Refusal};
+use crate::node::{Change, Deadline, Locked, Node, Refusal};
 use crate::rdb::{self, PayloadError, Restored, Texts};
 use crate::record::{CodecError, Kind};
 use crate::types::WallMs;
@@ -21,17 +21,32 @@ pub(super) enum Value {
 
 impl Value {
     pub(super) fn read(payload: &[u8]) -> Result<Self, PayloadError> {
-        match rdb::Value::of_payload(payload)? {
-            rdb::Value::Plain(value) => Ok(Self::Other(value)),
-            rdb::Value::Stream(value) => Ok(Self::Stream(value)),
-            rdb::Value::ExpiringHash(fields, deadlines) => {
-                Ok(Self::ExpiringHash(fields, deadlines))
-            }
+        rdb::Value::of_payload(payload).map(Self::of)
+    }
+
+    /// Reads a client's payload, and stops as soon as the node has no memory to store it. The error is the reply.
+    pub(super) fn read_if_it_fits(payload: &[u8], node: &Node) -> Result<Self, String> {
+        let mut room = Ok(());
+        let value = rdb::Value::of_payload_within(payload, &mut |before, after| {
+            room = node.headroom().check_growth(before, after);
+            room.is_ok()
+        });
+        room?;
+        let value = Self::of(value.map_err(|error| error.to_string())?);
+        node.headroom().check_value(value.elements_bytes())?;
+        Ok(value)
+    }
+
+    fn of(value: rdb::Value) -> Self {
+        match value {
+            rdb::Value::Plain(value) => Self::Other(value),
+            rdb::Value::Stream(value) => Self::Stream(value),
+            rdb::Value::ExpiringHash(fields, deadlines) => Self::ExpiringHash(fields, deadlines),
         }
     }
 
     /// The size of a collection's elements. 0 for a string or a stream.
-    pub(super) fn elements_bytes(&self) -> usize {
+    fn elements_bytes(&self) -> usize {
         match self {
             Self::Stream(_) | Self::Other(Restored::String(_)) => 0,
             Self::ExpiringHash(texts, _)

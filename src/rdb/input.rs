@@ -15,6 +15,11 @@ pub trait Input<'a> {
 
     /// Notes that decoding is about to fail because a string is longer than the limit.
     fn note_too_long(&mut self) {}
+
+    /// Whether a string may be decompressed to `length` bytes. If not, decoding fails.
+    fn may_decompress(&mut self, _length: usize) -> bool {
+        true
+    }
 }
 
 impl<'a> Input<'a> for &'a [u8] {
@@ -30,5 +35,45 @@ impl<'a> Input<'a> for &'a [u8] {
 
     fn position(&self) -> u64 {
         (self.len() as u64).wrapping_neg()
+    }
+}
+
+/// Decides whether the decompressed strings of a value may grow from the first total to the second.
+pub(crate) type MayGrow<'a> = &'a mut dyn FnMut(usize, usize) -> bool;
+
+/// A payload that asks before it decompresses a string, which can make it 88 times as long.
+pub(super) struct Metered<'a> {
+    pub(super) rest: &'a [u8],
+    decompressed: usize,
+    may_grow: MayGrow<'a>,
+}
+
+impl<'a> Metered<'a> {
+    pub(super) fn new(rest: &'a [u8], may_grow: MayGrow<'a>) -> Self {
+        Self {
+            rest,
+            decompressed: 0,
+            may_grow,
+        }
+    }
+}
+
+impl<'a> Input<'a> for Metered<'a> {
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.rest.array()
+    }
+
+    fn slice(&mut self, length: usize) -> Option<Cow<'a, [u8]>> {
+        self.rest.slice(length)
+    }
+
+    fn position(&self) -> u64 {
+        self.rest.position()
+    }
+
+    fn may_decompress(&mut self, length: usize) -> bool {
+        let before = self.decompressed;
+        self.decompressed += length;
+        (self.may_grow)(before, self.decompressed)
     }
 }

@@ -55,21 +55,13 @@ pub fn read<'input>(input: &mut impl Input<'input>) -> Option<Cow<'input, [u8]>>
         Length::Encoded(LZF) => {
             let compressed = within_limit(length::read_plain(input)?, input)?;
             let plain = within_limit(length::read_plain(input)?, input)?;
-            lzf::decompress(&input.slice(compressed)?, plain)?
+            let compressed = input.slice(compressed)?;
+            input.may_decompress(plain).then_some(())?;
+            lzf::decompress(&compressed, plain)?
         }
         Length::Encoded(_) => return None,
     };
     Some(Cow::Owned(value))
-}
-
-/// The length of the value in a payload, if that is a compressed string.
-pub(crate) fn unpacked_length(payload: &[u8]) -> Option<usize> {
-    let input = &mut payload.strip_prefix(&[TYPE])?;
-    let Length::Encoded(LZF) = length::read(input)? else {
-        return None;
-    };
-    let (compressed, plain) = (length::read_plain(input)?, length::read_plain(input)?);
-    (compressed <= input.len() && plain <= MAX_LENGTH).then_some(plain)
 }
 
 fn within_limit<'input>(length: usize, input: &mut impl Input<'input>) -> Option<usize> {

@@ -158,3 +158,19 @@ proptest! {
         let _ = restore(&body);
     }
 }
+
+/// Regression: RESTORE decompressed a whole collection before it checked the memory.
+#[test]
+fn decompression_stops_at_the_first_refusal() {
+    let elements = [b"a", b"b", b"c", b"d"].map(|it| it.repeat(10_000));
+    let payload = dump_set(elements.iter().map(Vec::as_slice));
+    for (limit, asked, fits) in [(40_000, 4, true), (15_000, 2, false)] {
+        let mut totals = Vec::new();
+        let value = Value::of_payload_within(&payload, &mut |before, after| {
+            totals.push((before, after));
+            after <= limit
+        });
+        let expected: Vec<_> = (0..asked).map(|n| (n * 10_000, (n + 1) * 10_000)).collect();
+        assert_eq!((value.is_ok(), totals), (fits, expected));
+    }
+}

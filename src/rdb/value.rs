@@ -1,6 +1,6 @@
 //! A value of any type, and what the type byte in front of it means.
 
-use super::input::Input;
+use super::input::{Input, MayGrow, Metered};
 use super::{RestoreError, Restored, Texts, collection, foreign, split_footer, stream, string};
 use crate::types::WallMs;
 
@@ -83,7 +83,8 @@ pub(super) fn unknown_type(kind: u8, dialect: Dialect) -> Option<String> {
         emit: &mut |_| None,
     };
     // Only a known type needs input.
-    let mut nothing: &[u8] = &[];
+    let mut may_grow = |_, _| true;
+    let mut nothing = Metered::new(&[], &mut may_grow);
     match read((kind, dialect), &mut nothing, &mut pieces)? {
         Decoded::Unknown(name) => Some(name),
         Decoded::Value(_) | Decoded::Skipped(_) => None,
@@ -93,11 +94,19 @@ pub(super) fn unknown_type(kind: u8, dialect: Dialect) -> Option<String> {
 impl Value {
     /// Reads a DUMP payload of any version. As in Redis, bytes between the value and the footer are ignored.
     pub(crate) fn of_payload(payload: &[u8]) -> Result<Self, PayloadError> {
+        Self::of_payload_within(payload, &mut |_, _| true)
+    }
+
+    /// Like [`Self::of_payload`], but reports the payload as damaged once `may_grow` refuses.
+    pub(crate) fn of_payload_within(
+        payload: &[u8],
+        may_grow: MayGrow<'_>,
+    ) -> Result<Self, PayloadError> {
         let mut whole = Pieces {
             size: usize::MAX,
             emit: &mut |_| None,
         };
-        let value = Self::decode(payload, &mut whole)?;
+        let value = Self::decode(payload, &mut whole, may_grow)?;
         if value.is_empty() {
             return Err(RestoreError::Format.into());
         }
@@ -117,15 +126,21 @@ impl Value {
                 size: PIECE_SIZE,
                 emit: &mut emit,
             },
+            &mut |_, _| true,
         )?;
         all.push(last);
         Ok(all)
     }
 
     /// Returns the last piece.
-    fn decode(payload: &[u8], pieces: &mut Pieces<'_>) -> Result<Self, PayloadError> {
+    fn decode(
+        payload: &[u8],
+        pieces: &mut Pieces<'_>,
+        may_grow: MayGrow<'_>,
+    ) -> Result<Self, PayloadError> {
         let (body, version) = split_footer(payload).ok_or(RestoreError::Footer)?;
-        let (&kind, mut body) = body.split_first().ok_or(RestoreError::Format)?;
+        let (&kind, body) = body.split_first().ok_or(RestoreError::Format)?;
+        let mut body = Metered::new(body, may_grow);
         let dialect = if version >= FIRST_VALKEY_VERSION {
             Dialect::Valkey
         } else {
@@ -133,7 +148,7 @@ impl Value {
         };
         match read((kind, dialect), &mut body, pieces) {
             Some(Decoded::Value(Self::Stream(value))) => Ok(Self::Stream(
-                stream::read_trailer(value, body).ok_or(RestoreError::Format)?,
+                stream::read_trailer(value, body.rest).ok_or(RestoreError::Format)?,
             )),
             Some(Decoded::Value(value)) => Ok(value),
             Some(Decoded::Skipped(what)) => Err(PayloadError::Unsupported(what)),

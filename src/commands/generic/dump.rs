@@ -3,7 +3,6 @@
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome, check_stream_capability, payload};
 use crate::membership::Capability;
-use crate::rdb;
 use crate::resp::Argv;
 use crate::types::WallMs;
 
@@ -49,13 +48,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if ttl < 0 {
         return Err(CommandError::text("ERR Invalid TTL value, must be >= 0"));
     }
-    let unpacked = rdb::string::unpacked_length(serialized);
-    context.node.headroom().check_value(unpacked.unwrap_or(0))?;
-    let value = payload::Value::read(serialized).map_err(|error| error.to_string())?;
-    context
-        .node
-        .headroom()
-        .check_value(value.elements_bytes())?;
+    let value = payload::Value::read_if_it_fits(serialized, context.node)?;
     match value {
         payload::Value::Stream(_) => check_stream_capability(context.node)?,
         payload::Value::ExpiringHash(..) => {
