@@ -3,6 +3,9 @@
 //! A repaired record carries the sender's floor, which tells the peer that its old versions are dead. The peer needs
 //! only the floor entries of the actors that wrote those versions (the *writers*), so the sender asks for them first.
 //! Otherwise every record would carry one entry for each restart of a node.
+//!
+//! A cache on disk always asks. Most keys that a peer has missed are long evicted, and the peer never had them. The
+//! floor alone would leave it a tombstone for each, which could fill its disk.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +22,9 @@ const REQUEST_KEYS: usize = 256;
 /// Longer keys are left out of the request: sending such a key twice costs more than sending most floors.
 const KEY_BYTES_MAX: usize = 1_024;
 
+/// A cache asks about every key that a missed list can hold.
+const CACHE_KEY_BYTES_MAX: usize = 4_096;
+
 /// For each key, its writers, or `None` if the peer could not load it.
 type Answer = Vec<Option<Vec<Actor>>>;
 
@@ -27,7 +33,7 @@ type Answer = Vec<Option<Vec<Actor>>>;
 pub(super) struct Writers(BTreeMap<Key, Vec<ActorIndex>>);
 
 impl Writers {
-    /// Requests the writers of those keys whose partition has a floor with many entries.
+    /// Requests the writers of those keys whose partition has a floor with many entries, or that are in a cache.
     pub(super) async fn ask<'k>(
         worker: &Worker,
         peer: NodeId,
@@ -37,10 +43,12 @@ impl Writers {
         if !worker.node.routing().has_retirement() {
             return writers;
         }
+        let is_cache = worker.node.is_logged() && keyspace.eviction.has_policy();
         let keys: Vec<Key> = keys
             .filter(|(_, key)| {
-                key.len() <= KEY_BYTES_MAX
-                    && keyspace.lock(keyspace.partition_of(key)).floor.is_long()
+                is_cache && key.len() <= CACHE_KEY_BYTES_MAX
+                    || key.len() <= KEY_BYTES_MAX
+                        && keyspace.lock(keyspace.partition_of(key)).floor.is_long()
             })
             .map(|(database, key)| Key::new(database, key))
             .collect();
