@@ -20,6 +20,7 @@ pub(crate) mod merge;
 mod patch;
 pub(crate) mod stream;
 mod view;
+mod volatile;
 mod write;
 
 use std::fmt;

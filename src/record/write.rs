@@ -237,7 +237,14 @@ impl Record {
     }
 
     /// Stores a new version. `gone` holds the counter versions that it supersedes, on whose runs it keeps notes.
-    fn put(&mut self, mint: Mint, kind: Kind, element: Bytes, payload: Payload, gone: &Versions) {
+    pub(super) fn put(
+        &mut self,
+        mint: Mint,
+        kind: Kind,
+        element: Bytes,
+        payload: Payload,
+        gone: &Versions,
+    ) {
         self.cover(mint);
         let mut version = payload.minted(mint.dot);
         version.counts.seen = noted(kind, gone, &self.history, mint.dot, Floor::NONE);

@@ -164,6 +164,7 @@ wrong! {
     CacheKeepsTombstones "the tombstones of a full cache wait for the floor and the horizon"
     EvictsStaleCopy "an unseated node evicts a key without reading the other owners"
     StrongWaitsForEviction "a strong write waits for eviction like any other"
+    RemovalHidesTtl "the tombstone of a key does not say that it had a TTL"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -136,7 +136,7 @@ fn a_client_that_outruns_eviction_is_never_refused() {
 
 /// Each seed selects an outage that exposes its bug under any schedule.
 #[test]
-#[ignore = "second tier: four floods"]
+#[ignore = "second tier: five floods"]
 fn a_flooded_cache_catches_injected_bugs() {
     for (bug, seed, invariant) in [
         (Wrong::EvictsStrongKeys, 28, "no protected key is evicted"),
@@ -146,6 +146,7 @@ fn a_flooded_cache_catches_injected_bugs() {
             "a full cache holds no strong write",
         ),
         (Wrong::CacheKeepsTombstones, 1, "a cache takes writes"),
+        (Wrong::RemovalHidesTtl, 73, "a cache takes writes"),
         (Wrong::OnlySeatsEvict, 6, "a cache takes writes"),
     ] {
         let found = simulate_disk_limit(seed, Variant::With(bug)).violations;

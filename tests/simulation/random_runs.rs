@@ -192,6 +192,13 @@ fn a_full_cache_keeps_taking_writes() {
     Kind::DiskLimit.check(1..=1, Variant::Correct);
 }
 
+/// Regression: under `volatile-*`, their tombstones filled the disk. The seeds have each such policy and each outage.
+#[test]
+#[ignore = "second tier: four long outages"]
+fn a_full_cache_keeps_taking_keys_with_their_own_ttls() {
+    Kind::DiskLimit.check([73, 67, 82, 104].into_iter(), Variant::Correct);
+}
+
 #[test]
 fn safe_writes_hide_one_failure() {
     Kind::SafeWrites.check(1..=1, Variant::Correct);

@@ -4,6 +4,7 @@ mod cold;
 mod expiry;
 mod gc_laws;
 mod value;
+mod volatile_marks;
 mod walks;
 
 use crate::commands::testing::Bench;

@@ -4,6 +4,7 @@
 //! leaves no tombstone and breaks the record's history, so the next write of the key supersedes nothing else
 //! (counterexample F1c). A cluster evicts on all owners instead: see `replicated`.
 
+mod marks;
 pub(super) mod pins;
 pub(crate) mod replicated;
 pub(crate) mod tombstones;

@@ -16,6 +16,7 @@ pub(in crate::node) use install::{Write, drop_collection, is_tree, unindex};
 pub(super) use single_version::merge_plain;
 pub(in crate::node) use trim::Trimmer;
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -191,6 +192,9 @@ impl Locked<'_> {
             draft.replaced(self.database, key);
         }
         let stamp = stamp.or(self.backdated);
+        if value.is_none() && self.needs_mark(place, key) {
+            return self.overwrite_general(place, key, value, expiry, stamp);
+        }
         if !self.fits_simple_record(place, key)? {
             if single_version::overwrite_plain(self, place, key, value, expiry, stamp)? {
                 return Ok(());
@@ -347,7 +351,9 @@ impl Locked<'_> {
         hlc: Hlc,
     ) {
         let untrimmed = self.untrimmed(place, key, record);
-        self.put(place, key, untrimmed.as_ref().unwrap_or(record), hlc, true);
+        let mut record = untrimmed.map_or(Cow::Borrowed(record), Cow::Owned);
+        let marked = self.update_mark(place, key, &mut record);
+        self.put(place, key, &record, marked.unwrap_or(hlc), true);
     }
 
     /// Stores a record, local or received.

@@ -31,7 +31,8 @@ impl Locked<'_> {
         let own = self.keyspace.actor();
         let sent = record::decode(sent)?;
         let versions = sent.cells().iter().flat_map(|cell| &cell.versions);
-        let mine = versions.filter(|version| version.dot.actor == own);
+        let mine =
+            versions.filter(|version| version.dot.actor == own && !version.is_volatile_mark());
         // An increment is added to its siblings, so it cannot be hidden.
         let value = mine.max_by_key(|version| version.dot.hlc);
         let value = value.filter(|version| version.counts.run.is_none());

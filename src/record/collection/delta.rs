@@ -49,6 +49,12 @@ impl Delta {
             .flat_map(|cell| cell.versions.iter().map(|version| version.dot))
     }
 
+    /// Whether it adds no data.
+    pub(crate) fn only_removes(&self) -> bool {
+        let mut versions = self.cells.iter().flat_map(|cell| &cell.versions);
+        versions.all(Version::is_volatile_mark)
+    }
+
     /// The record that results from applying the delta to an empty replica.
     pub fn record(&self) -> Record {
         Record::from_parts(self.history.clone(), self.cells.clone())

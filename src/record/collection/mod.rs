@@ -32,6 +32,7 @@ pub use crate::datatypes::brief::Brief;
 use crate::types::WallMs;
 use crate::types::planted::Miscount;
 use crate::version::{ActorTable, History, Mint};
+pub(super) use expiry::deadline::FORMAT as DEADLINE_FORMAT;
 use expiry::field_index::FieldIndex;
 pub(crate) use expiry::field_index::{FIELD_DEADLINE_MAX, indexed_kind};
 use loading::partial::Unloaded;

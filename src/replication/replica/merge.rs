@@ -178,9 +178,7 @@ impl Served {
             && sender.is_some_and(|it| routing.condition(it).is_read_only);
         let is_removal = || match one.payload {
             Payload::Record(bytes) => crate::record::decode(bytes).is_ok_and(|it| !it.has_value()),
-            Payload::Delta(bytes) => {
-                Delta::decode(bytes).is_ok_and(|it| it.dots().next().is_none())
-            }
+            Payload::Delta(bytes) => Delta::decode(bytes).is_ok_and(|it| it.only_removes()),
             Payload::Patch(_) => false,
         };
         let (named, durable) = (one.named, node.durable.as_ref());

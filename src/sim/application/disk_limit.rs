@@ -31,7 +31,13 @@ const STALL_MAX_MS: u64 = 40_000;
 /// Far less than a cycle.
 const STRONG_WRITE_MAX_MS: u64 = 700;
 
+/// So many consecutive seeds combine each outage, eviction policy and size of key.
+const COMBINATIONS: u64 = 56;
+
 const SESSIONS: usize = 10;
+
+/// Longer than a run, and than the TTL of a session.
+const LONG_TTL_MS: u64 = 9_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
@@ -68,7 +74,8 @@ impl Outage {
     }
 }
 
-/// Floods a cache through an outage. Any 56 consecutive seeds combine each outage, eviction policy and size of key.
+/// Floods a cache through an outage. Its TTLs come from a policy in the first 56 seeds, from the clients in the next
+/// 56, and so on.
 pub fn simulate_disk_limit(seed: u64, variant: Variant) -> Outcome {
     let outage = match seed % 4 {
         0 => Outage::Kill,
@@ -78,6 +85,8 @@ pub fn simulate_disk_limit(seed: u64, variant: Variant) -> Outcome {
     };
     let eviction = EvictionPolicy::names().nth(1 + (seed % 7) as usize);
     let eviction = eviction.expect("seven policies evict");
+    let has_ttl_policy = (seed / COMBINATIONS).is_multiple_of(2);
+    let ttl = if has_ttl_policy { " TTL 86400" } else { "" };
     // The tombstone of a long key is almost as large as the entry.
     let has_long_keys = seed % 8 < 4;
     let key_bytes = if has_long_keys {
@@ -99,17 +108,18 @@ pub fn simulate_disk_limit(seed: u64, variant: Variant) -> Outcome {
     };
     let body = async move |run: Rc<Run>| {
         run.log(&format!(
-            "{outage:?} under {eviction}, with keys of {key_bytes} bytes"
+            "{outage:?} under {eviction}{ttl}, with keys of {key_bytes} bytes"
         ));
         run.form().await;
         run.must(&format!("CONFIG SET maxmemory-policy {eviction}"))
             .await;
-        run.must(&format!("POLICY SET cache: {} TTL 86400", outage.policy()))
+        run.must(&format!("POLICY SET cache: {}{ttl}", outage.policy()))
             .await;
         run.set_policy(variant, strong::POLICY).await;
         let clients = Clients {
             run: &run,
             key_bytes,
+            has_ttl_policy,
             is_short_lived: outage == Outage::KillAtW1 && has_long_keys,
             group: Group::new(&run),
         };
@@ -140,6 +150,7 @@ fn configure(config: &mut Config) {
 struct Clients<'a> {
     run: &'a Run,
     key_bytes: usize,
+    has_ttl_policy: bool,
     /// Most entries expire or are deleted. Their tombstones need the GC horizon, unlike those of evictions.
     is_short_lived: bool,
     group: Group,
@@ -177,7 +188,8 @@ impl Clients<'_> {
             strike(&run.cluster.machines, fault);
             run.count(fault.name());
         }
-        self.flood(&writers, 110, &step).await;
+        let percent = if self.has_ttl_policy { 110 } else { 200 };
+        self.flood(&writers, percent, &step).await;
         for fault in &faults {
             end_fault(&run.cluster.machines, fault);
         }
@@ -285,6 +297,9 @@ impl Clients<'_> {
             "k".repeat(self.key_bytes)
         );
         let value = "v".repeat(ENTRY_BYTES - self.key_bytes);
+        if !self.has_ttl_policy {
+            return self.entry_with_own_ttl(&key, &value);
+        }
         match self.run.below(if self.is_short_lived { 3 } else { 6 }) {
             0 => vec![format!("SET {key} {value} PX 500")],
             1 => vec![format!("SET {key} {value}"), format!("DEL {key}")],
@@ -293,6 +308,24 @@ impl Clients<'_> {
                 vec![super::eval(script, &format!("1 {key} {value}"))]
             }
             _ => vec![format!("SET {key} {value}")],
+        }
+    }
+
+    /// Each kind of removal leaves another kind of tombstone.
+    fn entry_with_own_ttl(&self, key: &str, value: &str) -> Vec<String> {
+        let set = |ttl_ms: u64| format!("SET {key} {value} PX {ttl_ms}");
+        let add = |ttl_ms: u64| {
+            let script = "redis.call('SADD', KEYS[1], ARGV[1]) return redis.call('PEXPIRE', KEYS[1], ARGV[2])";
+            super::eval(script, &format!("1 {key} {value} {ttl_ms}"))
+        };
+        match self.run.below(if self.is_short_lived { 5 } else { 10 }) {
+            0 => vec![set(500)],
+            1 => vec![add(500)],
+            2 => vec![set(LONG_TTL_MS), format!("DEL {key}")],
+            3 => vec![add(LONG_TTL_MS), format!("DEL {key}")],
+            4 => vec![add(LONG_TTL_MS), format!("SREM {key} {value}")],
+            5 => vec![add(LONG_TTL_MS)],
+            _ => vec![set(LONG_TTL_MS)],
         }
     }
 }

@@ -83,13 +83,12 @@ impl TombstoneRules<'_> {
             && floors.has_ended_everywhere(dead, self.now)
     }
 
-    /// A removal does not show whether its key had a TTL. Under `volatile-*`, only an expiry or the key's policy does.
     fn was_evictable(&self, key: &[u8], dead: &Record) -> bool {
         let (eviction, policy) = (
             &self.keyspace.eviction,
             self.keyspace.policies.load().of(key),
         );
-        let had_ttl = policy.ttl_seconds.is_some() || dead.last_deadline().is_some();
+        let had_ttl = policy.ttl_seconds.is_some() || dead.was_volatile();
         eviction.has_policy() && !policy.strong && (had_ttl || !eviction.policy().only_volatile())
     }
 }

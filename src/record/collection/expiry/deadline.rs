@@ -26,7 +26,7 @@ use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::wire::{Reader, WireError, put_intervals};
 use crate::version::{ActorTable, Dot, Floor, History, Interval, Mint};
 
-const FORMAT: u8 = 1;
+pub(in crate::record) const FORMAT: u8 = 1;
 
 /// All past and future dots of an actor.
 const ALL_TIME: Interval = Interval {

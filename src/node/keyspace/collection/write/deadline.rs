@@ -39,8 +39,16 @@ impl Change<'_, '_> {
             return;
         };
         if collection.is_plain() {
-            let history = &mut self.history;
-            if collection.take_deadline(|dot| history.insert_dot(dot)) {
+            let (locked, history) = (&self.locked, &mut self.history);
+            if locked.marks_removals_of(self.key)
+                && locked.has_own_deadline(collection)
+                && !self.has_leftover
+            {
+                let mint = self.mint();
+                let (collection, history) = self.parts();
+                collection.mark_volatile(mint, |dot| history.insert_dot(dot));
+                self.single.push(Kind::Deadline);
+            } else if collection.take_deadline(|dot| history.insert_dot(dot)) {
                 self.single.push(Kind::Deadline);
             }
         } else if self.begun

@@ -1,0 +1,72 @@
+//! Decides which removals get the volatile mark (`record/volatile.rs`).
+
+use std::borrow::Cow;
+
+use crate::node::keyspace::Place;
+use crate::node::keyspace::locked::Locked;
+use crate::record::{self, Collection, Peek, Record};
+use crate::types::Hlc;
+use crate::types::planted::{Wrong, is_planted};
+
+impl Locked<'_> {
+    /// Whether only a mark could make the key's tombstone evictable. A single node waits for no other, and the memory
+    /// engine may drop any tombstone.
+    #[inline]
+    pub(in crate::node::keyspace) fn marks_removals_of(&self, key: &[u8]) -> bool {
+        let keyspace = self.keyspace;
+        if is_planted(Wrong::RemovalHidesTtl) {
+            return false;
+        }
+        if !keyspace.eviction.policy().only_volatile() {
+            return false;
+        }
+        let policy = keyspace.policies.load().of(key);
+        self.stage.logged
+            && self.stage.draft.is_none()
+            && !keyspace.floors.is_alone()
+            && !policy.strong
+            && policy.ttl_seconds.is_none()
+    }
+
+    /// Whether the removal of the key, as it is now, needs the mark.
+    #[inline]
+    pub(in crate::node::keyspace) fn needs_mark(&self, place: Place, key: &[u8]) -> bool {
+        self.marks_removals_of(key) && self.is_volatile(place, key)
+    }
+
+    fn is_volatile(&self, place: Place, key: &[u8]) -> bool {
+        if let Some(collection) = self.collection_at(place, key) {
+            return self.has_own_deadline(&collection);
+        }
+        // An unreadable record gets no mark, so its tombstone stays.
+        self.record_bytes_at(place, key)
+            .is_some_and(|bytes| match record::peek(bytes) {
+                Ok(Peek::Simple(simple)) => simple.expiry.is_some(),
+                _ => record::decode(bytes).is_ok_and(|it| it.last_expiry().is_some()),
+            })
+    }
+
+    pub(in crate::node::keyspace) fn has_own_deadline(&self, collection: &Collection) -> bool {
+        let deadline = collection.deadline(|| self.keyspace.actors.read().clone());
+        deadline.is_some() && !collection.has_leftover_deadline()
+    }
+
+    /// Prepares the result of a local write: a removal gets its mark, and a key that lives again loses the old one.
+    /// Returns the time of a new mark.
+    pub(in crate::node::keyspace) fn update_mark(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        record: &mut Cow<'_, Record>,
+    ) -> Option<Hlc> {
+        if record.has_volatile_mark() && record.has_value() {
+            record.to_mut().unmark_volatile();
+        }
+        if !self.marks_removals_of(key) || record.has_value() || !self.is_volatile(place, key) {
+            return None;
+        }
+        let mint = self.mint_for(place, key, record.history());
+        record.to_mut().mark_volatile(mint);
+        Some(mint.dot.hlc)
+    }
+}
