@@ -7,6 +7,13 @@
 //! A push increments or decrements the number, so positions stay short however long the list is in use. An insertion
 //! picks digits between those of its neighbours. The element's dot at the end makes the position unique. Among
 //! concurrent insertions at one place, the earlier sorts first on every replica.
+//!
+//! A number's first byte gives its sign and length, so that byte order is numeric order:
+//!
+//! ```text
+//!   -257    -2      -1   0    1       256     257
+//!   7e 00   7e ff   7f   80   81 00   81 ff   82 00 00
+//! ```
 
 use smallvec::SmallVec;
 
@@ -18,6 +25,15 @@ pub type Position = SmallVec<[u8; 32]>;
 /// The first byte (*head*) of the number 0. Greater heads encode the length of a positive number, and smaller ones that
 /// of a negative number.
 const ZERO: u8 = 0x80;
+
+/// The bytes that end every position: a zero separator and the dot.
+const SUFFIX_BYTES: usize = 17;
+
+/// The longest number of the fast path. With the suffix, it fills the 22 bytes that a [`Brief`] stores inline.
+const INLINE_NUMBER_BYTES_MAX: usize = 5;
+
+/// The longest number that 2^48 pushes can produce: the head and six bytes.
+const NUMBER_BYTES_MAX: usize = 7;
 
 /// The position after `last`, or the first position of an empty list.
 pub fn after(last: Option<&[u8]>, dot: (u64, u64)) -> Position {
@@ -39,28 +55,30 @@ pub fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
     finished(number, dot)
 }
 
-/// The fast path of [`beside`], which needs only the first eight bytes of the end position. Returns the new position's
-/// first eight bytes, and the position. Returns `None` if the number is long or changes its length.
+/// The fast path of [`beside`]. `end_prefix` is the first eight bytes of the list's last position if `up` is set, and
+/// otherwise of its first. Returns the new position's first eight bytes, and the position. Returns `None` if the
+/// number is long or changes its length.
 ///
 /// It computes in words, because reading a word that was just written byte by byte stalls the CPU.
 #[inline]
-pub fn next_to(end: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Brief)> {
-    let head = (end >> 56) as u8;
-    let length = Some(1 + bytes_after(head)).filter(|length| *length <= 5)?;
+pub fn next_to(end_prefix: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Brief)> {
+    let head = (end_prefix >> 56) as u8;
+    let length = Some(1 + bytes_after(head)).filter(|length| *length <= INLINE_NUMBER_BYTES_MAX)?;
+    // The number fills the top bytes of the word, so this is its lowest bit.
     let one = 1_u64 << (64 - 8 * length);
-    let number = end & !(one - 1);
+    let number = end_prefix & !(one - 1);
     let number = if up { number + one } else { number - one };
     if (number >> 56) as u8 != head {
         return None;
     }
     // A zero byte separates the number from the dot.
-    let before = 8 * (length + 1);
+    let bits_before_dot = 8 * (length + 1);
     let words = [
-        number | hlc >> before,
-        hlc << (64 - before) | actor >> before,
-        actor << (64 - before),
+        number | hlc >> bits_before_dot,
+        hlc << (64 - bits_before_dot) | actor >> bits_before_dot,
+        actor << (64 - bits_before_dot),
     ];
-    Some((words[0], Brief::of_words(words, length + 17)))
+    Some((words[0], Brief::of_words(words, length + SUFFIX_BYTES)))
 }
 
 /// A position between two neighbours, `left` before `right`.
@@ -97,16 +115,18 @@ pub fn between(left: &[u8], right: &[u8], dot: (u64, u64)) -> Position {
     }
 }
 
-/// Whether these bytes can be a position in a list with fewer than 2^48 pushes.
+/// Whether these bytes are a well-formed position: the number is one that fewer than 2^48 pushes can produce, and a
+/// zero byte precedes the dot.
 pub fn is_one(bytes: &[u8]) -> bool {
-    let number = bytes.first().map_or(0, |head| 1 + bytes_after(*head));
-    let zero = bytes.len().checked_sub(17).filter(|at| *at > 0);
-    (1..=7).contains(&number) && zero.and_then(|at| bytes.get(at)) == Some(&0)
+    let number_bytes = bytes.first().map_or(0, |head| 1 + bytes_after(*head));
+    let separator_at = bytes.len().checked_sub(SUFFIX_BYTES).filter(|at| *at > 0);
+    (1..=NUMBER_BYTES_MAX).contains(&number_bytes)
+        && separator_at.and_then(|at| bytes.get(at)) == Some(&0)
 }
 
 #[inline]
 fn finished(mut digits: Position, (hlc, actor): (u64, u64)) -> Position {
-    let mut end = [0; 17];
+    let mut end = [0; SUFFIX_BYTES];
     let [_, dot @ ..] = &mut end;
     let dot_of = (u128::from(hlc) << 64) | u128::from(actor);
     dot.copy_from_slice(&dot_of.to_be_bytes());
@@ -123,13 +143,13 @@ fn bytes_after(head: u8) -> usize {
 fn step(position: &[u8], up: bool, number: &mut Position) {
     let head = position.first().copied().unwrap_or(ZERO);
     number.extend_from_slice(position.get(..=bytes_after(head)).unwrap_or(&[ZERO]));
-    let (last, next) = if up { (u8::MAX, 0) } else { (0, u8::MAX) };
+    let (wraps_at, wraps_to) = if up { (u8::MAX, 0) } else { (0, u8::MAX) };
     for byte in number.iter_mut().skip(1).rev() {
-        if *byte != last {
+        if *byte != wraps_at {
             *byte = if up { *byte + 1 } else { *byte - 1 };
             return;
         }
-        *byte = next;
+        *byte = wraps_to;
     }
     // Every byte wrapped around, so move to the next head, which has a different length.
     let head = if up {
@@ -139,7 +159,7 @@ fn step(position: &[u8], up: bool, number: &mut Position) {
     };
     number.clear();
     number.push(head);
-    number.resize(1 + bytes_after(head), next);
+    number.resize(1 + bytes_after(head), wraps_to);
 }
 
 #[cfg(test)]

@@ -146,7 +146,7 @@ impl DataPlane {
         }
         let now_us = self.node.mono_us();
         let link = self.link(from);
-        if let Some(left_us) = link.reads.left_at(answered) {
+        if let Some(left_us) = link.reads.stop_timing(answered) {
             let took_us = now_us.saturating_sub(left_us);
             link.latency.took(took_us);
             link.timer.latencies.reads.record(took_us * 1_000, 1);

@@ -1,4 +1,12 @@
-//! The non-standard Lua libraries: `bit`, `cjson`, `cmsgpack` and parts of `redis`.
+//! The non-standard Lua libraries: `bit`, `cjson`, `cmsgpack` and parts of `redis`. Also the conversion of errors
+//! between Rust and Lua:
+//!
+//! - [`raised`] builds the error that a native function throws.
+//! - [`rust_error_text`] and [`without_position`] give the message to a script that catches an error.
+//! - [`error_with_line`] handles an error that the script does not catch, and [`uncaught`] makes the reply's text.
+//!
+//! Native code is outside Lua's own limits. So it calls [`in_time`] and [`in_memory`], which fail if the script must
+//! stop or a string is too large.
 
 #![allow(
     clippy::needless_pass_by_value,
@@ -18,6 +26,9 @@ use crate::types::Printable;
 /// Bytes of a `redis.log` message that reach the log. Redis has the same limit.
 const LOGGED_MAX: usize = 1_024;
 
+/// How many levels of the Lua stack are searched for the script's own code.
+const STACK_LEVELS_MAX: usize = 32;
+
 /// The chunk and the line that a script is at.
 fn position(lua: &Lua) -> Option<(&'static str, usize)> {
     let position = |level| {
@@ -29,7 +40,7 @@ fn position(lua: &Lua) -> Option<(&'static str, usize)> {
                 .zip(at.current_line())
         })
     };
-    (0..32).map_while(position).flatten().next()
+    (0..STACK_LEVELS_MAX).map_while(position).flatten().next()
 }
 
 /// The script's current line.
@@ -73,7 +84,7 @@ pub(super) fn uncaught(failed: &Value) -> (String, Option<usize>) {
 }
 
 /// Returns an error as a new table with its text and line. The script's own table may be shared, so it is only read.
-fn located(lua: &Lua, failed: Value) -> mlua::Result<Value> {
+fn error_with_line(lua: &Lua, failed: Value) -> mlua::Result<Value> {
     let (table, line) = (lua.create_table()?, line_of(lua));
     table.raw_set("line", line)?;
     match &failed {
@@ -85,7 +96,7 @@ fn located(lua: &Lua, failed: Value) -> mlua::Result<Value> {
             }
         }
         other => {
-            let text = text_in(lua, other)?.as_bytes();
+            let text = to_lua_string(lua, other)?.as_bytes();
             let (head, text) = match (guards::without_position(&text), position(lua)) {
                 (Some(text), Some((chunk, line))) => (format!("ERR {chunk}:{line}: "), text),
                 (bare, _) => ("ERR ".to_owned(), bare.unwrap_or(&text)),
@@ -96,7 +107,8 @@ fn located(lua: &Lua, failed: Value) -> mlua::Result<Value> {
     Ok(Value::Table(table))
 }
 
-/// Removes a position in the guards from an error that a script catches.
+/// Removes the `chunk:line:` prefix from a caught error if it points into `guards.lua`, our wrappers around Lua's
+/// standard functions. That line would mean nothing to the script's author.
 fn without_position(lua: &Lua, message: LuaString) -> mlua::Result<LuaString> {
     match guards::without_position(&message.as_bytes()) {
         Some(text) => lua.create_string(text),
@@ -117,7 +129,7 @@ pub(super) fn first_line(error: &mlua::Error) -> String {
 }
 
 /// Converts a value as `tostring` does.
-fn text_in(lua: &Lua, value: &Value) -> mlua::Result<LuaString> {
+fn to_lua_string(lua: &Lua, value: &Value) -> mlua::Result<LuaString> {
     match value {
         Value::String(text) => Ok(text.clone()),
         other => lua.create_string(other.to_string()?),
@@ -156,9 +168,9 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     table.set("sha1hex", lua.create_function(sha1hex)?)?;
     table.set(
         "text",
-        lua.create_function(|_, failed| Ok(text_of(&failed)))?,
+        lua.create_function(|_, failed| Ok(rust_error_text(&failed)))?,
     )?;
-    table.set("located", lua.create_function(located)?)?;
+    table.set("located", lua.create_function(error_with_line)?)?;
     table.set("without_position", lua.create_function(without_position)?)?;
     table.set("log", lua.create_function(log)?)?;
     table.set("cjson", json_settings::library(lua)?)?;
@@ -175,7 +187,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// The message of an error raised from Rust.
-fn text_of(failed: &Value) -> String {
+fn rust_error_text(failed: &Value) -> String {
     let Value::Error(error) = failed else {
         return "ERR unknown error".to_owned();
     };
@@ -191,6 +203,7 @@ fn log(lua: &Lua, (level, words): (i64, Variadic<LuaString>)) -> mlua::Result<()
     let mut text = Vec::new();
     for word in words {
         let bytes = word.as_bytes();
+        // One extra byte is the leading space. The other lets `at_most` see that the text was cut.
         let room = (LOGGED_MAX + 2).saturating_sub(text.len());
         text.extend(b" ".iter().chain(bytes.iter()).take(room));
     }
@@ -229,6 +242,7 @@ fn unpack_limit(
 ) -> mlua::Result<MultiValue> {
     let (bytes, offset) = (text.as_bytes(), offset.unwrap_or(0));
     let length = bytes.len();
+    // Redis's `cmsgpack` also prints the length of the input as the "limit".
     if offset < 0 || limit < 0 {
         let text =
             format!("Invalid request to unpack with offset of {offset} and limit of {length}.");

@@ -99,12 +99,11 @@ impl Gossip {
     ) {
         let mut learned = Learned::default();
         for item in items {
-            self.join(item, &mut learned);
+            self.merge_and_record(item, &mut learned);
         }
-        // Report the unknown incarnation first, because persisting replaces it with the current
-        // one.
-        let since = self.correct_own_entry(&mut learned);
-        effects.extend(since.map(Effect::LivedSince));
+        // Report the other actor first, because persisting replaces it with the current one.
+        let other_actor = self.correct_own_entry(&mut learned);
+        effects.extend(other_actor.map(Effect::LivedSince));
         let Learned {
             changed,
             mut deferred,
@@ -113,6 +112,7 @@ impl Gossip {
         if let Some(status) = own.map(|own| own.status)
             && status.is_removed()
         {
+            // The cluster has removed this node, so it stops gossiping. This is unrelated to retired actors.
             self.retired = true;
             deferred.push(Effect::Retire(status));
         }
@@ -124,7 +124,8 @@ impl Gossip {
         self.push(now, chance, effects);
     }
 
-    fn join(&mut self, item: Item, learned: &mut Learned) {
+    /// Merges one item into the state, and records the outcome in `learned`.
+    fn merge_and_record(&mut self, item: Item, learned: &mut Learned) {
         let key = item.key();
         match self.state.merge_item(item) {
             Outcome::Unchanged => {}
@@ -159,17 +160,19 @@ impl Gossip {
     }
 
     /// Overrides a differing description of this node, and resolves a name conflict. Returns the
-    /// actor that the merged entry had, if it is not the current one.
+    /// actor that the merged entry had, if it is not the current one. Each start of a node is a new
+    /// actor, so that one comes from a start that the saved state does not record.
     fn correct_own_entry(&mut self, learned: &mut Learned) -> Option<Actor> {
         let known = self.state.members().get(self.me.id)?;
         let contested = !known.same_description(&self.me);
-        let since = Some(known.actor).filter(|life| *life != self.me.actor);
+        let other_actor = Some(known.actor).filter(|actor| *actor != self.me.actor);
         let heard = known.incarnation;
         self.me.status = known.status;
         self.me.first_seen = known.first_seen;
         if self.me.status.is_removed() {
             return None;
         }
+        // Of the nodes with one name, the one that was seen first keeps it. The lower ID breaks a tie.
         let keeper = self.state.members().keeper_of(&self.me.name);
         // An older node may have even our default name, so the last resort is the full ID.
         let last_resort = format!("node-{}", self.me.id);
@@ -183,9 +186,9 @@ impl Gossip {
         }
         if contested || lost_to.is_some() {
             self.me.incarnation = self.me.incarnation.max(heard) + 1;
-            self.join(Item::Member(self.me.clone()), learned);
+            self.merge_and_record(Item::Member(self.me.clone()), learned);
         }
-        since
+        other_actor
     }
 
     /// Emits `Persist`, followed by the change notifications.
@@ -234,7 +237,7 @@ impl Gossip {
         self.push_from = MonoMs(now.0 + PUSH_GAP_MS);
     }
 
-    /// Items of the next keys, as many as one message holds.
+    /// Items of the next keys, for one message. The limit is soft: the last item may exceed [`MESSAGE_BYTES`].
     pub(super) fn gather<'a>(&self, keys: &mut impl Iterator<Item = &'a Key>) -> Vec<Item> {
         let mut items = Vec::new();
         let mut bytes = 0;

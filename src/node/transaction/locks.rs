@@ -2,6 +2,8 @@
 //!
 //! A key is locked if the table says so, or if an intent in the ledger names it. The intent survives a failover; the
 //! table does not. A table's mutex may be taken under its partition's lock, never the other way round.
+//!
+//! An intent is *opened* if recovery cannot get its decision, and lets commands bypass it. It still locks strong keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -135,7 +137,8 @@ impl Locks {
         });
     }
 
-    /// See [`LockTable::pin`].
+    /// Keeps older transactions from taking this one's locks, and extends their lease to `until`. Returns false, and
+    /// changes nothing, if it has lost one of `keys`.
     pub(crate) fn pin(
         &self,
         Branch { partition, id }: Branch,
@@ -176,6 +179,7 @@ impl Locks {
 pub(crate) struct Ticket {
     node: Arc<Node>,
     owner: Owner,
+    /// A transaction's ticket names keys in one partition. A plain command's may name several, or whole partitions.
     wanted: Vec<(PartitionId, Scope)>,
     signal: Arc<Signal>,
     since_us: u64,
@@ -228,13 +232,15 @@ impl Ticket {
             let none = BTreeSet::new();
             let wanted = match scope {
                 Scope::Keys(wanted) => wanted,
+                // Only plain commands have this scope, and they take no locks.
                 Scope::Partition => &none,
             };
             let ledger = LedgerView::of(keys.keyspace(), *partition, keys.partition(*partition));
             let until = MonoMs(now.0.saturating_add(lease_ms));
             let is_granted = self.node.transactions.locks.with(*partition, |state| {
                 if ledger.blocks(scope, state.opened_for(self.is_strong)) {
-                    return self.wait(state, scope, &ledger, now);
+                    // This only queues the request. It returns false, because the ledger blocks it.
+                    return self.queue_and_check(state, scope, &ledger, now);
                 }
                 state
                     .table
@@ -245,8 +251,9 @@ impl Ticket {
         })
     }
 
-    /// For a plain command: keeps its place, and tells whether it may run now. The caller holds no partition.
-    pub(crate) fn is_free(&self) -> bool {
+    /// For a plain command: queues it or renews its place, and returns whether it may run now. It may wound younger
+    /// holders, and starts to load a cold ledger. The caller holds no partition.
+    pub(crate) fn poll_free(&self) -> bool {
         let (keyspace, now) = (&self.node.keyspace, self.begin_try());
         self.has_waited.store(true, Ordering::Relaxed);
         let mut is_free = true;
@@ -254,7 +261,9 @@ impl Ticket {
             let partition = keyspace.lock(*id);
             let ledger = LedgerView::of(keyspace, *id, &partition);
             let locks = &self.node.transactions.locks;
-            is_free &= locks.with(*id, |state| self.wait(state, scope, &ledger, now));
+            is_free &= locks.with(*id, |state| {
+                self.queue_and_check(state, scope, &ledger, now)
+            });
             if matches!(ledger, LedgerView::Cold) {
                 drop(partition);
                 self.node
@@ -272,7 +281,13 @@ impl Ticket {
 
     /// Queues the request or renews its place, and returns whether `scope` is free. If only the ledger blocks it, an
     /// intent may have lost its executor, so this wakes the recovery task.
-    fn wait(&self, state: &mut State, scope: &Scope, ledger: &LedgerView<'_>, now: MonoMs) -> bool {
+    fn queue_and_check(
+        &self,
+        state: &mut State,
+        scope: &Scope,
+        ledger: &LedgerView<'_>,
+        now: MonoMs,
+    ) -> bool {
         if !state.table.wait(self.owner, scope, &self.signal, now) {
             return false;
         }

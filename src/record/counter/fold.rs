@@ -1,13 +1,33 @@
 //! Folds the runs of retired actors, so that a counter does not grow with each restart.
 //!
-//! A fold adds the oldest runs to the next one, the *carrier*, which keeps its dot. Every owner has all of these runs, so
-//! a concurrent write supersedes all or none of them, folded or not. `docs/internals/retirement.md` has the argument.
+//! A *run* is the total of a series of increments by one actor. An actor is *retired* if it writes no more and all
+//! owners have its writes. Each version also has a list of [`Seen`] entries, which are of three kinds:
 //!
-//! The carrier gets a *mark*: no run up to the mark's time counts any more. It protects a replica that still holds such
-//! a run, and it ranks the copies of the carrier. A mark is stored as a [`Seen`] with these fields:
+//! - A *note* says how much of a run an overwrite had seen. That part no longer counts. A run is *active* unless a
+//!   note or a mark covers all of it, or the cell has a later version of it.
+//! - An *intent tag* names the transaction that made an increment. If two runs have a tag of the same intent, readers
+//!   count the amount once (`intent_tag.rs`).
+//! - A *mark* says that no run up to its time counts any more.
+//!
+//! A fold adds the oldest runs to the next one, the *carrier*, which keeps its dot and gets a mark. Here the actors
+//! `a` to `f` are retired, the last three of them are [`SPARED`], and the sum stays 25:
 //!
 //! ```text
-//!   dot: the last folded increment | began: bit 62 alone | amount: when the first folded run began
+//!   before   a +5   b +2   c +1              d +4   e +1   f +3   g +9
+//!   after                  c +8, mark at b   d +4   e +1   f +3   g +9
+//! ```
+//!
+//! Every owner has all of the folded runs, so a concurrent write supersedes all or none of them, folded or not. The
+//! mark protects a replica that still holds `a` or `b` from counting it twice, and it ranks the copies of the carrier.
+//! `docs/internals/retirement.md` has the argument.
+//!
+//! A mark reuses the fields of a note:
+//!
+//! ```text
+//!   field    in a note                 in a mark
+//!   dot      the last seen increment   the last folded increment
+//!   began    when the run began        the constant MARK
+//!   amount   the run's total at dot    when the first folded run began, or u64::MAX for none
 //! ```
 
 use super::number::Number;
@@ -28,6 +48,7 @@ impl Seen {
         self.began == MARK
     }
 
+    /// Whether this is a note on the run `version`. An actor and a start time identify a run.
     fn is_note_on(&self, version: &Version) -> bool {
         let began = version.counts.run.map(|run| run.began);
         self.dot.actor == version.dot.actor && began == Some(self.began)
@@ -83,9 +104,13 @@ pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired:
     if versions.len() <= SPARED + 1 || retired.is_empty() {
         return;
     }
-    // HEXPIRE writes a sum and leaves the runs, which count again if that sum loses.
-    let has_ttl = |it: &Version| it.stamp != it.dot.hlc || it.expires(kind).is_some();
-    if kind == Kind::Hash && versions.iter().any(has_ttl) {
+    // HEXPIRE and HPERSIST write a sum and leave the runs, which count again if that sum loses.
+    let has_or_had_ttl = |it: &Version| {
+        // Those commands keep the old stamp under a new dot.
+        let is_retimed = it.stamp != it.dot.hlc;
+        is_retimed || it.expires(kind).is_some()
+    };
+    if kind == Kind::Hash && versions.iter().any(has_or_had_ttl) {
         return;
     }
     let runs: Vec<&Version> = versions
@@ -93,6 +118,7 @@ pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired:
         .filter(|it| it.counts.run.is_some())
         .collect();
     let count = runs.iter().take_while(|it| retired.covers(it.dot)).count();
+    // A cut is the index of the carrier. Try the largest fold first.
     let mut cuts = (1..count.saturating_sub(SPARED)).rev();
     let Some(carrier) =
         cuts.find_map(|cut| carrier_of(kind, versions, runs.split_at(cut), retired))
@@ -116,7 +142,7 @@ fn carrier_of(
     (folded, kept): (&[&Version], &[&Version]),
     retired: &Floor,
 ) -> Option<Version> {
-    let (last, carrier) = (folded.last()?.dot, *kept.first()?);
+    let (last_folded, carrier) = (folded.last()?.dot, *kept.first()?);
     let entries = || folded.iter().flat_map(|it| it.counts.seen.iter());
     // Two tags of one intent must stay together.
     let is_repeated = |seen: &Seen| {
@@ -124,13 +150,18 @@ fn carrier_of(
             .flat_map(|it| it.counts.seen.iter())
             .any(|it| it.repeats(seen))
     };
-    if last.hlc == carrier.dot.hlc || entries().any(is_repeated) {
+    // A mark hides runs by their time alone.
+    let would_hide_carrier = last_folded.hlc == carrier.dot.hlc;
+    if would_hide_carrier || entries().any(is_repeated) {
         return None;
     }
     let mut active = active_runs(versions);
     active.retain(|it| it.version.dot <= carrier.dot);
     let first = *active.iter().min_by_key(|it| it.version.counts.origin())?;
+    // An inactive carrier would take the folded increments out of the sum. After the `pop`, only folded runs are left.
     let own = active.pop().filter(|it| it.version.dot == carrier.dot)?;
+    // The carrier's new value is the starting number of the first run, plus the folded increments that no note covers,
+    // minus those that count twice, plus all of its own increments.
     let sum = active
         .iter()
         .fold(Number::from_bits(kind, first.run.from), |sum, it| {
@@ -141,6 +172,7 @@ fn carrier_of(
         .fold(sum, Number::minus);
     // A note on the carrier stays, and readers subtract it.
     let sum = ActiveRun { seen: None, ..own }.on(kind, sum);
+    // An infinite score would absorb the other amounts, so such runs stay apart.
     if !sum.is_finite()
         || !active
             .iter()
@@ -149,13 +181,16 @@ fn carrier_of(
     {
         return None;
     }
+    // The carrier inherits the entries of the folded runs that the mark does not replace.
     let is_needed = |seen: &&Seen| {
-        !retired.covers(seen.dot) || seen.dot > last || kept.iter().any(|it| seen.is_note_on(it))
+        let may_continue = !retired.covers(seen.dot);
+        let is_after_mark = seen.dot > last_folded;
+        may_continue || is_after_mark || kept.iter().any(|it| seen.is_note_on(it))
     };
     let entries = entries()
         .filter(is_needed)
         .chain(carrier.counts.seen.iter());
-    let mark = last_mark(versions).map_or(last, |mark| mark.max(last));
+    let mark = last_mark(versions).map_or(last_folded, |mark| mark.max(last_folded));
     Some(Version {
         value: Some(sum.bytes()),
         counts: Counts {
@@ -179,19 +214,16 @@ fn fold_notes(versions: &mut Versions, retired: &Floor) {
     if entries().count() <= SPARED + 1 {
         return;
     }
+    // Whether `run` would count differently if a mark replaced `seen`.
+    let affects = |seen: &Seen, run: &Version| {
+        let would_hide_run = seen.dot.hlc >= run.dot.hlc;
+        let is_about_run = seen.is_note_on(run) || seen.is_of(run);
+        let mut own_tags = run.counts.seen.iter().filter(|it| it.is_of(run));
+        would_hide_run || is_about_run || own_tags.any(|it| it.repeats(seen))
+    };
     let is_over = |seen: &&Seen| {
         let mut runs = versions.iter().filter(|it| it.counts.run.is_some());
-        !seen.is_mark()
-            && retired.covers(seen.dot)
-            && runs.all(|run| {
-                let is_counted = seen.is_note_on(run) || seen.is_of(run);
-                let is_repeated = run
-                    .counts
-                    .seen
-                    .iter()
-                    .any(|it| it.is_of(run) && it.repeats(seen));
-                seen.dot.hlc < run.dot.hlc && !is_counted && !is_repeated
-            })
+        !seen.is_mark() && retired.covers(seen.dot) && !runs.any(|run| affects(seen, run))
     };
     let mut over: Vec<Seen> = entries().filter(is_over).copied().collect();
     over.sort_by_key(Seen::order);
@@ -202,6 +234,7 @@ fn fold_notes(versions: &mut Versions, retired: &Floor) {
             .iter()
             .copied()
             .partition(|seen| seen.is_mark() || over.contains(seen));
+        // Entries are sorted by dot, and `gone` includes the old mark. So the mark never moves back.
         if let Some(last) = gone.last() {
             let origin = counts.mark().map(|mark| Hlc(mark.amount));
             counts.seen = marked(kept, last.dot, origin);

@@ -26,8 +26,15 @@ pub(crate) struct Requests<T> {
     slots: VecDeque<Slot<T>>,
     /// Bytes of the requests that wait for their answers.
     waiting_bytes: usize,
-    /// For each unanswered frame that is being timed: its last request number, and its send time in microseconds.
-    left: VecDeque<(u64, u64)>,
+    /// The unanswered frames that are being timed, oldest first.
+    timed_frames: VecDeque<TimedFrame>,
+}
+
+/// A frame whose round trip is being measured.
+#[derive(Clone, Copy, Debug)]
+struct TimedFrame {
+    last_request: u64,
+    sent_us: u64,
 }
 
 #[derive(Debug)]
@@ -35,8 +42,11 @@ enum Slot<T> {
     Waiting {
         /// The encoded size of the request.
         bytes: usize,
-        /// For a write, how long its outcome must not be reported as unknown: a duration until the write is in a frame,
-        /// and a point in time from then on. Zero for other requests.
+        /// The hold, during which a write's outcome must not be reported as unknown. It has three states:
+        ///
+        /// - Zero: the request is not a write.
+        /// - While the write is pending: the duration of the hold, from `hold_last`.
+        /// - Once it is in a frame: the time at which the hold ends, from `start_holds`.
         hold_us: u64,
     },
     /// A write that the peer is not expected to answer. The peer may still run it, and answer, until this time.
@@ -64,7 +74,9 @@ pub(crate) enum Answered {
         reply: ReplyBytes,
         digest: u64,
     },
+    /// The peer did not run the request, because another node is the seat.
     NotSeat,
+    /// The peer did not run the request, because it is overloaded.
     Busy,
 }
 
@@ -88,7 +100,7 @@ impl<T> Default for Requests<T> {
             last: 0,
             slots: VecDeque::new(),
             waiting_bytes: 0,
-            left: VecDeque::new(),
+            timed_frames: VecDeque::new(),
         }
     }
 }
@@ -256,9 +268,9 @@ impl<T> Requests<T> {
         self.trim();
     }
 
-    /// Takes the answer. If `last` is set, an unanswered request is abandoned.
-    pub(in crate::replication) fn take(&mut self, number: u64, last: bool) -> Standing<T> {
-        if !last && self.is_waiting(number) {
+    /// Takes the answer. If `is_last_try` is set, an unanswered request is discarded and reported as lost.
+    pub(in crate::replication) fn take(&mut self, number: u64, is_last_try: bool) -> Standing<T> {
+        if !is_last_try && self.is_waiting(number) {
             return Standing::Waiting;
         }
         let taken = self.replace(number, Slot::Taken);
@@ -272,27 +284,32 @@ impl<T> Requests<T> {
     }
 
     /// Stops timing the frames whose requests are all at or below `number`. Returns when the last of them was sent.
-    pub(in crate::replication) fn left_at(&mut self, number: u64) -> Option<u64> {
+    pub(in crate::replication) fn stop_timing(&mut self, number: u64) -> Option<u64> {
         let mut found = None;
-        while let Some((last, at)) = self.left.front().copied()
-            && last <= number
+        while let Some(frame) = self.timed_frames.front().copied()
+            && frame.last_request <= number
         {
-            self.left.pop_front();
-            found = Some(at);
+            self.timed_frames.pop_front();
+            found = Some(frame.sent_us);
         }
         found
     }
 
     /// Returns when the request's frame was sent, in microseconds, and how many requests are outstanding up to the end
-    /// of that frame. Returns `None` if it is unsent, and time 0 if later frames have all been answered.
-    pub(in crate::replication) fn left(&self, number: u64) -> Option<(u64, u64)> {
+    /// of that frame. Returns `None` if it is unsent. Returns `(0, 0)` if neither its frame nor a later one is still
+    /// being timed, so that an unanswered request counts as overdue.
+    pub(in crate::replication) fn sent_at_and_backlog(&self, number: u64) -> Option<(u64, u64)> {
         if self.pending_count > 0 && number >= self.pending_first {
             return None;
         }
-        let frame = self.left.iter().find(|(last, _)| *last >= number);
+        let frame = self
+            .timed_frames
+            .iter()
+            .find(|it| it.last_request >= number);
         let first = self.last + 1 - self.slots.len() as u64;
-        Some(frame.map_or((0, 0), |(last, at_us)| {
-            (*at_us, (last + 1).saturating_sub(first))
+        Some(frame.map_or((0, 0), |frame| {
+            let backlog = (frame.last_request + 1).saturating_sub(first);
+            (frame.sent_us, backlog)
         }))
     }
 
@@ -307,7 +324,7 @@ impl<T> Requests<T> {
         self.end_all(self.place(number).unwrap_or(0));
     }
 
-    /// The number of the first request for the next frame, if there is such a request.
+    /// The number of the first request for the next frame. It is stale while no request is pending.
     pub(super) fn first_pending(&self) -> u64 {
         self.pending_first
     }
@@ -317,12 +334,12 @@ impl<T> Requests<T> {
         self.end_all(0);
     }
 
-    /// Ends all open requests. The peer may have run those in the first `left` slots.
-    fn end_all(&mut self, left: usize) {
+    /// Ends all open requests. The peer may have run those in the first `sent_count` slots.
+    fn end_all(&mut self, sent_count: usize) {
         for (place, slot) in self.slots.iter_mut().enumerate() {
             if let Slot::Waiting { hold_us, .. } = *slot {
                 *slot = match hold_us {
-                    _ if place >= left => Slot::Unsent,
+                    _ if place >= sent_count => Slot::Unsent,
                     0 => Slot::Lost,
                     until_us => Slot::Abandoned { until_us },
                 };
@@ -331,7 +348,7 @@ impl<T> Requests<T> {
         self.waiting_bytes = 0;
         self.pending.clear();
         self.pending_count = 0;
-        self.left.clear();
+        self.timed_frames.clear();
     }
 
     /// Takes the pending requests as the parts of a frame's body, without copying them.
@@ -360,7 +377,10 @@ impl<T> Requests<T> {
             return;
         }
         if let Some(now_us) = timed_us {
-            self.left.push_back((self.last, now_us));
+            self.timed_frames.push_back(TimedFrame {
+                last_request: self.last,
+                sent_us: now_us,
+            });
         }
         put_extended(header, kind, extensions, out, |out| {
             codec::put_numbers(out, &[self.pending_first, self.pending_count]);

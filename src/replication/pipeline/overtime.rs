@@ -94,7 +94,7 @@ impl Overtime {
         ticket: &Ticket,
         last: bool,
     ) -> Option<Settled> {
-        let is_free = ticket.is_free();
+        let is_free = ticket.poll_free();
         if !ticket.has_met_orphan() {
             self.renew(plane);
         }

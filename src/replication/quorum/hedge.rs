@@ -59,8 +59,10 @@ impl DataPlane {
     /// Whether the peer is late with this read. The time counts from sending, so a slow local batch is not blamed on
     /// the peer.
     pub(super) fn is_kept_waiting(&self, to: NodeIndex, number: u64) -> bool {
-        let left = self.link_of(to).and_then(|link| link.reads.left(number));
-        left.is_some_and(|(at_us, questions)| {
+        let sent = self
+            .link_of(to)
+            .and_then(|link| link.reads.sent_at_and_backlog(number));
+        sent.is_some_and(|(at_us, questions)| {
             let waited_us = self.node.mono_us().saturating_sub(at_us);
             // Most reads fail the first test, which avoids computing the hedge delay.
             waited_us > HEDGE_MIN_US
@@ -74,8 +76,10 @@ impl DataPlane {
         asked: impl Iterator<Item = (NodeIndex, u64)>,
     ) -> Option<u64> {
         let each = asked.map(|(to, number)| {
-            let left = self.link_of(to).and_then(|link| link.reads.left(number));
-            let (at_us, questions) = left.unwrap_or((self.batch_us, 0));
+            let sent = self
+                .link_of(to)
+                .and_then(|link| link.reads.sent_at_and_backlog(number));
+            let (at_us, questions) = sent.unwrap_or((self.batch_us, 0));
             if self.batch_us < at_us + HEDGE_MIN_US {
                 at_us + HEDGE_MIN_US
             } else {

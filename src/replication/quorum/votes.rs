@@ -50,6 +50,7 @@ impl Votes {
         epoch: Epoch,
     ) -> Self {
         let mut votes = Self::new(partition, Some(epoch));
+        // A request for a promise names only the partition. The token, database, key and digest are placeholders.
         let place = Place {
             partition,
             token: Token(0),
@@ -61,8 +62,9 @@ impl Votes {
             key: &[],
             digest: 0,
         };
-        let owners: SmallVec<[NodeIndex; 8]> = plane.view.route(partition).keepers().collect();
-        for to in owners {
+        // During a layout change, the keepers include the owners of every live layout.
+        let keepers: SmallVec<[NodeIndex; 8]> = plane.view.route(partition).keepers().collect();
+        for to in keepers {
             votes.ask(plane, to, &item);
         }
         votes
@@ -94,14 +96,14 @@ impl Votes {
         votes
     }
 
-    /// Counts the answers so far. Without a majority the read must run again. `last` means that the time is up.
+    /// Counts the answers so far. Without a majority the read must run again. `is_last_try` means that the time is up.
     pub(in crate::replication) fn advance(
         &mut self,
         plane: &mut DataPlane,
-        last: bool,
+        is_last_try: bool,
     ) -> Option<Settled> {
         for (to, number) in std::mem::take(&mut self.open) {
-            match plane.take_compared(to, number, last) {
+            match plane.take_compared(to, number, is_last_try) {
                 Standing::Waiting => self.open.push((to, number)),
                 Standing::Answered(told) => self.count(plane, to, told.promised),
                 Standing::Lost | Standing::Unsent => {}
@@ -118,7 +120,9 @@ impl Votes {
         let Some(promised) = promised.filter(|it| *it != Epoch::NONE) else {
             return;
         };
-        if promised <= *self.epoch.get_or_insert(promised) {
+        // An owner that is not the seat has asked only the seat, and learns the epoch from this answer.
+        let epoch = *self.epoch.get_or_insert(promised);
+        if promised <= epoch {
             debug_assert!(from != NodeIndex::ME && !self.granted.contains(&from));
             self.granted.push(from);
         } else if let Some(known) = plane.view.node(from) {
@@ -160,6 +164,7 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
     };
     let locks = &plane.node.transactions.locks;
     let now = MonoMs(plane.batch_us / 1_000);
+    // Until earlier epochs are fenced, one of their commit records could still be adopted and change the key.
     (is_fenced(keys, place.partition, epoch)
         && !locks.blocks_strong(keys, place.partition, lock, now))
     .then_some(epoch)
@@ -182,7 +187,9 @@ pub(in crate::replication) fn answer(
     let mut keys = Locked::new(&node.keyspace, item.database, now, write_batch);
     keys.lock_unless_stuck(place.partition).ok()?;
     keys.note_remote_read(place, item.key);
-    let is_cold = item.digest == 0
+    // A digest of 0 means that the key has no versions. A key that is only on disk here would match that by mistake.
+    let is_missing_there = item.digest == 0;
+    let is_cold = is_missing_there
         && node.may_be_cold()
         && keys.lacks_cells_at((place, item.key), [].into_iter());
     let is_equal = !is_cold && keys.digest_at(place, item.key, &plane.actors) == Some(item.digest);

@@ -206,7 +206,7 @@ impl MergedEntry {
     }
 
     /// Adds the wait for the deltas to `pending`. Returns false if they need none.
-    pub(crate) fn await_deltas(&mut self, pending: &mut PendingReplies) -> bool {
+    pub(crate) fn add_wait_to(&mut self, pending: &mut PendingReplies) -> bool {
         let Some(write) = self.unsynced.take() else {
             return false;
         };

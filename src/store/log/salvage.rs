@@ -3,6 +3,9 @@
 //! Each damaged segment is rewritten from its valid groups, both before and after the damage. A *skip* group records
 //! each range of lost sequence numbers, so that the gap is not reported as damage again. The original file is kept as
 //! `*.damaged`. The process can be killed and rerun at any point.
+//!
+//! Two values say which data must exist. `config.applied` is the last segment that the LSM tree has flushed: every
+//! later one must exist. `config.mark` is the high-water mark: the log once reached that segment and sequence number.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -43,12 +46,19 @@ pub struct LostRange {
 /// The contents of a segment that is being rewritten.
 struct Image {
     salt: u32,
+    /// The bytes of the new file.
     out: Vec<u8>,
+    /// A reused buffer for the header of one group.
     head: Vec<u8>,
+    /// The data groups copied so far, for the seal.
     groups: u64,
+    /// The entries in those groups.
     entries: u64,
+    /// The checksums of all groups, combined for the seal.
     chain: Chain,
+    /// The next expected sequence number.
     next: u64,
+    /// The time of the last copied group. Skip groups and the seal repeat it.
     time: WallMs,
 }
 
@@ -73,6 +83,7 @@ pub fn set_aside<D: Disk>(disk: &D, config: &LogConfig) -> Result<SetAside, LogE
     let mut present = BTreeSet::new();
     for number in disk.list()?.iter().filter_map(|name| segment_of(name)) {
         if found.headerless == Some(number) {
+            // This last file was only prepared, or a crash tore its header. It has nothing to salvage.
             disk.unlink(&segment_name(number))?;
         } else if number > config.applied || found.scans.contains_key(&number) {
             present.insert(number);
@@ -108,12 +119,13 @@ fn rewrite<D: Disk>(
             let nothing = scan_segment(&[], number, Some(next), &mut |_| {});
             (Vec::new(), nothing)
         };
-        let whole = match scan.end {
+        let is_intact = match scan.end {
             End::Sealed => true,
             End::Open | End::Torn => is_last && scan.header.is_some(),
             End::Bad(_) => false,
         };
-        if whole && !(is_last && mark.sequence >= scan.next_sequence) {
+        let ends_before_mark = is_last && mark.sequence >= scan.next_sequence;
+        if is_intact && !ends_before_mark {
             next = scan.next_sequence;
             continue;
         }
@@ -123,6 +135,7 @@ fn rewrite<D: Disk>(
         if is_last {
             image.skip_to(mark.sequence.saturating_add(1), &mut done.lost);
         } else {
+            // Without the next segment's header, the end of the gap is unknown. Skipping to 0 records no loss here.
             let follower = header_of(disk, present, number + 1)?;
             image.skip_to(
                 follower.map_or(0, |header| header.first_sequence),

@@ -3,6 +3,8 @@
 //! It handles records with one version and several actors in their history ([`Plain`]). After a change of seat, nearly
 //! every SET meets one, on the seat and on the replicas. They are rewritten without full decoding. Anything more
 //! complex falls back to the general path.
+//!
+//! The flag `mine` is stored with the record. It says that this node has written the key and has not dropped it since.
 
 use super::Trimmer;
 use crate::node::keyspace::Place;
@@ -33,6 +35,7 @@ pub(super) fn overwrite_plain(
     else {
         return Ok(false);
     };
+    // `Trimmer::trimmed` requires that the replaced version is above the floor.
     if locked.floor_covers(place, version.dot) {
         return Ok(false);
     }
@@ -77,12 +80,15 @@ pub(in crate::node::keyspace) fn merge_plain(
     let supersedes = history.covers(old) && !ours.history.covers(dot);
     // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a
     // large value under the lock.
+    // Expiry drops a value and keeps its dot. So the same dot is news only if their value is gone and ours is not.
     let is_same = dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
-    let has_consumer = ours.history.covers(dot) || locked.floor_covers(place, dot);
-    let is_late = has_consumer && dot != old && !history.covers(old);
+    let is_already_seen = ours.history.covers(dot) || locked.floor_covers(place, dot);
+    let is_late = is_already_seen && dot != old && !history.covers(old);
     if is_long && (is_same || is_late) {
         return Ok(Some(Absorbed::Known));
     }
+    // A version below the floor or a FLUSHDB marker may be deleted although no history says so. Only the general path
+    // checks for that, and trims the history of such a version.
     let is_settled = |dot| locked.floor_covers(place, dot) || locked.is_flushed_dot(dot);
     if !supersedes || is_settled(dot) || is_settled(old) {
         return Ok(None);
@@ -108,19 +114,20 @@ fn put_plain(
 ) {
     /// Enough for a history of three actors and a version's header.
     const HEAD_BYTES: usize = 64;
+    // If an intent holds a patch to the old value, save that value before it is replaced.
     locked.keep_base(place, key, |dot| history.covers(dot));
-    let last = history.last().max(version.dot.hlc);
+    let newest_hlc = history.last().max(version.dot.hlc);
     let history = Trimmer::at(locked, place).trimmed(history);
-    let (plain, shown) = (
+    let (plain, live_and_expiry) = (
         Plain { history, version },
         (version.value.is_some(), version.expiry),
     );
     if let Some(shared) = locked.stage.ahead.take_plain(&plain) {
-        return locked.put_encoded(place, key, shared, shown, last, mine);
+        return locked.put_encoded(place, key, shared, live_and_expiry, newest_hlc, mine);
     }
     let mut encoded = Vec::with_capacity(HEAD_BYTES + version.value.map_or(0, <[u8]>::len));
     plain.encode(&mut encoded);
-    locked.put_encoded(place, key, encoded, shown, last, mine);
+    locked.put_encoded(place, key, encoded, live_and_expiry, newest_hlc, mine);
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Reads some elements of a collection from the LSM tree: by name, by range of places, or through the score index.
 //!
 //! A *place* is the 64-bit prefix by which a collection orders its elements. A *mark* is a position in the score index.
+//! A *stretch* is all cells of one kind between two places. A *span* is the members between two marks. A *step* is an
+//! aligned block of `1 << STEP_BITS` places: a stretch ends with a full step, so that a cursor can omit those bits.
 
 use std::ops::ControlFlow;
 
@@ -13,8 +15,15 @@ use crate::store::key::{parse_cell_name, parse_score_entry, places_range, score_
 use crate::store::tree::{Tree, TreeError};
 use crate::version::ActorTable;
 
-/// A collection's name in the tree, and a collection with its generation and element key.
-type Named<'n> = (&'n [u8], &'n Collection);
+/// For [`LoadMeter`]: the memory needs no room for a further copy of what was read.
+const NO_COPY: u64 = 0;
+
+/// For [`LoadMeter`]: what was read will be copied once more, into the collection.
+const ONE_COPY: u64 = 1;
+
+/// What locates a collection's cells: the name of its key in the tree, and the collection, which has the generation and
+/// computes the places.
+type StoredCollection<'n> = (&'n [u8], &'n Collection);
 
 /// The cells that were read.
 pub(in crate::node::storage) enum Part {
@@ -26,9 +35,11 @@ pub(in crate::node::storage) enum Part {
 
 impl Part {
     /// Reads the cells that `lack` describes. Returns `None` if it asks for the whole collection. Blocks.
+    ///
+    /// `name_key` is the hash key with which long names are shortened in the tree.
     pub(in crate::node::storage) fn read(
         tree: &dyn Tree,
-        of: Named<'_>,
+        of: StoredCollection<'_>,
         lack: Lack,
         name_key: &[u8; 16],
     ) -> Result<Option<Self>, TreeError> {
@@ -74,13 +85,13 @@ impl Part {
 /// which every member was read.
 fn read_scores(
     tree: &dyn Tree,
-    (name, collection): Named<'_>,
+    (name, collection): StoredCollection<'_>,
     span: Span,
     mut take: impl FnMut(u64, &[u8]),
 ) -> Result<(Mark, Mark), TreeError> {
     let at = |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
     let (mut count, mut last, mut stop) = (0, None, None);
-    let (mut meter, mut room) = (LoadMeter::new(0), Ok(()));
+    let (mut meter, mut memory_check) = (LoadMeter::new(NO_COPY), Ok(()));
     let mut visit = |entry: &[u8], value: &[u8]| {
         let rest = entry.get(name.len()..).unwrap_or_default();
         let Some((score, member)) = parse_score_entry(rest, value) else {
@@ -88,14 +99,17 @@ fn read_scores(
         };
         let mark = Mark::before(score, member);
         let is_within = (&span.from..&span.to).contains(&&mark);
+        // Within the span, stop at its limit. Past its end, read ahead until there are `LEAST_CELLS` in all.
         let enough = if is_within { span.most } else { LEAST_CELLS };
+        // Never stop between two entries with the same mark, because no bound could separate them.
         if count >= enough && last.as_ref() != Some(&mark) {
+            // This member stays unread, so the bound goes on the side from which the read came.
             let behind = span.is_back.then(|| Mark::behind(score, member));
             stop = behind.or(Some(mark));
             return ControlFlow::Break(());
         }
-        room = meter.add(member.len());
-        if room.is_err() {
+        memory_check = meter.add(member.len());
+        if memory_check.is_err() {
             return ControlFlow::Break(());
         }
         take(score, member);
@@ -104,17 +118,17 @@ fn read_scores(
     };
     if span.is_back {
         tree.visit_back(&at(&Mark::FIRST), &at(&span.to), &mut visit)?;
-        room.map(|()| (stop.unwrap_or(Mark::FIRST), span.to))
+        memory_check.map(|()| (stop.unwrap_or(Mark::FIRST), span.to))
     } else {
         tree.visit(&at(&span.from), Some(&at(&Mark::END)), &mut visit)?;
-        room.map(|()| (span.from, stop.unwrap_or(Mark::END)))
+        memory_check.map(|()| (span.from, stop.unwrap_or(Mark::END)))
     }
 }
 
-/// Reads the requested number of cells, rounded up so that no scan step is split. Blocks.
+/// Reads the requested number of cells, rounded up so that no step is split. Blocks.
 fn read_stretch(
     tree: &dyn Tree,
-    (name, collection): Named<'_>,
+    (name, collection): StoredCollection<'_>,
     lacking: Lacking,
 ) -> Result<Part, TreeError> {
     let kind = lacking.kind;
@@ -123,7 +137,7 @@ fn read_stretch(
     let mut cells = Vec::new();
     let mut last = None;
     let mut is_end = true;
-    let mut meter = LoadMeter::new(1);
+    let mut meter = LoadMeter::new(ONE_COPY);
     let mut take = |cell: &[u8], value: &[u8]| {
         let Some(parsed) = cell.get(name.len()..).and_then(parse_cell_name) else {
             return ControlFlow::Continue(());
@@ -147,7 +161,9 @@ fn read_stretch(
     } else {
         tree.visit(&from, Some(&to), &mut take)?;
     }
-    let places = lacking.places(last.filter(|_| !is_end));
+    // A read that ran out of cells has loaded everything to the end, and not only up to its last cell.
+    let stopped_at = last.filter(|_| !is_end);
+    let places = lacking.places(stopped_at);
     let cells = cells.into_iter().collect::<Result<_, _>>()?;
     Ok(Part::Stretch((kind, places), cells))
 }

@@ -2,6 +2,9 @@
 //! which takes too long under a lock. The sieve scans [`CHUNK`] elements at a time without changing the collection.
 //! Commands continue, and the sieve rechecks the elements that they change. After the scan, the merge is atomic and its
 //! cost depends on the arrival's size (`docs/internals/decisions/0011-incremental-delete.md`).
+//!
+//! The *arrival* is the DEL as another replica sent it: a causal history and the few cells that survive there. It is
+//! *whole* if it is a full record and not a delta, so that it removes every unlisted version that its history covers.
 
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
@@ -16,6 +19,9 @@ pub(in crate::record::collection) const CHUNK: usize = 1_000;
 /// Up to one chunk, or one element in this many, is removed in place. That is cheaper than rewriting all the others to
 /// the LSM tree.
 const IN_PLACE_RATIO: usize = 64;
+
+/// The sieve is used only if the collection has at least this many times as many elements as the arrival has cells.
+const SIEVE_RATIO: usize = 16;
 
 /// An incremental delete in progress.
 #[derive(Clone, Debug)]
@@ -37,7 +43,7 @@ enum Next {
     First,
     /// The first element at or after this position.
     At(Kind, u64, Brief),
-    None,
+    Finished,
 }
 
 /// The result of the scan so far.
@@ -57,13 +63,13 @@ impl IncrementalDelete {
     }
 
     fn is_finished(&self) -> bool {
-        matches!(self.next, Next::None)
+        matches!(self.next, Next::Finished)
     }
 
     /// Rechecks the changed cells, and scans the next chunk.
     fn sift(&mut self, ours: &Collection, actors: &ActorTable) {
         self.catch_up(ours, actors);
-        let from = std::mem::replace(&mut self.next, Next::None);
+        let from = std::mem::replace(&mut self.next, Next::Finished);
         let mut ahead = ours.elements_from(&from);
         for (kind, element) in ahead.by_ref().take(CHUNK) {
             self.check_element(kind, element, actors);
@@ -73,6 +79,7 @@ impl IncrementalDelete {
         }
         if matches!(&self.result, ScanResult::Removals(removals) if removals.len() > self.in_place_max)
         {
+            // Too many to remove in place. Scan again from the start, because no survivors were collected so far.
             let nothing = Collection::new(History::default(), 0, ours.element_key);
             (self.result, self.next) = (ScanResult::Survivors(Box::new(nothing)), Next::First);
         }
@@ -97,7 +104,9 @@ impl IncrementalDelete {
                 removals.push((kind, element.shared_name()));
             }
             ScanResult::Survivors(survivors) if seen == 0 => {
-                survivors.place((kind, true), element.clone(), |_| {});
+                // The scan goes in order, so hint that the element sorts last. Nobody needs the dots that it replaces.
+                let is_last = true;
+                survivors.place((kind, is_last), element.clone(), |_| {});
             }
             ScanResult::Survivors(survivors) if seen < element.dots().count() => {
                 let mut versions = element.versions();
@@ -113,10 +122,14 @@ impl Collection {
     /// Whether an ordinary merge would scan far more cells than `arrival` has.
     pub fn needs_sieve(&self, arrival: &Arrival) -> bool {
         let len = self.len();
-        arrival.whole && len > CHUNK && arrival.cells.len() <= len / 16 && !self.is_partial()
+        arrival.whole
+            && len > CHUNK
+            && arrival.cells.len() <= len / SIEVE_RATIO
+            && !self.is_partial()
     }
 
-    /// Whether the scan for `arrival` has finished. Starts a scan if there is none, for this or any other arrival.
+    /// Starts a scan for `arrival`, unless one exists for any arrival. Returns whether the scan for `arrival` has
+    /// finished.
     pub fn is_sifted_for(&mut self, arrival: &Arrival, now: WallMs) -> bool {
         if let Some(sieve) = &self.notes.sieve {
             return sieve.seen == arrival.history && sieve.is_finished();
@@ -164,7 +177,7 @@ impl Collection {
     }
 
     /// Like [`Self::merge`], for an arrival whose [scan has finished](Self::is_sifted_for). If many elements are
-    /// removed, the survivors form a new generation, and `free` gets the old one.
+    /// removed, the survivors form a new generation, and `free` gets the old one. Returns whether anything changed.
     pub fn merge_sifted(
         &mut self,
         floor: &Floor,
@@ -176,10 +189,11 @@ impl Collection {
             return self.merge(floor, arrival, Floor::NONE, actors);
         };
         sieve.catch_up(self, actors);
-        let (removals, is_new) = match sieve.result {
+        let (removals, is_new_generation) = match sieve.result {
             ScanResult::Removals(removals) => (removals, false),
             ScanResult::Survivors(mut survivors) => {
-                // Keep the cells that the arrival lists. The merge below decides on them.
+                // Keep the cells that the arrival lists. The merge below decides on them. Keep the
+                // singleton cells (`single`) too: they are not elements, so the scan has skipped them.
                 let named = arrival.cells.iter();
                 let named = named.map(|cell| self.cell(cell.kind, &cell.element));
                 survivors.keep(named.chain(self.single.clone()).collect(), actors);
@@ -187,10 +201,11 @@ impl Collection {
                 (Vec::new(), true)
             }
         };
-        let there = Side::new(&arrival.history, Floor::NONE);
-        let has_lost = self.drop_covered_of(removals, there, &arrival.cells, actors);
+        let sender = Side::new(&arrival.history, Floor::NONE);
+        let has_removed = self.drop_covered_of(removals, sender, &arrival.cells, actors);
+        // The unlisted cells are done. Merge the rest as a delta, which needs no scan.
         arrival.whole = false;
-        self.merge(floor, arrival, Floor::NONE, actors) || has_lost || is_new
+        self.merge(floor, arrival, Floor::NONE, actors) || has_removed || is_new_generation
     }
 
     fn elements_from<'a>(&'a self, next: &'a Next) -> impl Iterator<Item = (Kind, &'a Element)> {
@@ -202,7 +217,7 @@ impl Collection {
                 Next::At(kind, prefix, name) if *kind == part.kind => {
                     part.elements.rank(*prefix, name).0
                 }
-                Next::At(..) | Next::None => len,
+                Next::At(..) | Next::Finished => len,
             };
             part.elements.range(from..len).map(|one| (part.kind, one))
         })

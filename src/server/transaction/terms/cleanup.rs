@@ -1,7 +1,11 @@
 //! Takes merged deltas out of the ledgers once they are durable. A commit record becomes a stub, and an intent goes.
 //!
-//! One task per worker does this in rounds. In a busy partition it first lets the next commit remove the entry, which
-//! saves a write.
+//! One task per worker does this in rounds. In a busy partition, where merges are at most [`BUSY_MS`] apart, it first
+//! lets the next commit remove the entry, which saves a write.
+//!
+//! The task drops an entry if it gets no majority, if its write fails, or if a long script holds the partition (the
+//! unrelated "busy" of `lock_unless_busy`). The entry then stays in the ledger, where `sweep` in
+//! `server/transaction/recovery.rs` finds it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -45,6 +49,7 @@ async fn finish_all(worker: Rc<Worker>) {
         if merged.is_empty() && deferred.is_empty() {
             return worker.transactions.is_finishing.set(false);
         }
+        // This sleeps at least once, even without entries, so the loop does not spin while `deferred` waits.
         for entry in await_durable(&worker, merged).await {
             let Branch { partition, id } = entry.branch;
             if !entry.is_busy {
@@ -52,6 +57,7 @@ async fn finish_all(worker: Rc<Worker>) {
             } else if let Ok(mut partition) = node.keyspace.lock_unless_busy(partition)
                 && partition.term.has_merged(id)
             {
+                // `has_merged` holds until a write of the ledger removes the entry.
                 partition.term.note_spent(id);
                 let until_ms = node.mono_ms() + BUSY_MS;
                 deferred.push_back(Deferred { entry, until_ms });
@@ -61,11 +67,11 @@ async fn finish_all(worker: Rc<Worker>) {
         let due = deferred.partition_point(|it| it.until_ms <= now_ms);
         for Deferred { entry, .. } in deferred.drain(..due) {
             let Branch { partition, id } = entry.branch;
-            let is_left = node
+            let is_still_in_ledger = node
                 .keyspace
                 .lock_unless_busy(partition)
                 .is_ok_and(|it| it.term.has_merged(id));
-            if is_left {
+            if is_still_in_ledger {
                 finish(&worker, &entry);
             }
         }
@@ -94,7 +100,7 @@ async fn await_durable(worker: &Worker, entries: Vec<MergedEntry>) -> Vec<Merged
         if lacks_fsyncs && asked_to_fsync.insert(partition) {
             request_fsyncs(&TermWriter::new(worker, partition, entry.epoch));
         }
-        if entry.await_deltas(&mut pending) {
+        if entry.add_wait_to(&mut pending) {
             unsynced.push(entry);
         } else {
             durable.push(entry);

@@ -27,8 +27,10 @@ impl Change<'_, '_> {
     pub(crate) fn put_expiring(&mut self, field: &[u8], value: &[u8], at: Option<WallMs>) {
         self.put_field(field, value);
         if let Some(at) = at {
+            // The version that `put_field` cached for the delta has no deadline. Make the delta read the cell instead.
             self.written.clear();
-            self.parts().0.attach_deadline(field, at);
+            let (collection, _) = self.parts();
+            collection.attach_deadline(field, at);
         }
     }
 
@@ -38,10 +40,13 @@ impl Change<'_, '_> {
             return;
         }
         let (mint, keyspace) = (self.mint(), self.locked.keyspace);
+        // This write changes an existing field, so its elements are not all new.
         self.adds_only = false;
         let (collection, history) = self.parts();
-        let known = |dot| history.insert_dot(dot);
-        collection.retime_field((field, at), mint, &keyspace.actors.read(), known);
+        // The delta's history must cover the field's old dots, so that replicas replace those versions.
+        let add_to_history = |dot| history.insert_dot(dot);
+        collection.retime_field((field, at), mint, &keyspace.actors.read(), add_to_history);
+        // A transaction records the change in its draft. Any other write lists the field for its delta.
         match &mut self.locked.stage.draft {
             Some(draft) => draft.retimed(self.locked.database, self.key, field),
             None => self.note(field),
