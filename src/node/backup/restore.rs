@@ -149,7 +149,7 @@ impl<'n> Restorer<'n> {
     }
 
     /// Parses a record for a merge, and advances the clock to its latest timestamp.
-    fn parse_for_merge<'a>(self, saved: &'a [u8]) -> Result<Portable<'a>, String> {
+    fn parse_for_merge(self, saved: &[u8]) -> Result<Portable<'_>, String> {
         let portable = parsed(saved)?;
         self.node.keyspace.floors.retirement.note_restored();
         // Future writes of the key must have later timestamps.

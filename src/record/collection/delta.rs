@@ -293,7 +293,7 @@ pub(crate) fn encode_written(
                 created,
                 value,
             }
-            .encode(kind, out)
+            .encode(kind, out);
         });
     }
 }
