@@ -110,7 +110,7 @@ pub struct Node {
     pub(crate) snapshots: backup::ClusterSnapshots,
     /// Links cut on purpose, in demonstrations and tests.
     pub faults: Faults,
-    /// The current routing table. Read it with [`Self::routing`]. The field keeps its released name.
+    /// The current routing table. Read it with `Node::routing`. The field keeps its released name.
     pub view: ArcSwap<RoutingTable>,
     /// Notified when the routing table changes. The field keeps its released name.
     pub viewed: Notify,
