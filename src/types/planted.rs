@@ -137,10 +137,6 @@ wrong! {
     PersistCoversWrites "a concurrent TTL ends the elements that a node adds after its own PERSIST"
     WitnessIsIgnored "a forwarded read counts a second owner, whatever its digest"
     BatchIgnoresLeaves "an owner confirms a batch of reads, whatever its Merkle leaves are"
-    OptimisticReadIgnoresDigests "an optimistic read is confirmed although a key has changed"
-    OptimisticReadIgnoresRemovals "an optimistic read is confirmed after a push and a pop of the same element"
-    OptimisticReadIgnoresLocks "a seat confirms an optimistic read of a key that a transaction has locked"
-    KeysIgnoresRoots "KEYS lists a partition at one owner although another has a different Merkle root"
     BatchIgnoresLocks "a seat confirms a batched read of a key that a transaction has locked"
     RecordIsMergedAtOnce "a seat merges a commit record before it is durable"
     SeatServesUnfenced "a seat serves transactions before it has ended the earlier terms"
@@ -165,6 +161,10 @@ wrong! {
     EvictsStaleCopy "an unseated node evicts a key without reading the other owners"
     StrongWaitsForEviction "a strong write waits for eviction like any other"
     RemovalHidesTtl "the tombstone of a key does not say that it had a TTL"
+    OptimisticReadIgnoresDigests "an optimistic read is confirmed although a key has changed"
+    OptimisticReadIgnoresRemovals "an optimistic read is confirmed after a push and a pop of the same element"
+    OptimisticReadIgnoresLocks "a seat confirms an optimistic read of a key that a transaction has locked"
+    KeysIgnoresRoots "KEYS lists a partition at one owner although another has a different Merkle root"
 }
 
 #[cfg(any(test, feature = "simulation"))]
