@@ -110,7 +110,7 @@ fn restore_at_seat(context: &mut Context<'_>, key: &Key, argv: Argv<'_>) -> Opti
     Some(copies.replay(key, 2, argv.iter().map(Text::from).collect()))
 }
 
-fn no_key(database: Database) -> Interrupt {
+pub(super) fn no_key(database: Database) -> Interrupt {
     let key = Text::default();
     Interrupt { database, key }
 }

@@ -3,7 +3,7 @@
 //! Each command locks its own partitions, so the run can see an inconsistent state. It counts only once other owners
 //! have confirmed its [`ReadSet`] (`server/multi_node/optimistic_read.rs`).
 
-use super::call::{Interrupt, call};
+use super::call::{Interrupt, call, no_key};
 use super::{Executed, Job, REPLY_BUDGET_BYTES, RUN_BUDGET, queries};
 use crate::commands::dispatch::{Ended, lock, next_cold};
 use crate::commands::scripting::{reads_many, set_reads_many};
@@ -143,15 +143,20 @@ pub(super) fn lock_and_note(
         && keys
             .partitions()
             .all(|(id, _)| node.routing().route(id).mine);
-    let cold = (is_suitable && node.may_be_cold()).then(|| next_cold(node, keys, command, argv));
-    let missing = cold.flatten().or_else(|| {
-        let mut names = command.keys(argv);
-        read_set.is_abandoned |=
-            !(is_suitable && names.all(|name| read_set.add(keys, name).is_some()));
-        read_set
-            .is_abandoned
-            .then(|| (keys.database, Box::default()))
-    });
+    if is_suitable
+        && node.may_be_cold()
+        && let Some((database, key)) = next_cold(node, keys, command, argv)
+    {
+        keys.stage.draft().read_set = Some(read_set);
+        return Err(Interrupt { database, key });
+    }
+    let mut names = command.keys(argv);
+    let is_noted = is_suitable && names.all(|name| read_set.add(keys, name).is_some());
+    read_set.is_abandoned |= !is_noted;
+    let is_abandoned = read_set.is_abandoned;
     keys.stage.draft().read_set = Some(read_set);
-    missing.map_or(Ok(()), |(database, key)| Err(Interrupt { database, key }))
+    if is_abandoned {
+        return Err(no_key(keys.database));
+    }
+    Ok(())
 }

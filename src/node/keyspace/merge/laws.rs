@@ -65,7 +65,7 @@ fn write(l: &mut Locked<'_>, key: &[u8], what: u8, text: &str) -> Result<(), Ref
     Ok(())
 }
 
-/// What a node has batched for others since the last time.
+/// What a node has batched for others since the previous call.
 fn batched(fixture: &mut Fixture) -> Vec<Heard> {
     let log = std::mem::take(&mut fixture.write_batch.log);
     let actors = fixture.keyspace.actors.lock().entries().to_vec();
