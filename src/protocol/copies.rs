@@ -17,8 +17,8 @@ pub(crate) struct Peer {
     pub(crate) steady_ms: u64,
     /// The age of the oldest operation that it has not acknowledged.
     pub(crate) in_flight_us: Option<u64>,
-    /// The node holds hints or missed keys for it.
-    pub(crate) is_owed: bool,
+    /// The reporting node holds hints or missed keys for it.
+    pub(crate) has_backlog: bool,
 }
 
 wire_struct!(Peer {
@@ -26,7 +26,7 @@ wire_struct!(Peer {
     is_reachable,
     steady_ms,
     in_flight_us,
-    is_owed
+    has_backlog
 });
 
 /// One node's deliveries.
@@ -51,7 +51,10 @@ wire_struct!(Report {
 impl Report {
     /// The age of the oldest write that this node has not delivered to a peer. `None`: it can have any age.
     pub(crate) fn lag_us(&self, to: NodeId) -> Option<u64> {
-        let peer = self.peers.iter().find(|it| it.id == to && !it.is_owed)?;
+        let peer = self
+            .peers
+            .iter()
+            .find(|it| it.id == to && !it.has_backlog)?;
         Some(peer.in_flight_us.unwrap_or(0))
     }
 }
@@ -94,12 +97,17 @@ impl Round {
     }
 
     /// The nodes that have all of the client's writes to the partitions that they own.
+    ///
+    /// A write that an owner lacks is in flight to it, in a hint or a missed list, or only in the data of a node that
+    /// has restarted. So a node counts if it has reported, and the reports rule out all of these places.
     pub(crate) fn holders(&self) -> BTreeSet<NodeId> {
         let mut holders: BTreeSet<NodeId> = self.reports.iter().map(|it| it.node).collect();
         // A node without a report has coordinated none of the writes if it was unreachable all the time.
         let is_known = |peer: &Peer| {
             holders.contains(&peer.id) || !peer.is_reachable && peer.steady_ms > self.first_write_ms
         };
+        // Every node that may have coordinated a write must have reported. A restarted node has forgotten its
+        // deliveries and its peers' past, so it must have compared its data with the other owners instead.
         let is_complete = |report: &Report| {
             if self.has_restarted(report) {
                 report.is_verified
@@ -110,12 +118,15 @@ impl Round {
         if self.may_be_lost() || !self.reports.iter().all(is_complete) {
             return BTreeSet::new();
         }
+        // An operation from before the WAIT may be one of the client's writes.
         let is_late = |peer: &Peer| peer.in_flight_us.is_some_and(|age| age >= self.waited_us);
         for report in &self.reports {
+            // Such an operation may be a hint on its way to a fallback, meant for any peer that was unreachable.
             let may_send_hint = report.peers.iter().any(is_late);
             for peer in &report.peers {
+                // A restarted node has compared its data only with the peers that it can reach.
                 let is_uncompared = !peer.is_reachable && self.has_restarted(report);
-                if peer.is_owed
+                if peer.has_backlog
                     || is_late(peer)
                     || is_uncompared
                     || may_send_hint && self.was_unreachable(peer)
@@ -139,7 +150,7 @@ mod tests {
             is_reachable: true,
             steady_ms: 9_000,
             in_flight_us: Some(80_000),
-            is_owed: false,
+            has_backlog: false,
         };
         let report = |id: u128| Report {
             node: NodeId(id),
@@ -166,7 +177,7 @@ mod tests {
             holders(|it| it[1].peers[2].in_flight_us = Some(100_000)),
             [0, 1, 3]
         );
-        assert_eq!(holders(|it| it[1].peers[3].is_owed = true), [0, 1, 2]);
+        assert_eq!(holders(|it| it[1].peers[3].has_backlog = true), [0, 1, 2]);
         let hinted = holders(|it| {
             it[1].peers[2].in_flight_us = Some(100_000);
             it[1].peers[3].steady_ms = 50;
@@ -177,7 +188,7 @@ mod tests {
     #[test]
     fn the_lag_to_a_peer_has_no_bound_while_it_has_missed_keys() {
         holders(|reports| {
-            reports[2].peers[1].is_owed = true;
+            reports[2].peers[1].has_backlog = true;
             reports[2].peers[3].in_flight_us = None;
             let lags = [0, 1, 3, 9].map(|id| reports[2].lag_us(NodeId(id)));
             assert_eq!(lags, [Some(80_000), None, Some(0), None]);

@@ -1,4 +1,6 @@
 //! Read repair of keys that are on disk: loads the key, then merges the replica's answer.
+//!
+//! An answer that waits for its key is a [`DeferredAnswer`]. The data plane's methods call it *late*.
 
 use std::rc::Rc;
 
@@ -9,8 +11,8 @@ use crate::worker::Worker;
 
 /// Starts a task for each new reply from a peer that is waiting for a cold key.
 pub(crate) fn spawn_cold_repairs(worker: &Rc<Worker>, from: NodeIndex) {
-    let late = worker.plane.borrow_mut().take_late(from);
-    for answer in late {
+    let deferred = worker.plane.borrow_mut().take_late(from);
+    for answer in deferred {
         task::local("late answer", read(Rc::clone(worker), from, answer));
     }
 }
@@ -23,7 +25,7 @@ async fn read(worker: Rc<Worker>, from: NodeIndex, answer: DeferredAnswer) {
         let keyspace = &worker.node.keyspace;
         keyspace.wait_while_stuck(keyspace.partition_of(key)).await;
         worker.node.load(database, key).await;
-        if is_over(&worker, from, &answer) {
+        if try_merge(&worker, from, &answer) {
             return;
         }
         if hold.is_none() {
@@ -34,16 +36,16 @@ async fn read(worker: Rc<Worker>, from: NodeIndex, answer: DeferredAnswer) {
 }
 
 /// Tries to merge the reply. Returns false if the key must be loaded again.
-fn is_over(worker: &Worker, from: NodeIndex, answer: &DeferredAnswer) -> bool {
+fn try_merge(worker: &Worker, from: NodeIndex, answer: &DeferredAnswer) -> bool {
     let mut plane = worker.plane.borrow_mut();
     let mut write_batch = worker.write_batch.borrow_mut();
     plane.refresh(&mut write_batch);
-    let is_over = plane.answer_late(from, answer, &mut write_batch);
+    let is_done = plane.answer_late(from, answer, &mut write_batch);
     worker.add_sums(&mut write_batch);
-    if is_over {
+    if is_done {
         plane.wake_concerned();
         // Merged records and repairs go out with the next commit group.
         worker.want_fan_out();
     }
-    is_over
+    is_done
 }

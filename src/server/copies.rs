@@ -39,11 +39,11 @@ pub(super) fn report(node: &Node) -> Report {
             in_flight_us: links
                 .map(|(_, since_us, _)| now_us.saturating_sub(*since_us))
                 .max(),
-            is_owed: owed.iter().any(|(owner, _)| *owner == known.id),
+            has_backlog: owed.iter().any(|(owner, _)| *owner == known.id),
         }
     });
     let peers: Vec<Peer> = peers.collect();
-    let is_pending = |it: &Peer| it.is_reachable && (it.is_owed || unverified.contains(&it.id));
+    let is_pending = |it: &Peer| it.is_reachable && (it.has_backlog || unverified.contains(&it.id));
     Report {
         node: node.id,
         zone: routing.own_zone().to_owned(),

@@ -22,11 +22,12 @@ pub(crate) fn ack_when_synced(worker: &Rc<Worker>, wire: &Rc<Wire>, number: u64)
     let all = waiting.get_or_insert_default();
     all.push((Rc::downgrade(wire), number));
     if is_first {
-        task::local("disk", tell(Rc::clone(worker)));
+        task::local("disk", sync_and_acknowledge(Rc::clone(worker)));
     }
 }
 
-async fn tell(worker: Rc<Worker>) {
+/// Fsyncs the log and acknowledges to the waiting peers, until none is left.
+async fn sync_and_acknowledge(worker: Rc<Worker>) {
     loop {
         let due = match &mut *worker.disk_waiting.borrow_mut() {
             Some(all) if !all.is_empty() => std::mem::take(all),

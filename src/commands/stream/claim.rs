@@ -1,4 +1,7 @@
 //! XCLAIM and XAUTOCLAIM: a consumer takes over pending entries.
+//!
+//! Two cases do not occur in Redis. An ID has several entries if nodes chose it concurrently. And the stream entry of a
+//! pending entry can be missing because it is not replicated yet, so only `OpenGroup::is_deleted` proves a deletion.
 
 use super::group::moved;
 use super::pending::OpenGroup;
@@ -135,11 +138,14 @@ fn claimed_ids(argv: Argv<'_>) -> impl Iterator<Item = Id> {
     argv.from(5).iter().map_while(|id| ids::exact(id).ok())
 }
 
+/// The parts of the stream that must be in memory for XCLAIM: each ID's entries and pending entries.
 pub(super) fn reach_of_xclaim(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let group = Args::new(asking.argv, 2).bytes()?;
     reach(asking, |stream| {
         stream.length()?;
         if has_word(asking.argv, 5, "lastid") {
+            // LASTID can move the group, which resets its record of acknowledgements. `moved` must first find and
+            // remove every stored pending entry that only this record hides.
             stream.require_all_pending()?;
         }
         claimed_ids(asking.argv).try_for_each(|id| {
@@ -167,7 +173,7 @@ pub(super) fn xclaim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         let (entries, found) = (change.stream().with_id(id)?, group.with_id(&change, id));
         for (key, pending) in &found {
             if entries.iter().all(|entry| entry.key != *key) && group.is_deleted(&change, *key)? {
-                group.settle(&mut change, *key, pending);
+                group.remove_pending(&mut change, *key, pending);
             }
         }
         for entry in entries {
@@ -208,7 +214,7 @@ fn parse_scan(argv: Argv<'_>, now_ms: u64) -> Result<(Claim<'_>, (Id, usize)), C
 }
 
 /// The pending entries that XAUTOCLAIM may examine, and one more for its cursor. Each comes with its stream entry,
-/// unless that was deleted.
+/// unless that was deleted or is not replicated yet.
 fn candidates(
     stream: Stream<'_>,
     group: (&[u8], &Group),
@@ -222,6 +228,7 @@ fn candidates(
     Ok(pending.into_iter().zip(entries).collect())
 }
 
+/// The parts of the stream that must be in memory for XAUTOCLAIM: its [`candidates`].
 pub(super) fn reach_of_xautoclaim(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let (name, (_, scan)) = (
         Args::new(asking.argv, 2).bytes()?,
@@ -252,7 +259,7 @@ pub(super) fn xautoclaim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
         match entry {
             None if group.is_deleted(&change, key)? => {
-                group.settle(&mut change, key, &pending);
+                group.remove_pending(&mut change, key, &pending);
                 deleted.push(key.id);
             }
             Some(entry) if claim.is_idle(&pending) => {

@@ -189,7 +189,7 @@ pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(|| no_group(key, name))?;
     let own = change.stream().assigned((name, &group.state), consumer);
     for (key, pending) in &own {
-        group.settle(&mut change, *key, pending);
+        group.remove_pending(&mut change, *key, pending);
     }
     let existed = change.stream().consumer(name, consumer).is_some();
     change.remove(&name::consumer(name, consumer));

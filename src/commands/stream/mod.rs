@@ -45,7 +45,7 @@ impl From<Lack> for CommandError {
 
 const NEW_CONSUMER: EventKind = ('t', "xgroup-createconsumer");
 
-/// A pending entry, with its entry unless that was deleted.
+/// A pending entry, with its entry unless that was deleted or is not replicated yet.
 type Delivery = ((EntryKey, Pending), Option<Entry>);
 
 /// Tries a command's reads, and returns the elements that must be loaded for them.

@@ -57,7 +57,12 @@ impl<'n> OpenGroup<'n> {
 
     /// Removes a pending entry and records it as acknowledged, so that a concurrent delivery or claim cannot restore
     /// it.
-    pub(super) fn settle(&mut self, change: &mut Change<'_, '_>, key: EntryKey, pending: &Pending) {
+    pub(super) fn remove_pending(
+        &mut self,
+        change: &mut Change<'_, '_>,
+        key: EntryKey,
+        pending: &Pending,
+    ) {
         change.remove(&name::pending(self.name, key));
         let beside = loop {
             let beside = change.stream().pending_beside(self.name, key);
@@ -79,7 +84,7 @@ impl<'n> OpenGroup<'n> {
     pub(super) fn acknowledge(&mut self, change: &mut Change<'_, '_>, id: Id) -> bool {
         let found = self.with_id(change, id);
         for (key, pending) in &found {
-            self.settle(change, *key, pending);
+            self.remove_pending(change, *key, pending);
         }
         !found.is_empty()
     }

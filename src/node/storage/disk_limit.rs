@@ -35,12 +35,13 @@ pub(crate) struct DiskLimit {
     bytes: AtomicU64,
     /// The discriminant of an [`Admission`].
     admission: AtomicU8,
-    /// A check has admitted all writes. A fast client can use up that room before the cycle that made it has ended.
+    /// Set by each check that admits all writes, and cleared by the driver. It shows the driver that eviction has made
+    /// room, even if a fast client has filled that room again before the eviction cycle ends.
     pub(crate) has_admitted: AtomicBool,
     /// Eviction cannot make room.
     pub(crate) is_stuck: AtomicBool,
-    /// The starting node is fetching the cluster's policies. Its disk may be older than a strong one, so it evicts
-    /// nothing yet.
+    /// The starting node is fetching the cluster's policies, and evicts nothing yet. Its saved policies may lack a
+    /// newer strong policy, whose keys must not be evicted.
     pub(crate) awaits_policies: AtomicBool,
     /// Notified when a limit is set.
     pub(crate) is_set: Notify,
@@ -61,11 +62,12 @@ impl DiskLimit {
     /// Whether clients' writes wait for eviction, at least those that are not strong.
     #[inline]
     pub(in crate::node) fn holds_writes(&self) -> bool {
-        self.is(Admission::Hold) || self.sheds_copies()
+        self.is(Admission::Hold) || self.refuses_replica_writes()
     }
 
+    /// Whether the limit refuses writes from peers that add data, except strong ones.
     #[inline]
-    pub(super) fn sheds_copies(&self) -> bool {
+    pub(super) fn refuses_replica_writes(&self) -> bool {
         self.is(Admission::Shed) || self.is(Admission::HoldStrong)
     }
 
@@ -108,8 +110,8 @@ impl DiskEngine {
         })
     }
 
-    /// Whether this is a copy of a strong key or a ledger, which only the limit would refuse. The node accepts those,
-    /// so that a full cache does not cost them their majority.
+    /// Whether a replica write may be merged despite the limit. That needs a strong key or a ledger, and no other
+    /// reason for a refusal. Otherwise a full cache would cost those writes their majority.
     #[cold]
     pub(crate) fn may_merge_protected(
         &self,
@@ -129,7 +131,7 @@ impl DiskEngine {
 
     /// The size that counts against the limit.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.tree_data_bytes() + self.extent.bytes()
+        self.tree_data_bytes() + self.log_usage.bytes()
     }
 
     /// Whether the limit has room for the LSM tree's replaced files and `needed` more bytes.
@@ -144,7 +146,7 @@ impl DiskEngine {
         let is_stuck = self.disk_limit.is_stuck.load(Relaxed);
         let admission = self.max_disk().map_or(Admission::All, |it| {
             // The data of a running flush can be in both the log and the tree. That alone must not refuse a write.
-            let flushing = self.applier.ingesting.load(Relaxed);
+            let flushing = self.applier.flushing_bytes.load(Relaxed);
             let size = self.stored_bytes();
             let is_full = self.disk_limit.is(Admission::Refuse)
                 || size.saturating_sub(flushing) >= it.admitted_bytes();
@@ -160,20 +162,21 @@ impl DiskEngine {
     }
 
     pub(super) fn limit_wants_flush(&self) -> bool {
-        self.applier.undrained() >= self.disk_limit.share(FLUSH_SHARE)
-            || self.applier.drains() < self.disk_limit.wanted_flushes.load(Relaxed)
+        self.applier.unflushed_bytes() >= self.disk_limit.share(FLUSH_SHARE)
+            || self.applier.finished_flushes() < self.disk_limit.wanted_flushes.load(Relaxed)
     }
 
     /// Flushes the dirty records and the logged floors. Unlike [`Self::drain`], it starts no compaction.
     pub(crate) async fn flush_for_limit(&self) {
-        let is_clean = || self.dirty_bytes() == 0 && self.applier.undrained() == 0;
+        let is_clean = || self.dirty_bytes() == 0 && self.applier.unflushed_bytes() == 0;
         if is_clean() {
             return;
         }
         let is_flushing = self.applier.epoch.load(Relaxed) != 0;
-        let wanted = self.applier.drains() + 1 + u64::from(is_flushing);
+        // A running flush does not cover the writes since its start, so it takes one more.
+        let wanted = self.applier.finished_flushes() + 1 + u64::from(is_flushing);
         self.disk_limit.wanted_flushes.store(wanted, Relaxed);
-        self.poll_until(|| self.applier.drains() >= wanted || is_clean())
+        self.poll_until(|| self.applier.finished_flushes() >= wanted || is_clean())
             .await;
     }
 
@@ -212,6 +215,7 @@ impl DiskEngine {
         has_room
     }
 
+    /// Waits until `holds` returns true. After about 30 s it gives up silently, and the caller continues.
     async fn poll_until(&self, holds: impl Fn() -> bool) {
         for _ in 0..POLLS_MAX {
             self.check_limit();

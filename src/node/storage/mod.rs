@@ -95,7 +95,7 @@ pub struct DiskEngine {
     clock: Clock,
     durability: Mutex<Durability>,
     writer: Mutex<Writer>,
-    extent: Arc<Extent>,
+    log_usage: Arc<Extent>,
     /// Keeps other processes out of the data directory while the node runs.
     _lock: Option<Arc<DirectoryLock>>,
     disk: NodeDisk,
@@ -139,6 +139,7 @@ pub struct DiskEngine {
     syncing: Mutex<()>,
     sync_wanted: Mutex<bool>,
     sync_signal: Condvar,
+    /// The flusher's state.
     applier: Applier,
     compactor: Compactor,
     loader: Loader,
@@ -286,7 +287,7 @@ impl DiskEngine {
     /// other requests too. So it is refused if the flusher is far behind, and the peer delivers it later.
     pub fn may_merge(&self, length: usize) -> Result<(), &'static str> {
         self.may_take(length)?;
-        if self.disk_limit.sheds_copies() {
+        if self.disk_limit.refuses_replica_writes() {
             return Err(disk_limit::OVER_LIMIT);
         }
         self.keeps_up()
@@ -348,7 +349,7 @@ impl DiskEngine {
 
     /// Bytes of log that the tree does not have.
     pub fn undrained(&self) -> u64 {
-        self.applier.undrained()
+        self.applier.unflushed_bytes()
     }
 
     /// The reason why the commit log or the LSM tree has failed, if one has.
@@ -363,8 +364,8 @@ impl DiskEngine {
         let free = self.seen_free.load(Ordering::Relaxed);
         let is_watched = free < u64::MAX && self.failure.get().is_none();
         DurableReport {
-            log_bytes: self.extent.bytes(),
-            log_segments: self.extent.segments(),
+            log_bytes: self.log_usage.bytes(),
+            log_segments: self.log_usage.segments(),
             log_sequence: self.appended.load(Ordering::Relaxed),
             log_synced: if synced == FAILED { 0 } else { synced },
             failed: self.failure.get().cloned(),
@@ -374,7 +375,7 @@ impl DiskEngine {
             tree_entries: sizes.entries,
             tree_unmerged: sizes.unmerged_tables,
             tree_compacting: self.compactor.is_running(),
-            drains: self.applier.drains(),
+            drains: self.applier.finished_flushes(),
             last_drain_ms: self.applier.last_drain().0,
         }
     }

@@ -59,7 +59,7 @@ impl Proposal {
     }
 
     /// Whether this proposal of the attempt `own` shows that the executor will never ask about `other`.
-    pub(crate) fn outlives(&self, own: TransactionId, other: TransactionId) -> bool {
+    pub(crate) fn allows_forgetting(&self, own: TransactionId, other: TransactionId) -> bool {
         let is_open = self.open_attempts.contains(&other.number);
         inject!(Wrong::StubGoesEarly, is_open = false);
         other.actor == own.actor && other.number < own.number && !is_open

@@ -254,7 +254,7 @@ impl<'a> Seat<'a> {
     }
 
     /// Whether all keys are as the executor read them. If so, the transaction now has their locks.
-    fn holds(
+    fn validate_and_lock(
         &self,
         keys: &mut Locked<'_>,
         partition: PartitionId,

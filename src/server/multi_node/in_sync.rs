@@ -1,6 +1,7 @@
 //! Lets a long KEYS read a partition at this node alone, if another owner has the same Merkle root.
 //!
-//! Every write that was acknowledged before the comparison is on one of two owners. With equal roots, this node has it.
+//! With equal roots, this node's copy shows all that a read of both owners would have shown at the comparison. That
+//! replaces a quorum of two, so the caller uses it only if R <= 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 

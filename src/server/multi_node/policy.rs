@@ -15,7 +15,8 @@ use crate::session::Quorum;
 use crate::types::NodeId;
 use crate::worker::Worker;
 
-/// Longer than the recovery of a sloppy transaction, and shorter than the timeout of `dynamo admin`.
+/// Shorter than the timeout of `dynamo admin`, and longer than the recovery of a *sloppy* transaction, which the
+/// activation awaits. That is one that unseated coordinators may have prepared (`docs/internals/transactions.md`).
 const TIMEOUT_MS: u64 = 20_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -34,6 +35,7 @@ async fn try_change(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Result<Vec<u8>
     let asks_strong = argv
         .get(3)
         .is_some_and(|it| it.eq_ignore_ascii_case(b"strong"));
+    // Any change can make keys strong if a strong policy exists: POLICY DEL can put them under a shorter prefix.
     if !asks_strong && !sub.worker.node.keyspace.policies.load().has_strong() {
         return Ok(change_setting(sub, argv).await);
     }
@@ -41,7 +43,8 @@ async fn try_change(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Result<Vec<u8>
         check_members(&sub.worker).await?;
     }
     let timeout = Duration::from_millis(sub.session.quorum.timeout_ms.unwrap_or(TIMEOUT_MS));
-    // The client's timeout is for the activation, which reports a silent member much sooner.
+    // The client's timeout is meant for the activation, and can be long. The change uses the default quorum settings,
+    // so that one silent member does not hold it up for that long.
     let reply = change_setting(&mut sub.with([With::Quorum(Quorum::default())]), argv).await;
     if ErrorCode::of_reply(&reply).is_none() && (asks_strong || is_strong(&sub.worker, prefix)) {
         await_active(&sub.worker, prefix, timeout).await?;
@@ -87,11 +90,13 @@ async fn await_active(worker: &Worker, prefix: &[u8], timeout: Duration) -> Resu
         };
         let version = node.facts.activation.active_version(applying);
         let (basis, reports) = poll(worker, None).await;
-        let has_it = |id: &NodeId| {
+        // A basis is a node's view of the members, the layout and the versions of the strong policies. `version` is
+        // `None` until the policy is active here.
+        let has_active_version = |id: &NodeId| {
             let both = reports.get(id).zip(version);
             both.is_some_and(|(report, version)| report.basis.versions.contains(&version))
         };
-        if basis.members.iter().all(has_it) {
+        if basis.members.iter().all(has_active_version) {
             return Ok(());
         }
         if node.clock.now() - began >= timeout || node.policy_rules().require_all_members().is_err()

@@ -2,6 +2,9 @@
 //!
 //! The import checks all files before it changes the cluster. It then applies each command exactly once, as `--follow`
 //! does. It postpones expiry times, because a later command can extend a TTL that has long since ended.
+//!
+//! SWAPDB is never sent, because it is not repeatable. The check collects the committed swaps, and the replay writes
+//! each key to the database in which it ends up.
 
 mod commands;
 mod manifest;
@@ -54,7 +57,8 @@ impl Part {
         })
     }
 
-    /// Reads the whole file. Returns the number of bytes after its last complete command or transaction.
+    /// Reads the whole file, and adds its committed swaps to `swaps`. Returns the number of bytes after its last
+    /// complete command or transaction.
     fn check(&mut self, swaps: &mut Swaps) -> anyhow::Result<u64> {
         let length = self.file.length();
         let mut input = self.file.reader(ReadAhead::Far);
@@ -63,7 +67,7 @@ impl Part {
         }
         self.end = self.start;
         let (mut commands, mut progress) = (Commands::new(input, self.start), Progress::start());
-        let (mut is_in_transaction, mut uncommitted) = (false, Vec::new());
+        let (mut is_in_transaction, mut pending_swaps) = (false, Vec::new());
         while let Some(words) = commands.read()? {
             let is = |name: &[u8]| {
                 words
@@ -71,10 +75,12 @@ impl Part {
                     .is_some_and(|it| it.eq_ignore_ascii_case(name))
             };
             is_in_transaction = (is_in_transaction || is(b"MULTI")) && !is(b"EXEC");
-            uncommitted.extend(swaps::swapped(&words));
+            pending_swaps.extend(swaps::swapped(&words));
             if !is_in_transaction {
                 self.end = commands.offset;
-                uncommitted.drain(..).for_each(|pair| swaps.exchange(pair));
+                pending_swaps
+                    .drain(..)
+                    .for_each(|pair| swaps.exchange(pair));
             }
             progress.show(|| format!("checking: {} of {}", size(commands.offset), size(length)));
         }
@@ -160,7 +166,8 @@ impl Aof {
         for part in &self.parts {
             let mut input = part.file.reader(ReadAhead::Far).take(part.end);
             if part.start > 0 {
-                let mut loader = Loader::new(cluster, applier.translator, false);
+                let must_flush = false;
+                let mut loader = Loader::new(cluster, applier.translator, must_flush);
                 read_file(&mut input, |mut item| {
                     if let Item::Piece(piece) = &mut item {
                         piece.database = self.swaps.get(piece.database);
@@ -179,7 +186,9 @@ impl Aof {
                     tail.position.database = self.swaps.get(selected);
                     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
                     // For an AOF, the position counts commands instead of bytes.
-                    ensure!(applier.take(&words, 1, &mut tail)?, "a SWAPDB is malformed");
+                    let is_taken = applier.take(&words, 1, &mut tail)?;
+                    // The applier declines only SWAPDB, and `redirect` has consumed every valid one.
+                    ensure!(is_taken, "a SWAPDB is malformed");
                 }
                 progress
                     .show(|| format!("replaying: {} of {}", size(commands.offset), size(part.end)));

@@ -15,6 +15,7 @@ pub(crate) enum Footprint {
     DeclaredKeys,
     /// Probably only keys of this partition.
     Partition(PartitionId),
+    /// Keys of any partitions. Also a job without keys, and one that the executor does not classify.
     Wide,
 }
 
@@ -24,7 +25,7 @@ impl Job {
         self.wants_intents || self.is_blocking_pop()
     }
 
-    /// `keys` are those of [`Self::keys`].
+    /// Classifies the job by the keys that it can use. `keys` are those that it names or watches ([`Self::keys`]).
     pub(crate) fn footprint(&self, node: &Node, keys: &[Key]) -> Footprint {
         let mut partitions = keys.iter().map(|key| node.keyspace.partition_of(&key.name));
         let Some(only) = partitions
@@ -35,6 +36,7 @@ impl Job {
         };
         let mut footprint = Footprint::DeclaredKeys;
         for (command, argv) in self.planned() {
+            // These use undeclared keys of any partition: KEYS, SCAN and their like, and SORT with BY or GET patterns.
             if command.spec.semantics == Semantics::Coverage || names_others(command, argv) {
                 return Footprint::Wide;
             }
@@ -48,8 +50,8 @@ impl Job {
         footprint
     }
 
-    /// Whether a first run without locks is likely to count, and costs little if it does not. WATCH and causal contexts
-    /// need the seat's copy, and blocked clients compete for their keys.
+    /// Whether a first run without locks is likely to pass validation, and costs little if it does not. WATCH and
+    /// causal contexts need the seat's copy, and blocked clients compete for their keys.
     pub(crate) fn may_skip_locks(&self, node: &Node) -> bool {
         let planned = self.planned();
         self.watched.is_empty()

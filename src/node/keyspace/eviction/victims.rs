@@ -1,4 +1,4 @@
-//! Chooses the keys to evict.
+//! The eviction policies. Records the accesses of keys, and scores keys for eviction. The callers pick the victims.
 //!
 //! The memory engine deletes keys according to Redis's `maxmemory-policy`. The disk engine uses the same access times
 //! to drop clean copies from its cache, and to evict at `storage.max_disk`.

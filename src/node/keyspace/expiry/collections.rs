@@ -89,12 +89,12 @@ impl Locked<'_> {
         if self.lacks_cells_at((place, key), std::iter::empty()) {
             return Ended::Cold;
         }
-        self.end_at(place, key);
+        self.delete_expired_at(place, key);
         Ended::Yes
     }
 
     /// Deletes an expired collection. If it is partly loaded, the caller must have loaded the cells that are needed.
-    pub(in crate::node) fn end_at(&mut self, place: Place, key: &[u8]) {
+    pub(in crate::node) fn delete_expired_at(&mut self, place: Place, key: &[u8]) {
         let Some(collection) = self.collection_at(place, key) else {
             return;
         };

@@ -2,6 +2,8 @@
 //!
 //! Every node hides an expired field. The seat removes it, as HDEL would. That needs no grace period: a write that has
 //! extended the TTL has a dot of its own, which the removal does not cover.
+//!
+//! Only an unpacked hash has field TTLs, so this file looks hashes up with `tree_at`, which skips packed collections.
 
 use std::collections::BTreeSet;
 
@@ -112,13 +114,15 @@ pub(crate) enum Expired {
 }
 
 impl Locked<'_> {
-    /// Finds what active expiry would remove from a collection, with at most `limit` fields, and changes nothing.
+    /// Finds what active expiry would remove from a collection, with at most `limit` fields. It writes nothing, but
+    /// may request a load, and then returns [`Expired::Cold`].
     pub(crate) fn expired_part(&mut self, key: &[u8], limit: usize) -> Option<Expired> {
         let (place, now) = (self.place(key), self.now);
         let deadline = self
             .collection_at(place, key)?
             .deadline(|| self.keyspace.actors.read().clone());
         if deadline.is_some_and(|at| at <= now) {
+            // With no cells named, this asks only for what decides whether the key exists.
             if self.lacks_cells(key, std::iter::empty()) {
                 return Some(Expired::Cold);
             }
@@ -167,12 +171,13 @@ impl Locked<'_> {
         }
         let (hash, events) = (self.tree_at(place, key)?, &self.keyspace.events);
         if hash.has_only_expired_fields(now) {
-            self.end_at(place, key);
+            self.delete_expired_at(place, key);
             events.note(FIELD_EXPIRED, database, key);
             events.note(DELETED, database, key);
             return Some(1);
         }
         let fields: Vec<Brief> = hash.expired_fields(now).take(limit).cloned().collect();
+        // `change_there` opens an existing hash for writing, and never creates one.
         let Ok(Some(mut change)) = self.change_there(key, Kind::Hash) else {
             return Some(0);
         };
@@ -192,6 +197,7 @@ fn reach_of_reclaim(hash: &Collection, now: WallMs) -> Reach {
     if hash.expired_count(now) > 0 || hash.has_only_expired_fields(now) {
         return Reach::Head;
     }
+    // A hash keeps the expiry times of its fields in the score index. So this loads the fields that expired first.
     let earliest = Span::expired(now).limited(false, READ_FIELDS);
     Reach::Lacked(vec![Lack::Scores(earliest)])
 }

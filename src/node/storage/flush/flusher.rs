@@ -41,14 +41,14 @@ pub(in crate::node::storage) struct Applier {
     /// Bytes appended to the log since the last ingestion began.
     pub(super) pending: AtomicU64,
     /// The log bytes that the running ingestion covers.
-    pub(in crate::node::storage) ingesting: AtomicU64,
+    pub(in crate::node::storage) flushing_bytes: AtomicU64,
     /// The callers that have requested a flush that has not begun yet.
     waiters: Mutex<Vec<Waiter>>,
     /// Waiters for the ingestion under way.
     served: Mutex<Vec<Waiter>>,
     signal: Condvar,
     /// The number of finished flushes.
-    pub(in crate::node::storage) drains: AtomicU64,
+    pub(in crate::node::storage) finished_flushes: AtomicU64,
     /// When the last flush ended, in wall-clock milliseconds, or 0.
     pub(in crate::node::storage) last_drain: AtomicU64,
     /// The epoch of the running ingestion, or 0 if there is none.
@@ -76,11 +76,11 @@ impl Applier {
     pub(in crate::node::storage) fn new(partitions: u16, sweep: bool, cells: bool) -> Self {
         Self {
             pending: AtomicU64::new(0),
-            ingesting: AtomicU64::new(0),
+            flushing_bytes: AtomicU64::new(0),
             waiters: Mutex::default(),
             served: Mutex::default(),
             signal: Condvar::new(),
-            drains: AtomicU64::new(0),
+            finished_flushes: AtomicU64::new(0),
             last_drain: AtomicU64::new(0),
             epoch: AtomicU8::new(0),
             sweep: AtomicBool::new(sweep),
@@ -152,8 +152,8 @@ impl Applier {
         }
     }
 
-    pub(in crate::node::storage) fn drains(&self) -> u64 {
-        self.drains.load(Ordering::Relaxed)
+    pub(in crate::node::storage) fn finished_flushes(&self) -> u64 {
+        self.finished_flushes.load(Ordering::Relaxed)
     }
 
     pub(in crate::node::storage) fn last_drain(&self) -> WallMs {
@@ -173,10 +173,10 @@ impl Applier {
     }
 
     /// Bytes of log that the tree does not have.
-    pub(in crate::node::storage) fn undrained(&self) -> u64 {
-        // Bytes move from `pending` to `ingesting`. Reading them in the opposite order could miss some.
+    pub(in crate::node::storage) fn unflushed_bytes(&self) -> u64 {
+        // Bytes move from `pending` to `flushing_bytes`. Reading them in the opposite order could miss some.
         let pending = self.pending.load(Ordering::Acquire);
-        pending + self.ingesting.load(Ordering::Acquire)
+        pending + self.flushing_bytes.load(Ordering::Acquire)
     }
 }
 
@@ -248,7 +248,7 @@ impl DiskEngine {
             || self.disk_limit.is(Admission::Refuse)
             || self.holds_writes();
         // A replayed log is not counted as pending, so repeated crashes could make it grow.
-        let is_first = applier.drains() == 0;
+        let is_first = applier.finished_flushes() == 0;
         let has_released = applier.released_keys.load(Ordering::Relaxed) > 0;
         Observed {
             now,

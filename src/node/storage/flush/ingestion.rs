@@ -61,14 +61,14 @@ impl DiskEngine {
             ([writer.counts.encode(), flushed], writer.known.clone())
         };
         let (segment, ([counts, flushed], known)) = self.rotate(capture)?;
-        applier.ingesting.store(taken, Ordering::Release);
+        applier.flushing_bytes.store(taken, Ordering::Release);
         applier.pending.fetch_sub(taken, Ordering::Release);
         let floors = meta::encode_floors(self.keyspace.actor(), known.floors());
         let flush = Flush {
             sealed: (segment, self.keyspace.clock.last()),
             metadata: [counts, flushed, floors],
             collected: Collected {
-                epoch: next_epoch(applier.drains()),
+                epoch: next_epoch(applier.finished_flushes()),
                 ..Collected::default()
             },
             released_keys: applier.released_keys.load(Ordering::Relaxed),
@@ -125,8 +125,8 @@ impl DiskEngine {
             .fetch_sub(flush.collected.dirty_bytes, Ordering::Relaxed);
         self.forget_absent(flush.collected.absent);
         self.finish_releases(flush.released_keys);
-        applier.ingesting.store(0, Ordering::Release);
-        applier.drains.fetch_add(1, Ordering::Relaxed);
+        applier.flushing_bytes.store(0, Ordering::Release);
+        applier.finished_flushes.fetch_add(1, Ordering::Relaxed);
         applier.last_drain.store(self.now().0, Ordering::Relaxed);
         Ok(())
     }
@@ -227,6 +227,6 @@ impl DiskEngine {
 }
 
 /// Epochs cycle from 1 to 255, because 0 means that no ingestion is running.
-fn next_epoch(drains: u64) -> u8 {
-    (drains % 255) as u8 + 1
+fn next_epoch(finished_flushes: u64) -> u8 {
+    (finished_flushes % 255) as u8 + 1
 }

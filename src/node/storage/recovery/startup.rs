@@ -231,7 +231,7 @@ pub fn open(
         keyspace: Arc::clone(&keyspace),
         clock,
         durability: config.durability.into(),
-        extent: Arc::clone(log.extent()),
+        log_usage: Arc::clone(log.extent()),
         writer: Mutex::new(Writer { log, counts, known }),
         _lock: lock,
         disk,

@@ -61,7 +61,7 @@ impl<'a> Seat<'a> {
             } => {
                 self.await_fence(&mut keys, at)?;
                 (
-                    self.holds(&mut keys, at, writes, guesses)?,
+                    self.validate_and_lock(&mut keys, at, writes, guesses)?,
                     writes,
                     participants,
                 )

@@ -25,6 +25,9 @@ use crate::replication::transaction::{Participant, SEAT_MOVING, Wait};
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{MonoMs, PartitionId};
 
+/// The `needs_disk` argument of a write that is durable only once a majority has fsynced it.
+const WITH_FSYNC: bool = true;
+
 /// What a `Record` step has written last. It runs again only if that write has become durable.
 #[derive(Debug, Default)]
 pub(in crate::replication::transaction) enum Written {
@@ -51,8 +54,8 @@ impl<'a> Seat<'a> {
         }
     }
 
-    /// Waits until recovery has ended the terms of earlier seats. Returns false if an ordinary transaction must go on
-    /// without that.
+    /// Waits until this seat is *fenced*: recovery has ended the terms of earlier seats. Returns false if an ordinary
+    /// transaction must go on without that.
     pub(super) fn await_fence(
         &self,
         keys: &mut Locked<'_>,
@@ -86,7 +89,14 @@ impl<'a> Seat<'a> {
             .filter(|_| is_able))
     }
 
-    /// See [`Step::Record`].
+    /// See [`Step::Record`]. The step runs in up to three stages, and `one.written` tells which has run last:
+    ///
+    /// 1. It writes the term, unless that is open.
+    /// 2. It writes the commit record.
+    /// 3. It merges the record's deltas.
+    ///
+    /// `Answer::DONE` is provisional, because the replicas have yet to reply. After stages 1 and 2,
+    /// [`Participant::settle_written`] clears it once the write is durable, so that the step runs again.
     pub(super) fn record(
         &self,
         one: &mut Participant,
@@ -122,10 +132,11 @@ impl<'a> Seat<'a> {
             .term(&mut keys, partition)
             .state()
             .has_refused(epoch, self.id())
-            || !self.holds(&mut keys, partition, &proposal.writes, &proposal.guesses)?
+            || !self.validate_and_lock(&mut keys, partition, &proposal.writes, &proposal.guesses)?
         {
             return Ok(Answer::retry(CONTENDED));
         }
+        // A read-only transaction writes no record. A majority only confirms that this node is still the seat.
         if proposal.writes.effects.is_empty() {
             if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
                 one.confirmation.ask(router, partition, epoch);
@@ -138,12 +149,13 @@ impl<'a> Seat<'a> {
                 Ok(opening) => one.written = Written::Term(opening),
                 Err(refusal) => return Ok(Answer::refused(&refusal)),
             }
-            router.await_majority(&mut keys, epoch, true);
+            router.await_majority(&mut keys, epoch, WITH_FSYNC);
             return Ok(Answer::DONE);
         }
+        let is_late = false;
         load(
             &mut keys,
-            proposal.writes.effects.iter().map(|it| (it, false)),
+            proposal.writes.effects.iter().map(|it| (it, is_late)),
         )?;
         let deadline_us = one.deadline_us.take();
         match self.store_record(keys, room, router, partition, proposal, deadline_us) {
@@ -186,7 +198,7 @@ impl<'a> Seat<'a> {
             } else {
                 let stored = self
                     .term(keys, partition)
-                    .record(id, &record, |it| proposal.outlives(id, it));
+                    .record(id, &record, |it| proposal.allows_forgetting(id, it));
                 stored.map_err(|refusal| Answer::refused(&refusal))
             };
             stored.inspect_err(|_| Reservations::cancel(keys, id.at(partition)))?;
@@ -241,7 +253,7 @@ impl<'a> Seat<'a> {
                 .iter()
                 .all(|it| policies.is_strong(&it.key.name))
         {
-            router.take_majority(keys, epoch, true)
+            router.take_majority(keys, epoch, WITH_FSYNC)
         } else {
             router.await_majority(keys, epoch, self.terms.is_strong);
             None

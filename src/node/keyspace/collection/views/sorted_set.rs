@@ -1,4 +1,8 @@
 //! A sorted set as commands see it.
+//!
+//! The set may be only partly loaded. Lengths and ranks still refer to the entire set, but a command must first load
+//! the members that it reads (its [`Reach`]). A [`Mark`] is a position between two members in score order, and a
+//! [`Span`] is the range between two marks.
 
 use std::ops::Range;
 
@@ -19,13 +23,13 @@ impl<'v> SortedSetView<'v> {
     /// A member's rank; ZREVRANK is `len() - 1 - rank`.
     pub fn rank(&self, member: &[u8]) -> Option<usize> {
         let prefix = score_prefix(self.score(member)?);
-        let here = self.0.scored_before(|p, m| (p, m) < (prefix, member));
-        Some(self.of_all(here..here + 1).start)
+        let loaded = self.0.scored_before(|p, m| (p, m) < (prefix, member));
+        Some(self.to_overall_ranks(loaded..loaded + 1).start)
     }
 
     /// Converts ranks among the loaded members to ranks in the entire sorted set.
-    fn of_all(self, here: Range<usize>) -> Range<usize> {
-        self.0.overall_ranks(Kind::SortedSet, here)
+    fn to_overall_ranks(self, loaded: Range<usize>) -> Range<usize> {
+        self.0.overall_ranks(Kind::SortedSet, loaded)
     }
 
     /// What must be loaded to compute a member's rank, from the lowest or the highest score.
@@ -34,6 +38,7 @@ impl<'v> SortedSetView<'v> {
             return Reach::Named(Kind::SortedSet, vec![member.into()]);
         };
         let span = Span::between(Mark::before(score, member), Mark::behind(score, member));
+        // This sets no limit, only the direction: whether to load from the next landmark or from the previous one.
         Reach::RankOf(span.limited(is_back, usize::MAX))
     }
 
@@ -90,14 +95,14 @@ impl<'v> SortedSetView<'v> {
     pub fn by_score(&self, least: ScoreBound, greatest: ScoreBound) -> Range<usize> {
         let from = self.0.scored_before(|prefix, _| least.is_above(prefix));
         let to = self.0.scored_before(|prefix, _| !greatest.is_below(prefix));
-        self.of_all(from..to)
+        self.to_overall_ranks(from..to)
     }
 
     /// The ranks of the members between these bounds. Assumes that all scores are equal.
     pub fn by_lex(&self, least: LexBound<'_>, greatest: LexBound<'_>) -> Range<usize> {
         let from = self.0.scored_before(|_, member| least.is_above(member));
         let to = self.0.scored_before(|_, member| !greatest.is_below(member));
-        self.of_all(from..to)
+        self.to_overall_ranks(from..to)
     }
 
     /// One step of ZSCAN: about `count` members; show them with [`Self::scanned`].

@@ -137,7 +137,7 @@ impl<'c, 'a> Change<'c, 'a> {
     fn begin(&mut self, expired: bool) -> Result<(), Refusal> {
         let keyspace = self.locked.keyspace;
         if expired {
-            self.locked.end_at(self.place, self.key);
+            self.locked.delete_expired_at(self.place, self.key);
             self.extend = true;
             if self.open_survivors()? {
                 return Ok(());
