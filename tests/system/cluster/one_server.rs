@@ -140,3 +140,22 @@ fn an_import_skips_a_key_that_the_source_cannot_dump() {
     }
     assert_eq!(wire.ask("GET plain").unwrap().bytes().unwrap(), b"v");
 }
+
+#[test]
+fn an_interrupted_import_remembers_the_failures_of_its_last_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(directory.path()).start();
+    // INCR fails inside the batch that FUNCTION FLUSH commits. The malformed SWAPDB then stops the import.
+    let commands = [
+        encode(&[b"SET", b"k", b"text"]),
+        encode(&[b"INCR", b"k"]),
+        encode(&[b"FUNCTION", b"FLUSH"]),
+        encode(&[b"SWAPDB", b"x", b"y"]),
+    ];
+    let file = directory.path().join("source.aof");
+    std::fs::write(&file, commands.concat()).unwrap();
+    let stopped = admin(server.port, &["import", file.to_str().unwrap()]);
+    assert_eq!(stopped.status.code(), Some(1), "{stopped:?}");
+    let finished = admin(server.port, &["import", "--finish"]);
+    assert_eq!(finished.status.code(), Some(2), "{finished:?}");
+}

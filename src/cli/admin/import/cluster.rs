@@ -73,6 +73,18 @@ fn may_run_transactions(mut client: Client) -> anyhow::Result<bool> {
         .all(|it| it.code().is_none_or(ErrorCode::is_transient)))
 }
 
+/// The message at the start of an outage. With one partition, the import cannot force a two-phase commit, so a failed
+/// seat can keep a batch that the import then sends to its successor.
+fn outage_note(error: &anyhow::Error, partitions: usize, nodes: usize) -> String {
+    let warning = if partitions == 1 && nodes > 1 {
+        "\nwarning: this cluster has one partition, so a batch can take effect twice if a node has failed or is cut \
+         off; unless all keys are strong, run the import again with --flush once all nodes are up"
+    } else {
+        ""
+    };
+    format!("retrying, because the cluster has failed: {error:#}{warning}")
+}
+
 /// The cluster's nodes and seats at the start of the import. A stale seat only costs an extra hop.
 pub(super) struct Cluster<'a> {
     access: &'a Access,
@@ -283,10 +295,9 @@ impl<'a> Link<'a> {
     /// Closes the connection and pauses. Fails once the outage has lasted too long.
     pub(super) fn back_off(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
         self.client = None;
+        let (partitions, nodes) = (self.cluster.seats.len(), self.cluster.node_count());
         let (since, count) = self.outage.get_or_insert_with(|| {
-            note(&format!(
-                "retrying, because the cluster has failed: {error:#}"
-            ));
+            note(&outage_note(&error, partitions, nodes));
             (Clock::System.now(), 0)
         });
         *count += 1;
@@ -412,6 +423,16 @@ mod tests {
         assert_eq!(
             raised_quorums(&of(2, 2), &[of(1, 1), of(2, 3)]),
             Some([2, 3])
+        );
+    }
+
+    #[test]
+    fn a_retry_warns_only_if_several_nodes_share_one_partition() {
+        let error = anyhow!("NOQUORUM");
+        let warns = |partitions, nodes| outage_note(&error, partitions, nodes).contains("--flush");
+        assert_eq!(
+            [warns(1, 3), warns(2, 3), warns(1, 1)],
+            [true, false, false]
         );
     }
 }

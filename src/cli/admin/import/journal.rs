@@ -7,6 +7,10 @@
 //! The transaction also increments a counter in another partition. That makes it a two-phase commit even if it changes
 //! only one key, so a seat that crashes cannot keep a write that its successor has not seen. And if a network partition
 //! lets a batch take effect on both sides, the counter shows it.
+//!
+//! A cluster with one partition has no other partition, so a batch of ordinary keys commits in one phase. A failed seat
+//! can then return with a batch that its successor has applied too. The counter shows that only if the seat returns
+//! before the import ends, so the import warns when it retries there (`cluster::outage_note`).
 
 use anyhow::{anyhow, ensure};
 
@@ -14,10 +18,11 @@ use super::Report;
 use super::batch::Batch;
 use super::cluster::Link;
 use super::deadlines::Postponed;
+use crate::cli::admin::progress::note;
 use crate::resp::Value;
 
 /// The key that stores the position. It and `COUNTER` are in database 0. Their slots are in different halves of the
-/// slot range, so they are always in different partitions.
+/// slot range, so they are in different partitions unless the cluster has only one.
 pub(in crate::cli::admin) const POSITION: &[u8] = b"dynamo:import:position";
 const COUNTER: &[u8] = b"dynamo:import:count";
 
@@ -175,7 +180,12 @@ impl<'a> Journal<'a> {
             self.link.back_off(error)?;
         }
         self.link.end_outage();
+        let has_failures = report.skipped > next.skipped;
         self.last = Some(next);
+        if has_failures {
+            // The entry was encoded before these failures were known. An import that takes over needs their count.
+            return self.commit(&Batch::default(), (position, postponed), report);
+        }
         Ok(())
     }
 
@@ -195,6 +205,10 @@ impl<'a> Journal<'a> {
             Err(error) => return Ok(Err(error)),
         };
         if stored.intact() == Some(next) {
+            note(
+                "a batch was applied, but its replies were lost; if the cluster rejected any of its commands, they are \
+                 not reported",
+            );
             return Ok(Ok(()));
         }
         ensure!(

@@ -17,6 +17,7 @@ use crate::rdb::file::{ERROR_FIELD, Item, Piece, read_file};
 use crate::types::{Printable, slot_of};
 
 /// Dummy keys that spread a transaction over two partitions. Their slots are in different halves of the slot range.
+/// They have no effect in a cluster with one partition.
 pub(super) const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
 
 /// Sends the items of one or more snapshots to the cluster.
