@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::filter::{Filter, Purpose};
+use super::list::publish_database;
 use crate::commands::args::{Args, integer};
 use crate::commands::blocking::timeout_ms;
 use crate::commands::dispatch::wrong_subcommand;
@@ -29,6 +30,7 @@ pub(super) fn client_kill(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         handle.kill();
         return Ok(Flow::Done);
     }
+    publish_database(context);
     let filter = Filter::parse(context, Args::new(argv, 2), Purpose::Kill)?;
     let (mut killed, mut myself) = (0, false);
     for handle in context.node.clients.all() {

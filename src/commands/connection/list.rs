@@ -78,17 +78,21 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
     line
 }
 
+/// Copies the caller's database to its handle. The server does that only after a batch, which may include a SELECT.
+pub(super) fn publish_database(context: &Context<'_>) {
+    let index = context.session.database.index();
+    context.session.handle.database.store(index, Relaxed);
+}
+
 pub(super) fn client_info(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let handle = &context.session.handle;
-    handle
-        .database
-        .store(context.session.database.index(), Relaxed);
-    let line = line(handle, context.keys.now) + "\n";
+    publish_database(context);
+    let line = line(&context.session.handle, context.keys.now) + "\n";
     context.reply.verbatim("txt", line.as_bytes());
     Ok(Flow::Done)
 }
 
 pub(super) fn client_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    publish_database(context);
     let filter = Filter::parse(context, Args::new(argv, 2), Purpose::List)?;
     let mut clients = context.node.clients.all();
     clients.retain(|handle| filter.fits(handle));

@@ -124,6 +124,16 @@ fn reset_restores_the_connection_defaults() {
     );
 }
 
+#[test]
+fn client_list_and_kill_see_a_select_of_the_same_batch() {
+    let mut bench = Bench::new();
+    bench.node.clients.add(Arc::clone(&bench.session.handle));
+    bench.check(&[("SELECT 3", "+OK")]);
+    let line = bench.run("CLIENT LIST");
+    assert!(line.contains(" db=3 "), "{line}");
+    bench.check(&[("SELECT 4", "+OK"), ("CLIENT KILL DB 3 SKIPME no", ":0")]);
+}
+
 /// With AUTH and WAIT in one packet, the authentication timeout must not close the waiting client.
 #[test]
 fn auth_cancels_the_authentication_timeout() {
