@@ -2,21 +2,18 @@
 
 /// A size in bytes: `640 kB`, `1.2 GB`.
 pub(crate) fn size(bytes: u64) -> String {
-    scaled(
-        bytes as f64,
-        1_000.0,
-        &["bytes", "kB", "MB", "GB", "TB", "PB"],
-    )
-}
-
-fn scaled(mut value: f64, by: f64, units: &[&str]) -> String {
-    let mut unit = 0;
-    while value >= by && unit + 1 < units.len() {
-        value /= by;
+    if bytes < 1_000 {
+        return counted(bytes, "byte");
+    }
+    let units = ["kB", "MB", "GB", "TB", "PB"];
+    let (mut value, mut unit) = (bytes as f64 / 1_000.0, 0_usize);
+    // Both thresholds allow for rounding, which would otherwise give `1000 kB` and `10.0 kB`.
+    while value >= 999.5 && unit + 1 < units.len() {
+        value /= 1_000.0;
         unit += 1;
     }
     let name = units.get(unit).copied().unwrap_or_default();
-    if unit > 0 && value < 10.0 {
+    if value < 9.95 {
         format!("{value:.1} {name}")
     } else {
         format!("{value:.0} {name}")
@@ -64,5 +61,14 @@ mod tests {
         let names = ["a", "b", "c"].map(str::to_owned);
         assert_eq!(all(&names), "a, b and c");
         assert_eq!(all(&names[..1]), "a");
+    }
+
+    #[test]
+    fn a_size_gets_the_unit_of_its_rounded_value() {
+        let sizes = [1, 9_949, 9_999, 999_499, 999_500, 999_999_999].map(size);
+        assert_eq!(
+            sizes,
+            ["1 byte", "9.9 kB", "10 kB", "999 kB", "1.0 MB", "1.0 GB"]
+        );
     }
 }
