@@ -148,6 +148,38 @@ fn a_lasting_cut_fails_health_checks_and_spares_operators_and_keys_that_need_one
     });
 }
 
+/// Regression: a Celery worker exited on TRYAGAIN while the machine was overloaded.
+#[test]
+fn a_timeout_closes_the_connection_although_no_node_has_failed() {
+    closing(async |cluster| {
+        cluster.slow(0, 1, 40);
+        cluster.slow(0, 2, 40);
+        cluster.wait_ms(10_000).await;
+        let request = "QUORUM TIMEOUT 5;INCR s:a";
+        let operator = ask(&cluster, &format!("CLIENT SETNAME dynamo-admin;{request}")).await;
+        assert!(operator.starts_with("OK;OK;-TRYAGAIN"), "{operator}");
+        let application = ask(&cluster, request).await;
+        assert!(application.ends_with(CLOSED), "{application}");
+    });
+}
+
+/// Regression: Celery reconnected to the same node, got PONG, and lost its connection again.
+#[test]
+fn ping_gets_no_reply_until_a_cut_heals() {
+    for (heals, reply) in [(false, CLOSED), (true, "PONG")] {
+        closing(async move |cluster| {
+            cut(&cluster).await;
+            let (answer, ()) = tokio::join!(ask(&cluster, "PING"), async {
+                cluster.wait_ms(30).await;
+                if heals {
+                    cluster.heal();
+                }
+            });
+            assert_eq!(answer, reply);
+        });
+    }
+}
+
 #[test]
 fn a_request_outlasts_a_short_cut_unless_its_client_leaves() {
     closing(async |cluster| {

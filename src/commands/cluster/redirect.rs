@@ -36,13 +36,14 @@ pub(in crate::commands) fn redirect(
     }
     let slot = slot_without_quorum(node, &routing, session, (command, argv));
     if node.isolation.closes_silently(&session.handle) {
+        // A client that reconnects sends PING first. PONG would make it choose this node, and fail a second time.
+        let needs_others = slot.is_some() || command.is(Trait::ChecksHealth);
         if !node.isolation.is_lasting() {
-            return slot.map(|_| Diversion::Wait);
+            return needs_others.then_some(Diversion::Wait);
         }
         // Publishers and subscribers would miss the clients that have moved to the other nodes.
         let is_pubsub = command.publishes || command.is(Trait::Subscribes);
-        let must_leave = slot.is_some() || is_pubsub || command.is(Trait::ChecksHealth);
-        return must_leave.then(|| disconnect(session));
+        return (needs_others || is_pubsub).then(|| disconnect(session));
     }
     let slot = slot?;
     if session.handle.is_cluster_client {

@@ -153,7 +153,7 @@ impl Isolation {
     }
 
     /// Whether `client.when_cut_off = "close"` applies to this client. A cluster client follows redirects instead.
-    #[cold]
+    #[inline]
     pub(crate) fn closes_silently(&self, client: &ClientHandle) -> bool {
         self.closes.load(Relaxed) && !client.is_cluster_client && !is_operator(client)
     }

@@ -27,10 +27,11 @@ pub(super) fn cut_replies(
     let fault = closing_fault(node, client);
     let withheld = Withheld {
         refusals: fault.is_some(),
+        transient_refusals: fault.is_some() || has_waited && node.isolation.closes_silently(client),
         unknown_outcomes: fault == Some(Fault::Own)
             || has_waited && node.config.load().client.closes_on_unknown_outcome,
     };
-    if !withheld.refusals && !withheld.unknown_outcomes {
+    if !withheld.transient_refusals && !withheld.unknown_outcomes {
         return None;
     }
     let kept = withheld.first_in(output)?;
@@ -40,8 +41,10 @@ pub(super) fn cut_replies(
 
 #[derive(Clone, Copy)]
 struct Withheld {
-    /// Requests on keys that the cluster could not run.
+    /// Requests on keys without a quorum. That can last, and a client would then reconnect for ever.
     refusals: bool,
+    /// TRYAGAIN. A stalled disk or an overload can cause it without any fault that this node detects.
+    transient_refusals: bool,
     unknown_outcomes: bool,
 }
 
@@ -59,13 +62,13 @@ impl Withheld {
     }
 
     fn covers(self, reply: &[u8]) -> bool {
+        // Administrative commands and scripts use the same codes, but not these words.
+        let is_refusal = || String::from_utf8_lossy(reply).contains("; nothing was written");
         match ErrorCode::of_reply(reply) {
             Some(ErrorCode::NoWriteQuorum) => self.unknown_outcomes,
             Some(ErrorCode::NoReadQuorum) => self.refusals,
-            // Administrative commands and scripts use these codes too, but not these words.
-            Some(ErrorCode::ClusterDown | ErrorCode::TryAgain) => {
-                self.refusals && String::from_utf8_lossy(reply).contains("; nothing was written")
-            }
+            Some(ErrorCode::ClusterDown) => self.refusals && is_refusal(),
+            Some(ErrorCode::TryAgain) => self.transient_refusals && is_refusal(),
             _ => false,
         }
     }
