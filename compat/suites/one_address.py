@@ -46,6 +46,8 @@ def until_all_ready() -> None:
 def follow_recipe(port: int) -> None:
     """Moves a queue with jobs from a real Redis to the cluster, and starts HAProxy on `port`."""
     first, old = cluster.nodes[0], Node(f"{DIRECTORY}/bin/redis-server")
+    for command in Page("replace-redis").commands("once"):
+        eventually(lambda command=command: call(first, *command))
     try:
         jobs.connect(old.start().port)
         jobs.enqueue()
@@ -54,8 +56,6 @@ def follow_recipe(port: int) -> None:
         subprocess.run([BINARY, "admin", "--addr", f"127.0.0.1:{first.port}", "import", source], check=True)
     finally:
         old.stop()
-    for command in Page("replace-redis").commands("once"):
-        eventually(lambda command=command: call(first, *command))
     variables = {"LISTEN": f"127.0.0.1:{port}"}
     for number, node in enumerate(cluster.nodes, 1):
         variables[f"NODE{number}"] = f"127.0.0.1:{node.port}"

@@ -183,6 +183,11 @@ class Jobs:
             except OperationalError as error:
                 if not isinstance(error.__cause__, Disconnected):
                     raise
+            except AttributeError as error:
+                # If the connection breaks while kombu 5.7 declares the queue, it reconnects, but publishes on the
+                # closed channel. It does that with Redis too.
+                if error.name != "client" or error.obj is not None:
+                    raise
             else:
                 acknowledged.append(number)
 
