@@ -86,6 +86,8 @@ pub(crate) enum Capability {
     MessageBacklog = 37,
     /// Owners that confirm the keys of an optimistic read.
     OptimisticReads = 45,
+    /// Full replicas that accept a removal although it has the dot of a volatile mark.
+    VolatileMarks = 48,
 }
 
 impl Capability {
@@ -124,6 +126,7 @@ impl Capability {
         Self::ReadBatches,
         Self::MessageBacklog,
         Self::OptimisticReads,
+        Self::VolatileMarks,
     ];
 
     /// The name that operators see.
@@ -162,6 +165,7 @@ impl Capability {
             Self::ReadBatches => "read-batches",
             Self::MessageBacklog => "message-backlog",
             Self::OptimisticReads => "optimistic-reads",
+            Self::VolatileMarks => "volatile-marks",
         }
     }
 

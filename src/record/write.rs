@@ -83,11 +83,16 @@ impl Record {
         self.put(mint, kind, element, payload, &gone);
     }
 
+    /// Whether the record has versions, but none of a string. A volatile mark belongs to no type.
+    fn is_deleted_as_collection(&self) -> bool {
+        let mut versions = self.cells.iter().flat_map(|cell| &cell.versions);
+        self.cell(Kind::String, b"").is_none() && versions.any(|it| !it.is_volatile_mark())
+    }
+
     /// `DELCTX`: removes the versions that `context` covers. A string gets a tombstone, so that the delete takes part
     /// in `lww`. A collection records the delete only in its clock.
     pub fn delete(&mut self, context: &History, mint: Mint) {
-        let collection = !self.cells.is_empty() && self.cell(Kind::String, b"").is_none();
-        if !collection {
+        if !self.is_deleted_as_collection() {
             self.write(
                 context,
                 mint,
@@ -118,8 +123,7 @@ impl Record {
     /// `DEL`: like [`Self::delete`], but removes all versions. Do not call it for a key that the coordinator sees as
     /// absent, because such a `DEL` writes nothing.
     pub fn delete_all(&mut self, mint: Mint) {
-        let collection = !self.cells.is_empty() && self.cell(Kind::String, b"").is_none();
-        if collection {
+        if self.is_deleted_as_collection() {
             self.cells.clear();
             self.cover(mint);
         } else {

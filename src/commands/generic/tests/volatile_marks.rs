@@ -1,8 +1,13 @@
 //! Which removals say that their key had a TTL, and that this changes no reply.
 
+use std::sync::Arc;
+
 use crate::commands::testing::Bench;
+use crate::membership::Capabilities;
 use crate::node::keyspace::eviction::tombstones::drop_tombstone;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
+use crate::node::replication::outbox::Fanout;
+use crate::node::replication::routing_table::RoutingTable;
 use crate::node::transaction::Key;
 use crate::types::{Database, Hlc};
 
@@ -30,16 +35,14 @@ fn play(eviction: EvictionPolicy, before: &str, apart: [&str; 2]) -> [Bench; 2] 
 fn may_drop(before: &str, apart: [&str; 2]) -> [bool; 2] {
     play(EvictionPolicy::VolatileLru, before, apart).map(|mut bench| {
         assert_eq!(bench.run("EXISTS k"), ":0", "{before}, {apart:?}");
-        let (key, now) = (Key::new(Database(0), b"k"), bench.node.clock.wall());
-        let until = Hlc(u64::MAX);
-        drop_tombstone(
-            &bench.node.keyspace,
-            &mut bench.write_batch,
-            &key,
-            until,
-            now,
-        )
+        drops_tombstone(&mut bench)
     })
+}
+
+fn drops_tombstone(bench: &mut Bench) -> bool {
+    let (key, now) = (Key::new(Database(0), b"k"), bench.node.clock.wall());
+    let (keyspace, until) = (&bench.node.keyspace, Hlc(u64::MAX));
+    drop_tombstone(keyspace, &mut bench.write_batch, &key, until, now)
 }
 
 const WRITES: [&str; 6] = [
@@ -82,6 +85,45 @@ fn a_mark_does_not_speak_for_a_concurrent_delete_of_a_lasting_string() {
     assert_eq!(may_drop(before, ["DEL k", "DEL k"]), [true; 2]);
     assert_eq!(may_drop(before, ["DEL k", "SET k w; DEL k"]), [false; 2]);
     assert_eq!(may_drop(before, ["SET k w; DEL k", "DEL k"]), [false; 2]);
+}
+
+/// Regression: DELCTX took a record with only a mark for a collection, and wrote no tombstone.
+#[test]
+fn a_later_delctx_wins_against_a_concurrent_set_despite_a_mark() {
+    let mut pair = play(EvictionPolicy::VolatileLru, "SET k v EX 100", ["", ""]);
+    let versions = pair[0].run("GETVERSIONS k");
+    let context = versions[1..].split(',').next().unwrap();
+    pair[0].run("DEL k");
+    pair[0].run("SADD k a");
+    pair[0].run("EXPIRE k 100");
+    pair[0].run("SREM k a");
+    pair[1].pass(5);
+    pair[1].run("SET k w");
+    pair[0].pass(50);
+    pair[0].run(&format!("DELCTX k {context}"));
+    Bench::meet(&mut pair);
+    for bench in &mut pair {
+        assert_eq!(bench.run("EXISTS k"), ":0");
+    }
+}
+
+#[test]
+fn no_removal_gets_a_mark_while_a_member_lacks_the_capability() {
+    for (capabilities, is_marked) in [
+        (Capabilities::all(), true),
+        (Capabilities::default(), false),
+    ] {
+        let [mut bench, _] = play(
+            EvictionPolicy::VolatileLru,
+            "SADD k a; EXPIRE k 100",
+            ["", ""],
+        );
+        let mut routing = RoutingTable::clone(&bench.node.routing());
+        routing.capabilities = capabilities;
+        bench.write_batch.fanout = Some(Box::new(Fanout::new(Arc::new(routing))));
+        assert_eq!(bench.run("SREM k a"), ":1");
+        assert_eq!(drops_tombstone(&mut bench), is_marked);
+    }
 }
 
 #[test]

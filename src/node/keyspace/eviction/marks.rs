@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use crate::membership::Capability;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::record::{self, Collection, Peek, Record};
@@ -21,7 +22,9 @@ impl Locked<'_> {
             return false;
         }
         let policy = keyspace.policies.load().of(key);
+        let fanout = self.stage.fanout.as_ref();
         self.stage.logged
+            && fanout.is_none_or(|it| it.view.supports(Capability::VolatileMarks))
             && self.stage.draft.is_none()
             && !keyspace.floors.is_alone()
             && !policy.strong
