@@ -259,7 +259,10 @@ impl Keyspace {
     /// The partition of a key. This is cheaper than [`Self::place`].
     #[inline]
     pub fn partition_of(&self, key: &[u8]) -> PartitionId {
-        slot_of(key).partition(self.partition_count())
+        match self.partition_count() {
+            1 => PartitionId(0),
+            count => slot_of(key).partition(count),
+        }
     }
 
     /// Locks a partition.

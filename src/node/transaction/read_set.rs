@@ -12,7 +12,7 @@ use super::is_fenced;
 use crate::node::{Locked, Node, Place};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
-use crate::record::collection::packed_last_write;
+use crate::record::collection::{Summary, packed_summary};
 use crate::record::{self, Peek};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, Hlc, MonoMs, PartitionId, Token, WallMs};
@@ -83,8 +83,8 @@ impl ReadSet {
     /// Adds a key that is locked and in memory. `None`: an optimistic read cannot use it.
     pub(crate) fn add(&mut self, keys: &mut Locked<'_>, name: &[u8]) -> Option<()> {
         let place = keys.place(name);
-        let version = version_of(keys, place, name)?;
-        if version != MISSING {
+        let summary = summarize(keys, place, name)?;
+        if summary.may_expire {
             // A version does not show that a key or a field has expired.
             let collection = keys.tree_at(place, name);
             if collection.is_some_and(|it| it.field_deadlines().is_some()) {
@@ -97,7 +97,7 @@ impl ReadSet {
         self.entries.push(Entry {
             database: keys.database,
             place,
-            version,
+            version: version_of(summary),
             name_end: self.names.len(),
         });
         (self.entries.len() <= KEYS_MAX).then_some(())
@@ -157,7 +157,7 @@ impl Checksum {
             let is_locked = promise.node == node.id
                 && locks.blocks_strong(keys, partition, LockId { database, token }, now);
             inject!(Wrong::OptimisticReadIgnoresLocks, is_locked = false);
-            let version = version_of(keys, key.place, key.name)?;
+            let version = version_of(summarize(keys, key.place, key.name)?);
             let is_cold = version == MISSING
                 && may_be_cold
                 && keys.lacks_cells_at((key.place, key.name), std::iter::empty());
@@ -173,20 +173,34 @@ impl Checksum {
 
 /// Identifies the state of a key on any owner, and never returns to an earlier value. The digest alone would: it covers
 /// only live dots, so a pop restores the digest from before its push.
-fn version_of(keys: &Locked<'_>, place: Place, name: &[u8]) -> Option<u64> {
-    let Some(bytes) = keys.record_bytes_at(place, name) else {
-        return Some(MISSING);
-    };
-    let last_write = match record::peek(bytes).ok()? {
-        // A write replaces the dot, and a delete leaves one.
-        Peek::Simple(_) => Hlc(0),
-        Peek::General => record::decode(bytes).ok()?.last(),
-        Peek::Packed => packed_last_write(bytes)?,
-        Peek::Collection(_) => keys.tree_at(place, name)?.clock().last(),
-    };
+fn version_of(summary: Summary) -> u64 {
+    let last_write = summary.last_write;
     inject!(Wrong::OptimisticReadIgnoresRemovals, last_write = Hlc(0));
-    let digest = keys.digest_at(place, name, keys.keyspace().actors.read().entries())?;
-    Some(digest.wrapping_add(last_write.0))
+    summary.digest.wrapping_add(last_write.0)
+}
+
+/// `None`: the record does not decode.
+fn summarize(keys: &Locked<'_>, place: Place, name: &[u8]) -> Option<Summary> {
+    let Some(bytes) = keys.record_bytes_at(place, name) else {
+        return Some(Summary {
+            digest: MISSING,
+            last_write: Hlc(0),
+            may_expire: false,
+        });
+    };
+    let actors = keys.keyspace().actors.read();
+    let (last_write, may_expire) = match record::peek(bytes).ok()? {
+        Peek::Packed => return packed_summary(bytes, actors.entries()),
+        // A write replaces the dot, and a delete leaves one.
+        Peek::Simple(simple) => (Hlc(0), simple.expiry.is_some()),
+        Peek::General => (record::decode(bytes).ok()?.last(), true),
+        Peek::Collection(_) => (keys.tree_at(place, name)?.clock().last(), true),
+    };
+    Some(Summary {
+        digest: keys.digest_at(place, name, actors.entries())?,
+        last_write,
+        may_expire,
+    })
 }
 
 /// Locks a partition, and returns this node's promise. `None`: its copy does not count, or the promise names it and

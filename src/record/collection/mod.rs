@@ -44,8 +44,8 @@ use memory::digest::Digest;
 pub use memory::element::Element;
 use memory::form::Small;
 pub(crate) use memory::packed::record::{
-    deadline as packed_deadline, digest as packed_digest, has_leftover as packed_has_leftover,
-    last_write as packed_last_write,
+    Summary, deadline as packed_deadline, digest as packed_digest,
+    has_leftover as packed_has_leftover, summary as packed_summary,
 };
 use memory::part::Part;
 pub use memory::part::{Scored, score_prefix};

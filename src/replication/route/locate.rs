@@ -230,7 +230,9 @@ impl Chooser<'_> {
                 || write && order.may_be_reading(|| keyspace.place(key).token)
                 || !write && order.postpones();
             places.must_split |= *places.to.get_or_insert(to) != to;
-            if !places.partitions.contains(&partition) {
+            // Unlike `contains`, this compiles to vector instructions. An EXEC can name thousands of keys.
+            let known = places.partitions.iter();
+            if !known.fold(false, |found, it| found | (*it == partition)) {
                 places.partitions.push(partition);
             }
         }

@@ -28,7 +28,6 @@ pub(crate) struct Confirmations(pub(crate) BTreeMap<NodeIndex, Request>);
 /// Who confirms the keys of a partition.
 #[derive(Clone, Copy)]
 struct Confirmer {
-    partition: PartitionId,
     promise: Epoch,
     /// The seat, or another owner if this node is the seat.
     peer: NodeIndex,
@@ -52,14 +51,14 @@ impl Confirmations {
         if !node.wholeness.may_vote() || read_set.has_expired(node.clock.wall()) {
             return None;
         }
-        let (mut plan, mut last) = (Self::default(), None::<Confirmer>);
+        let (mut plan, mut confirmers) = (Self::default(), BTreeMap::new());
         for (key, version) in read_set.keys() {
             if plane.policies.of(key.name).r.is_some_and(|r| r > COPIES) {
                 return None;
             }
-            let same = last.filter(|it| it.partition == key.place.partition);
-            last = same.or_else(|| Confirmer::of(plane, key.place.partition));
-            let Confirmer { promise, peer, .. } = last?;
+            let confirmer = confirmers.entry(key.place.partition);
+            let Confirmer { promise, peer } =
+                (*confirmer.or_insert_with_key(|at| Confirmer::of(plane, *at)))?;
             let own = (promise.node == node.id).then_some(NodeIndex::ME);
             for to in own.into_iter().chain([peer]) {
                 let request = plan.0.entry(to).or_default();
@@ -82,10 +81,6 @@ impl Confirmer {
         };
         let counts =
             route.mine && routing.is_majority(partition, [NodeIndex::ME, peer].into_iter());
-        (counts && plane.is_up(peer) && !plane.lags(peer)).then_some(Self {
-            partition,
-            promise,
-            peer,
-        })
+        (counts && plane.is_up(peer) && !plane.lags(peer)).then_some(Self { promise, peer })
     }
 }

@@ -87,7 +87,10 @@ pub(in crate::commands) fn call(
         Copies(&mut context.keys).replay(&key, protocol, argv.iter().map(Text::from).collect())
     });
     if let Some(call) = context.keys.stage.draft().calls.get_mut(index) {
-        call.nanos = node.clock.now().duration_since(began).as_nanos() as u64;
+        // The connection times its own commands.
+        if is_from_script {
+            call.nanos = node.clock.now().duration_since(began).as_nanos() as u64;
+        }
         call.error = error;
     }
     Ok((ended, replay))

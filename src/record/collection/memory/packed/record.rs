@@ -186,11 +186,24 @@ pub(crate) fn digest(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     Opened::read(bytes).ok()?.digest().value(actors)
 }
 
-/// The time of the latest write that the packed collection in these bytes has seen.
-pub(crate) fn last_write(bytes: &[u8]) -> Option<Hlc> {
-    let reader = &mut Reader::new(bytes);
-    begin(reader).ok()?;
-    Some(general::decode_history(reader).ok()?.last())
+/// What identifies the state of a record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Summary {
+    pub(crate) digest: u64,
+    /// The time of the latest write that the record has seen.
+    pub(crate) last_write: Hlc,
+    /// False if the record certainly has no TTL.
+    pub(crate) may_expire: bool,
+}
+
+/// Summarizes the packed collection in these bytes.
+pub(crate) fn summary(bytes: &[u8], actors: &[Actor]) -> Option<Summary> {
+    let opened = Opened::read(bytes).ok()?;
+    Some(Summary {
+        digest: opened.digest().value(actors)?,
+        last_write: opened.clock.last(),
+        may_expire: !opened.single.is_empty(),
+    })
 }
 
 /// Whether the deadline of the packed collection in these bytes is a leftover of a deleted one.
