@@ -139,6 +139,14 @@ impl History {
             // Decoding a history takes this path.
             return self.spans.push(Span { actor, from, to });
         }
+        // An overwrite adds the replaced dots, which are often consecutive, before its own.
+        if let [first, next, ..] = &mut *self.spans
+            && (first.actor, above(first.to)) == (actor, from)
+            && (actor, above(to)) < (next.actor, next.from)
+        {
+            first.to = to;
+            return;
+        }
         // Merge the new span with those in `start..end`, which overlap it or are adjacent.
         let start = self
             .spans
