@@ -21,7 +21,7 @@ use crate::protocol::disk_limit::{Admission, Limit, Plan, Shortfalls, Usage};
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::rpc;
 use crate::types::PartitionId;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
 
@@ -236,8 +236,9 @@ impl Reclaimer<'_> {
         let usage = remover.measure(all).await;
         let left = usage.earlier.saturating_sub(plan.evictable);
         let do_writes_wait = !durable.disk_limit.is(Admission::All);
-        if !self.shortfalls.note(excess, left, do_writes_wait) || is_planted(Wrong::OnlySeatsEvict)
-        {
+        let evicts_alone = self.shortfalls.note(excess, left, do_writes_wait);
+        inject!(Wrong::OnlySeatsEvict, evicts_alone = false);
+        if !evicts_alone {
             return Some(usage);
         }
         tracing::info!(

@@ -14,7 +14,7 @@ use crate::record::{Collection, Kind, Record, Version};
 use crate::resp::Argv;
 use crate::resp::number::format_double;
 use crate::types::WallMs;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::version::{ContextKey, History, decode_context, encode_context, lww_order};
 
 /// Encodes a history of this key as a context token.
@@ -342,11 +342,11 @@ fn write(
         write_versions(context, key, &record.into_read(), &history);
         return Ok(Flow::Done);
     }
-    let returned = if is_planted(Wrong::ContextBeforeQuorum) {
-        record.context(&floor)
-    } else {
-        record.returned_context(&seen, dot, &floor)
-    };
+    let returned = record.returned_context(&seen, dot, &floor);
+    inject!(
+        Wrong::ContextBeforeQuorum,
+        returned = record.context(&floor)
+    );
     let siblings = record.into_read().live_siblings(context.keys.now).count();
     Ok(written(context, key, &returned, siblings))
 }

@@ -21,7 +21,7 @@ use crate::node::keyspace::write::{Trimmer, merge_plain};
 use crate::record::collection::packed_digest;
 use crate::record::{self, CodecError, Collection, Peek, Record, Simple};
 use crate::store::table::entry;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::{Dot, Floor, History};
 
@@ -91,9 +91,12 @@ impl Locked<'_> {
             }
             Known::Here(found) => (Some(record::peek(found.record())?), found.is(entry::MINE)),
         };
-        if let Peek::Simple(simple) = record::peek(incoming.record)?
-            && !is_planted(Wrong::OverwritesInsteadOfMerging)
-        {
+        let simple = match record::peek(incoming.record)? {
+            Peek::Simple(simple) => Some(simple),
+            _ => None,
+        };
+        inject!(Wrong::OverwritesInsteadOfMerging, simple = None);
+        if let Some(simple) = simple {
             let actor = translate(simple.dot.actor, incoming.actors)?;
             let simple = Simple {
                 dot: Dot::new(actor, simple.dot.hlc),

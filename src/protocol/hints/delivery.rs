@@ -125,9 +125,11 @@ impl HintBook {
         if let Some(lane) = self.lanes.get_mut(&to) {
             lane.pace.acknowledged();
         }
-        let unconditionally = self.faults.delete_unconditionally;
         if let Some(held) = self.hints.get_mut(&flight.hint) {
-            let is_current = held.version == flight.version || unconditionally;
+            let mut is_current = held.version == flight.version;
+            if self.faults.delete_unconditionally {
+                is_current = true;
+            }
             // Ignore the reply if the node has lost the partition since, even if it has regained
             // it.
             if let Some(progress) = held.progress(to)

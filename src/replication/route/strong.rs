@@ -172,14 +172,17 @@ impl Router<'_> {
     /// Like [`Self::wrote`], for a step of a strong transaction. `w` and `dw` count only if they exceed a majority.
     pub(in crate::replication) fn wrote_strong(&mut self, keys: &mut Locked<'_>, w: u8, dw: u8) {
         if let Some(fanout) = &keys.stage.fanout {
-            let wants_disk = !is_planted(Wrong::StrongSkipsFsync);
+            let is_durable = !self.plane.node.is_logged();
+            inject!(Wrong::StrongSkipsFsync, is_durable = true);
             for (touched, copies) in fanout.touched.iter().rev().zip(copies_of(fanout)) {
-                self.plane.wants_disk |= wants_disk;
+                if !is_planted(Wrong::StrongSkipsFsync) {
+                    self.plane.wants_disk = true;
+                }
                 let write = Majority {
                     partition: touched.partition,
                     epoch: self.plane.view.seats.promised(touched.partition),
                     copies,
-                    is_durable: !wants_disk || !self.plane.node.is_logged(),
+                    is_durable,
                     needs_disk: true,
                 };
                 self.push(Waits::Majority(write));

@@ -17,7 +17,7 @@ use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::{PendingReplies, Router, rpc};
 use crate::server::watch::may_be_stale;
 use crate::types::PartitionId;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::worker::Worker;
 
 /// After this many removals a seat waits for the replicas, because clients' writes share the links.
@@ -132,7 +132,8 @@ impl<'a> Remover<'a> {
     /// would leave the newer elements behind, or miss a PERSIST.
     async fn read_from_owners(&self, keys: &[&Key]) {
         let (worker, node) = (self.worker, &self.worker.node);
-        if keys.is_empty() || is_planted(Wrong::EvictsStaleCopy) {
+        inject!(Wrong::EvictsStaleCopy, keys = &[]);
+        if keys.is_empty() {
             return;
         }
         node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))

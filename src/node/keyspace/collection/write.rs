@@ -301,9 +301,10 @@ impl Change<'_, '_> {
         if self.touched {
             self.settle_deadline();
         }
-        if self.needs_dot && is_planted(Wrong::RemovalMintsNothing) {
+        if is_planted(Wrong::RemovalMintsNothing) && std::mem::take(&mut self.needs_dot) {
             self.last = self.last.max(self.locked.keyspace.clock.last());
-        } else if self.needs_dot {
+        }
+        if self.needs_dot {
             let mint = self.mint();
             self.parts().0.cover(mint);
         }

@@ -27,7 +27,7 @@ use crate::protocol::seat::Standing;
 use crate::protocol::transaction::LockId;
 use crate::record::Record;
 use crate::store::table::entry;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, Hlc, NodeId, PartitionId, WallMs};
 
 /// The most keys that one round nominates. They take a few milliseconds.
@@ -108,8 +108,8 @@ impl<'a> Evictor<'a> {
         let applies = eviction.is_on()
             && !node.is_logged()
             && !routing.alone
-            && routing.supports(Capability::SeatEviction)
-            && !is_planted(Wrong::SeatEvictsAlone);
+            && routing.supports(Capability::SeatEviction);
+        inject!(Wrong::SeatEvictsAlone, applies = false);
         let routing = applies.then(|| Arc::clone(routing))?;
         let (bound, pinned) = (
             eviction.bound.load(Relaxed),

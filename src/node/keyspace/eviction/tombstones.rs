@@ -12,7 +12,7 @@ use crate::node::keyspace::expiry::{Fate, forget_one};
 use crate::node::transaction::{Key, LedgerView};
 use crate::protocol::transaction::LockId;
 use crate::record::Record;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, Hlc, PartitionId, WallMs};
 use crate::version::Floor;
 
@@ -58,7 +58,9 @@ impl TombstoneRules<'_> {
         if self.is_collectable(dead) {
             return Some(Risk::Nothing);
         }
-        if !self.was_evictable(&key.name, dead) || is_planted(Wrong::CacheKeepsTombstones) {
+        let was_evictable = self.was_evictable(&key.name, dead);
+        inject!(Wrong::CacheKeepsTombstones, was_evictable = false);
+        if !was_evictable {
             return None;
         }
         let too_low = dead.history().iter().filter_map(|(actor, interval)| {

@@ -100,9 +100,9 @@ impl Collection {
             }
             let (kind, name) = (cell.kind, cell.element);
             let ours = self.versions(kind, &name);
-            let takes_all = is_planted(Wrong::RemovalTakesUnseen) && cell.versions.is_empty();
+            let is_removal = cell.versions.is_empty();
             let mut merged = merge_versions(ours.clone(), here, cell.versions, there);
-            if takes_all {
+            if is_planted(Wrong::RemovalTakesUnseen) && is_removal {
                 merged.clear();
             }
             for version in &merged {

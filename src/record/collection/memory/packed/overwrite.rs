@@ -58,7 +58,10 @@ impl Puts<'_> {
         record: &[u8],
         buffer: &'b mut Vec<u8>,
     ) -> Option<Overwritten<'b>> {
-        if record.len() > RECORD_BYTES_MAX || is_planted(Wrong::ClockComesAlone) {
+        if is_planted(Wrong::ClockComesAlone) {
+            return None;
+        }
+        if record.len() > RECORD_BYTES_MAX {
             return None;
         }
         let opened = Opened::read(record).ok()?;
