@@ -8,6 +8,11 @@ impl StorageConfig {
     pub(super) fn max_disk_percent(&self) -> Option<u64> {
         Some(self.max_disk).filter(|it| (1..=100).contains(it))
     }
+
+    /// The limit, if it was given as a size.
+    pub(crate) fn max_disk_size(&self) -> Option<u64> {
+        Some(self.max_disk).filter(|it| *it > 0 && self.max_disk_percent().is_none())
+    }
 }
 
 impl Config {

@@ -84,9 +84,8 @@ impl Node {
         clock: Clock,
         part: Part,
     ) -> Result<Arc<Self>, BootError> {
-        let (limits, has_copies) = (&config.storage, part.has_copies);
-        let block_cache =
-            storage::block_cache_bytes(limits.cache_bytes, limits.max_memory, memory_limit());
+        let has_copies = part.has_copies;
+        let block_cache = storage::block_cache_bytes(&config.storage, memory_limit());
         let storage = |directory: &Path| Storage::of_node(directory, block_cache, has_copies);
         Self::open_on(identity, config, clock, part, storage)
     }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::config::StorageConfig;
 use crate::node::status::memory_watch::room_bytes;
 
 /// Under a smaller limit, nearly every write would wait for a flush of its own.
@@ -48,16 +49,15 @@ impl Limits {
 
 /// The size of the LSM tree's block cache, which is fixed at a start: an eighth of the cache of records. Indexes and
 /// filters need room even if that cache is small.
-pub(in crate::node) fn block_cache_bytes(
-    cache_bytes: u64,
-    max_memory: u64,
-    machine_bytes: u64,
-) -> u64 {
-    let memory = match max_memory {
+pub(in crate::node) fn block_cache_bytes(config: &StorageConfig, machine_bytes: u64) -> u64 {
+    let memory = match config.max_memory {
         0 => machine_bytes,
-        _ => max_memory.min(machine_bytes),
+        limit => limit.min(machine_bytes),
     };
-    (cache_bytes / 8)
+    // The cache keeps the blocks of deleted tables, so it fills up however small the tree is.
+    let useful = config.max_disk_size().unwrap_or(u64::MAX);
+    (config.cache_bytes / 8)
+        .min(useful)
         .max(32 << 20)
         .min(memory / 16)
         .max(SMALLEST_TOTAL)
@@ -70,12 +70,30 @@ mod tests {
     #[test]
     fn the_block_cache_follows_the_memory() {
         let mebibytes = |cache: u64, max: u64, machine: u64| {
-            block_cache_bytes(cache << 20, max << 20, machine << 20) >> 20
+            let config = StorageConfig {
+                cache_bytes: cache << 20,
+                max_memory: max << 20,
+                ..StorageConfig::default()
+            };
+            block_cache_bytes(&config, machine << 20) >> 20
         };
         assert_eq!(mebibytes(64, 0, 256), 16);
         assert_eq!(mebibytes(4_096, 0, 16_384), 512);
         assert_eq!(mebibytes(4_096, 64, 16_384), 4);
         assert_eq!(mebibytes(0, 0, 16_384), 32);
+    }
+
+    /// Regression: with 64 MB on disk, the block cache held 750 MB.
+    #[test]
+    fn the_block_cache_is_no_larger_than_the_disk_limit() {
+        for (max_disk, expected) in [(64 << 20, 64), (1 << 20, 32), (1 << 40, 512), (80, 512)] {
+            let config = StorageConfig {
+                cache_bytes: 4 << 30,
+                max_disk,
+                ..StorageConfig::default()
+            };
+            assert_eq!(block_cache_bytes(&config, 16 << 30) >> 20, expected);
+        }
     }
 
     #[test]
