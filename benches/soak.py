@@ -9,8 +9,8 @@ over all nodes. A step has one to three requests, and is timed from when it was 
 writes as much as `storage.max_disk`.
 
 The exit code is 1 if an acknowledged write is lost, a lock has two holders, a subscriber misses a message and stays
-connected, nothing is evicted, over 1 % of the steps fail, or a figure grows: its median in the last third of the run is
-over 1.25 times that in the middle third, or twice for a latency.
+connected, nothing is evicted, over 1 % of the steps fail, a client falls behind, or a figure grows: its median in the
+last third of the run is over 1.25 times that in the middle third, or twice for a latency.
 """
 
 import argparse
@@ -123,8 +123,13 @@ class Soak:
         if not self.total("evicted_keys"):
             violations.append("the cache has evicted nothing")
         print(f"\n{self.steps:,} steps, {len(violations)} violations, errors: {dict(collections.Counter(self.errors))}")
-        is_available = len(self.errors) <= FAILED_SHARE_LIMIT * self.steps
-        return violations[:20] + growing(rows) + ([] if is_available else ["too many steps have failed"])
+        problems = violations[:20] + growing(rows)
+        if len(self.errors) > FAILED_SHARE_LIMIT * self.steps:
+            problems.append("too many steps have failed")
+        # A backlog that grows steadily does not double between the last two thirds.
+        if rows[-1][-1] > 1000 * self.options.period:
+            problems.append("some clients are more than a period behind; lower --rate")
+        return problems
 
 
 def growing(rows: Sequence[Sequence[float]]) -> list[str]:
