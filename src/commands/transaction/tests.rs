@@ -179,6 +179,34 @@ fn watch_detects_writes_that_restore_the_old_state() {
 }
 
 /// Deduplication must not be quadratic: 100,000 keys would stall the worker.
+/// Regression: all emptied collections had one fingerprint.
+#[test]
+fn watch_detects_a_deleted_key_that_lives_for_a_moment() {
+    let cycles = [
+        ["SET k 1", "DEL k"],
+        ["INCR k", "DEL k"],
+        ["RPUSH k a", "LPOP k"],
+        ["SADD k a", "DEL k"],
+        ["HSET k f v", "HDEL k f"],
+        ["ZADD k 1 a", "PEXPIREAT k 1"],
+        ["XADD k * f v", "DEL k"],
+    ];
+    for before in cycles {
+        let mut bench = Bench::new();
+        for between in cycles.into_iter().flat_map(|it| [before, it, it]) {
+            bench.run("WATCH k");
+            between.iter().for_each(|line| drop(bench.run(line)));
+            bench.run("MULTI");
+            assert_eq!(bench.run("EXEC"), "nil", "{before:?}, {between:?}");
+
+            for line in ["WATCH k", "DEL k", "LPOP k", "MULTI"] {
+                bench.run(line);
+            }
+            assert_eq!(bench.run("EXEC"), "[]", "{before:?}, {between:?}");
+        }
+    }
+}
+
 #[test]
 fn a_key_is_watched_once_in_each_database() {
     let mut bench = Bench::new();

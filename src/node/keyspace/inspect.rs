@@ -106,9 +106,25 @@ impl Locked<'_> {
         }
     }
 
-    /// A hash of all versions of a key, for [`is_as_it_was`]. It includes tombstones, so setting a key and deleting it
-    /// again changes it.
+    /// A hash of the state of a key, for [`is_as_it_was`]. Creating a key and deleting it again changes it.
     pub(crate) fn exact_fingerprint(&mut self, key: &[u8]) -> u64 {
+        let versions = self.fingerprint_of_versions(key);
+        if versions == MISSING || versions & LIVE != 0 {
+            return versions;
+        }
+        // An emptied collection leaves no version, so only its history shows the writes.
+        let bytes = self.record_bytes(key, false);
+        let general = bytes.filter(|it| matches!(record::peek(it), Ok(Peek::General)));
+        match general.map(record::decode) {
+            Some(Ok(dead)) if dead.cell(Kind::String, b"").is_none() => {
+                versions ^ (dead.last().0 << 2)
+            }
+            _ => versions,
+        }
+    }
+
+    /// A hash of all versions of a key, including tombstones. Legacy intents store it, so it must not change.
+    pub(crate) fn fingerprint_of_versions(&mut self, key: &[u8]) -> u64 {
         use std::hash::Hasher as _;
         let (now, keyspace) = (self.now, self.keyspace);
         let Some(bytes) = self.record_bytes(key, false) else {

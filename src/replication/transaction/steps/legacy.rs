@@ -62,7 +62,7 @@ pub(super) fn prepare(keys: &mut Locked<'_>, all: Vec<Effect>) -> Result<Vec<Pre
             Text::default()
         };
         let name = select(keys, &effect.key);
-        let fingerprint = keys.exact_fingerprint(name);
+        let fingerprint = keys.fingerprint_of_versions(name);
         effects.push(Prepared {
             effect,
             fingerprint,
@@ -76,7 +76,7 @@ fn is_late(keys: &mut Locked<'_>, prepared: &Prepared) -> bool {
     let name = select(keys, &prepared.effect.key);
     // Expiry changes only bit 0 of a fingerprint. It does not make an effect late, because effects are applied at the
     // transaction's time.
-    let now = keys.exact_fingerprint(name);
+    let now = keys.fingerprint_of_versions(name);
     !is_as_it_was(prepared.fingerprint, now) && prepared.fingerprint ^ now != 1
 }
 
