@@ -231,8 +231,8 @@ impl Chooser<'_> {
                 || !write && order.postpones();
             places.must_split |= *places.to.get_or_insert(to) != to;
             // Unlike `contains`, this compiles to vector instructions. An EXEC can name thousands of keys.
-            let known = places.partitions.iter();
-            if !known.fold(false, |found, it| found | (*it == partition)) {
+            let matches = places.partitions.iter().map(|it| *it == partition);
+            if !matches.fold(false, std::ops::BitOr::bitor) {
                 places.partitions.push(partition);
             }
         }
