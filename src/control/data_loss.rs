@@ -16,6 +16,10 @@ pub(super) fn detect_data_loss(node: &Node, life: Actor, last: Hlc) {
         return;
     }
     node.note_loss();
+    if let Some(durable) = &node.durable {
+        // Otherwise a start after the rebuild would restore the floors. If the log fails, the loss marker stays.
+        let _ = durable.drop_floors();
+    }
     tracing::warn!(
         %life,
         "this node's data was lost or replaced with an old copy; rebuilding from the other owners, see RING AAE"

@@ -92,6 +92,15 @@ thread_local! {
     static SEEDED: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
 }
 
+/// Runs `act`, and then takes back its draws from this thread's seeded generator. A check thus leaves the run as it is.
+#[cfg(feature = "simulation")]
+pub(crate) fn without_draws<T>(act: impl FnOnce() -> T) -> T {
+    let before = SEEDED.with_borrow(Clone::clone);
+    let outcome = act();
+    SEEDED.set(before);
+    outcome
+}
+
 /// Replaces this thread's system randomness with a seeded generator. `None` restores it.
 #[cfg(feature = "simulation")]
 pub fn seed_thread(seed: Option<u64>) {

@@ -303,7 +303,13 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
 /// tombstones old enough to check, so that more may follow.
 async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     let node = &worker.node;
-    let (mut reaps, mut forgets) = (!node.is_paused(), looks);
+    // Dropping a tombstone is logged, and must not take the last room on the disk.
+    let has_room = || {
+        node.durable
+            .as_ref()
+            .is_none_or(|it| it.may_remove().is_ok())
+    };
+    let (mut reaps, mut forgets) = (!node.is_paused(), looks && has_room());
     let mut looked = 0;
     for _ in 0..PIECES_MAX {
         let grows = {

@@ -7,7 +7,7 @@ use super::script::{Cluster, script};
 use crate::config::{Config, Engine, SafeWrites};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
-use crate::node::sim_hooks::{gathering, slow_disk, threads};
+use crate::node::sim_hooks::{flushes, gathering, slow_disk, threads};
 
 /// Nodes of a deployment refuse writes below this much free space.
 const RESERVE_BYTES: u64 = 64 << 20;
@@ -64,6 +64,7 @@ pub fn with_one_partition<T>(run: impl FnOnce() -> T) -> T {
 /// cut, as it does where no relay is available.
 pub(super) fn begin(seed: u64) {
     slow_disk::reset();
+    flushes::set_deferred(false);
     gathering::set_restless(false);
     threads::set_stall_max_ms(0);
     HAS_TWO_WORKERS.set(false);
@@ -139,6 +140,11 @@ impl Cluster {
         if let Some(node) = self.at(node, |machine| machine.node()).flatten() {
             slow_disk::set(node.id, Duration::from_millis(ms));
         }
+    }
+
+    /// Stops the periodic flushes to the LSM tree on all nodes, so that a restart replays a long log.
+    pub fn defer_flushes(&self) {
+        flushes::set_deferred(true);
     }
 
     /// Leaves a node of a deployment less free space than its reserve.

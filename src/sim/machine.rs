@@ -11,10 +11,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use parking_lot::Mutex;
 use tokio::task::{JoinHandle, LocalSet};
 
+use super::oracle::Violation;
+use super::world::report_restart;
 use crate::config::{Config, Durability, Engine};
-use crate::env::Clock;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
+use crate::env::{Clock, rng};
 use crate::node::Node;
 use crate::node::storage::{OpenError, Storage};
 use crate::server::simulated::{Starting, run};
@@ -254,7 +256,21 @@ impl Machine {
         self.disks.crash(survival);
     }
 
+    /// Reports a violation if the node would hold anything else after a restart than it does now.
+    fn rehearse_restart(&self) {
+        let durable = self.node().and_then(|node| node.durable.clone());
+        if let Some(durable) = durable
+            && let Err(change) = rng::without_draws(|| durable.rehearse_restart())
+        {
+            report_restart(Violation {
+                invariant: "a restart changes nothing",
+                text: format!("{} ms, node {}: {change}", simulated_ms(), self.host),
+            });
+        }
+    }
+
     fn end(&mut self) {
+        self.rehearse_restart();
         *self.node.borrow_mut() = None;
         self.stopped = false;
         self.log_breaks = false;
@@ -295,6 +311,8 @@ impl Machine {
     /// Makes the next log write fail, which disables the commit log until a restart.
     pub(super) fn break_log(&mut self) {
         use crate::store::disk::simulated::{Fault, Operation};
+        // The node's memory will soon be ahead of its log for good.
+        self.rehearse_restart();
         let fault = Fault::Fail(std::io::ErrorKind::Other);
         self.disks.log.script(Some(Operation::Write), 1, fault);
         self.log_breaks = true;

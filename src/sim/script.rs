@@ -33,7 +33,8 @@ where
     outcome
 }
 
-/// Like [`script`], with a choice of seed and durability. Also returns the dot oracle's violation, if it has found one.
+/// Like [`script`], with a choice of seed and durability. Also returns the violation that the dot oracle or the
+/// check of restarts has found, if any.
 pub fn seeded_script<T: 'static, F>(
     seed: u64,
     nodes: u8,

@@ -65,6 +65,7 @@ where
     count_panics();
     let _clean = Clean;
     DOTS.take();
+    CHANGED_BY_RESTART.take();
     SCALE.set(scale(shape.machines).pow(3));
     super::conditions::begin(seed);
     observer::listen(true);
@@ -122,11 +123,20 @@ thread_local! {
     static PANICS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
     static SCALE: std::cell::Cell<u64> = const { std::cell::Cell::new(1) };
     static DOTS: RefCell<Dots> = RefCell::default();
+    static CHANGED_BY_RESTART: RefCell<Option<Violation>> = const { RefCell::new(None) };
 }
 
-/// The dot oracle's first violation in this run.
+/// The dot oracle's first violation in this run, or else the first change by a restart.
 pub(super) fn wrong_copy() -> Option<Violation> {
-    DOTS.with_borrow(|dots| dots.broken.clone())
+    let wrong = DOTS.with_borrow(|dots| dots.broken.clone());
+    wrong.or_else(|| CHANGED_BY_RESTART.with_borrow(Clone::clone))
+}
+
+/// Records that a restart changes what a node holds.
+pub(super) fn report_restart(violation: Violation) {
+    CHANGED_BY_RESTART.with_borrow_mut(|first| {
+        first.get_or_insert(violation);
+    });
 }
 
 /// The number of panics on this thread during the run. Any of them would abort a real server.

@@ -165,6 +165,7 @@ wrong! {
     OptimisticReadIgnoresRemovals "an optimistic read is confirmed after a push and a pop of the same element"
     OptimisticReadIgnoresLocks "a seat confirms an optimistic read of a key that a transaction has locked"
     KeysIgnoresRoots "KEYS lists a partition at one owner although another has a different Merkle root"
+    ReplayRevivesForgotten "a restart brings back the versions that a node has dropped"
 }
 
 #[cfg(any(test, feature = "simulation"))]

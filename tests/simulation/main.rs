@@ -19,6 +19,7 @@ mod deletes;
 mod disk_limit;
 mod eviction;
 mod flushes;
+mod forgetting;
 mod gathering;
 mod injected_bugs;
 mod large_cluster;

@@ -1,8 +1,8 @@
 //! Active expiry of keys, and removal of old tombstones.
 //!
-//! Expired keys are *reaped*, and tombstones below the floor are dropped (*forgotten*). Neither is a write. A reaped
-//! version loses its value but keeps its dot and expiry time, so replicas still compare equal. Collections expire
-//! differently: see `collections`. `gc_rule` decides which tombstones may go.
+//! Expired keys are *reaped*, and tombstones below the floor are dropped (*forgotten*). Both are logged, and neither is
+//! replicated. A reaped version loses its value but keeps its dot and expiry time, so replicas still compare equal.
+//! Collections expire differently: see `collections`. `gc_rule` decides which tombstones may go.
 
 mod collections;
 pub(in crate::node) mod fields;
@@ -331,13 +331,14 @@ pub fn forget(
         let due_until = pass.due_until(&partition);
         // A tombstone that must stay is examined again when the floor reaches the current time.
         let retry_at = keyspace.clock.last().max(due_until.next());
-        for (_, space) in partition.spaces_mut() {
+        for (database, space) in partition.spaces_mut() {
             while examined < budget
                 && let Some(token) = space.dead.pop(due_until)
             {
                 examined += 1;
                 for key in space.table.keys_of(token) {
-                    match forget_one(space, write_batch, token, &key, |it| rule.may_drop(it)) {
+                    let place = (id, database, token);
+                    match forget_one(space, write_batch, place, &key, |it| rule.may_drop(it)) {
                         Fate::Forgotten => forgotten += 1,
                         Fate::Alive => {}
                         Fate::Waits => space.dead.push(retry_at, token),
@@ -371,7 +372,7 @@ pub(super) fn forget_first(
         return false;
     };
     let mut forgotten = 0;
-    for (_, space) in partition.spaces_mut() {
+    for (database, space) in partition.spaces_mut() {
         let mut checked = 0;
         while forgotten == 0
             && checked < CHECKED_ENTRIES_MAX
@@ -382,7 +383,7 @@ pub(super) fn forget_first(
             }
             checked += 1;
             for key in space.table.keys_of(token) {
-                match forget_one(space, write_batch, token, &key, |it| {
+                match forget_one(space, write_batch, (id, database, token), &key, |it| {
                     it.history().last() <= until
                 }) {
                     Fate::Forgotten => forgotten += 1,
@@ -414,7 +415,7 @@ pub(super) enum Fate {
 pub(super) fn forget_one(
     space: &mut Space,
     write_batch: &mut WriteBatch,
-    token: Token,
+    place @ (_, _, token): (PartitionId, Database, Token),
     key: &[u8],
     may_drop: impl Fn(&Record) -> bool,
 ) -> Fate {
@@ -443,6 +444,7 @@ pub(super) fn forget_one(
     space.hashes.toggle(token, gone.record());
     write_batch.table_bytes -= gone.bytes() as isize;
     if write_batch.logged {
+        write_batch.forgotten(place, key, &decoded);
         // The marker makes the flusher delete the key from the tree, and is removed afterwards.
         if gone.is(entry::DIRTY) {
             write_batch.dirty_bytes -= gone.bytes() as isize;

@@ -42,6 +42,8 @@ pub struct Floors {
     alone: AtomicBool,
     /// Incremented when a partition loses its floor, which invalidates floors that were learned earlier.
     lost: AtomicU64,
+    /// Held while floors are logged, and while a partition is released. So no floor follows the release that voids it.
+    pub(in crate::node) logging: Mutex<()>,
     /// Tombstones from this time on are retained, so that all owners collect them at the same time.
     pub until: AtomicU64,
     /// A wall time that every node's clock has passed. Hybrid time is unsuitable, because it may be hours ahead.

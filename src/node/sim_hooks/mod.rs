@@ -1,11 +1,14 @@
 //! Hooks for the simulator. They do nothing in a server build.
 //!
+//! - `flushes`: a flusher that waits.
 //! - `gathering`: seats that gather without a load.
 //! - `injected_bugs`: deliberate bugs that test the checkers.
 //! - `observer`: reports changes of keys.
 //! - `slow_disk`: fsync latency.
 //! - `threads`: threads that wait for a CPU.
 
+#[cfg(feature = "simulation")]
+pub(crate) mod flushes;
 #[cfg(feature = "simulation")]
 pub(crate) mod gathering;
 pub(super) mod injected_bugs;

@@ -12,6 +12,7 @@ use super::load::loader::Job;
 use crate::env::clock::sleep;
 use crate::env::rng::{self, Sampler};
 use crate::env::task;
+use crate::node::sim_hooks::flushes;
 
 /// The upper limits of the pauses, in milliseconds.
 const BETWEEN_FLUSHER_STEPS_MS: u64 = 1_000;
@@ -64,7 +65,7 @@ impl DiskEngine {
             pause(BETWEEN_FLUSHER_STEPS_MS).await;
             let is_asked = self.applier.serve_waiters();
             let is_due = self.is_dirty() && rng::random_u64().is_multiple_of(STEPS_PER_FLUSH);
-            if is_asked || is_due || self.wants_flush() {
+            if is_asked || is_due && !flushes::are_deferred() || self.wants_flush() {
                 let result = self.flush_with_pauses().await;
                 self.applier.answer(&result);
             } else if self.is_log_current() {

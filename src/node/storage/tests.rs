@@ -11,6 +11,7 @@ mod ends;
 mod filter;
 mod floors;
 mod flush;
+mod forgotten;
 mod full;
 mod handoff;
 mod hashes;

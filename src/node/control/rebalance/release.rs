@@ -52,6 +52,7 @@ impl Keyspace {
         if !partition.is_used() || !may() {
             return Ok(false);
         }
+        let logging = self.floors.logging.lock();
         if let Some(durable) = durable {
             durable.log_given_up(id)?;
         }
@@ -59,7 +60,7 @@ impl Keyspace {
         let mut gone = Emptied::of(self);
         partition.empty(self.clock.last(), durable.is_some(), &mut gone);
         self.floors.lose();
-        drop(partition);
+        drop((logging, partition));
         tracing::debug!(partition = id.0, keys = gone.keys(), "released a partition");
         gone.let_go();
         Ok(true)

@@ -124,7 +124,7 @@ pub(crate) fn drop_tombstone(
     let fate = forget_one(
         partition.space_mut(database),
         write_batch,
-        token,
+        (id, database, token),
         &key.name,
         goes,
     );

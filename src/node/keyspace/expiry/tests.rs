@@ -214,8 +214,8 @@ fn reaping_and_tombstone_gc_mark_the_key_dirty() {
         .keyspace
         .raise_own_floor(fixture.keyspace.clock.last());
     assert_eq!(fixture.forget(10), 1);
-    // This is not logged. After a replay, the tombstone is simply collected again.
-    assert_eq!(fixture.write_batch.entries, 1);
+    // This is logged too, so that a replay does not restore the expired version.
+    assert_eq!(fixture.write_batch.entries, 2);
     assert_eq!(fixture.state_of("k"), Some(entry::ABSENT | entry::DIRTY));
     let dirty = fixture.keyspace.sums.dirty_bytes.load(Ordering::Relaxed);
     assert_eq!(

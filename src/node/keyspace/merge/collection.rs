@@ -247,11 +247,15 @@ impl Locked<'_> {
         let present = found.filter(|found| !found.is(ABSENT)).map(Entry::record);
         let is_beside = present.is_some() && matches!(shape, Shape::Record(_));
         let lent = present.and_then(|bytes| space.collections.lend_of(bytes, &element_key));
+        let mut stale_ttl = None;
         let (number, mut collection) = if let Some(lent) = lent {
             lent
         } else {
-            let ours = present.map(record::decode).transpose()?.unwrap_or_default();
-            let ours = keyspace.floors.without_stale_ttl(ours, &floor, now);
+            let mut ours = present.map(record::decode).transpose()?.unwrap_or_default();
+            if keyspace.floors.is_stale_ttl(&ours, &floor, now) {
+                let without = Record::from_parts(ours.history().clone(), Vec::new());
+                stale_ttl = Some(std::mem::replace(&mut ours, without));
+            }
             let made = Collection::from_record(ours, generation, element_key, &actors);
             (None, Box::new(made))
         };
@@ -284,6 +288,10 @@ impl Locked<'_> {
         if !changed {
             space.collections.restore((number, collection));
             return Ok(unchanged);
+        }
+        if let Some(dead) = &stale_ttl {
+            let at = (place.partition, database, place.token);
+            self.stage.forgotten(at, key, dead);
         }
         if is_beside {
             self.stage.own(EntryKind::BESIDE, &[]);

@@ -63,22 +63,17 @@ impl Floors {
         (!dead.has_seen_runs() || are_notes_spent()) && self.is_stable(dead, now)
     }
 
-    /// Drops the TTL of a deleted collection, if another owner may have collected it. That owner's next write would not
-    /// supersede the TTL, which would then end the new collection.
-    pub(in crate::node) fn without_stale_ttl(
+    /// Whether a record is only the TTL of a deleted collection, which another owner may have collected. That owner's
+    /// next write would not supersede the TTL, which would then end the new collection. So a merge drops it.
+    pub(in crate::node) fn is_stale_ttl(
         &self,
-        record: Record,
+        record: &Record,
         floor: &Floor,
         now: WallMs,
-    ) -> Record {
-        let is_stale = matches!(record.cells(), [only] if only.kind == Kind::Deadline)
+    ) -> bool {
+        matches!(record.cells(), [only] if only.kind == Kind::Deadline)
             && record.is_forgettable(floor, false, now)
-            && self.is_stable(&record, now);
-        if is_stale {
-            Record::from_parts(record.into_parts().0, Vec::new())
-        } else {
-            record
-        }
+            && self.is_stable(record, now)
     }
 }
 

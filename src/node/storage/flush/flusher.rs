@@ -299,7 +299,8 @@ impl DiskEngine {
         }
     }
 
-    /// Whether there is anything to flush. The log's size is not enough, because tombstone GC is not logged.
+    /// Whether there is anything to flush. The log's size is not enough, because the sweep does not log what a flush
+    /// command has deleted.
     pub(in crate::node::storage) fn is_dirty(&self) -> bool {
         self.has_dirty_records() || self.applier.pending() > 0
     }

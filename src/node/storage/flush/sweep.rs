@@ -17,6 +17,7 @@ use crate::node::keyspace::partition::Partition;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{head_of, surviving_flushdb};
 use crate::node::storage::metadata::meta;
+use crate::node::storage::wal::batch::WriteBatch;
 use crate::protocol::gc::Floors;
 use crate::record;
 use crate::record::collection::stored::Head;
@@ -137,6 +138,8 @@ struct StepFindings {
     agenda: Agenda,
     /// The entries that were loaded or will be deleted.
     finds: usize,
+    /// The log entries for the dropped tombstones.
+    forgotten: Option<WriteBatch>,
 }
 
 impl StepFindings {
@@ -149,6 +152,7 @@ impl StepFindings {
             bytes: 0,
             agenda: Agenda::default(),
             finds: 0,
+            forgotten: None,
         }
     }
 
@@ -194,6 +198,9 @@ impl DiskEngine {
             .sweep_partition(number, &mut met, &mut dead_cells)
             .is_continue()
         {}
+        if let Some(write_batch) = met.forgotten.take() {
+            self.append_unsynced(write_batch);
+        }
         let has_ended = applier.walk.lock().partition == self.keyspace.partition_count();
         if has_ended || dead_cells.bytes >= CELL_BATCH_BYTES {
             self.delete(&mut dead_cells);
@@ -431,7 +438,7 @@ impl DiskEngine {
     fn meet_record(
         &self,
         met: &mut StepFindings,
-        named @ (place, _): (&RecordKey<'_>, &[u8]),
+        named @ (place, key): (&RecordKey<'_>, &[u8]),
         bytes: &[u8],
     ) {
         match Event::of_record(bytes) {
@@ -463,8 +470,13 @@ impl DiskEngine {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
             let hashed = surviving_flushdb(&self.keyspace, place.database, bytes);
             let is_dropped = self.drop_key(met, &mut partition, named, hashed.as_deref());
-            let forgotten = &self.keyspace.sums.forgotten;
-            forgotten.fetch_add(is_dropped.into(), Ordering::Relaxed);
+            if is_dropped {
+                let new_batch = || self.keyspace.write_batch(true);
+                let at = (place.partition, place.database, place.token);
+                let write_batch = met.forgotten.get_or_insert_with(new_batch);
+                write_batch.forgotten(at, key, &decoded);
+                self.keyspace.sums.forgotten.fetch_add(1, Ordering::Relaxed);
+            }
             return;
         }
         if has_ended {
@@ -536,6 +548,10 @@ impl DiskEngine {
     pub(in crate::node::storage) fn resume_visit(&self, name: &[u8], value: &[u8]) {
         let place = parse_record_key(name).expect("the key of a record");
         let (key, bytes) = parse_record_value(place.name, value).expect("a record");
-        self.meet_record(&mut StepFindings::new(self, u64::MAX), (&place, key), bytes);
+        let mut met = StepFindings::new(self, u64::MAX);
+        self.meet_record(&mut met, (&place, key), bytes);
+        if let Some(write_batch) = met.forgotten {
+            self.append_unsynced(write_batch);
+        }
     }
 }

@@ -89,6 +89,13 @@ impl DiskEngine {
         self.append_own(&[(EntryKind::FLOORS, bytes)], join)
     }
 
+    /// Like [`Self::log_floors`], but logs nothing if the loss counter no longer equals `lost`.
+    fn log_floors_unless_lost(&self, floors: &Floors, lost: u64) -> Result<Option<u64>, LogError> {
+        let _logging = self.keyspace.floors.logging.lock();
+        let is_valid = self.keyspace.floors.lost() == lost;
+        is_valid.then(|| self.log_floors(floors)).transpose()
+    }
+
     /// Invalidates all logged floors after a data loss, for later incarnations too.
     pub fn drop_floors(&self) -> Result<u64, LogError> {
         let bytes = meta::encode_floors(self.keyspace.actor(), &Floors::new());
@@ -103,11 +110,12 @@ impl DiskEngine {
         if !moment.is_logged() {
             return Ok(false);
         }
+        let lost = self.keyspace.floors.lost();
         let own = self
             .keyspace
             .own_floors(moment, self.keyspace.partition_ids());
         if !own.is_empty() {
-            self.log_floors(&own)?;
+            self.log_floors_unless_lost(&own, lost)?;
         }
         Ok(true)
     }
@@ -124,14 +132,11 @@ impl DiskEngine {
             }
             sleep(STEP).await;
         }
-        if self.keyspace.floors.lost() != lost {
-            return false;
-        }
         debug_assert!(
             moment.is_logged(),
             "invariant 13: a floor follows the writes that it covers"
         );
-        let Ok(sequence) = self.log_floors(floors) else {
+        let Ok(Some(sequence)) = self.log_floors_unless_lost(floors, lost) else {
             return false;
         };
         self.want_sync();

@@ -4,6 +4,9 @@
 //!
 //! Workers may append their groups in a different order than they changed the memtable. An entry can therefore be older
 //! than the record that an earlier flush wrote to the tree. Replay loads that record first and merges the two.
+//!
+//! The running node merged each write under its floor, and its entries need not cover what that floor covers. So replay
+//! merges under the floor that is logged so far. Every write below it is earlier in the log, or in the tree.
 
 mod install;
 mod load;
@@ -17,18 +20,17 @@ use std::sync::Arc;
 
 use self::install::{content, flush, put, put_back};
 use self::lost_actors::LostActors;
-use self::states::{counted, is_after, joined};
+use self::states::{MergeFloors, counted, is_after, joined};
 use crate::env::rng::Sampler;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::policy::Policies;
 use crate::node::repair::hints::Restored;
+use crate::node::storage::OpenError;
 use crate::node::storage::cells::DecodeContext;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::merkle_snapshot::Hashed;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
-use crate::node::storage::{DurableConfig, OpenError};
-use crate::protocol::gc::Floors;
 use crate::record::collection::Arrival;
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Collection, Patch, Peek};
@@ -41,6 +43,15 @@ use crate::version::{ActorTable, Floor};
 /// Where a key lives.
 type Named = (PartitionId, Database, Token);
 
+/// The node's constants that a replay needs. See `DurableConfig`.
+#[derive(Clone, Copy)]
+pub(in crate::node::storage) struct Constants {
+    pub(super) partitions: u16,
+    pub(super) name_key: [u8; 16],
+    pub(super) element_key: [u8; 16],
+    pub(super) alone: bool,
+}
+
 /// The state that replay builds.
 pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) actors: ActorTable,
@@ -49,15 +60,14 @@ pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) flushed: Vec<Floor>,
     pub(in crate::node::storage) policies: Policies,
     pub(in crate::node::storage) ceiling: Hlc,
-    /// On a single node, the writes of earlier incarnations. The entries being replayed have them in their causal
-    /// history implicitly.
-    settled: Floor,
     alone: bool,
     pub(in crate::node::storage) handoff: Restored,
     /// The floors of the previous incarnation.
     pub(in crate::node::storage) known: LoggedFloors,
-    /// The floors that were flushed with the tree. They cover what trimming has dropped from its collections' clocks.
-    pub(super) tree_floors: Floors,
+    /// A loss of data follows the current entry, so the replayed state may lack writes that the floors cover.
+    pub(super) precedes_loss: bool,
+    /// An entry has cancelled the floors, which records a loss of data. The caller resets this.
+    pub(super) has_cancelled_floors: bool,
     /// The Merkle trees at the end of the log.
     pub(super) hashed: Hashed,
     pub(in crate::node::storage) spaces: BTreeMap<PartitionId, BTreeMap<Database, Space>>,
@@ -85,7 +95,7 @@ pub(in crate::node::storage) struct Replay {
 
 impl Replay {
     pub(in crate::node::storage) fn new(
-        config: &DurableConfig,
+        constants: Constants,
         tree: Arc<dyn Tree>,
         actors: ActorTable,
         counts: Counts,
@@ -99,11 +109,11 @@ impl Replay {
             flushed,
             policies,
             ceiling: Hlc(0),
-            settled: Floor::default(),
-            alone: config.alone,
+            alone: constants.alone,
             handoff: Restored::default(),
             known: LoggedFloors::default(),
-            tree_floors: Floors::new(),
+            precedes_loss: false,
+            has_cancelled_floors: false,
             hashed: Hashed::default(),
             spaces: BTreeMap::new(),
             given_up: BTreeSet::new(),
@@ -111,20 +121,13 @@ impl Replay {
             tree,
             read_error: OnceCell::new(),
             is_later: false,
-            name_key: config.name_key,
-            element_key: config.token_key,
+            name_key: constants.name_key,
+            element_key: constants.element_key,
             sampler: Sampler::from_system(),
             cells: false,
             beside: false,
             pieces: Pieces::default(),
-            partitions: config.partitions,
-        }
-    }
-
-    /// Updates `settled`. The following entries are from the incarnation that logged floors last.
-    pub(in crate::node::storage) fn settle(&mut self) {
-        if self.alone {
-            self.settled = self.known.former();
+            partitions: constants.partitions,
         }
     }
 
@@ -197,15 +200,12 @@ impl Replay {
                 self.spaces.remove(&partition);
                 self.counts.clear_partition(partition);
                 self.known.give_up(partition);
-                self.tree_floors.remove(&partition);
                 self.given_up.insert(partition);
             }
             EntryKind::FLOORS => {
+                let had_floors = !self.known.floors().is_empty();
                 self.known.entry(bytes)?;
-                if self.known.floors().is_empty() {
-                    self.tree_floors.clear();
-                }
-                self.settle();
+                self.has_cancelled_floors |= had_floors && self.known.floors().is_empty();
             }
             EntryKind::HASHES => self.hashed.entry(bytes),
             EntryKind::HINT if self.is_lost_hint(bytes) => {}
@@ -257,6 +257,8 @@ impl Replay {
         self.counts.change(partition, database, i64::from(change));
         let place = (partition, database, token);
         self.load_before_replay(place, key, is_after(bytes, self.last));
+        let is_state = !self.beside;
+        let floors = MergeFloors::new(&self.known, partition, self.precedes_loss, is_state);
         let space = space_of(&mut self.spaces, place);
         let found = space.table.get(token, key).map(Entry::record);
         let plain = match (found.map(record::peek), record::peek(bytes)) {
@@ -277,7 +279,7 @@ impl Replay {
             space.stale |= self.cells;
             return;
         };
-        if let Some(merged) = joined(found.record(), bytes, &self.settled) {
+        if let Some(merged) = joined(found.record(), bytes, floors) {
             found.hold(content(&merged));
             found.change_state(counted(&merged), entry::COUNTED & !counted(&merged));
         }
@@ -317,15 +319,9 @@ impl Replay {
         arrival.strip(self.marker(place.1));
         self.load_before_replay(place, key, false);
         let (number, mut collection) = self.lend(place, key);
-        // A delta's history covers only the changed cells.
-        let settled = if arrival.whole {
-            &self.settled
-        } else {
-            Floor::NONE
-        };
-        // A peer's record does not implicitly cover this node's earlier writes.
-        let theirs = if self.beside { Floor::NONE } else { settled };
-        let replaced = collection.is_partial() && arrival.replaces(&collection, settled);
+        let is_state = arrival.whole && !self.beside;
+        let floors = MergeFloors::new(&self.known, place.0, self.precedes_loss, is_state);
+        let replaced = collection.is_partial() && arrival.replaces(&collection, floors.replayed);
         if replaced {
             // Avoid loading cells that would only be dropped.
             drop(collection.empty(self.sampler.bits()));
@@ -335,9 +331,7 @@ impl Replay {
         if !collection.is_above(marker) {
             collection.strip(marker, &self.actors);
         }
-        let floor = self.tree_floors.get(&place.0);
-        let floor = floor.filter(|_| collection.clock().may_be_trimmed());
-        collection.merge(floor.unwrap_or(settled), arrival, theirs, &self.actors);
+        collection.merge(floors.replayed, arrival, floors.entry, &self.actors);
         let space = space_of(&mut self.spaces, place);
         space.stale |= replaced;
         put_back(

@@ -1,6 +1,9 @@
 //! Recovery at start-up: checks the commit log and the LSM tree, replays the unflushed entries, takes a new actor ID
 //! and starts the background threads.
 
+#[cfg(feature = "simulation")]
+mod rehearsal;
+mod source;
 mod stored;
 
 use std::path::PathBuf;
@@ -11,8 +14,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
-use self::stored::Stored;
-use super::replay::Replay;
+use self::source::Source;
+use super::replay::{Constants, Replay};
 use crate::config::Durability;
 use crate::env::{Clock, rng, task};
 use crate::node::keyspace::{Founding, Keyspace};
@@ -25,7 +28,7 @@ use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::node::storage::{DiskEngine, Storage, Writer};
 use crate::store::high_water::{HighWater, HighWaterError};
 use crate::store::lock::LockError;
-use crate::store::log::{EntryKind, EntryRef, Log, LogConfig, LogError, Reason};
+use crate::store::log::{EntryKind, Log, LogConfig, LogError, Reason};
 use crate::store::tree::TreeError;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Hlc, PartitionId, ShellWord, WallMs};
@@ -149,7 +152,18 @@ pub fn open(
     } = storage;
     let high_water =
         HighWater::open(&own).map_err(|error| OpenError::HighWater(error, shown.clone()))?;
-    let stored = Stored::read(&*tree, config.partitions, &shown)?;
+    let source = Source {
+        tree: &tree,
+        log: &disk,
+        directory: &shown,
+        constants: Constants {
+            partitions: config.partitions,
+            name_key: config.name_key,
+            element_key: config.token_key,
+            alone: config.alone,
+        },
+    };
+    let stored = source.stored()?;
     let mark = high_water.mark();
     if mark.tree_is_shortened(stored.applied) {
         return Err(OpenError::TreeShortened(
@@ -174,33 +188,8 @@ pub fn open(
             "truncated a torn tail of the commit log: an incomplete last write"
         );
     }
-    let applied = stored.applied;
-    let mut replay = Replay::new(
-        &config,
-        Arc::clone(&tree),
-        stored.actors,
-        stored.counts,
-        stored.flushed,
-        stored.policies,
-    );
-    replay.ceiling(stored.ceiling);
-    replay.last = stored.last;
-    replay.cells = stored.cells;
-    if config.whole && !config.alone {
-        replay.tree_floors.clone_from(stored.known.floors());
-    }
-    replay.known = stored.known;
-    replay.settle();
-    for (kind, bytes) in &stored.handoff {
-        replay.is_later |= replay.handoff.entry(*kind, bytes).is_none();
-    }
-    let mut enter = |sequence, entry: EntryRef<'_>| {
-        replay.has_gaps(sequence <= stored.gaps);
-        replay.entry(&entry);
-    };
-    crate::store::log::replay(&disk, applied + 1, &mut enter)
-        .map_err(|error| OpenError::Log(error, shown.clone()))?;
-    replay.check(&shown)?;
+    let (stored_any, sweep) = (stored.any, stored.sweep);
+    let mut replay = source.replay(stored, config.whole)?;
     if !config.whole {
         replay.hashed.outdated();
         // The floors cover lost writes. Drop them for good, or a later start would restore them after the rebuild.
@@ -215,12 +204,12 @@ pub fn open(
     let cells = replay.cells;
     let begun = Begun {
         // A crash may have come between an ingestion and its metadata.
-        stored_any: stored.any || cells,
+        stored_any: stored_any || cells,
         now,
     };
     let (keyspace, (counts, known), own_entries, ceiling) = begun.keyspace(&config, replay);
     // A FLUSHDB that is only in the log has left dead records in the tree.
-    let sweep = stored.sweep
+    let sweep = sweep
         || keyspace
             .flushed
             .load()

@@ -179,6 +179,7 @@ fn a_merkle_tree_is_not_saved_while_tombstone_gc_is_unflushed() {
     store
         .keyspace
         .add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
+    store.durable.append_unsynced(write_batch);
     assert_eq!(store.durable.log_hashes(2).expect("logs"), partitions - 1);
     store.drain();
     assert_eq!(store.durable.log_hashes(2).expect("logs"), partitions);

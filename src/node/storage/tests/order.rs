@@ -96,7 +96,9 @@ fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
         let moment = keyspace.moment();
         assert!(store.durable.log_own(&moment).expect("logs"));
         keyspace.raise_own_floor(moment.at);
-        forget(keyspace, &mut keyspace.write_batch(true), now, 10);
+        let mut write_batch = keyspace.write_batch(true);
+        forget(keyspace, &mut write_batch, now, 10);
+        store.durable.append_unsynced(write_batch);
         keyspace
             .sums
             .forgotten

@@ -15,7 +15,7 @@ const REMOVED: Dot = Dot {
 };
 
 /// A set in which each of these actors has added the member with its number.
-fn set_of(actors: impl IntoIterator<Item = u32>) -> Collection {
+pub(super) fn set_of(actors: impl IntoIterator<Item = u32>) -> Collection {
     let mut set = Collection::new(History::default(), 1, [1; 16]);
     for actor in actors {
         let mint = mint(set.clock(), ActorIndex(actor), Hlc(actor.into()), true);
@@ -31,7 +31,7 @@ fn set_of(actors: impl IntoIterator<Item = u32>) -> Collection {
     set
 }
 
-fn receive(store: &Store, set: &Collection) {
+pub(super) fn receive(store: &Store, set: &Collection) {
     let mut bytes = Vec::new();
     record::encode(&set.record(), &mut bytes);
     let actors: Vec<ActorIndex> = (0..32).map(ActorIndex).collect();
@@ -44,8 +44,8 @@ fn receive(store: &Store, set: &Collection) {
     store.on("s", |l| l.absorb(&incoming)).expect("decodes");
 }
 
-/// Opens a cluster member that has flushed the members 2 to 29, and a floor that covers member 1.
-fn trimmed(directory: &Path) -> (Store, DurableConfig) {
+/// Opens a cluster member that knows 31 other actors.
+pub(super) fn member_with_actors(directory: &Path) -> (Store, DurableConfig) {
     let mut member = config(directory);
     member.alone = false;
     let store = Store::open(&member);
@@ -53,9 +53,20 @@ fn trimmed(directory: &Path) -> (Store, DurableConfig) {
         let (index, _) = store.keyspace.actors.lock().intern(Actor(name));
         store.durable.log_actor(index, Actor(name)).expect("logs");
     }
-    receive(&store, &set_of(2..30));
+    (store, member)
+}
+
+/// A floor that covers member 1.
+pub(super) fn floor_over_removed(store: &Store) -> Floors {
     let floor = Floor::from_iter([(REMOVED.actor, REMOVED.hlc)]);
-    let floors = Floors::from([(store.keyspace.partition_of(b"s"), floor)]);
+    Floors::from([(store.keyspace.partition_of(b"s"), floor)])
+}
+
+/// Opens a cluster member that has flushed the members 2 to 29, and a floor that covers member 1.
+fn trimmed(directory: &Path) -> (Store, DurableConfig) {
+    let (store, member) = member_with_actors(directory);
+    receive(&store, &set_of(2..30));
+    let floors = floor_over_removed(&store);
     store.durable.log_floors(&floors).expect("there is room");
     store
         .keyspace

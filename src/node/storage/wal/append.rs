@@ -51,6 +51,17 @@ impl DiskEngine {
         }
     }
 
+    /// Logs a group for which nobody waits, without an fsync. An error fails the node.
+    pub(in crate::node::storage) fn append_unsynced(&self, mut write_batch: WriteBatch) {
+        if write_batch.is_empty() {
+            return;
+        }
+        match self.append(&mut write_batch) {
+            Ok(_) | Err(LogError::Full(_)) => write_batch.logged_group(),
+            Err(error) => self.fail(&error.to_string()),
+        }
+    }
+
     /// Appends a group in one write, or in pieces if it is large enough to delay other workers.
     fn append(&self, write_batch: &mut WriteBatch) -> Result<u64, LogError> {
         let omitted = write_batch.take_omitted();

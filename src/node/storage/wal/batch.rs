@@ -16,10 +16,12 @@ use crate::node::keyspace::write::patch::LONG_BYTES;
 use crate::node::replication::outbox::{Fanout, Named};
 use crate::node::transaction::{Captured, Draft};
 use crate::protocol::pubsub::Push;
+use crate::record::{self, Record};
 use crate::resp::OwnedArgv;
 use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
 };
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, Writes};
 
 /// A pipeline batch ends after the command that exceeds this size. The node's totals, the log and the peer links catch
@@ -262,6 +264,28 @@ impl WriteBatch {
             self.noted((named.partition, named.database), change, at);
         }
         true
+    }
+
+    /// Logs that this node has dropped the versions of a dead record. The entry is the record's history without them,
+    /// so it removes nothing else, in whatever order the groups are logged. Other nodes do not get it.
+    #[cold]
+    pub(in crate::node) fn forgotten(
+        &mut self,
+        (partition, database, token): (PartitionId, Database, Token),
+        key: &[u8],
+        dead: &Record,
+    ) {
+        if is_planted(Wrong::ReplayRevivesForgotten) {
+            return;
+        }
+        if !self.logged || self.captured.is_some() {
+            return;
+        }
+        let (mut history, mut bytes) = (dead.history().clone(), Vec::new());
+        dead.dots().for_each(|dot| history.insert_dot(dot));
+        record::encode(&Record::from_parts(history, Vec::new()), &mut bytes);
+        append_record(&mut self.log, 0, partition, database, token, key, &bytes);
+        self.count();
     }
 
     /// Takes the large records that belong into `log`.

@@ -2,10 +2,39 @@
 
 use std::borrow::Cow;
 
+use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::record::{self, Peek};
 use crate::store::table::entry;
-use crate::types::Hlc;
+use crate::types::planted::{Wrong, inject};
+use crate::types::{Hlc, PartitionId};
 use crate::version::Floor;
+
+/// The implicit part of each side's history, when an entry is merged into a key's replayed state.
+#[derive(Clone, Copy)]
+pub(super) struct MergeFloors<'f> {
+    /// Rejects the dead versions in a peer's record or delta, which the node logged as received.
+    pub(super) replayed: &'f Floor,
+    /// Removes the versions that the node had dropped when it wrote the entry.
+    pub(super) entry: &'f Floor,
+}
+
+impl<'f> MergeFloors<'f> {
+    /// `is_state`: the entry holds all that the node had of the key. A delta does not, nor does a peer's record that
+    /// was merged with local data.
+    pub(super) fn new(
+        logged: &'f LoggedFloors,
+        partition: PartitionId,
+        precedes_loss: bool,
+        is_state: bool,
+    ) -> Self {
+        let floor = logged.floors().get(&partition).unwrap_or(Floor::NONE);
+        inject!(Wrong::ReplayRevivesForgotten, floor = Floor::NONE);
+        Self {
+            replayed: if precedes_loss { Floor::NONE } else { floor },
+            entry: if is_state { floor } else { Floor::NONE },
+        }
+    }
+}
 
 /// Whether the record is newer than every write up to `last`. A dot's timestamp exceeds all that its writer has seen.
 pub(super) fn is_after(bytes: &[u8], last: Hlc) -> bool {
@@ -31,7 +60,7 @@ pub(super) fn counted(bytes: &[u8]) -> u8 {
 pub(super) fn joined<'b>(
     present: &[u8],
     bytes: &'b [u8],
-    settled: &Floor,
+    floors: MergeFloors<'_>,
 ) -> Option<Cow<'b, [u8]>> {
     if let (Ok(Peek::Simple(old)), Ok(Peek::Simple(new))) =
         (record::peek(present), record::peek(bytes))
@@ -45,7 +74,7 @@ pub(super) fn joined<'b>(
     let (Ok(mut old), Ok(new)) = (record::decode(present), record::decode(bytes)) else {
         return Some(Cow::Borrowed(bytes));
     };
-    old.merge_into(settled, new, settled);
+    old.merge_into(floors.replayed, new, floors.entry);
     let mut merged = Vec::new();
     record::encode(&old, &mut merged);
     Some(Cow::Owned(merged))

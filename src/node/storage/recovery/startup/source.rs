@@ -1,0 +1,75 @@
+//! Runs a replay of the commit log over the LSM tree. It only reads them.
+
+use std::sync::Arc;
+
+use super::OpenError;
+use super::stored::Stored;
+use crate::node::storage::recovery::replay::{Constants, Replay};
+use crate::store::disk::NodeDisk;
+use crate::store::log::{self, EntryRef};
+use crate::store::tree::Tree;
+
+/// The files that a start recovers from.
+pub(super) struct Source<'a> {
+    pub(super) tree: &'a Arc<dyn Tree>,
+    pub(super) log: &'a NodeDisk,
+    /// The data directory, for errors.
+    pub(super) directory: &'a str,
+    pub(super) constants: Constants,
+}
+
+impl Source<'_> {
+    /// Reads the tree's metadata.
+    pub(super) fn stored(&self) -> Result<Stored, OpenError> {
+        Stored::read(&**self.tree, self.constants.partitions, self.directory)
+    }
+
+    /// Replays the entries that the tree lacks. `is_whole`: no data is known to be lost.
+    pub(super) fn replay(&self, stored: Stored, is_whole: bool) -> Result<Replay, OpenError> {
+        let replay = self.replay_once(stored, if is_whole { 0 } else { u64::MAX })?;
+        match replay {
+            // The log records a loss that has been repaired since. The floors before it may have rejected live writes.
+            (replay, Some(loss)) if is_whole => {
+                drop(replay);
+                Ok(self.replay_once(self.stored()?, loss)?.0)
+            }
+            (replay, _) => Ok(replay),
+        }
+    }
+
+    /// Replays with a loss of data at the group `loss`. Also returns the last group that cancels floors.
+    pub(super) fn replay_once(
+        &self,
+        stored: Stored,
+        loss: u64,
+    ) -> Result<(Replay, Option<u64>), OpenError> {
+        let mut replay = Replay::new(
+            self.constants,
+            Arc::clone(self.tree),
+            stored.actors,
+            stored.counts,
+            stored.flushed,
+            stored.policies,
+        );
+        replay.ceiling(stored.ceiling);
+        replay.last = stored.last;
+        replay.cells = stored.cells;
+        replay.known = stored.known;
+        for (kind, bytes) in &stored.handoff {
+            replay.is_later |= replay.handoff.entry(*kind, bytes).is_none();
+        }
+        let mut cancelled_at = None;
+        let mut enter = |sequence: u64, entry: EntryRef<'_>| {
+            replay.has_gaps(sequence <= stored.gaps);
+            replay.precedes_loss = sequence < loss;
+            replay.entry(&entry);
+            if std::mem::take(&mut replay.has_cancelled_floors) {
+                cancelled_at = Some(sequence);
+            }
+        };
+        log::replay(self.log, stored.applied + 1, &mut enter)
+            .map_err(|error| OpenError::Log(error, self.directory.to_owned()))?;
+        replay.check(self.directory)?;
+        Ok((replay, cancelled_at))
+    }
+}
