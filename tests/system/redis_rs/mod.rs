@@ -5,14 +5,14 @@ mod long_scripts;
 mod types;
 
 use std::sync::mpsc::sync_channel;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::common::server::{Launch, Server};
-use redis::aio::ConnectionManager;
+use redis::aio::{ConnectionManager, ConnectionManagerConfig, MultiplexedConnection};
 use redis::{AsyncTypedCommands, ErrorKind, PushKind, ServerErrorKind, TypedCommands};
 
 const PROTOCOLS: [&str; 2] = ["", "?protocol=resp3"];
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A memory-only node and its temporary directory.
 struct Node {
@@ -35,6 +35,19 @@ impl Node {
     }
 }
 
+/// By default, redis-rs waits only half a second for a reply, which a busy machine exceeds.
+fn patient() -> redis::AsyncConnectionConfig {
+    redis::AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(REPLY_TIMEOUT))
+        .set_response_timeout(Some(REPLY_TIMEOUT))
+}
+
+async fn connect(client: &redis::Client) -> MultiplexedConnection {
+    let config = patient();
+    let connection = client.get_multiplexed_async_connection_with_config(&config);
+    connection.await.unwrap()
+}
+
 #[test]
 fn blocking_connections_store_and_expire() {
     let node = Node::start();
@@ -48,12 +61,14 @@ fn blocking_connections_store_and_expire() {
         assert_eq!(connection.get("none").unwrap(), None);
         assert_eq!(connection.incr("number", 41).unwrap(), 41);
         assert_eq!(connection.decr("number", 1).unwrap(), 40);
+        let began = Instant::now();
         assert!(connection.expire("number", 100).unwrap());
         let left: i64 = redis::cmd("TTL")
             .arg("number")
             .query(&mut connection)
             .unwrap();
-        assert!((99..=100).contains(&left), "{left} s are left");
+        let least = 99 - began.elapsed().as_secs() as i64;
+        assert!((least..=100).contains(&left), "{left} s are left");
         connection.mset(&[("one", "1"), ("two", "2")]).unwrap();
         let names = ["one", "none", "two"];
         let found: Vec<Option<String>> = redis::cmd("MGET")
@@ -196,7 +211,7 @@ async fn multiplexed_connections_overlap_commands() {
     let node = Node::start();
     for protocol in PROTOCOLS {
         let client = node.client(protocol).unwrap();
-        let connection = client.get_multiplexed_async_connection().await.unwrap();
+        let connection = connect(&client).await;
         let (mut one, mut two) = (connection.clone(), connection.clone());
         let name = format!("number{protocol}");
         tokio::join!(
@@ -229,14 +244,18 @@ async fn a_connection_manager_comes_back_after_a_kill() {
     let node = Node::start();
     for protocol in PROTOCOLS {
         let client = node.client(protocol).unwrap();
-        let mut manager = ConnectionManager::new(client.clone()).await.unwrap();
+        let config = ConnectionManagerConfig::new()
+            .set_connection_timeout(Some(REPLY_TIMEOUT))
+            .set_response_timeout(Some(REPLY_TIMEOUT));
+        let manager = ConnectionManager::new_with_config(client.clone(), config);
+        let mut manager = manager.await.unwrap();
         manager.set("key", "before").await.unwrap();
         let id: i64 = redis::cmd("CLIENT")
             .arg("ID")
             .query_async(&mut manager)
             .await
             .unwrap();
-        let mut other = client.get_multiplexed_async_connection().await.unwrap();
+        let mut other = connect(&client).await;
         let mut kill = redis::cmd("CLIENT");
         let killed: i64 = kill
             .arg("KILL")
@@ -263,7 +282,7 @@ async fn resp3_pushes_reach_an_ordinary_connection() {
     let node = Node::start();
     let client = node.client("?protocol=resp3").unwrap();
     let (pushes, received) = sync_channel(64);
-    let config = redis::AsyncConnectionConfig::new()
+    let config = patient()
         .set_push_sender(move |push: redis::PushInfo| pushes.try_send(push).map_err(|_| "full"));
     let mut connection = client
         .get_multiplexed_async_connection_with_config(&config)
@@ -299,7 +318,7 @@ async fn resp3_pushes_reach_an_ordinary_connection() {
 async fn hello_and_info_name_the_server() {
     let node = Node::start();
     let client = node.client("?protocol=resp3").unwrap();
-    let mut connection = client.get_multiplexed_async_connection().await.unwrap();
+    let mut connection = connect(&client).await;
     let hello: redis::Value = redis::cmd("HELLO")
         .query_async(&mut connection)
         .await

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use redis::geo::{RadiusOptions, RadiusOrder, Unit};
 use redis::{AsyncTypedCommands, Connection, Direction, TypedCommands};
 
-use super::{Node, PROTOCOLS};
+use super::{Node, PROTOCOLS, connect};
 
 /// Runs `body` with a blocking connection for each protocol.
 fn with_both(body: impl Fn(&mut Connection)) {
@@ -120,17 +120,15 @@ async fn a_blocked_client_receives_a_pushed_element() {
     let node = Node::start();
     for protocol in PROTOCOLS {
         let client = node.client(protocol).unwrap();
-        let patient = redis::AsyncConnectionConfig::new().set_response_timeout(None);
-        let waiting = client.get_multiplexed_async_connection_with_config(&patient);
-        let mut waiting = waiting.await.unwrap();
-        let mut other = client.get_multiplexed_async_connection().await.unwrap();
-        let (got, pushed) = tokio::join!(waiting.blpop("queue", 5.0), async {
+        let mut waiting = connect(&client).await;
+        let mut other = connect(&client).await;
+        let (got, pushed) = tokio::join!(waiting.blpop("queue", 50.0), async {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             other.rpush("queue", "a").await
         });
         assert_eq!(pushed.unwrap(), 1);
         assert_eq!(got.unwrap(), Some(["queue".to_owned(), "a".to_owned()]));
-        let moving = waiting.blmove("queue", "done", Direction::Left, Direction::Right, 5.0);
+        let moving = waiting.blmove("queue", "done", Direction::Left, Direction::Right, 50.0);
         let (got, pushed) = tokio::join!(moving, async {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             other.rpush("queue", "b").await
