@@ -112,6 +112,13 @@ impl Cluster {
     }
 }
 
+/// Prepares one node of a recorded cluster to run alone: the other members get ports on which nothing listens.
+pub(crate) fn isolate(launch: &Launch) {
+    let absent = (1..=NODES).map(|n| Launch::memory(Path::new(&format!("n{n}"))));
+    let launches: Vec<_> = std::iter::once(launch.clone()).chain(absent).collect();
+    move_members(&launch.data.join("cluster.bin"), &launches);
+}
+
 /// Gives the members in a saved cluster state this run's peer ports. Their recorded ports may be in use by now.
 fn move_members(file: &Path, launches: &[Launch]) {
     let Ok(bytes) = std::fs::read(file) else {

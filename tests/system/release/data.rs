@@ -116,12 +116,12 @@ redis.register_function('read', function(keys) return redis.call('GET', keys[1])
 
 const ADD_ONCE: &str = "XADD produced IDMP producer message * f v";
 
-const ARCHIVE: &str = "stored.tar.xz";
+pub(super) const ARCHIVE: &str = "stored.tar.xz";
 
 const PREFIXES: [&str; 3] = ["tree:", "both:", "log:"];
 
 #[test]
-#[ignore = "second tier: earlier releases"]
+#[ignore = "CI: stored data of the releases"]
 fn a_data_directory_of_each_release_opens_with_all_its_data() {
     require!(Program("tar"), Program("xz"));
     for release in releases() {
@@ -161,7 +161,7 @@ fn a_data_directory_of_each_release_opens_with_all_its_data() {
 }
 
 #[test]
-#[ignore = "second tier: earlier releases"]
+#[ignore = "CI: stored data of the releases"]
 fn a_backup_of_each_release_restores_all_its_data() {
     require!(Program("tar"), Program("xz"));
     for release in releases() {
@@ -250,7 +250,7 @@ fn create(wire: &mut Wire, prefix: &str) {
 }
 
 /// Runs one command per line, and returns each with its reply.
-fn execute(wire: &mut Wire, commands: &str, prefix: &str) -> Vec<String> {
+pub(super) fn execute(wire: &mut Wire, commands: &str, prefix: &str) -> Vec<String> {
     let commands = commands.replace('@', prefix);
     let with_reply = |command| format!("{command}: {}", ask(wire, command).join(" "));
     commands.lines().map(with_reply).collect()

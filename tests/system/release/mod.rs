@@ -8,6 +8,7 @@ mod cluster;
 mod data;
 mod field_expiry;
 mod interface;
+mod one_partition;
 mod partitions;
 mod pubsub;
 mod restarts;
@@ -24,7 +25,10 @@ use crate::common::needs::require;
 use crate::common::wire::Reply;
 
 /// The commit of the latest release.
-const RELEASE: &str = "23805758";
+const RELEASE: &str = "750ea82a";
+
+/// The commit of 0.4.0, which needs 64 partitions and does not number its published messages.
+const FOURTH_RELEASE: &str = "23805758";
 
 /// The commit of 0.3.0, which has no commit in one round.
 const THIRD_RELEASE: &str = "6f2b72b7";
@@ -35,24 +39,38 @@ const SECOND_RELEASE: &str = "cbf02725";
 /// The commit of 0.1.0, which has no capabilities.
 const FIRST_RELEASE: &str = "308fefee";
 
+/// Oldest first.
+const RELEASES: [&str; 5] = [
+    FIRST_RELEASE,
+    SECOND_RELEASE,
+    THIRD_RELEASE,
+    FOURTH_RELEASE,
+    RELEASE,
+];
+
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 #[test]
 fn every_release_is_recorded() {
-    let directory = Path::new(ROOT)
-        .join("tests/fixtures/releases")
-        .join(RELEASE);
-    if std::env::var_os("BLESS").is_some() && !directory.exists() {
-        fs::create_dir(&directory).unwrap();
-        let program = release_binary(RELEASE);
-        data::record(&program, &directory);
-        transactions::record(&program, &directory);
-        restarts::record(&program, &directory);
-        interface::record(&program, &directory);
+    let directory = fixtures().join(RELEASE);
+    if std::env::var_os("BLESS").is_some() {
+        fs::create_dir_all(&directory).unwrap();
+        // Recording takes minutes, so a second attempt keeps the files of the first.
+        let record = |file: &str, write: fn(&Path, &Path)| {
+            if !directory.join(file).exists() {
+                write(&release_binary(RELEASE), &directory);
+            }
+        };
+        record(data::ARCHIVE, data::record);
+        record(transactions::ARCHIVE, transactions::record);
+        record(one_partition::ARCHIVE, one_partition::record);
+        record("interface.txt", interface::record);
+        record(restarts::ARCHIVE, restarts::record);
     }
     for release in releases() {
         assert!(release.join("interface.txt").exists(), "{release:?}");
     }
+    assert_eq!(fs::read_dir(fixtures()).unwrap().count(), RELEASES.len());
 }
 
 #[test]
@@ -62,14 +80,19 @@ fn the_rust_api_of_each_release_is_still_offered() {
     run(Command::new(Path::new(ROOT).join(".ci/check-api")).arg(RELEASE));
 }
 
+fn fixtures() -> PathBuf {
+    Path::new(ROOT).join("tests/fixtures/releases")
+}
+
 /// The fixture directory of every release.
 fn releases() -> Vec<PathBuf> {
-    let entries = fs::read_dir(Path::new(ROOT).join("tests/fixtures/releases")).unwrap();
-    let all: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-    for commit in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, RELEASE] {
-        assert!(all.iter().any(|path| path.ends_with(commit)));
-    }
-    all
+    RELEASES.map(|commit| fixtures().join(commit)).into()
+}
+
+/// The fixture directories of the releases that followed this one.
+fn releases_after(commit: &str) -> Vec<PathBuf> {
+    let position = RELEASES.iter().position(|it| *it == commit).unwrap();
+    releases().split_off(position + 1)
 }
 
 fn release_binary(commit: &str) -> PathBuf {

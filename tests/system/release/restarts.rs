@@ -9,12 +9,12 @@ use serde_json::Value;
 
 use super::cluster::{Cluster, NODES, wait_until};
 use super::data::ask;
-use super::{FIRST_RELEASE, SECOND_RELEASE, admin, pack, releases, run, unpack};
+use super::{SECOND_RELEASE, admin, pack, releases_after, run, unpack};
 use crate::common::needs::require;
 use crate::common::server::binary;
 use crate::common::wire::Wire;
 
-const ARCHIVE: &str = "restarted.tar.xz";
+pub(super) const ARCHIVE: &str = "restarted.tar.xz";
 
 /// The hash tag gives all keys one seat.
 const PREFIXES: [&str; 3] = ["plain:{k}", "strong:{k}", "local:{k}"];
@@ -23,11 +23,12 @@ const PREFIXES: [&str; 3] = ["plain:{k}", "strong:{k}", "local:{k}"];
 const RESTARTS: usize = 30;
 
 #[test]
-#[ignore = "second tier: earlier releases"]
+#[ignore = "CI: stored data of the releases"]
 fn folded_counters_trimmed_clocks_and_policies_of_each_release_open_and_restore() {
     require!(Program("tar"), Program("xz"));
-    for release in releases() {
-        if release.ends_with(FIRST_RELEASE) || release.ends_with(SECOND_RELEASE) {
+    for release in releases_after(SECOND_RELEASE) {
+        // 0.5.0 has no such archive yet (docs/internals/backlog.md).
+        if release.ends_with("750ea82a") {
             continue;
         }
         let archive = release.join(ARCHIVE);

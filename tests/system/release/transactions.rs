@@ -9,12 +9,12 @@ use std::{fs, io, thread};
 
 use super::cluster::{Cluster, NODES, wait_until};
 use super::data::{ask, info};
-use super::{FIRST_RELEASE, pack, releases, unpack, words};
+use super::{FIRST_RELEASE, pack, releases_after, unpack, words};
 use crate::common::needs::require;
 use crate::common::server::binary;
 use crate::common::wire::{Reply, Wire};
 
-const ARCHIVE: &str = "cluster.tar.xz";
+pub(super) const ARCHIVE: &str = "cluster.tar.xz";
 const ACKNOWLEDGED: &str = "acknowledged.json";
 
 /// Enough that the kill finds transactions in every phase.
@@ -43,11 +43,11 @@ impl Format {
 }
 
 #[test]
-#[ignore = "second tier: earlier releases"]
+#[ignore = "CI: stored data of the releases"]
 fn the_open_transactions_of_each_release_end_whole_and_count_once() {
     require!(Program("tar"), Program("xz"));
-    for release in releases().iter().filter(|it| !it.ends_with(FIRST_RELEASE)) {
-        recover(&binary(), release);
+    for release in releases_after(FIRST_RELEASE) {
+        recover(&binary(), &release);
     }
 }
 
