@@ -389,7 +389,7 @@ def make_node(root):
 
 
 # --- Java and Go ----------------------------------------------------------------------------------
-# .ci/lint runs these steps at the lowest priority, so they have no time limit.
+# .ci/check runs these steps beside the Rust compiler, so they have no time limit.
 
 
 def require_programs(advice: str, *programs: str) -> None:

@@ -114,7 +114,7 @@ fn an_unreplicated_write_is_on_all_owners_before_ok() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn siblings_and_hints_are_settled_before_ok() {
     script(5, |cluster| async move {
         cluster.wait_ms(NOTICED_MS).await;
@@ -191,7 +191,7 @@ fn an_interrupted_transaction_is_resolved_before_ok() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_activation_outlives_each_node() {
     script(3, |cluster| async move {
         for victim in 0..3 {

@@ -21,7 +21,7 @@ async fn exec(cluster: &Cluster, node: u8, commands: &str) -> (String, u64) {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_partitions_of_a_pipeline_commit_apart_only_for_concurrent_ordinary_writes() {
     for (setting, both) in [
         ("CONFIG SET client.safe_writes all", 2),

@@ -97,7 +97,7 @@ fn no_request_gets_an_error_at_any_stage_of_a_cut_or_a_stall() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_lasting_cut_fails_health_checks_and_spares_operators_and_keys_that_need_one_node() {
     closing(async |cluster| {
         let mut subscriber = cluster.connect(0);

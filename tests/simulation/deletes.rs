@@ -77,7 +77,7 @@ fn add(key: &str, name: &str, count: usize) -> String {
 
 /// Regression: only the isolated node knew that its client had lowered W, so the others collected the tombstone.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_delete_outranks_an_earlier_write_of_an_isolated_client_with_w_1() {
     script(3, |cluster| async move {
         let mut client = cluster.connect(0);

@@ -31,7 +31,7 @@ fn flushall_is_relayed_to_other_owners() {
 
 /// The flush covers a member's writes as far as the others have heard from it, which includes all that had W = 2.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_flush_without_one_member_removes_exactly_the_earlier_writes() {
     for (is_killed, ahead_ms) in [(true, 5_000), (false, -5_000)] {
         script(3, move |cluster| async move {

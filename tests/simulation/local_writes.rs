@@ -139,7 +139,7 @@ fn every_zone_serves_through_a_cut_and_converges() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_commands_of_sessions_and_rate_limiters_stay_in_the_zone() {
     sites(TWO_BY_TWO, async |cluster| {
         assert_eq!(
@@ -212,7 +212,7 @@ fn the_commands_of_sessions_and_rate_limiters_stay_in_the_zone() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_write_in_any_zone_wakes_a_blocked_client() {
     sites(TWO_BY_TWO, async |cluster| {
         for (reader, writer) in [(0, 2), (2, 0), (1, 3), (3, 1), (0, 1), (2, 1)] {
@@ -282,7 +282,7 @@ fn is_atomic_across_a_restart(is_cut: bool) -> bool {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_zone_has_one_coordinator_across_a_restart() {
     assert!(is_atomic_across_a_restart(false));
     assert!(is_atomic_across_a_restart(true));
@@ -315,7 +315,7 @@ fn reads_own_writes_after_a_restart() -> bool {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_restarted_node_shows_the_writes_that_it_missed() {
     assert!(reads_own_writes_after_a_restart());
     plant(Some(Wrong::LocalReadsUseAnyOwner));
@@ -325,7 +325,7 @@ fn a_restarted_node_shows_the_writes_that_it_missed() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_stalled_zone_seat_reads_before_it_writes() {
     for (wrong, wanted) in [(None, "2"), (Some(Wrong::ZoneSeatReadsNobody), "1")] {
         plant(wrong);
@@ -379,7 +379,7 @@ fn counts_stay_exact_while_a_node_joins_the_zone() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_rate_limit_that_all_zones_count_adds_up_and_expires() {
     sites(THREE_ZONES, async |cluster| {
         let client = async |node: u8| {
@@ -429,7 +429,7 @@ fn a_rate_limit_that_all_zones_count_adds_up_and_expires() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_caching_client_sees_the_writes_of_every_zone() {
     sites(TWO_BY_TWO, async |cluster| {
         for node in 0..4 {
@@ -552,7 +552,7 @@ fn a_ttl_that_one_zone_extends_during_a_cut_keeps_the_collection() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_connection_chooses_local_writes_without_a_policy() {
     deployment(6, 3, |cluster| async move {
         separate(&cluster, (6, 3)).await;
@@ -586,7 +586,7 @@ fn a_connection_chooses_local_writes_without_a_policy() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_node_that_has_lost_its_data_serves_while_the_other_zone_is_away() {
     sites(TWO_BY_TWO, async |cluster| {
         cluster.part(&[0, 2]);
@@ -662,7 +662,7 @@ fn strong_and_local_keys_of_one_partition_keep_their_guarantees_through_a_cut() 
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_notification_reaches_every_reachable_zone_once() {
     const CHANNEL: &str = "__keyspace@0__:l:k";
     sites(TWO_BY_TWO, async |cluster| {

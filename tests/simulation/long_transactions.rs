@@ -56,7 +56,7 @@ impl Chase {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_long_transaction_keeps_its_locks_and_others_wait_without_errors() {
     script(5, |cluster| async move {
         let chase = Chase::new(cluster).await;
@@ -80,7 +80,7 @@ fn a_long_transaction_keeps_its_locks_and_others_wait_without_errors() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_timeout_of_the_client_ends_its_wait_for_a_long_transaction() {
     script(5, |cluster| async move {
         let chase = Chase::new(cluster).await;
@@ -97,7 +97,7 @@ fn a_timeout_of_the_client_ends_its_wait_for_a_long_transaction() {
 
 /// In a large cache some entry expires during every attempt, so a purge that restarted for it would never commit.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_expiry_of_a_key_that_a_transaction_deletes_does_not_restart_it() {
     script(5, |cluster| async move {
         let chase = Chase::new(cluster).await;

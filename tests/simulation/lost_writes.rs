@@ -336,7 +336,7 @@ fn a_write_through_an_owner_takes_one_round_trip_on_long_links() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn increments_on_the_majority_do_not_notice_a_heal() {
     deployment(3, 1, |cluster| async move {
         let key = set_up(&cluster, "cluster.repeat_writes safe", &[]).await;

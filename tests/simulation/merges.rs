@@ -67,7 +67,7 @@ async fn exec(cluster: &Cluster, node: u8, commands: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn every_node_reads_and_writes_the_merged_value() {
     script(NODES, |cluster| async move {
         diverge(&cluster, &["m:a", "m:b", "m:c", "m:d"], &["m:e"]).await;
@@ -113,7 +113,7 @@ fn every_node_reads_and_writes_the_merged_value() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_policy_outlives_restarts_and_a_missing_function_loses_nothing() {
     script(NODES, |cluster| async move {
         diverge(&cluster, &["m:a", "m:b", "m:c"], &[]).await;
@@ -158,7 +158,7 @@ fn conflicts_is_not_misled_by_an_owner_that_lags() {
 
 /// The client pauses in a BLPOP between its GET and its EXEC.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn watch_aborts_when_a_sibling_arrives_after_the_get() {
     for (heals, outcome, value) in [(false, "[OK]", "3"), (true, "(nil)", "21")] {
         script(NODES, move |cluster| async move {

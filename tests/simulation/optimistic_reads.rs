@@ -125,7 +125,7 @@ fn an_exec_and_a_script_on_many_keys_need_no_locks() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn strong_keys_are_read_optimistically_also_after_a_restart() {
     script(3, |cluster| async move {
         let keys = accounts(&cluster, true).await;
@@ -149,7 +149,7 @@ fn strong_keys_are_read_optimistically_also_after_a_restart() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_on_a_lagging_replica_sees_an_acknowledged_write() {
     for (bug, shown) in [(None, 1), (Some(Wrong::OptimisticReadIgnoresDigests), 0)] {
         plant(bug);
@@ -168,7 +168,7 @@ fn a_read_on_a_lagging_replica_sees_an_acknowledged_write() {
 
 /// The commit reaches one seat much later than the other.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_never_sees_half_of_a_slow_commit() {
     for bug in [None, Some(Wrong::OptimisticReadIgnoresLocks)] {
         plant(bug);
@@ -198,7 +198,7 @@ fn a_read_never_sees_half_of_a_slow_commit() {
 
 /// The counter is the length of the list. The reader lacks a push, and the list's seat answers only after the pop.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_push_and_a_pop_do_not_hide_from_a_read() {
     for bug in [None, Some(Wrong::OptimisticReadIgnoresRemovals)] {
         plant(bug);

@@ -127,7 +127,7 @@ fn nodes_that_are_equally_slow_keep_their_seats() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_node_that_is_short_of_cpu_gives_up_its_seats() {
     deployment(3, 1, |cluster| async move {
         let clients = load(&[0, 1], Pace::Every(20), 7_000);
@@ -255,7 +255,7 @@ fn packet_loss_delays_requests_and_fails_few() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn failover_takes_under_half_a_second() {
     const FAULT_MS: u64 = 500;
     for (is_paused, pace) in [

@@ -98,7 +98,7 @@ fn pairs_never_time_out_and_do_not_wait_under_one_hash_tag() {
 
 /// Regression: each round of retries loaded one key and paused, so most of the pipeline timed out.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_postponed_pipeline_of_cold_keys_finishes() {
     const KEYS: usize = 2_000;
     override_settings(Some(|config| config.storage.cache_bytes = 64 << 10));

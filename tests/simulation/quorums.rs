@@ -33,7 +33,7 @@ fn both_ends_of_a_cut_link_take_every_write_at_once() {
 /// A stalled node may have lost its seat without knowing. If it relied on its own copy, INCR would return a number
 /// twice, and pushes would be ordered before those that it missed.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_stalled_seat_reads_before_it_writes() {
     // The command arrives during or after the stall, and the connections may have been reset.
     for (is_waiting, is_reset) in [(true, false), (false, false), (true, true)] {
@@ -92,7 +92,7 @@ fn an_isolated_node_serves_reads_with_r_1() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_quorum_that_is_set_at_one_node_holds_at_all() {
     script(3, |cluster| async move {
         assert_eq!(cluster.ask(0, "CONFIG SET cluster.w 3").await, "OK");

@@ -22,7 +22,7 @@ async fn stale_key(cluster: &Cluster) -> String {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_pipeline_sees_an_acknowledged_write() {
     for (bug, shown) in [(None, "new"), (Some(Wrong::BatchIgnoresLeaves), "old")] {
         plant(bug);
@@ -37,7 +37,7 @@ fn a_pipeline_sees_an_acknowledged_write() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_that_falls_back_sees_no_later_write_of_its_pipeline() {
     script(3, |cluster| async move {
         let key = stale_key(&cluster).await;
@@ -50,7 +50,7 @@ fn a_read_that_falls_back_sees_no_later_write_of_its_pipeline() {
 
 /// KEYS reads a partition at one owner only if a second one has the same Merkle root.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_long_listing_has_the_keys_that_its_node_lacks() {
     for bug in [None, Some(Wrong::KeysIgnoresRoots)] {
         plant(bug);

@@ -132,7 +132,7 @@ fn after_many_restarts_counters_and_traffic_are_within_twice_their_size_after_10
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_memory_engine_collects_the_tombstones_of_killed_actors() {
     script_in_memory(3, |cluster| async move {
         cluster.wait_ms(10_000).await;

@@ -41,7 +41,7 @@ async fn fails_late_once(cluster: &Cluster, node: u8, key: &str, pipeline: &str,
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn requests_without_a_reachable_owner_wait_for_one_and_keep_their_order() {
     script(4, |cluster| async move {
         let key = set_up(&cluster, "no").await;
@@ -71,7 +71,7 @@ fn requests_without_a_reachable_owner_wait_for_one_and_keep_their_order() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_waits_for_the_one_node_that_its_quorum_lacks() {
     for sloppy in ["yes", "no"] {
         script(4, move |cluster| async move {
@@ -105,7 +105,7 @@ fn a_read_waits_for_the_one_node_that_its_quorum_lacks() {
 
 /// Regression: the owner's `NOQUORUM R=2` reached the client, although the other two owners could answer.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_leaves_an_owner_that_reaches_no_other() {
     script(4, |cluster| async move {
         let key = set_up(&cluster, "yes").await;

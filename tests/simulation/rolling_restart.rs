@@ -227,7 +227,7 @@ pub(super) fn simulate(seed: u64, bug: Option<Wrong>) -> Outcome {
 
 /// Node 1 hears late of the successor, so it sends one-phase commits to the old seat until the farewell.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_commit_that_a_stopping_seat_declines_runs_at_its_successor() {
     script(NODES, |cluster| async move {
         cluster.wait_ms(HANDOVER_MS).await;

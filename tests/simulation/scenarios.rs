@@ -32,7 +32,7 @@ pub(super) const HANDOVER_MS: u64 = 2_000;
 /// F1a: a context that covers one of a coordinator's versions supersedes only that one, even at an owner that has seen
 /// none.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn f1a_a_context_at_an_owner_that_lags() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -57,7 +57,7 @@ fn f1a_a_context_at_an_owner_that_lags() {
 /// F5: a write from a clock that is ten minutes ahead does not shadow later writes, even at an owner that missed it.
 /// Every peer frame carries a timestamp.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn f5_a_clock_ten_minutes_ahead() {
     for wrong in [None, Some(Wrong::TimesStayAtHome)] {
         plant(wrong);
@@ -82,7 +82,7 @@ fn f5_a_clock_ten_minutes_ahead() {
 /// The replica's acknowledgement of v2 reports both a hidden write and another seat, so the coordinator holds it for a
 /// moment. The restamp must then start at once, and not wait for unrelated traffic.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_held_acknowledgement_starts_its_restamp() {
     for phase_ms in [0, 400, 900] {
         script(3, move |cluster| async move {
@@ -101,7 +101,7 @@ fn a_held_acknowledgement_starts_its_restamp() {
 
 /// F5, where the clock comes back after the others have gone on.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_clock_that_is_ahead_returns_and_hides_nothing() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -121,7 +121,7 @@ fn a_clock_that_is_ahead_returns_and_hides_nothing() {
 
 /// The new seat has missed the last write. EXEC must not check the watched key against that copy alone.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn watch_holds_if_the_seat_dies_before_a_multi_node_exec() {
     script(3, |cluster| async move {
         let lock = key_of(&cluster, |owners| owners[0] == 0);
@@ -176,7 +176,7 @@ fn f7_a_flush_and_a_slow_clock_beyond_a_partition() {
 
 /// F8: a node with a failed log does not count towards W, so a write needs the third node.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn f8_a_failed_log_does_not_count() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -273,7 +273,7 @@ fn a_read_only_member_hands_off_its_partitions() {
 
 /// A paused write must not run after its client got an error, since it could overwrite acknowledged writes.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_paused_write_times_out_and_never_runs() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -313,7 +313,7 @@ fn a_write_that_comes_late_never_runs() {
 
 /// With R + W > N, a read at a lagging owner sees the write. The injected bug reads only locally, and misses it.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_at_an_owner_that_lags_sees_what_was_acknowledged() {
     for wrong in [None, Some(Wrong::ReadsAskNobody)] {
         plant(wrong);
@@ -330,7 +330,7 @@ fn a_read_at_an_owner_that_lags_sees_what_was_acknowledged() {
 
 /// G7: three nodes have no fallback. A returning node catches up from the missed lists, without read repair.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn g7_a_returning_node_catches_up_without_reads() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -366,7 +366,7 @@ fn merkle_trees_find_a_missed_write_without_a_hint() {
 
 /// A node with a wiped disk rebuilds without read repair, and reports the missing data until then.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_wiped_node_rebuilds_without_reads() {
     script(3, |cluster| async move {
         let keys: Vec<String> = (0..50).map(|number| format!("k{number}")).collect();
@@ -417,7 +417,7 @@ fn g8_a_hint_outlives_its_holder() {
 
 /// A coordinator that restarts from an old disk image does not supersede its own lost writes.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn an_old_copy_of_the_coordinators_disk() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -443,7 +443,7 @@ fn an_old_copy_of_the_coordinators_disk() {
 
 /// With `always`, acknowledged writes survive a power loss.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn an_acknowledged_write_survives_power_loss_on_all_nodes() {
     script(3, |cluster| async move {
         assert_eq!(cluster.ask(1, "SET k v").await, "OK");
@@ -649,7 +649,7 @@ async fn assert_prompt_reply(cluster: &Cluster, command: &str, wanted: &str) {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_watch_asks_for_all_its_keys_at_once() {
     script(3, |cluster| async move {
         let keys = sets_far_apart(&cluster).await;
@@ -658,7 +658,7 @@ fn a_watch_asks_for_all_its_keys_at_once() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn commands_on_copies_read_their_keys_together() {
     script(3, |cluster| async move {
         let keys = sets_far_apart(&cluster).await;
@@ -695,7 +695,7 @@ fn an_acknowledged_hint_survives_a_crash_of_its_holder() {
 
 /// The next owner has missed an increment, and coordinates another one before it has the seat.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn an_unseated_owner_reads_before_it_increments() {
     for (wrong, expected) in [(None, "2"), (Some(Wrong::UnseatedReadsNobody), "1")] {
         plant(wrong);

@@ -7,7 +7,7 @@ use super::scenarios::NOTICED_MS;
 const QUERY: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_node_that_is_cut_off_names_the_master_of_the_others_and_closes_connections() {
     for node in 0..3 {
         script(3, move |cluster| async move {

@@ -97,7 +97,7 @@ pub(super) fn check(history: &[Transaction], lists: &Lists) -> Result<(), String
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_checker_tells_serial_histories_from_anomalies() {
     let one = |id, appends: &[usize], reads: &[(usize, &[usize])], (began, ended)| Transaction {
         id,

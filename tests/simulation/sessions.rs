@@ -11,7 +11,7 @@ use super::scenarios::{NOTICED_MS, key_of};
 /// WATCH may see a write at the seat that other owners lack. If the next read missed it, EXEC would overwrite a value
 /// that the client never saw.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_after_watch_sees_the_watched_version() {
     script(5, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0 && owners.contains(&1));
@@ -37,7 +37,7 @@ fn a_read_after_watch_sees_the_watched_version() {
 
 /// A returning seat coordinates before it has the writes that it missed. They precede the WATCH, so they are no change.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn writes_that_a_returning_seat_missed_do_not_fail_a_watch() {
     script(3, |cluster| async move {
         let tag = key_of(&cluster, |owners| owners[0] == 0);
@@ -73,7 +73,7 @@ fn writes_that_a_returning_seat_missed_do_not_fail_a_watch() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_blocked_command_enters_the_slow_log_when_it_is_served() {
     for nodes in [1, 3] {
         script(nodes, |cluster| async move {
@@ -94,7 +94,7 @@ fn a_blocked_command_enters_the_slow_log_when_it_is_served() {
 
 /// Only calls that may write need W nodes.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn read_only_calls_of_write_commands_need_no_write_quorum() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -110,7 +110,7 @@ fn read_only_calls_of_write_commands_need_no_write_quorum() {
 
 /// One key's policy must not lower W for the other keys of an MSET.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_policy_lowers_w_for_its_own_keys_only() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -125,7 +125,7 @@ fn a_policy_lowers_w_for_its_own_keys_only() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn an_exec_without_keys_checks_the_watched_keys() {
     script(3, |cluster| async move {
         let [key, other] = [0, 1].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
@@ -188,7 +188,7 @@ fn consumers_take_turns(prepare: &'static str, push: &'static str, pop: &'static
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn consumers_of_a_stream_take_turns() {
     consumers_take_turns(
         "XGROUP CREATE <key> g $ MKSTREAM",
@@ -198,7 +198,7 @@ fn consumers_of_a_stream_take_turns() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn consumers_of_a_list_take_turns() {
     for pop in [
         "BLPOP <key> 0",
@@ -210,7 +210,7 @@ fn consumers_of_a_list_take_turns() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_burst_and_a_delete_reach_the_consumers_of_every_group() {
     script(3, |cluster| async move {
         let (cluster, mut consumers) = (Rc::new(cluster), Vec::new());

@@ -69,7 +69,7 @@ async fn write_and_wait(cluster: &Cluster, key: &str, arguments: &str) -> String
 
 /// A node that had restarted alone looked as good as its neighbour, and reported live sessions as expired.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_balancer_can_prefer_the_node_that_has_the_writes_of_its_site() {
     sites(4, FOUR_COPIES, async |cluster| {
         let fresh = || [1, 3].map(|node| cluster.is_fresh(node));
@@ -173,7 +173,7 @@ fn the_lag_keeps_its_age_and_size_through_a_cut_and_a_restart() {
 
 /// Such a write is in no missed list.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_write_that_was_in_flight_at_a_crash_counts_as_lag_until_it_arrives() {
     let without_comparisons: Settings = |config| config.repair.enabled = false;
     for settings in [FOUR_COPIES, without_comparisons] {
@@ -193,7 +193,7 @@ fn a_write_that_was_in_flight_at_a_crash_counts_as_lag_until_it_arrives() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn wait_counts_the_owners_that_have_the_write() {
     sites(4, FOUR_COPIES, async |cluster| {
         assert_eq!(write_and_wait(cluster, "l:a", "3 0").await, "3");
@@ -218,7 +218,7 @@ fn wait_counts_the_owners_that_have_the_write() {
 
 /// After its restart the coordinator has nothing left to send, although the write has reached no other site.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn wait_confirms_nothing_after_a_possible_coordinator_has_restarted() {
     sites(4, FOUR_COPIES, async |cluster| {
         cluster.part(&[1, 3]);
@@ -236,7 +236,7 @@ fn wait_confirms_nothing_after_a_possible_coordinator_has_restarted() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn wait_does_not_count_a_w_that_the_zone_cannot_have() {
     deployment(2, 2, |cluster| async move {
         assert_eq!(cluster.ask(0, "POLICY SET l: LWW WRITES LOCAL").await, "OK");
@@ -248,7 +248,7 @@ fn wait_does_not_count_a_w_that_the_zone_cannot_have() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_local_writes_of_one_connection_do_not_lower_the_wait_of_another() {
     deployment(3, 3, |cluster| async move {
         let local = ["QUORUM WRITES LOCAL", "SET a v", "WAIT 2 300"];
@@ -264,7 +264,7 @@ fn the_local_writes_of_one_connection_do_not_lower_the_wait_of_another() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_staged_zone_replaces_the_configured_one() {
     sites(2, FOUR_COPIES, async |cluster| {
         let name = field(cluster, 1, "RING STATUS", "node").await;
@@ -277,7 +277,7 @@ fn a_staged_zone_replaces_the_configured_one() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn del_removes_a_value_that_lost_to_a_concurrent_del() {
     sites(2, FOUR_COPIES, async |cluster| {
         assert_eq!(write_and_wait(cluster, "l:k", "1 0").await, "1");

@@ -5,7 +5,7 @@ use dynamo::sim::script;
 const SNAPSHOT: &str = "RING BACKUP SNAPSHOT";
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_snapshot_needs_fewer_than_w_nodes_down() {
     let (one_down, two_down) = script(5, |cluster| async move {
         cluster.kill(4);
@@ -22,7 +22,7 @@ fn a_snapshot_needs_fewer_than_w_nodes_down() {
 
 /// A node keeps at most 16 snapshots open, so the later ones succeed only if the earlier ones are released.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn abandoned_snapshots_are_released() {
     let replies = script(3, |cluster| async move {
         let mut replies = Vec::new();
@@ -43,7 +43,7 @@ fn abandoned_snapshots_are_released() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn writes_resume_if_the_coordinator_dies_during_the_pause() {
     let replies = script(3, |cluster| async move {
         let key = (0..100)

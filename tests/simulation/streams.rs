@@ -110,7 +110,7 @@ async fn partition(cluster: Cluster) -> Vec<&'static str> {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_rules_of_streams_hold_across_a_partition() {
     assert_eq!(script(5, partition), [""; 0]);
 }
@@ -135,7 +135,7 @@ fn each_rule_of_streams_catches_an_injected_bug() {
 
 /// The clock is simulated, so a wait of less than the five seconds between checks shows that the client was woken.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn blocked_readers_are_woken_on_every_node_and_outlast_the_seat() {
     script(5, |cluster| async move {
         let cluster = Rc::new(cluster);

@@ -49,7 +49,7 @@ fn replies_equal_those_of_ordinary_keys() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn expired_collections_and_fields_are_deleted() {
     script(3, |cluster| async move {
         activate(&cluster).await;
@@ -68,7 +68,7 @@ fn expired_collections_and_fields_are_deleted() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_single_node_keeps_a_strong_write_through_a_power_cut() {
     script(1, |cluster| async move {
         activate(&cluster).await;
@@ -82,7 +82,7 @@ fn a_single_node_keeps_a_strong_write_through_a_power_cut() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_connection_cannot_lower_the_quorums() {
     const OPTIONS: [&str; 5] = [
         "QUORUM R 1 W 1 DW 0",
@@ -131,7 +131,7 @@ fn a_connection_cannot_lower_the_quorums() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_blocked_client_of_a_replaced_seat_is_not_told_that_the_list_is_empty() {
     script(3, |cluster| async move {
         activate(&cluster).await;

@@ -39,7 +39,7 @@ fn catches<F: Future<Output = String> + 'static>(wrong: Wrong, scenario: fn(Clus
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_healthy_cluster_invalidates_each_write_once() {
     settled(|cluster| async move {
         let key = key(&cluster);
@@ -89,7 +89,7 @@ fn a_healthy_cluster_invalidates_each_write_once() {
 
 /// Regression: every replica reported it.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_healthy_cluster_invalidates_each_expiry_once() {
     settled(|cluster| async move {
         let key = key(&cluster);
@@ -108,7 +108,7 @@ fn a_healthy_cluster_invalidates_each_expiry_once() {
 
 /// The client reads from a replica with a slow clock after the seat has reported the expiry.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_replica_invalidates_what_it_has_shown_after_the_seats_expiry() {
     catches(Wrong::LaggingReplicaIsSilent, |cluster| async move {
         let key = key(&cluster);
@@ -123,7 +123,7 @@ fn a_replica_invalidates_what_it_has_shown_after_the_seats_expiry() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_cache_never_hides_its_own_write() {
     settled(|cluster| async move {
         let key = key(&cluster);
@@ -155,7 +155,7 @@ fn a_cache_never_hides_its_own_write() {
 
 /// The seat's notice arrives before its write reaches the replica from which the client reads again.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_lagging_replica_invalidates_what_it_has_shown() {
     catches(Wrong::LaggingReplicaIsSilent, |cluster| async move {
         let key = key(&cluster);
@@ -174,7 +174,7 @@ fn a_lagging_replica_invalidates_what_it_has_shown() {
 
 /// The reply to the read waits for a slow write in its pipeline, while the key changes.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn an_invalidation_does_not_overtake_the_reply_that_it_covers() {
     catches(Wrong::RedirectOvertakesReply, |cluster| async move {
         // If the slow node were the read's witness, the read would run again and see the new value.
@@ -200,7 +200,7 @@ fn an_invalidation_does_not_overtake_the_reply_that_it_covers() {
 
 /// The seat dies before the client's node has read its notice, and stays down.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_lost_notice_invalidates_everything() {
     catches(Wrong::FeedGapsAreIgnored, |cluster| async move {
         let key = key(&cluster);

@@ -531,7 +531,7 @@ fn the_checker_catches_a_bug_in_each_step() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn blocked_clients_are_served_in_arrival_order() {
     script(3, |cluster| async move {
         let [queue, near, far] = [1, 0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
@@ -566,7 +566,7 @@ fn blocked_clients_are_served_in_arrival_order() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_node_of_the_client_reports_each_command_once_with_its_wait() {
     script(3, |cluster| async move {
         let keys = [0, 1, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
@@ -626,7 +626,7 @@ fn the_node_of_the_client_reports_each_command_once_with_its_wait() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn safe_writes_leave_blocking_pops_to_their_own_setting() {
     script(3, |cluster| async move {
         // The founder keeps its seats for a moment.

@@ -31,7 +31,7 @@ async fn heal(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn writes_that_depend_on_the_value_are_refused_and_others_merge() {
     script(5, |cluster| async move {
         let (far, near) = separate(&cluster).await;
@@ -79,7 +79,7 @@ fn writes_that_depend_on_the_value_are_refused_and_others_merge() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn without_the_refusal_a_script_destroys_the_balance() {
     script(5, |cluster| async move {
         let (far, _) = separate(&cluster).await;
@@ -92,7 +92,7 @@ fn without_the_refusal_a_script_destroys_the_balance() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn available_reads_take_the_risk() {
     script(5, |cluster| async move {
         assert_eq!(
@@ -127,7 +127,7 @@ fn available_reads_take_the_risk() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_minority_that_starts_alone_replaces_nothing_and_is_not_ready() {
     script(5, |cluster| async move {
         let far = key_of(&cluster, |owners| owners.iter().all(|it| *it >= 2));
@@ -152,7 +152,7 @@ fn a_minority_that_starts_alone_replaces_nothing_and_is_not_ready() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn owners_that_have_lost_their_data_do_not_count() {
     script(3, |cluster| async move {
         last(&cluster, 0, "k", "QUORUM W 3; SET @ old").await;
@@ -171,7 +171,7 @@ fn owners_that_have_lost_their_data_do_not_count() {
 
 /// The seat wakes with a request waiting, and has missed a write in database 1.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn scripts_and_execs_read_other_owners_in_every_database() {
     for (request, expected) in [
         (

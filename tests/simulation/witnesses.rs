@@ -28,7 +28,7 @@ async fn write_at_seat_only(cluster: &Cluster, key: &str) {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn the_seat_asks_no_other_owner() {
     script(4, |cluster| async move {
         let key = stored_key(&cluster).await;
@@ -46,7 +46,7 @@ fn the_seat_asks_no_other_owner() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_value_that_was_read_survives_the_seat() {
     for (bug, survivor) in [(None, "new"), (Some(Wrong::WitnessIsIgnored), "old")] {
         plant(bug);
@@ -63,7 +63,7 @@ fn a_value_that_was_read_survives_the_seat() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_that_runs_again_sees_no_later_write_of_its_pipeline() {
     script(4, |cluster| async move {
         let key = stored_key(&cluster).await;
@@ -75,7 +75,7 @@ fn a_read_that_runs_again_sees_no_later_write_of_its_pipeline() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_does_not_wait_for_a_silent_witness() {
     script(4, |cluster| async move {
         let key = stored_key(&cluster).await;
@@ -92,7 +92,7 @@ fn a_read_does_not_wait_for_a_silent_witness() {
 
 /// Regression: the later write of another key kept MGET from running again, so it showed the older value.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_read_shows_no_older_state_than_an_earlier_one_that_ran_again() {
     script(4, |cluster| async move {
         let key = stored_key(&cluster).await;

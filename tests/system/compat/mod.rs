@@ -88,7 +88,7 @@ fn three_nodes_answer_random_commands_as_redis_does() {
 }
 
 /// Job queues and concurrent transactions on three nodes.
-/// `compat/run_cluster.py` runs every suite on one, three and five nodes, which takes too long for CI.
+/// `compat/run_cluster.py` runs every suite on one, three and five nodes, which takes too long.
 #[test]
 #[ignore = "second tier: outside programs"]
 fn applications_and_transactions_are_correct_on_clusters() {
