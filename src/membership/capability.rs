@@ -88,6 +88,8 @@ pub(crate) enum Capability {
     OptimisticReads = 45,
     /// Full replicas that accept a removal although it has the dot of a volatile mark.
     VolatileMarks = 48,
+    /// Flushes that run as transactions.
+    AtomicFlushes = 58,
 }
 
 impl Capability {
@@ -127,6 +129,7 @@ impl Capability {
         Self::MessageBacklog,
         Self::OptimisticReads,
         Self::VolatileMarks,
+        Self::AtomicFlushes,
     ];
 
     /// The name that operators see.
@@ -166,6 +169,7 @@ impl Capability {
             Self::MessageBacklog => "message-backlog",
             Self::OptimisticReads => "optimistic-reads",
             Self::VolatileMarks => "volatile-marks",
+            Self::AtomicFlushes => "atomic-flushes",
         }
     }
 

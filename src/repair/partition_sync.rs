@@ -4,6 +4,7 @@
 //! sends records as operations on the worker's link. It also answers other nodes' offers.
 
 mod compare;
+mod markers;
 mod pages;
 mod records;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::markers::ClaimMarkers;
 use self::pages::Page;
 pub(crate) use self::records::PageId;
 use super::activation::ActivationState;
@@ -68,6 +70,7 @@ pub(crate) struct RepairDriver {
     pub(super) activation: ActivationState,
     /// The syncs in progress for this node's rebuild.
     pub(super) rebuild_syncs: RefCell<BTreeSet<(PartitionId, NodeId)>>,
+    claim_markers: ClaimMarkers,
     /// The current page of each sync.
     pages: RefCell<BTreeMap<JobId, Page>>,
     peer_floors: RefCell<BTreeMap<JobId, PeerFloor>>,
@@ -90,6 +93,7 @@ impl RepairDriver {
             gc: GcState::default(),
             activation: ActivationState::default(),
             rebuild_syncs: RefCell::default(),
+            claim_markers: ClaimMarkers::default(),
             pages: RefCell::default(),
             peer_floors: RefCell::default(),
             unabridged: RefCell::default(),
@@ -139,6 +143,7 @@ impl RepairDriver {
         with: NodeId,
     ) {
         tracing::debug!(partitions = partitions.len(), %with, "syncing partitions for a seat claim");
+        self.claim_markers.promised(with);
         for partition in partitions.iter() {
             self.step(Input::Wanted {
                 with,
@@ -272,7 +277,10 @@ impl RepairDriver {
                         let floors = Floors::from([(partition, it.floor)]);
                         this.adopt_floors(&floors, it.lost).await;
                     }
-                    if !this.make_durable(purpose).await {
+                    if !this.make_durable(purpose).await
+                        || matches!(purpose, Purpose::Claim(_))
+                            && !this.claim_markers.fetch(&this.worker, with).await
+                    {
                         return;
                     }
                     this.done(partition, with, purpose);

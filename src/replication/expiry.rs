@@ -10,9 +10,10 @@ use super::data_plane::DataPlane;
 use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::events::{EXPIRED, KEY_MISS};
 use crate::node::keyspace::eviction::drop_overdue;
+use crate::node::keyspace::eviction::quorum::RemovalQuorum;
 use crate::node::keyspace::expiry::{Ended, Overdue};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::node::{Locked, WriteBatch};
+use crate::node::{Keyspace, Locked, WriteBatch};
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
@@ -44,6 +45,7 @@ impl DataPlane {
             let horizon = node.keyspace.floors.horizon.lock();
             (horizon.collection_grace_ms(now), horizon.keeps_fields())
         };
+        let quorum = RemovalQuorum::confirmed(&node);
         for one in overdue {
             let mut locked = Locked::new(&node.keyspace, one.database, now, write_batch);
             locked.lock_at(one.partition);
@@ -60,6 +62,9 @@ impl DataPlane {
                 if node.keyspace.eviction.is_on() && late <= now {
                     drop_overdue(&node.keyspace, write_batch, one);
                 }
+                continue;
+            }
+            if !has_quorum(&quorum, &node.keyspace, &one.key) {
                 continue;
             }
             locked.stage.fan_out(true);
@@ -85,6 +90,18 @@ impl DataPlane {
         let expired = &node.keyspace.sums.expired_keys;
         expired.fetch_add(ended, Ordering::Relaxed);
         ended + fields
+    }
+
+    /// Whether [`Self::end`] can remove one of these keys only after a round of pings.
+    pub(crate) fn needs_contact_for(&self, overdue: &[Overdue]) -> bool {
+        let (node, keyspace) = (&self.node, &self.node.keyspace);
+        let (alone, reachable) = (RemovalQuorum::alone(node), RemovalQuorum::reachable(node));
+        overdue.iter().any(|one| {
+            coordinates(&self.view, one.partition)
+                && !self.expires_by_transaction(&one.key)
+                && !alone.allows(keyspace, &one.key)
+                && reachable.allows(keyspace, &one.key)
+        })
     }
 
     /// Whether expiry need not wait for unreachable members. A single node has none. A cache may lose any key, and needs
@@ -147,6 +164,14 @@ impl DataPlane {
         }
         has_published
     }
+}
+
+/// A seat that has stalled or was just cut off may have a successor, which may have extended the TTL.
+fn has_quorum(quorum: &RemovalQuorum, keyspace: &Keyspace, key: &[u8]) -> bool {
+    if is_planted(Wrong::CopiesEndThemselves) || is_planted(Wrong::StrongExpiresInPlace) {
+        return true;
+    }
+    quorum.allows(keyspace, key)
 }
 
 /// Whether this node's copy of the partition has every acknowledged write.

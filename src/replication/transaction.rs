@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(crate) use self::confirmation::Confirmations;
+pub(crate) use self::steps::flush::MarkerHolder;
 use super::Consulted;
 use super::data_plane::DataPlane;
 use super::pipeline::fence::{Fence, Role};
@@ -31,6 +32,7 @@ use crate::node::{Locked, Node, Refusal, WriteBatch};
 use crate::protocol::codec;
 use crate::protocol::seat::{Epoch, Standing};
 use crate::protocol::transaction::effect::Effect;
+use crate::protocol::transaction::flush::Flush;
 use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Step, Terms, UNANSWERED};
 use crate::protocol::transaction::one_round::Proposal;
@@ -99,6 +101,8 @@ pub(crate) enum Wait {
     Lock,
     /// The end of a pause, or of back-pressure from the disk.
     Hold,
+    /// The distribution of a committed flush's marker. The driver then sets `marker_holders`.
+    Flush(Flush),
 }
 
 /// The state of one step at its seat, kept across attempts.
@@ -131,6 +135,8 @@ pub(crate) struct Participant {
     confirmation: strong::Confirmation,
     /// A one-phase commit from another node must begin by this time, because its client may get `NOQUORUM` afterwards.
     deadline_us: Option<u64>,
+    /// The nodes that have stored the marker of this transaction, if it is a flush.
+    pub(crate) marker_holders: Option<Arc<[MarkerHolder]>>,
 }
 
 /// The worker's state that a step borrows for one attempt.
@@ -161,6 +167,7 @@ impl Participant {
             releases: false,
             ticket: None,
             confirmation: strong::Confirmation::default(),
+            marker_holders: None,
         }
     }
 
@@ -209,7 +216,12 @@ impl Participant {
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
-            if proposes || matches!(self.step, Step::Lock { .. } | Step::LockAndPrepare { .. }) {
+            if proposes
+                || matches!(
+                    self.step,
+                    Step::Lock { .. } | Step::LockAndPrepare { .. } | Step::LockPartition
+                )
+            {
                 keys.lock_unless_stuck(self.partition)
                     .map_err(|_| Wait::Hold)?;
             } else {
@@ -280,9 +292,11 @@ impl Participant {
             return Some(Ok(Answer::retry(UNANSWERED)));
         }
         let refusal = match &self.step {
-            Step::Lock { .. } | Step::Validate { .. } | Step::Release | Step::Inquire { .. } => {
-                None
-            }
+            Step::Lock { .. }
+            | Step::LockPartition
+            | Step::Validate { .. }
+            | Step::Release
+            | Step::Inquire { .. } => None,
             Step::Record { proposal }
                 if self.written.may_commit() || proposal.writes.effects.is_empty() =>
             {
@@ -319,7 +333,7 @@ impl Participant {
                         .map(Answer::refused)
                 })
             }
-            Step::Decide { .. } | Step::Revoke { .. } => router
+            Step::Decide { .. } | Step::Revoke { .. } | Step::PrepareFlush { .. } => router
                 .refusal(self.partition, terms.w)
                 .map(|error| Answer::refused(&error)),
             Step::Resolve { .. } | Step::Forget | Step::Conclude { .. } | Step::Seal => None,
@@ -451,7 +465,10 @@ impl Participant {
                 .take()
                 .is_none_or(|it| it.holds(&routing, one.partition));
             inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
-            let writes = !matches!(one.step, Step::Lock { .. } | Step::Validate { .. });
+            let writes = !matches!(
+                one.step,
+                Step::Lock { .. } | Step::LockPartition | Step::Validate { .. }
+            );
             let has_written = writes && one.answer.as_ref().is_some_and(Answer::is_success);
             if !has_kept_tenure || has_written && !is_logged {
                 one.answer = Some(Answer::Unreplicated);

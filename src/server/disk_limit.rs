@@ -96,17 +96,22 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             usage,
             has_removed,
             has_progressed,
+            has_withheld,
         } = reclaimer.cycle(limit).await;
         let protected = (usage.protected as f64 * reclaimer.ratio.unwrap_or(1.0)) as u64;
         let obstacles = &node.stats.obstacles;
         obstacles.unevictable_bytes.store(protected, Relaxed);
         let can_free = limit.evicts
             && (has_removed || usage.evictable.bytes() > 0 || usage.dead > limit.percent(5));
-        state
-            .is_stuck
-            .store(!can_free || began_ms - admitted_ms > HOLD_MAX_MS, Relaxed);
+        // Keys without a quorum become evictable when nodes return, so the writes wait and the cycles go on.
+        let awaits_quorum = limit.evicts && has_withheld && !can_free;
+        if awaits_quorum {
+            admitted_ms = began_ms;
+        }
+        let is_stuck = !(can_free || awaits_quorum) || began_ms - admitted_ms > HOLD_MAX_MS;
+        state.is_stuck.store(is_stuck, Relaxed);
         durable.check_limit();
-        settled = (!can_free && !has_progressed).then_some(inputs);
+        settled = (!can_free && !awaits_quorum && !has_progressed).then_some(inputs);
         if !can_free || !has_progressed {
             let factor = if can_free { 1 } else { 4 };
             sleep(REST + Duration::from_millis(factor * (node.mono_ms() - began_ms))).await;
@@ -152,6 +157,8 @@ struct Cycle {
     /// It found an excess of keys or tombstones, and began to remove it.
     has_removed: bool,
     has_progressed: bool,
+    /// It has spared keys because this node lacks their quorums.
+    has_withheld: bool,
 }
 
 impl Reclaimer<'_> {
@@ -185,6 +192,7 @@ impl Reclaimer<'_> {
                 usage,
                 has_removed,
                 has_progressed: false,
+                has_withheld: remover.has_withheld.get(),
             };
         }
         let bytes = durable.tree_data_bytes();
@@ -206,6 +214,7 @@ impl Reclaimer<'_> {
             usage,
             has_removed,
             has_progressed: is_first || has_removed || bytes + least < before,
+            has_withheld: remover.has_withheld.get(),
         }
     }
 

@@ -45,6 +45,7 @@ pub(super) async fn evict(worker: Rc<Worker>) {
 async fn round(worker: &Worker) -> Option<bool> {
     let node = &worker.node;
     let nominees = with_evictor(worker, |mut it| it.nominate())??;
+    worker.renew_contact().await;
     let (mut calls, mut asked, mut verdicts) = (Calls::new(), Vec::new(), Vec::new());
     for (seat, keys) in nominees {
         if seat == NodeIndex::ME {
@@ -79,6 +80,7 @@ pub(super) async fn serve(worker: &Worker, from: NodeId, keys: &[Key]) -> Result
     if keys.iter().any(|key| key.database == Database::INTERNAL) {
         return Err(RpcError::Malformed);
     }
+    worker.renew_contact().await;
     let verdicts = with_evictor(worker, |mut it| it.serve(from, keys));
     // The removals leave before the answer, or the peer would nominate more keys for the same excess.
     worker.commit(worker.group()).await;

@@ -19,7 +19,7 @@ use crate::node::status::history::record_traffic;
 use crate::node::status::obstacles::measure_unevictable;
 use crate::node::status::policy_advice::PolicyAdvisor;
 use crate::node::transaction::LedgerScan;
-use crate::node::{Moment, Node, WriteBatch};
+use crate::node::{Moment, Node};
 use crate::protocol::transaction::Key;
 use crate::repair::gc::{PERIODS, period_ms};
 use crate::resp::OwnedArgv;
@@ -312,9 +312,9 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     let (mut reaps, mut forgets) = (!node.is_paused(), looks && has_room());
     let mut looked = 0;
     for _ in 0..PIECES_MAX {
+        reaps = reaps && reap(worker, now).await >= BUDGET;
         let grows = {
             let write_batch = &mut *worker.write_batch.borrow_mut();
-            reaps = reaps && reap(worker, write_batch, now) >= BUDGET;
             if forgets {
                 looked = forget(&node.keyspace, write_batch, now, BUDGET);
                 forgets = looked >= BUDGET;
@@ -346,16 +346,27 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
 }
 
 /// Removes one chunk of expired keys, and returns how many items it handled.
-fn reap(worker: &Worker, write_batch: &mut WriteBatch, now: WallMs) -> usize {
+async fn reap(worker: &Worker, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
     let mut overdue = Vec::new();
     if keyspace.tracking.is_on() {
         // The routing table decides which replica reports an expiry.
-        worker.plane.borrow_mut().refresh(write_batch);
+        drop(worker.refreshed());
     }
-    let reaped = reap_due(keyspace, write_batch, now, BUDGET, &mut overdue);
+    let reaped = reap_due(
+        keyspace,
+        &mut worker.write_batch.borrow_mut(),
+        now,
+        BUDGET,
+        &mut overdue,
+    );
     let mut ended = 0;
     if !overdue.is_empty() {
+        let needs_contact = worker.refreshed().needs_contact_for(&overdue);
+        if needs_contact {
+            worker.renew_contact().await;
+        }
+        let write_batch = &mut *worker.write_batch.borrow_mut();
         // Routing table 0 describes a single node even if the node belongs to a cluster.
         let routing = worker.node.routing();
         let all_there = routing.alone && routing.number > 0
@@ -428,20 +439,24 @@ mod tests {
     #[test]
     fn a_single_node_expires_a_collection_without_a_grace_period() {
         let worker = Worker::alone();
-        let (node, write_batch) = (&worker.node, &mut *worker.write_batch.borrow_mut());
+        let (node, mut write_batch) = (&worker.node, worker.write_batch.borrow_mut());
         let then = WallMs(node.clock.wall().0 - 2_000);
         let mut routing = RoutingTable::clone(&node.routing());
         routing.number += 1;
         node.view.store(Arc::new(routing));
-        let mut locked = Locked::new(&node.keyspace, Database(0), then, write_batch);
+        let mut locked = Locked::new(&node.keyspace, Database(0), then, &mut write_batch);
         locked.lock_one(b"s");
         let set = locked.change(b"s", crate::record::Kind::Set);
         set.expect("a set").add(b"m");
         let ends = locked.set_expiry(b"s", Some(WallMs(then.0 + 1_000)));
         assert_eq!(ends, Ok(true));
         drop(locked);
+        drop(write_batch);
         assert_eq!(node.keyspace.count(Database(0)), 1);
-        reap(&worker, write_batch, node.clock.wall());
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        runtime
+            .expect("a runtime")
+            .block_on(reap(&worker, node.clock.wall()));
         assert_eq!(node.keyspace.count(Database(0)), 0);
     }
 
@@ -465,7 +480,7 @@ mod tests {
                 .expect("the machine runs for longer"),
         };
         let mut before = calm(routing.number);
-        let mut write_batch = WriteBatch::unlogged();
+        let mut write_batch = crate::node::WriteBatch::unlogged();
         let mut locked = Locked::new(
             &node.keyspace,
             Database(0),

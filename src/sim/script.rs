@@ -256,7 +256,12 @@ impl Connection {
         };
         let words = |command: &&str| command.split(' ').map(word).collect();
         let requests: Vec<Vec<String>> = commands.iter().map(words).collect();
-        match self.0.ask(&requests).await {
+        self.ask_words(&requests).await
+    }
+
+    /// Like [`Self::ask_all`], for words that may contain spaces.
+    pub async fn ask_words(&mut self, requests: &[Vec<String>]) -> Vec<String> {
+        match self.0.ask(requests).await {
             Ok(replies) => replies.iter().map(shown).collect(),
             Err(silence) => vec![format!("{silence:?}")],
         }

@@ -11,6 +11,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod durable_acks;
+mod flushes;
 pub(crate) mod inbox;
 pub(crate) mod large_records;
 pub(crate) mod lookahead;

@@ -6,12 +6,15 @@ use std::time::{Duration, Instant};
 use super::Worker;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::PendingReplies;
-use crate::replication::rpc::{Call, Response, RpcError, decode_reply};
+use crate::replication::rpc::{Call, Ping, Response, RpcError, decode_reply};
 use crate::types::NodeId;
 
 /// An internal request fails after this time. It is long because a peer may have to read a page from disk. A broken
 /// link is detected sooner.
 pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A peer that needs longer for a ping, apart from the round trip, counts as unreachable.
+const PING_TIMEOUT_MS: u64 = 250;
 
 /// Calls that are in flight together.
 pub(crate) struct Calls<R> {
@@ -63,6 +66,34 @@ impl Worker {
         calls.send(self, to.ok_or(RpcError::Unreachable)?, call);
         let deadline = self.node.clock.now() + RPC_TIMEOUT;
         calls.replies(self, deadline).await.remove(0)
+    }
+
+    /// The peers that answer now. Unlike the failure detector, this notices a cut that has only just begun.
+    pub(crate) async fn ping_peers(&self) -> Vec<NodeIndex> {
+        let mut peers = self.refreshed().members().up;
+        peers.retain(|to| *to != NodeIndex::ME);
+        let (call, mut calls) = (Ping::call(&()), Calls::new());
+        for to in &peers {
+            calls.send(self, *to, &call);
+        }
+        let timeout = Duration::from_millis(PING_TIMEOUT_MS + self.node.routing().round_trip_ms());
+        let deadline = self.node.clock.now() + timeout;
+        let replies = calls.replies(self, deadline).await;
+        // After a stall of this node, the answers are old.
+        let is_fresh = self.node.clock.now() < deadline + timeout / 2;
+        let answered = peers.into_iter().zip(replies);
+        answered
+            .filter(|(_, reply)| is_fresh && matches!(reply, Ok(()) | Err(RpcError::Refused(_))))
+            .map(|(peer, _)| peer)
+            .collect()
+    }
+
+    /// Pings the peers for the quorum of eviction and expiry, unless that has just been done.
+    pub(crate) async fn renew_contact(&self) {
+        if self.node.needs_contact() {
+            let peers = self.ping_peers().await;
+            self.node.note_contact(peers);
+        }
     }
 
     /// Like [`Self::call`], but also tries a connected peer that is marked down. After repeated failures, that mark

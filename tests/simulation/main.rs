@@ -30,6 +30,7 @@ mod long_strings;
 mod long_transactions;
 mod lost_writes;
 mod merges;
+mod no_quorum;
 mod one_node_fails;
 mod one_partition;
 mod optimistic_reads;

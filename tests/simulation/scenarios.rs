@@ -162,14 +162,16 @@ fn f7_a_flush_and_a_slow_clock_beyond_a_partition() {
         cluster.set_clock(4, -30_000);
         cluster.part(&[3, 4]);
         cluster.wait_ms(NOTICED_MS).await;
-        let flushed = cluster.ask(0, "FLUSHALL").await;
+        // Some partitions have only one owner on this side.
+        let flushed = cluster.ask_all(0, &["QUORUM R 1", "FLUSHALL"]).await;
+        assert_eq!(flushed, ["OK"; 2]);
         cluster.wait_ms(1_000).await;
         assert_eq!(cluster.ask(3, &format!("SET {key} new")).await, "OK");
         cluster.heal();
         cluster.wait_ms(15_000).await;
         for node in 0..5 {
             let (values, _) = cluster.versions(node, &key, false).await;
-            assert_eq!(values, ["new"], "node {node} after FLUSHALL {flushed}");
+            assert_eq!(values, ["new"], "node {node}");
         }
     });
 }

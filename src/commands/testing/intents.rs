@@ -69,6 +69,7 @@ impl Intents {
                 needs_seat: true,
                 effects: Vec::new(),
                 deltas: Some(deltas.clone()),
+                flush: None,
             };
             let field = Field::Intent { id: self.id };
             Ledger::new(&mut keys, *at).put(field, &intent).unwrap();

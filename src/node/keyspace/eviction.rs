@@ -6,6 +6,7 @@
 
 mod marks;
 pub(super) mod pins;
+pub(crate) mod quorum;
 pub(crate) mod replicated;
 pub(crate) mod tombstones;
 pub(crate) mod unevictable;
@@ -28,6 +29,7 @@ use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Slot, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
+use replicated::Withheld;
 use victims::{EvictionPolicy, idleness};
 
 /// Keys looked at for each one evicted: Redis's `maxmemory-samples`.
@@ -185,17 +187,21 @@ fn evict_one(
     sampler: &mut Sampler,
     reach: Reach,
 ) -> bool {
-    Search::anywhere(keyspace, sampler, reach).is_some_and(|chosen| {
-        let key = (chosen.database, chosen.token, &*chosen.key);
-        let partition = keyspace.lock_unless_busy(chosen.id);
-        partition.is_ok_and(|mut partition| drop_key(keyspace, &mut partition, write_batch, key))
-    })
+    Search::new(keyspace, reach)
+        .anywhere(sampler)
+        .is_some_and(|chosen| {
+            let key = (chosen.database, chosen.token, &*chosen.key);
+            let partition = keyspace.lock_unless_busy(chosen.id);
+            partition
+                .is_ok_and(|mut partition| drop_key(keyspace, &mut partition, write_batch, key))
+        })
 }
 
 /// The search for one victim.
 struct Search<'k> {
     keyspace: &'k Keyspace,
     reach: Reach,
+    withheld: Option<Withheld>,
     best: Option<Candidate>,
 }
 
@@ -204,25 +210,26 @@ impl<'k> Search<'k> {
         Self {
             keyspace,
             reach,
+            withheld: None,
             best: None,
         }
     }
 
     /// Finds a victim in any partition.
-    fn anywhere(keyspace: &'k Keyspace, sampler: &mut Sampler, reach: Reach) -> Option<Candidate> {
-        let mut search = Self::new(keyspace, reach);
-        match reach {
+    fn anywhere(mut self, sampler: &mut Sampler) -> Option<Candidate> {
+        let keyspace = self.keyspace;
+        match self.reach {
             Reach::Everywhere => keyspace
                 .partition_ids()
-                .for_each(|id| search.sample(id, sampler)),
+                .for_each(|id| self.sample(id, sampler)),
             Reach::Somewhere => {
                 for _ in 0..SAMPLED_PARTITIONS {
                     let id = sampler.below(usize::from(keyspace.partition_count()));
-                    search.sample(PartitionId(id as u16), sampler);
+                    self.sample(PartitionId(id as u16), sampler);
                 }
             }
         }
-        search.best
+        self.best
     }
 
     /// Samples keys of a partition, and keeps the best candidate. Skips the keys of prepared transactions.
@@ -239,6 +246,10 @@ impl<'k> Search<'k> {
                 let token = slot.token;
                 if !prepared.contains(&LockId { database, token })
                     && self.best.as_ref().is_none_or(|best| idle > best.idle)
+                    && !self
+                        .withheld
+                        .as_ref()
+                        .is_some_and(|it| it.contains(self.keyspace, id, slot.entry.key()))
                 {
                     self.best = Some(Candidate::of(idle, (id, database), space, slot));
                 }

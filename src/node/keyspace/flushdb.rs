@@ -1,8 +1,9 @@
 //! FLUSHDB and FLUSHALL in a cluster.
 //!
 //! Each database has a *marker*, which is a version vector. Dots at or below it are dead wherever they turn up: in
-//! memory, on disk, in a late operation or on a returning replica. A marker takes two rounds. Each member first reports
-//! its latest timestamps, and then all members receive the joined vector.
+//! memory, on disk, in a late operation or on a returning replica. Each member first reports its latest
+//! timestamps, and then all members receive the joined vector. A transaction keeps commands out in between
+//! (`docs/internals/flushes.md`).
 //!
 //! Invariants: a marker only grows. It never changes whether a dot above it is live or removed.
 
@@ -18,7 +19,8 @@ use super::partition::Space;
 use super::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Happened};
 use crate::node::storage::wal::commit::LOG_FAILED;
-use crate::node::{Locked, Node};
+use crate::node::{Locked, Node, Policies};
+use crate::protocol::transaction::flush::{Bounds, Flush};
 use crate::record::{self, Collection, Record};
 use crate::store::table::{Slot, entry};
 use crate::types::planted::{Wrong, is_planted};
@@ -62,6 +64,40 @@ pub fn joined(said: &[Fixed]) -> Marker {
     marker.into_iter().collect()
 }
 
+/// The marker of a flush that has locked all partitions. With strong keys, the members are a majority of the owners.
+///
+/// An unreachable member's writes count up to the last that was received from it. Its later ones are concurrent with
+/// the flush and survive. But no write of a strong key may survive, so such keys widen the marker.
+pub(crate) fn marker_of(all: &[Bounds], policies: &Policies) -> Marker {
+    let fixed = all.iter().map(|it| Fixed {
+        named: it.named.clone(),
+        others: it.others.clone(),
+    });
+    let mut marker = joined(&fixed.collect::<Vec<_>>());
+    if policies.is_strong(b"") && policies.iter().all(|(_, it)| it.strong) {
+        // No node can write without a majority, which gives it a later time.
+        let last = marker.iter().map(|(_, at)| *at).max().unwrap_or_default();
+        marker.iter_mut().for_each(|(_, at)| *at = last);
+    } else if policies.has_strong() {
+        // A member that has restarted may be the only one with a write, and no longer knows its time.
+        for (actor, at) in &mut marker {
+            let unheard = all
+                .iter()
+                .filter(|it| it.others.iter().any(|(other, _)| other == actor));
+            *at = unheard.map(|it| it.began).fold(*at, Hlc::max);
+        }
+    }
+    marker
+}
+
+impl Flush {
+    /// The marker of each database.
+    pub(crate) fn markers(&self) -> Vec<(Database, Marker)> {
+        let all = self.databases.iter();
+        all.map(|it| (*it, self.marker.clone())).collect()
+    }
+}
+
 /// The number of surviving keys per partition and database.
 type Left = Vec<(PartitionId, Database, u64)>;
 
@@ -89,6 +125,16 @@ impl Node {
             .filter(|actor| named.iter().all(|(known, _)| known != *actor));
         let others = others.map(|actor| (*actor, last)).collect();
         Fixed { named, others }
+    }
+
+    /// Like [`Self::fix`], for a flush that runs as a transaction.
+    pub(crate) fn flush_bounds(&self, locked: &mut Locked<'_>) -> Bounds {
+        let Fixed { named, others } = self.fix(locked);
+        Bounds {
+            named,
+            others,
+            began: self.keyspace.began,
+        }
     }
 
     /// The second round: persists the markers and deletes all that they cover. The error is the client's reply.

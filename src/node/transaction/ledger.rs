@@ -176,6 +176,8 @@ impl<'p> LedgerView<'p> {
                 }
             }
         }
+        // A flush needs no key to stay.
+        locks.remove(&LockId::PARTITION);
         Ok(locks)
     }
 

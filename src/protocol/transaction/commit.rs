@@ -6,6 +6,7 @@
 //!   one written partition     Validate the others, then Commit
 //!   a pop at another node     Validate the others, Pop, Revoke if that is not acknowledged, Forget
 //!   several                   Prepare them and Validate the others, Decide at the home, Resolve all, Forget
+//!   a flush                   the same, in all partitions
 //! ```
 //!
 //! A Commit that gets no answer has an unknown outcome. So if other partitions need a round anyway, a single remote
@@ -22,9 +23,10 @@ use std::collections::BTreeMap;
 
 use super::Verdict;
 use super::effect::Effect;
+use super::flush::Flush;
 use super::ledger::{Decision, Participants};
 use super::message::{
-    Answer, Answers, CONTENDED, Guesses, Reads, Replies, Step, Steps, UNANSWERED, Writes,
+    Answer, Answers, CONTENDED, Guesses, Reads, Replies, Step, Steps, Terms, UNANSWERED, Writes,
 };
 use crate::types::planted::{Wrong, inject};
 use crate::types::{PartitionId, WallMs};
@@ -189,6 +191,34 @@ impl Commit {
             Next::Send(steps)
         };
         (commit, next)
+    }
+
+    /// Begins the commit of a flush that has locked all `count` partitions.
+    pub(crate) fn begin_flush(
+        flush: &Flush,
+        terms: &Terms,
+        home: PartitionId,
+        count: u16,
+    ) -> (Self, Next) {
+        let participants = Participants {
+            home,
+            all: Vec::new(),
+            is_sloppy: terms.is_sloppy,
+            is_strong: terms.is_strong,
+        };
+        let commit = Self {
+            phase: Phase::Prepare,
+            participants: Participants {
+                all: participants.among(count),
+                ..participants
+            },
+            decision_suffices: terms.is_strong,
+        };
+        let steps = commit.to_all(&Step::PrepareFlush {
+            flush: flush.clone(),
+            participants,
+        });
+        (commit, Next::Send(steps))
     }
 
     /// Is the executor asking for the decision? An answer counts only within half of

@@ -51,7 +51,7 @@ impl Wire for Write {
 }
 
 /// All that a transaction writes in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Deltas {
     /// The ID of each actor index in the writes. The indexes are those of the preparing node.
     pub(crate) actors: Vec<(u64, Actor)>,

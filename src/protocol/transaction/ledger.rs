@@ -6,15 +6,17 @@
 //!   field    tag: 0 intent, 1 decision | transaction ID | for a decision: the seat's epoch
 //!   value    version 1 | Decision, or Intent with effects
 //!            version 2 | Intent without effects | Deltas
+//!            version 3 | Intent without effects | empty Deltas | Flush
 //! ```
 //!
 //! [`one_round`](super::one_round) adds terms and commit records. Tag 4 is the saved base of a patch.
 //!
-//! Frozen by `transaction_v1.hex`, `intent_v2.hex` and `saved_base_v1.hex` in `tests/fixtures`.
+//! Frozen by `transaction_v1.hex`, `intent_v2.hex`, `intent_v3.hex` and `saved_base_v1.hex` in `tests/fixtures`.
 
 use super::codec::{self, Malformed, Wire, wire_enum, wire_struct};
 use super::deltas::Deltas;
 use super::effect::{Effect, Text};
+use super::flush::Flush;
 use super::locks::Scope;
 use super::one_round::CommitRecord;
 use super::{LockId, TransactionId, Verdict};
@@ -94,6 +96,7 @@ wire_enum!(Field {
 pub(crate) struct Participants {
     /// The partition whose ledger holds the decision.
     pub(crate) home: PartitionId,
+    /// Empty for a flush, which writes in every partition. A list in each intent would take quadratic space.
     pub(crate) all: Vec<PartitionId>,
     /// See [`Terms::is_sloppy`](super::message::Terms::is_sloppy).
     pub(crate) is_sloppy: bool,
@@ -101,6 +104,16 @@ pub(crate) struct Participants {
 }
 
 wire_struct!(Participants { home, all } with mode);
+
+impl Participants {
+    /// The written partitions, in a cluster of `count`.
+    pub(crate) fn among(&self, count: u16) -> Vec<PartitionId> {
+        if self.all.is_empty() {
+            return (0..count).map(PartitionId).collect();
+        }
+        self.all.clone()
+    }
+}
 
 /// In an intent of version 1: an effect, and the state of its key when it was prepared.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,13 +149,15 @@ pub(crate) struct Intent {
     pub(crate) effects: Vec<Prepared>,
     /// The writes in version 2, which needs the capability `delta-intents`.
     pub(crate) deltas: Option<Deltas>,
+    /// The flush in version 3, which needs the capability `atomic-flushes`.
+    pub(crate) flush: Option<Flush>,
 }
 
 impl Wire for Intent {
-    const LATEST: u8 = 2;
+    const LATEST: u8 = 3;
 
     fn version(&self) -> u8 {
-        1 + u8::from(self.deltas.is_some())
+        1 + u8::from(self.deltas.is_some()) + u8::from(self.flush.is_some())
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -155,6 +170,10 @@ impl Wire for Intent {
         self.effects.put(out);
         if let Some(deltas) = &self.deltas {
             deltas.put(out);
+        }
+        if let Some(flush) = &self.flush {
+            debug_assert!(self.deltas.is_some(), "a flush follows the deltas");
+            flush.put(out);
         }
     }
 
@@ -169,6 +188,9 @@ impl Wire for Intent {
             effects: Wire::take(reader)?,
             deltas: (!reader.is_empty())
                 .then(|| Deltas::take(reader))
+                .transpose()?,
+            flush: (!reader.is_empty())
+                .then(|| Flush::take(reader))
                 .transpose()?,
         })
     }

@@ -26,19 +26,27 @@ pub(crate) enum Scope {
 }
 
 impl Scope {
+    /// Whether it conflicts with a lock.
     pub(crate) fn contains(&self, lock: &LockId) -> bool {
         match self {
-            Self::Keys(keys) => keys.contains(lock),
+            Self::Keys(keys) if *lock == LockId::PARTITION => !keys.is_empty(),
+            Self::Keys(keys) => keys.contains(lock) || keys.contains(&LockId::PARTITION),
             Self::Partition => true,
         }
     }
 
     fn overlaps(&self, other: &BTreeSet<LockId>) -> bool {
         match self {
-            Self::Keys(keys) => !keys.is_disjoint(other),
+            Self::Keys(keys) => conflict(keys, other),
             Self::Partition => true,
         }
     }
+}
+
+fn conflict(one: &BTreeSet<LockId>, other: &BTreeSet<LockId>) -> bool {
+    !one.is_disjoint(other)
+        || one.contains(&LockId::PARTITION) && !other.is_empty()
+        || other.contains(&LockId::PARTITION) && !one.is_empty()
 }
 
 #[derive(Debug)]
@@ -130,7 +138,7 @@ impl<W: Clone> LockTable<W> {
         let is_contended = self
             .holders
             .iter()
-            .any(|holder| !holder.keys.is_disjoint(&new));
+            .any(|holder| conflict(&holder.keys, &new));
         if must_yield || is_contended {
             let is_free = self.wait(owner, &Scope::Keys(new.clone()), wake, now);
             if must_yield || !is_free {
@@ -138,7 +146,7 @@ impl<W: Clone> LockTable<W> {
             }
         }
         debug_assert!(
-            self.holders.iter().all(|it| it.keys.is_disjoint(&new)),
+            self.holders.iter().all(|it| !conflict(&it.keys, &new)),
             "a lock has one holder"
         );
         self.waiters.retain(|waiter| waiter.owner != owner);

@@ -4,6 +4,7 @@
 
 use super::codec::{wire_enum, wire_struct};
 use super::effect::{Effect, Pieces, Text};
+use super::flush::Flush;
 use super::ledger::{Decision, Participants};
 use super::one_round::Proposal;
 use super::{Branch, Key, Owner, TransactionId, Verdict};
@@ -290,6 +291,13 @@ pub(crate) enum Step {
         writes: Writes,
         participants: Participants,
     },
+    /// Lock all keys of the partition. This step and the next need the capability `atomic-flushes`.
+    LockPartition,
+    /// Check that lock, and store the intent of a flush.
+    PrepareFlush {
+        flush: Flush,
+        participants: Participants,
+    },
 }
 
 wire_enum!(Step {
@@ -308,6 +316,8 @@ wire_enum!(Step {
     30 => Record { proposal },
     31 => Inquire { epoch },
     32 => LockAndPrepare { guesses, writes, participants },
+    40 => LockPartition {},
+    41 => PrepareFlush { flush, participants },
 });
 
 /// The replies of replayed commands, by their numbers.

@@ -13,12 +13,13 @@
 //! | `commit` | the executor's side of the commit |
 //! | `one_round` | the commit of a transaction in one partition |
 //! | `recovery` | what a seat does with intents and decisions that an executor has left behind |
-//! | `effect`, `ledger`, `message` | the data that is stored and sent |
+//! | `effect`, `flush`, `ledger`, `message` | the data that is stored and sent |
 
 pub(crate) mod batches;
 pub(crate) mod commit;
 pub(crate) mod deltas;
 pub(crate) mod effect;
+pub(crate) mod flush;
 pub(crate) mod lease;
 pub(crate) mod ledger;
 pub(crate) mod locks;
@@ -84,6 +85,14 @@ impl Key {
 pub(crate) struct LockId {
     pub(crate) database: Database,
     pub(crate) token: Token,
+}
+
+impl LockId {
+    /// The lock of a flush, which conflicts with every lock of its partition. No client can name a key of its database.
+    pub(crate) const PARTITION: Self = Self {
+        database: Database::INTERNAL,
+        token: Token(0),
+    };
 }
 
 /// How a transaction ends.

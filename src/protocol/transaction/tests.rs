@@ -660,6 +660,7 @@ fn the_encoding_is_frozen() {
             history: bytes,
         }],
         deltas: None,
+        flush: None,
     };
     let encoded = [
         encode(&request()),
@@ -704,6 +705,7 @@ fn an_intent_with_deltas_keeps_its_encoding() {
             writes: vec![write(true), write(false)],
             replies: vec![(1, [5].into())],
         }),
+        flush: None,
     };
     let mut encoded = encode(&intent);
     assert_eq!(
@@ -725,6 +727,52 @@ fn an_intent_with_deltas_keeps_its_encoding() {
         encoded[0] = version;
         assert!(decode::<Intent>(&encoded).is_err(), "{version}");
     }
+}
+
+#[test]
+fn the_intent_of_a_flush_keeps_its_encoding() {
+    let intent = Intent {
+        locks: vec![LockId::PARTITION],
+        participants: Participants {
+            home: PartitionId(2),
+            all: Vec::new(),
+            is_sloppy: false,
+            is_strong: true,
+        },
+        now: WallMs(100),
+        actor: Actor(6),
+        hlc: Hlc(77),
+        needs_seat: true,
+        effects: Vec::new(),
+        deltas: Some(Deltas::default()),
+        flush: Some(super::flush::Flush {
+            databases: vec![Database(0), Database(3)],
+            marker: vec![(Actor(6), Hlc(70))],
+        }),
+    };
+    let encoded = encode(&intent);
+    let frozen = include_str!("../../../tests/fixtures/intent_v3.hex");
+    assert_eq!(hex(&encoded), frozen.trim());
+    assert!(Intent::may_lock(&encoded, &Scope::Keys(locks(&[9]))));
+    assert!(!Intent::may_lock(&encoded, &Scope::Keys(locks(&[]))));
+    for length in 0..encoded.len() {
+        assert!(decode::<Intent>(&encoded[..length]).is_err(), "{length}");
+    }
+    assert_eq!(decode(&encoded), Ok(intent));
+}
+
+#[test]
+fn the_lock_of_a_partition_conflicts_with_every_key() {
+    let (mut table, all) = (LockTable::default(), [LockId::PARTITION].into());
+    let (now, until) = (MonoMs(0), MonoMs(400));
+    assert!(table.acquire(owner(1), &locks(&[1]), &1, now, until));
+    assert!(!table.acquire(owner(2), &all, &2, now, until));
+    // A younger request does not overtake the flush.
+    assert!(!table.acquire(owner(3), &locks(&[3]), &3, now, until));
+    assert_eq!(table.release(owner(1).id).count(), 2);
+    assert!(table.acquire(owner(2), &all, &2, now, until));
+    assert!(!table.acquire(owner(3), &locks(&[3]), &3, now, until));
+    assert!(table.is_locked(&Scope::Keys(locks(&[4])), now));
 }
 
 #[test]

@@ -22,10 +22,10 @@ use crate::types::{Database, NodeId, PartitionId, Token};
 
 /// The keys of a command for which an owner has answered. The reads fill it, and the command's next run checks it.
 #[derive(Clone, Debug, Default)]
-pub(in crate::replication) struct Heard(Arc<Mutex<BTreeSet<(Database, Token)>>>);
+pub(crate) struct Heard(Arc<Mutex<BTreeSet<(Database, Token)>>>);
 
 impl Heard {
-    pub(in crate::replication) fn contains(&self, database: Database, place: Place) -> bool {
+    pub(crate) fn contains(&self, database: Database, place: Place) -> bool {
         self.0.lock().contains(&(database, place.token))
     }
 }

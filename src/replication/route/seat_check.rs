@@ -170,6 +170,19 @@ impl Router<'_> {
         self.consult(keys, place, key, reads, None);
     }
 
+    /// Like [`Self::read_for_watch`]. Adds the key to `heard` when an owner answers, and returns false if it can ask
+    /// none.
+    pub(crate) fn read_for_eviction(
+        &mut self,
+        keys: &Locked<'_>,
+        key: &[u8],
+        heard: &Heard,
+    ) -> bool {
+        let place = self.plane.node.keyspace.place(key);
+        let reads = self.plane.view.overlapping_reads();
+        self.consult(keys, place, key, reads, Some(heard.clone()))
+    }
+
     /// Whether this node's copy says nothing about a key: it is a fallback, or it has lost data and finds nothing.
     fn needs_owner(&self, keys: &Locked<'_>, place: Place, key: &[u8]) -> bool {
         if is_planted(Wrong::UnreadKeyIsMissing) {

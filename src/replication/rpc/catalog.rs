@@ -9,15 +9,17 @@ use super::messages::{FloorsRequest, HashList, Level, Markers, PageOffer, Watche
 use super::receipts::Inquiry;
 use super::tracking::{FeedOwner, FeedPosition};
 use crate::membership::Capability;
-use crate::node::keyspace::flushdb::Fixed;
+use crate::node::keyspace::flushdb::{Fixed, Marker};
 use crate::protocol::anti_entropy::Row;
 use crate::protocol::gc::retirement::Presence;
 use crate::protocol::partition_sync::LeafId;
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::flush::{Bounds, Flush as CommittedFlush};
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::protocol::transaction::{Key, TransactionId};
 use crate::protocol::{activation, copies, pubsub, receipts, snapshot};
 use crate::resp::Reply;
-use crate::types::{Actor, PartitionId};
+use crate::types::{Actor, Database, PartitionId};
 
 /// Where the receiver runs an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,10 +108,18 @@ rpcs! {
 
     /// Counts the keys of the partitions in a bitmap.
     Count "count": Raw => i64, BatchOrTask;
-    /// The first round of FLUSHDB or FLUSHALL.
+    /// Returns the receiver's part of a flush's marker. Earlier commands may be waiting for that flush's locks.
+    FlushBounds "flush-bounds": () => Bounds, Urgent, AtomicFlushes;
+    /// Stores the marker of a committed flush. If the flag is set, it fsyncs the marker and returns its promises.
+    StoreFlush "flush-store": (CommittedFlush, bool) => Vec<Epoch>, Urgent, AtomicFlushes;
+    /// Returns the receiver's flush markers, for a claim.
+    FetchMarkers "flush-markers": () => Vec<(Database, Marker)>, Urgent, AtomicFlushes;
+    /// The first round of FLUSHDB or FLUSHALL, beside an older member.
     PrepareFlush "fix": () => Fixed, Batch;
-    /// The second round, which distributes the flush markers.
+    /// Distributes flush markers: as the second round, and to a peer that may have missed some.
     Flush "mark": Markers => (), Batch;
+    /// Shows that the receiver can be reached. An older release answers with an error, which shows that too.
+    Ping "ping": () => (), Urgent;
     /// Returns a hash of the receiver's cluster settings.
     SettingsHash "agreed": () => i64, Batch;
     /// Runs a step of the snapshot with this ID.

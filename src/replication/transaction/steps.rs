@@ -3,6 +3,7 @@
 //! `Participant::attempt` calls `Seat::carry_out`. An *intent* holds the writes that a seat has prepared. Each
 //! partition stores its intents and decisions in its *ledger*, an internal key.
 
+pub(super) mod flush;
 pub(super) mod intent;
 pub(super) mod legacy;
 pub(super) mod one_round;
@@ -110,7 +111,8 @@ impl<'a> Seat<'a> {
                 let effects = effects.clone();
                 return self.revoke(one, &mut keys, router, &effects);
             }
-            Step::Prepare { .. } | Step::LockAndPrepare { .. }
+            Step::LockPartition => return self.lock_partition(one, &mut keys),
+            Step::Prepare { .. } | Step::LockAndPrepare { .. } | Step::PrepareFlush { .. }
                 if !is_seated && !self.terms.is_sloppy =>
             {
                 return Ok(Answer::retry(UNSEATED));
@@ -118,6 +120,7 @@ impl<'a> Seat<'a> {
             Step::Prepare { .. } | Step::LockAndPrepare { .. } => {
                 return self.check_and_prepare(one, keys, room, router);
             }
+            Step::PrepareFlush { .. } => return Ok(self.prepare_flush(one, &mut keys, router)),
             Step::Decide {
                 is_strict: true, ..
             } if !is_seated => return Ok(Answer::retry(SEAT_MOVING)),
@@ -179,8 +182,18 @@ impl<'a> Seat<'a> {
         ticket: &mut Option<Ticket>,
         wanted: impl Iterator<Item = &'k Key>,
     ) -> Result<(), Wait> {
+        self.acquire_locks(keys, partition, ticket, wanted.map(|key| self.lock_id(key)))
+    }
+
+    fn acquire_locks(
+        &self,
+        keys: &Locked<'_>,
+        partition: PartitionId,
+        ticket: &mut Option<Ticket>,
+        wanted: impl Iterator<Item = LockId>,
+    ) -> Result<(), Wait> {
         let ticket = ticket.get_or_insert_with(|| {
-            let scope = Scope::Keys(wanted.map(|key| self.lock_id(key)).collect());
+            let scope = Scope::Keys(wanted.collect());
             Ticket::new(self.node, self.terms.owner, vec![(partition, scope)])
         });
         ticket.is_strong = self.terms.is_strong;

@@ -56,7 +56,7 @@ impl Seat<'_> {
         }
         if self.routing.alone {
             // The commands of a single node wait only for the intents that exist already.
-            return matches!(one.step, Step::Prepare { .. })
+            return matches!(one.step, Step::Prepare { .. } | Step::PrepareFlush { .. })
                 .then(|| Ok(Answer::refused(SEAT_MOVING)));
         }
         if !self.routing.reaches_majority(partition) {
@@ -109,6 +109,7 @@ impl Seat<'_> {
                 | Step::LockAndPrepare { writes, .. } => {
                     writes.effects.iter().any(|effect| is_strong(&effect.key))
                 }
+                Step::LockPartition | Step::PrepareFlush { .. } => true,
                 Step::Record { proposal } => proposal.keys().any(is_strong),
                 Step::Revoke { effects } => effects.iter().any(|effect| is_strong(&effect.key)),
                 _ => false,

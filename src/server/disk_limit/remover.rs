@@ -2,9 +2,12 @@
 //!
 //! A scan only proposes victims. Each is checked again under its partition's lock.
 
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::keyspace::eviction::quorum::RemovalQuorum;
 use crate::node::keyspace::eviction::replicated::{Role, evict_stored};
 use crate::node::keyspace::eviction::tombstones::drop_tombstone;
 use crate::node::replication::routing_table::RoutingTable;
@@ -14,7 +17,7 @@ use crate::node::{Locked, WriteBatch};
 use crate::protocol::disk_limit::{Cutoff, PartitionUsage, Usage};
 use crate::protocol::transaction::Key;
 use crate::repair::gc::replication_barrier::Barrier;
-use crate::replication::{PendingReplies, Router, rpc};
+use crate::replication::{Heard, PendingReplies, Router, rpc};
 use crate::server::watch::may_be_stale;
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, inject};
@@ -26,10 +29,19 @@ const WINDOW_KEYS: usize = 4_096;
 /// How often a record is loaded in order to remove it. It can leave the cache again in between.
 const LOAD_ATTEMPTS: usize = 3;
 
+/// Where a removal takes effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    ThisNode,
+    AllOwners,
+}
+
 pub(super) struct Remover<'a> {
     worker: &'a Worker,
     durable: &'a Arc<DiskEngine>,
     ranking: Ranking,
+    /// A scan has counted a key as protected only because this node lacks its quorums.
+    pub(super) has_withheld: Cell<bool>,
 }
 
 impl<'a> Remover<'a> {
@@ -38,6 +50,7 @@ impl<'a> Remover<'a> {
             worker,
             durable,
             ranking: Ranking::new(&worker.node),
+            has_withheld: Cell::new(false),
         }
     }
 
@@ -106,7 +119,7 @@ impl<'a> Remover<'a> {
             while let Some(mut page) = self.page(id, &mut from).await {
                 page.tombstones.retain(|it| cutoff.takes(it.rank, it.bytes));
                 let keys = page.tombstones.into_iter().map(|it| it.key).collect();
-                self.remove(keys, |write_batch, _, key| {
+                self.remove(keys, Scope::ThisNode, |write_batch, _, key| {
                     drop_tombstone(&node.keyspace, write_batch, key, until, node.clock.wall())
                 })
                 .await;
@@ -114,57 +127,74 @@ impl<'a> Remover<'a> {
         }
     }
 
-    async fn evict_batch(&self, victims: Vec<StoredKey>, role: Role) {
+    async fn evict_batch(&self, mut victims: Vec<StoredKey>, role: Role) {
         let node = &self.worker.node;
-        let stale = victims
-            .iter()
-            .filter(|it| !it.is_plain && may_be_stale(node, &it.key.name));
-        self.read_from_owners(&stale.map(|it| &it.key).collect::<Vec<_>>())
-            .await;
+        let before = node.shared_routing();
+        let is_stale = |it: &&StoredKey| !it.is_plain && may_be_stale(node, &it.key.name);
+        let stale: Vec<_> = victims.iter().filter(is_stale).map(|it| &it.key).collect();
+        let unread = self.read_from_owners(&stale).await;
+        victims.retain(|it| !unread.contains(&it.key));
+        let mergeable = victims.iter().filter(|it| !it.is_plain);
+        let mergeable: BTreeSet<Key> = mergeable.map(|it| it.key.clone()).collect();
         let keys = victims.into_iter().map(|it| it.key).collect();
-        self.remove(keys, |write_batch, routing, key| {
-            evict_stored(node, write_batch, routing, key, role)
+        self.remove(keys, Scope::AllOwners, |write_batch, table, key| {
+            // Another seat may have written since the copy was known to be current.
+            let id = node.keyspace.partition_of(&key.name);
+            let has_moved = table.0.seats.promised(id) != before.seats.promised(id);
+            has_moved && mergeable.contains(key)
+                || evict_stored(node, write_batch, table, key, role)
         })
         .await;
     }
 
     /// Reads keys from the reachable owners, as an unseated node does before any write. The eviction of a stale copy
-    /// would leave the newer elements behind, or miss a PERSIST.
-    async fn read_from_owners(&self, keys: &[&Key]) {
+    /// would leave the newer elements behind, or miss a PERSIST. Returns the keys for which that has failed.
+    async fn read_from_owners(&self, keys: &[&Key]) -> BTreeSet<Key> {
         let (worker, node) = (self.worker, &self.worker.node);
         inject!(Wrong::EvictsStaleCopy, keys = &[]);
         if keys.is_empty() {
-            return;
+            return BTreeSet::new();
         }
         node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
             .await;
-        let mut pending = PendingReplies::default();
+        let (mut pending, heard) = (PendingReplies::default(), Heard::default());
+        let mut awaited = keys.to_vec();
         {
             let write_batch = &mut *worker.write_batch.borrow_mut();
             let plane = &mut *worker.plane.borrow_mut();
             plane.refresh(write_batch);
-            let mut router = Router::new(plane, &mut pending);
-            for key in keys {
+            let (mut router, quorum) = (
+                Router::new(plane, &mut pending),
+                RemovalQuorum::reachable(node),
+            );
+            awaited.retain(|key| {
                 let mut locked =
                     Locked::new(&node.keyspace, key.database, node.clock.wall(), write_batch);
-                if locked.try_lock_one(&key.name, None).is_ok() {
-                    router.read_for_watch(&mut locked, &key.name);
-                }
-            }
+                // With no other owner in reach, this copy is enough only if the key's quorums say so.
+                locked.try_lock_one(&key.name, None).is_err()
+                    || router.read_for_eviction(&locked, &key.name, &heard)
+                    || !quorum.allows(&node.keyspace, &key.name)
+            });
         }
+        let deadline = node.clock.now() + self.timeout();
         if !pending.is_empty() {
             worker.want_fan_out();
-            worker
-                .settle(&mut pending, node.clock.now() + self.timeout())
-                .await;
+            worker.settle(&mut pending, deadline).await;
         }
+        // At the deadline, this node may not have caught up with an owner that has answered.
+        let is_late = node.clock.now() >= deadline;
+        awaited
+            .retain(|key| is_late || !heard.contains(key.database, node.keyspace.place(&key.name)));
+        inject!(Wrong::EvictionNeedsNoQuorum, awaited = Vec::new());
+        awaited.into_iter().cloned().collect()
     }
 
     /// Loads the keys, and calls `remove` on each until it returns true.
     async fn remove(
         &self,
         mut keys: Vec<Key>,
-        remove: impl Fn(&mut WriteBatch, &Arc<RoutingTable>, &Key) -> bool,
+        scope: Scope,
+        remove: impl Fn(&mut WriteBatch, (&Arc<RoutingTable>, &RemovalQuorum), &Key) -> bool,
     ) {
         let (worker, node) = (self.worker, &self.worker.node);
         for _ in 0..LOAD_ATTEMPTS {
@@ -176,10 +206,14 @@ impl<'a> Remover<'a> {
             }
             node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
                 .await;
+            if scope == Scope::AllOwners {
+                worker.renew_contact().await;
+            }
             {
                 let routing = Arc::clone(&worker.refreshed().view);
+                let quorum = RemovalQuorum::confirmed(node);
                 let write_batch = &mut *worker.write_batch.borrow_mut();
-                keys.retain(|key| !remove(write_batch, &routing, key));
+                keys.retain(|key| !remove(write_batch, (&routing, &quorum), key));
                 worker.add_sums(write_batch);
                 if write_batch.is_empty() {
                     continue;
@@ -206,6 +240,14 @@ impl<'a> Remover<'a> {
         let read = move || durable.ranked_page(id, from, ranking);
         let mut page = self.durable.run_blocking(read).await?;
         *cursor = page.next.take();
+        let (node, ranked) = (&self.worker.node, page.keys.iter_mut());
+        let quorum = RemovalQuorum::reachable(node);
+        for key in ranked.filter(|it| it.rank.is_some()) {
+            if !quorum.allows(&node.keyspace, &key.key.name) {
+                key.rank = None;
+                self.has_withheld.set(true);
+            }
+        }
         Some(page)
     }
 }

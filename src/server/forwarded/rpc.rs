@@ -141,6 +141,15 @@ impl Forwarded {
                 let answer = SnapshotSteps::new(node, id).run(step).await;
                 rpc::Snapshot::reply(&answer, out);
             }
+            Request::FlushBounds(()) => rpc::FlushBounds::reply(&worker.flush_bounds().await, out),
+            Request::StoreFlush((flush, needs_disk)) => {
+                match Box::pin(worker.store_flush(&flush, needs_disk)).await {
+                    Ok(promises) => rpc::StoreFlush::reply(&promises, out),
+                    Err(error) => out.error(error),
+                }
+            }
+            Request::Ping(()) => rpc::Ping::reply(&(), out),
+            Request::FetchMarkers(()) => rpc::FetchMarkers::reply(&node.markers(), out),
             Request::SyncPage(page) => {
                 let answer = Box::pin(self.repair.answer_offer(self.peer, page)).await?;
                 rpc::SyncPage::reply(&Raw(answer), out);

@@ -1,25 +1,16 @@
-//! Commands that run on every node, and commands that change a cluster setting.
+//! Commands that run on every node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::{Subrequests, With, error, publish, unexpected};
+use super::{Subrequests, error, flush, publish, unexpected};
 use crate::commands::acl::channel_filter;
 use crate::commands::ring::{check_report, name};
 use crate::commands::{Broadcast, Command};
-use crate::env::clock::sleep;
-use crate::node::keyspace::flushdb::joined;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::rpc;
-use crate::resp::{Argv, ErrorCode, Value, request_of};
-use crate::types::{ColdSort as _, Database};
+use crate::resp::{Argv, ErrorCode, Value};
+use crate::types::ColdSort as _;
 
-/// Gossip takes milliseconds. A member that lacks a setting after this long counts as unreachable.
-const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-
-/// Default timeouts. A flush with many concurrent writes has to check every key.
-const FLUSH_TIMEOUT_MS: u64 = 30_000;
+/// The default timeout of RING OTHERS.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
 
 /// Runs a command on every reachable node, and merges the replies.
@@ -30,8 +21,8 @@ pub(super) async fn run(
     kind: Broadcast,
 ) -> Value {
     let merge: fn(Vec<Value>) -> Option<Value> = match kind {
-        Broadcast::FlushDb => return flush(sub, argv, false).await,
-        Broadcast::FlushAll => return flush(sub, argv, true).await,
+        Broadcast::FlushDb => return Box::pin(flush::run(sub, argv, false)).await,
+        Broadcast::FlushAll => return Box::pin(flush::run(sub, argv, true)).await,
         Broadcast::Others => return reports_of_others(sub, argv.from(2)).await,
         Broadcast::PubSub if command.publishes => {
             return Value::Integer(publish::run(sub, command, argv).await);
@@ -61,42 +52,6 @@ pub(super) async fn run(
     merged.unwrap_or_else(unexpected)
 }
 
-/// Runs FLUSHDB or FLUSHALL in two rounds. The first (`FIX`) asks each node which writes the flush must cover. The
-/// second (`MARK`) distributes the merged answers as a flush marker.
-///
-/// An unreachable member's writes are flushed up to the last that was received from it. It learns the marker when it
-/// reconnects.
-async fn flush(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) -> Value {
-    let mode = argv.get(1).map(<[u8]>::to_ascii_lowercase);
-    if argv.len() > 2 || mode.is_some_and(|mode| mode != b"sync" && mode != b"async") {
-        return error("ERR syntax error");
-    }
-    let mut sub = sub.with_default_timeout(FLUSH_TIMEOUT_MS);
-    let nodes = sub.worker.plane.borrow().members().up;
-    let calls = rpc::PrepareFlush::call(&()).to_each(&nodes);
-    let fixed = sub.rpcs(&calls).await.into_iter().flatten();
-    let marker = joined(&fixed.collect::<Vec<_>>());
-    let flushed: Vec<_> = Database::selectable(sub.worker.node.config.load().client.databases)
-        .filter(|database| all || *database == sub.session.database)
-        .map(|database| (database, marker.clone()))
-        .collect();
-    let calls = rpc::Flush::call(&rpc::Markers(flushed)).to_each(&nodes);
-    let (mut acked, members) = (0, nodes.len());
-    for reply in sub.rpcs(&calls).await {
-        match reply {
-            Ok(()) => acked += 1,
-            Err(rpc::RpcError::Refused(text)) => return error(text),
-            Err(_) => {}
-        }
-    }
-    if acked < members {
-        return error(format!(
-            "NOQUORUM W={members} not met (acked {acked}); the flush may still become visible"
-        ));
-    }
-    Value::Simple("OK".into())
-}
-
 /// RING OTHERS: a map from each other member's name to its report, or to an error if it gave none.
 async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value {
     if let Err(refusal) = check_report(&sub.worker.node, sub.session, report) {
@@ -117,26 +72,6 @@ async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value
         Some((Value::Bulk(name(known).into_bytes()), reply))
     });
     Value::Map(named.collect())
-}
-
-/// Changes settings, policies, users or functions here, and waits until gossip has brought the change to the
-/// reachable members. The others learn it when they reconnect.
-pub(super) async fn change_setting(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
-    let request = request_of(argv.iter());
-    let reply = sub.with([With::Unrouted(true)]).run(request).await;
-    let mut others = sub.worker.plane.borrow().members().up;
-    others.retain(|to| *to != NodeIndex::ME);
-    let deadline = sub.now() + GOSSIP_TIMEOUT;
-    while ErrorCode::of_reply(&reply).is_none() && sub.now() < deadline {
-        let calls = rpc::SettingsHash::call(&()).to_each(&others);
-        let digests = sub.rpcs(&calls).await;
-        let ours = sub.worker.node.facts.summary() as i64;
-        if digests.iter().flatten().all(|digest| *digest == ours) {
-            break;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    reply
 }
 
 /// RING TRANSFERS: the rows of all nodes, as maps.

@@ -4,6 +4,7 @@
 
 mod blocking;
 mod broadcast;
+mod flush;
 mod in_sync;
 mod key_by_key;
 mod listing;
@@ -15,6 +16,7 @@ mod publish;
 mod scan;
 pub(super) mod script_search;
 mod scripts;
+mod settings;
 pub(super) mod snapshot;
 mod sort;
 mod transaction;
@@ -126,7 +128,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>)
         Plan::ClusterSetting if policy::is_policy(argv) => {
             return Box::pin(policy::change(sub, argv)).await;
         }
-        Plan::ClusterSetting => return broadcast::change_setting(sub, argv).await,
+        Plan::ClusterSetting => return Box::pin(settings::change(sub, argv)).await,
         Plan::Migrate => Box::pin(migrate_keys::run(sub, argv)).await,
         Plan::SwapDb => error(SWAPDB_ON_CLUSTER),
         Plan::Watch => watch::run(sub, argv).await,

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use super::broadcast::change_setting;
-use super::{Subrequests, With};
+use super::{Subrequests, With, settings};
 use crate::commands::ring::name;
 use crate::env::clock::sleep;
 use crate::membership::Capability;
@@ -37,19 +36,32 @@ async fn try_change(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Result<Vec<u8>
         .is_some_and(|it| it.eq_ignore_ascii_case(b"strong"));
     // Any change can make keys strong if a strong policy exists: POLICY DEL can put them under a shorter prefix.
     if !asks_strong && !sub.worker.node.keyspace.policies.load().has_strong() {
-        return Ok(change_setting(sub, argv).await);
+        return Ok(settings::change(sub, argv).await);
     }
     if asks_strong && !is_strong(&sub.worker, prefix) {
         check_members(&sub.worker).await?;
+    } else if !is_repeat(&sub.worker, argv) {
+        settings::require_quorum(sub).await?;
     }
     let timeout = Duration::from_millis(sub.session.quorum.timeout_ms.unwrap_or(TIMEOUT_MS));
     // The client's timeout is meant for the activation, and can be long. The change uses the default quorum settings,
     // so that one silent member does not hold it up for that long.
-    let reply = change_setting(&mut sub.with([With::Quorum(Quorum::default())]), argv).await;
+    let reply = settings::apply(&mut sub.with([With::Quorum(Quorum::default())]), argv).await;
     if ErrorCode::of_reply(&reply).is_none() && (asks_strong || is_strong(&sub.worker, prefix)) {
         await_active(&sub.worker, prefix, timeout).await?;
     }
     Ok(reply)
+}
+
+/// Whether the command sets a strong policy that exists, and so only waits for its activation.
+fn is_repeat(worker: &Worker, argv: Argv<'_>) -> bool {
+    let policies = worker.node.keyspace.policies.load();
+    let current = policies.text(argv.get(2).unwrap_or_default());
+    argv.len() == 4
+        && current == "strong"
+        && argv
+            .get(3)
+            .is_some_and(|it| it.eq_ignore_ascii_case(b"strong"))
 }
 
 fn is_strong(worker: &Worker, prefix: &[u8]) -> bool {

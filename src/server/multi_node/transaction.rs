@@ -45,7 +45,7 @@ enum Role {
     Connection,
     /// Both run SELECT: the executor for the commands that follow it, and the connection for its session.
     Both,
-    /// FLUSHDB and FLUSHALL take no locks. The commands before and after one are separate transactions.
+    /// FLUSHDB or FLUSHALL is a transaction of its own. So are the commands before it, and those after it.
     Flush,
 }
 

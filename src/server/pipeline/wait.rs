@@ -97,6 +97,9 @@ impl Pipeline {
     async fn hold(&mut self, session: &mut Session, socket: &mut Socket) {
         let were_writes_held = self.worker.node.holds(true, false);
         let was_cut_off = self.worker.node.isolation.disconnects(&session.handle);
+        if let Some(w) = session.quorum.w {
+            self.worker.node.lend_quorums(session.quorum.r, w);
+        }
         self.pause(session).await;
         let (node, handle) = (&self.worker.node, &session.handle);
         let has_left = has_ended(&socket.stream);

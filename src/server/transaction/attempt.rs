@@ -1,5 +1,6 @@
 //! One attempt of a batch of transactions: lock and read, run until nothing is missing, then commit.
 
+mod flush;
 mod guesses;
 mod one_round;
 
@@ -413,11 +414,18 @@ impl Attempt {
 
     /// Sends the steps of a commit until it ends.
     async fn drive(&mut self, plan: Plan) -> Outcome {
+        let (commit, next) = Commit::begin(plan, |at| self.is_local(at));
+        self.follow(commit, next).await
+    }
+
+    fn is_local(&self, partition: PartitionId) -> bool {
+        self.worker.plane.borrow().seat(partition) == Some(NodeIndex::ME)
+    }
+
+    async fn follow(&mut self, mut commit: Commit, mut next: Next) -> Outcome {
         let worker = Rc::clone(&self.worker);
         let clock = &worker.node.clock;
-        let is_local = |at| worker.plane.borrow().seat(at) == Some(NodeIndex::ME);
         worker.transactions.committing.notify_waiters();
-        let (mut commit, mut next) = Commit::begin(plan, is_local);
         let time_limit = COMMIT_RETRY_MIN.max(Duration::from_millis(self.terms.wait_ms));
         let mut proposed: Option<Instant> = None;
         loop {

@@ -27,20 +27,20 @@ use crate::worker::transactions::{Class, Finish, Queued, Quorums};
 
 /// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request
 /// timeout. A restart asks for twice the time that the last attempt took.
-const LEASE_MS: u64 = 400;
+pub(super) const LEASE_MS: u64 = 400;
 
 /// The longest lease. It must cover a script, which may run for 5 s.
-const LEASE_MAX_MS: u64 = 15_000;
+pub(super) const LEASE_MAX_MS: u64 = 15_000;
 
 /// The first attempt of a batch waits this long for locks. Then the jobs that are not blocked go on without the others.
 const BATCH_WAIT_MS: u64 = 100;
 
 /// A job that meets a failover gets this much more time. It may have to wait for the failure detector, for the new
 /// seat's claim and for the recovery of an intent, one after the other. A timeout that the client has set is final.
-const FAILOVER_GRACE: Duration = Duration::from_secs(2);
+pub(super) const FAILOVER_GRACE: Duration = Duration::from_secs(2);
 
 /// The pause between attempts doubles up to this.
-const PAUSE_MAX: Duration = Duration::from_millis(80);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(80);
 
 /// A busy executor starts its next batch when one finishes, or after this long.
 const GATHER_MAX: Duration = Duration::from_millis(2);

@@ -8,11 +8,13 @@
 //! | `seat` | carries out steps at this node |
 //! | `terms` | finishes the records of the commit in one round |
 //! | `expiry` | deletes expired strong keys |
+//! | `flush` | runs FLUSHDB and FLUSHALL |
 //! | `recovery` | resolves what executors have left behind |
 
 mod attempt;
 mod executor;
 mod expiry;
+mod flush;
 mod recovery;
 mod seat;
 mod terms;
@@ -20,5 +22,6 @@ mod transport;
 
 pub(super) use executor::execute;
 pub(super) use expiry::expire_strong_keys;
+pub(super) use flush::flush;
 pub(super) use recovery::recover;
 pub(super) use transport::serve;

@@ -212,7 +212,7 @@ async fn act(worker: &Rc<Worker>, Branch { partition, id }: Branch, action: Acti
         (terms.is_strong, terms.w, terms.dw) = (true, 1, 0);
     }
     let targets = if is_delivery {
-        participants.all.clone()
+        participants.among(worker.node.keyspace.partition_count())
     } else {
         vec![partition]
     };

@@ -2,6 +2,7 @@
 //! driver retries it while it waits for locks, cold keys or replicas.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -52,6 +53,7 @@ pub(super) async fn carry_out(
     loop {
         let (mut pending, mut cold, mut waits) =
             (PendingReplies::default(), ColdKeys::new(), false);
+        let mut flush = None;
         // A strong read cannot run at a replica that still has the intent.
         let only_removes =
             !terms.is_strong && !terms.is_recovery() && all.iter().all(Participant::has_result);
@@ -77,6 +79,7 @@ pub(super) async fn carry_out(
                     Wait::Replicas => {}
                     Wait::Load(keys) => cold.extend(keys),
                     Wait::Lock | Wait::Hold => waits = true,
+                    Wait::Flush(committed) => flush = Some(committed),
                 }
                 if let Some(id) = id
                     && let Some(reply) = one.commit_reply()
@@ -112,6 +115,13 @@ pub(super) async fn carry_out(
             terms,
             is_logged,
         );
+        if let Some(flush) = flush {
+            let holders = Box::pin(super::flush::distribute(worker, flush, terms)).await;
+            for one in &mut all {
+                one.marker_holders = Some(Arc::clone(&holders));
+            }
+            continue;
+        }
         let grace = if cold.is_empty() {
             Duration::ZERO
         } else {

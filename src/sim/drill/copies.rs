@@ -101,7 +101,7 @@ impl Drill<'_> {
         wait_ms(NOTICED_MS).await;
         drop(
             Link::to(self.third())
-                .ask(&["SELECT 1", "FLUSHDB"].map(words))
+                .ask(&["SELECT 1", "QUORUM R 1", "FLUSHDB"].map(words))
                 .await,
         );
         self.burst(self.first, Each::Set, &keys).await;

@@ -169,8 +169,11 @@ fn revocations_win_a_partition_and_users_survive_restarts_and_backups() {
     cluster.wire(0).ask("ACL DELUSER deleted").unwrap();
     ok(&mut cluster.wire(0), "ACL SETUSER revoked -set");
     // The grants are later, so the last writer would win with them.
-    ok(&mut cluster.wire(2), "ACL SETUSER deleted +del");
-    ok(&mut cluster.wire(2), "ACL SETUSER revoked +del");
+    let alone = &mut cluster.wire(2);
+    assert_error(&alone.ask("ACL SETUSER deleted +del").unwrap(), "TRYAGAIN");
+    ok(alone, "QUORUM W 1");
+    ok(alone, "ACL SETUSER deleted +del");
+    ok(alone, "ACL SETUSER revoked +del");
     cluster.heal();
     let is_merged = |wire: &mut Wire| {
         let user = wire.ask("ACL GETUSER revoked").unwrap();

@@ -4,6 +4,7 @@
 //! therefore a replicated write. A full node *nominates* victims among all its keys, and their seats evict them
 //! (`server/eviction.rs`). If it evicted only its own partitions, the fullest node would empty them.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::quorum::{Evidence, RemovalQuorum};
 use super::{
     Candidate, DEAD_BYTES, DEAD_SHARE, Reach, Room, SAMPLED_PARTITIONS, Search, TRIES, drop_key,
     used_bytes,
@@ -21,7 +23,7 @@ use crate::node::keyspace::events::EVICTED;
 use crate::node::keyspace::expiry::{count_dead, forget_first};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::transaction::{Key, LedgerView};
-use crate::node::{Locked, Node, Place, WriteBatch};
+use crate::node::{Keyspace, Locked, Node, Place, WriteBatch};
 use crate::protocol::gc::outage::Outages;
 use crate::protocol::seat::Standing;
 use crate::protocol::transaction::LockId;
@@ -66,6 +68,7 @@ pub(crate) struct Pressure {
     /// The number of tombstones that are not pinned.
     pub(in crate::node) queued: AtomicU64,
     pub(in crate::node) pinned_bytes: AtomicU64,
+    pub(super) evidence: Evidence,
 }
 
 // `Eviction` is released with this trait, which parking_lot's mutex lacks.
@@ -92,6 +95,19 @@ impl Verdict {
     }
 }
 
+/// The keys that a node can neither evict, for want of their quorums, nor drop, because it is their seat.
+#[derive(Clone)]
+pub(super) struct Withheld {
+    routing: Arc<RoutingTable>,
+    quorum: Arc<RemovalQuorum>,
+}
+
+impl Withheld {
+    pub(super) fn contains(&self, keyspace: &Keyspace, id: PartitionId, key: &[u8]) -> bool {
+        is_seat(&self.routing, id) && !self.quorum.allows(keyspace, key)
+    }
+}
+
 /// Evicts keys on one worker. The caller must hold no partition lock, and replicates the write batch afterwards.
 pub(crate) struct Evictor<'a> {
     node: &'a Node,
@@ -99,6 +115,9 @@ pub(crate) struct Evictor<'a> {
     routing: Arc<RoutingTable>,
     sampler: Sampler,
     limit: u64,
+    /// These two are computed at their first use, because every write at a full node makes an evictor.
+    withheld: OnceCell<Option<Withheld>>,
+    quorum: OnceCell<RemovalQuorum>,
 }
 
 impl<'a> Evictor<'a> {
@@ -121,6 +140,8 @@ impl<'a> Evictor<'a> {
             sampler: Sampler::seeded(write_batch.sampler.bits()),
             write_batch,
             limit: bound.max(pinned + bound / LIVE_SHARE),
+            withheld: OnceCell::new(),
+            quorum: OnceCell::new(),
         })
     }
 
@@ -218,7 +239,9 @@ impl<'a> Evictor<'a> {
         let keyspace = &self.node.keyspace;
         let (mut chosen, mut bytes, mut failures) = (BTreeSet::new(), 0, 0);
         while bytes < wanted && chosen.len() < ROUND_KEYS && failures <= TRIES {
-            let victim = Search::anywhere(keyspace, &mut self.sampler, Reach::after(failures));
+            let victim = self
+                .begin_search(Reach::after(failures))
+                .anywhere(&mut self.sampler);
             match victim.filter(|it| chosen.insert(Key::new(it.database, &it.key))) {
                 Some(victim) => {
                     let average = &keyspace.eviction.pressure.key_bytes;
@@ -297,9 +320,23 @@ impl<'a> Evictor<'a> {
         .collect()
     }
 
+    fn begin_search(&self, reach: Reach) -> Search<'a> {
+        let withheld = self.withheld.get_or_init(|| {
+            let quorum = RemovalQuorum::reachable(self.node);
+            (!quorum.is_complete()).then(|| Withheld {
+                routing: Arc::clone(&self.routing),
+                quorum: Arc::new(quorum),
+            })
+        });
+        Search {
+            withheld: withheld.clone(),
+            ..Search::new(&self.node.keyspace, reach)
+        }
+    }
+
     /// Samples a few of these partitions.
     fn search(&mut self, among: &[PartitionId]) -> Search<'a> {
-        let mut search = Search::new(&self.node.keyspace, Reach::Somewhere);
+        let mut search = self.begin_search(Reach::Somewhere);
         for _ in 0..SAMPLED_PARTITIONS.min(among.len()) {
             if let Some(id) = among.get(self.sampler.below(among.len())) {
                 search.sample(*id, &mut self.sampler);
@@ -313,7 +350,11 @@ impl<'a> Evictor<'a> {
         evict_everywhere(
             self.node,
             self.write_batch,
-            &self.routing,
+            (
+                &self.routing,
+                self.quorum
+                    .get_or_init(|| RemovalQuorum::confirmed(self.node)),
+            ),
             (victim.database, &*victim.key),
         )
     }
@@ -391,7 +432,7 @@ impl<'a> Evictor<'a> {
 }
 
 /// In which role a node evicts from its disk engine. An eviction removes only the versions that the node has seen, so
-/// it needs no seat.
+/// it needs no seat, but only the key's quorums.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     /// It coordinates the key's writes, seated or not.
@@ -419,7 +460,7 @@ impl Role {
 pub(crate) fn evict_stored(
     node: &Node,
     write_batch: &mut WriteBatch,
-    routing: &Arc<RoutingTable>,
+    (routing, quorum): (&Arc<RoutingTable>, &RemovalQuorum),
     key: &Key,
     role: Role,
 ) -> bool {
@@ -427,7 +468,12 @@ pub(crate) fn evict_stored(
     // A write from any other node would dispute the seat. The missed lists deliver it as a repair.
     let was_deferring = write_batch.defer(!Role::Coordinator.may_evict(routing, id));
     let is_evicted = role.may_evict(routing, id)
-        && evict_everywhere(node, write_batch, routing, (key.database, &*key.name));
+        && evict_everywhere(
+            node,
+            write_batch,
+            (routing, quorum),
+            (key.database, &*key.name),
+        );
     write_batch.defer(was_deferring);
     is_evicted
 }
@@ -435,10 +481,13 @@ pub(crate) fn evict_stored(
 fn evict_everywhere(
     node: &Node,
     write_batch: &mut WriteBatch,
-    routing: &Arc<RoutingTable>,
+    (routing, quorum): (&Arc<RoutingTable>, &RemovalQuorum),
     (database, key): (Database, &[u8]),
 ) -> bool {
     let keyspace = &node.keyspace;
+    if !quorum.allows(keyspace, key) {
+        return false;
+    }
     let Place {
         partition: id,
         token,

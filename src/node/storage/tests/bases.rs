@@ -35,6 +35,7 @@ fn prepare(keys: &mut Locked<'_>) {
         needs_seat: true,
         effects: Vec::new(),
         deltas: Some(deltas),
+        flush: None,
     };
     let field = Field::Intent { id };
     Ledger::new(keys, at).put(field, &intent).unwrap();

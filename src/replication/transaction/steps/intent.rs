@@ -100,6 +100,7 @@ impl<'a> Seat<'a> {
             needs_seat: tenure.is_seated,
             effects: Vec::new(),
             deltas: None,
+            flush: None,
         };
         if !self.prepares_deltas() {
             match super::legacy::prepare(&mut keys, std::mem::take(&mut writes.effects)) {
@@ -134,7 +135,7 @@ impl<'a> Seat<'a> {
         self.routing.supports(Capability::DeltaIntents)
     }
 
-    fn store_intent(
+    pub(super) fn store_intent(
         &self,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
@@ -191,6 +192,9 @@ impl<'a> Seat<'a> {
             }
             _ => return Ok(Answer::retry(SEAT_MOVING)),
         };
+        if let Some(flush) = intent.flush.take() {
+            return self.apply_flush(one, &mut keys, router, flush);
+        }
         let Some(mut deltas) = intent.deltas.take() else {
             return self.apply_legacy(one, keys, room, router, &intent, has_lease);
         };

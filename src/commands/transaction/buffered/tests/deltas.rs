@@ -250,6 +250,7 @@ fn an_intent_in_the_ledger_keeps_its_reservation_and_its_actor_alive() {
         needs_seat: true,
         effects: Vec::new(),
         deltas: Some(deltas),
+        flush: None,
     };
     let mut keys = lock(
         &seat.node.keyspace,

@@ -1,0 +1,139 @@
+//! Decides whether this node may remove a key on all its owners, although no client has asked for that.
+//!
+//! Such a removal merges after a network partition, and would undo what the other side has done to keep the key. So
+//! eviction and expiry need the key's own R and W (`docs/internals/without-a-quorum.md`).
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::{Keyspace, Node};
+use crate::types::planted::{Wrong, inject};
+
+/// A round of pings counts for this long, plus a round trip. That is well below the time that the peers need to mark
+/// this node as down.
+const CONTACT_MS: u64 = 100;
+
+/// The quorums of a waiting write count for this long. It renews them every few milliseconds.
+const LENT_MS: u64 = 1_000;
+
+/// What a node has recently learned about its quorums. Take no other lock while holding one of these.
+#[derive(Debug, Default)]
+pub(crate) struct Evidence {
+    /// The peers that have answered the last round of pings, and when that round ended.
+    contact: Mutex<Option<(Vec<NodeIndex>, u64)>>,
+    lent: Mutex<Option<Lent>>,
+}
+
+/// The quorums of a client whose write waits for room on the disk.
+#[derive(Clone, Copy, Debug)]
+struct Lent {
+    r: Option<u8>,
+    w: u8,
+    until_ms: u64,
+}
+
+impl Node {
+    fn evidence(&self) -> &Evidence {
+        &self.keyspace.eviction.pressure.evidence
+    }
+
+    /// Records the peers that have just answered a ping.
+    pub(crate) fn note_contact(&self, peers: Vec<NodeIndex>) {
+        *self.evidence().contact.lock() = Some((peers, self.mono_ms()));
+    }
+
+    /// Whether the last round of pings is too old for another round of removals.
+    pub(crate) fn needs_contact(&self) -> bool {
+        let contact = self.evidence().contact.lock();
+        contact
+            .as_ref()
+            .is_none_or(|(_, at_ms)| at_ms + CONTACT_MS / 2 <= self.mono_ms())
+    }
+
+    /// Lets eviction use the quorums that a client has chosen, if that client's write waits for room on the disk.
+    pub(crate) fn lend_quorums(&self, r: Option<u8>, w: u8) {
+        let durable = self.durable.as_ref();
+        if durable.is_some_and(|it| it.disk_limit.holds_writes()) {
+            let until_ms = self.mono_ms() + LENT_MS;
+            *self.evidence().lent.lock() = Some(Lent { r, w, until_ms });
+        }
+    }
+}
+
+/// The nodes that count towards the quorums of removals.
+#[derive(Debug)]
+pub(crate) struct RemovalQuorum {
+    routing: Arc<RoutingTable>,
+    peers: Vec<NodeIndex>,
+    lent: Option<Lent>,
+    /// All members count, so no key needs a check.
+    is_complete: bool,
+}
+
+impl RemovalQuorum {
+    /// Counts the peers that the failure detector considers up. That is enough to choose victims.
+    pub(crate) fn reachable(node: &Node) -> Self {
+        Self::new(node, |_| true)
+    }
+
+    /// Counts the peers that have just answered a ping. A node that was cut off a moment ago has none.
+    pub(crate) fn confirmed(node: &Node) -> Self {
+        let valid_ms = CONTACT_MS + node.routing().round_trip_ms();
+        let contact = node.evidence().contact.lock().clone();
+        let contact = contact.filter(|(_, at_ms)| node.mono_ms() <= at_ms + valid_ms);
+        let peers = contact.map(|(peers, _)| peers).unwrap_or_default();
+        Self::new(node, |peer| is_awake(node) && peers.contains(&peer))
+    }
+
+    /// Counts no peer.
+    pub(crate) fn alone(node: &Node) -> Self {
+        Self::new(node, |_| false)
+    }
+
+    fn new(node: &Node, counts: impl Fn(NodeIndex) -> bool) -> Self {
+        let lent = *node.evidence().lent.lock();
+        let routing = node.shared_routing();
+        let all = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
+        let members = all.filter(|(_, known)| known.linked).map(|(peer, _)| peer);
+        let (peers, absent): (Vec<_>, Vec<_>) =
+            members.partition(|peer| routing.is_reachable(*peer) && counts(*peer));
+        let is_complete = routing.alone || absent.is_empty() && routing.has_layout();
+        inject!(Wrong::EvictionNeedsNoQuorum, is_complete = true);
+        Self {
+            is_complete,
+            routing,
+            peers,
+            lent: lent.filter(|it| node.mono_ms() < it.until_ms),
+        }
+    }
+
+    /// Whether it allows every key.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Whether the nodes meet the key's R and W. As for a client's command, fallbacks count only towards W.
+    pub(crate) fn allows(&self, keyspace: &Keyspace, key: &[u8]) -> bool {
+        if self.is_complete {
+            return true;
+        }
+        let (routing, policy) = (&self.routing, keyspace.policies.load().of(key));
+        let (mut r, mut w) = (policy.r.unwrap_or(routing.r), policy.w.unwrap_or(routing.w));
+        if let Some(lent) = self.lent {
+            (r, w) = (r.min(lent.r.unwrap_or(r)), w.min(lent.w));
+        }
+        let route = routing.route_of_key(keyspace, key, None);
+        let needed = |quorum: u8| usize::from(quorum).min(route.owners.len()).max(1);
+        let counts = |node: &NodeIndex| *node == NodeIndex::ME || self.peers.contains(node);
+        let owners = route.owners.iter().filter(|it| counts(it)).count();
+        let copies = 1 + route.targets.iter().filter(|it| counts(&it.to)).count();
+        owners >= needed(r) && copies >= needed(w)
+    }
+}
+
+/// After a stall, the routing table is stale until the control task has run.
+fn is_awake(node: &Node) -> bool {
+    !node.pulses.has_stood_still(node.mono_us())
+}

@@ -1,0 +1,117 @@
+//! A seat's steps of a flush (`docs/internals/flushes.md`).
+//!
+//! Invariants:
+//!
+//! - No node learns the marker before the flush is decided.
+//! - The intent locks the whole partition until this node and a quorum have stored the marker.
+
+use super::{Seat, Tried};
+use crate::node::Locked;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::own_actor;
+use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::LockId;
+use crate::protocol::transaction::deltas::Deltas;
+use crate::protocol::transaction::flush::Flush;
+use crate::protocol::transaction::ledger::Intent;
+use crate::protocol::transaction::message::{Answer, CONTENDED, Step, UNANSWERED};
+use crate::replication::route::Router;
+use crate::replication::transaction::{Participant, Tenure, Wait};
+use crate::types::PartitionId;
+
+/// A node that has stored the marker of a flush.
+#[derive(Debug)]
+pub(crate) struct MarkerHolder {
+    pub(crate) node: NodeIndex,
+    /// Its promise for each partition after the fsync. Empty for an ordinary flush, or if the node abstains.
+    pub(crate) promises: Vec<Epoch>,
+}
+
+impl Seat<'_> {
+    /// See [`Step::LockPartition`].
+    pub(super) fn lock_partition(&self, one: &mut Participant, keys: &mut Locked<'_>) -> Tried {
+        // As in `lock`, a ticket that was signalled would keep the driver from sleeping.
+        self.await_fence(keys, one.partition)
+            .inspect_err(|_| one.ticket = None)?;
+        let all = std::iter::once(LockId::PARTITION);
+        self.acquire_locks(keys, one.partition, &mut one.ticket, all)?;
+        Ok(Answer::DONE)
+    }
+
+    /// See [`Step::PrepareFlush`].
+    pub(super) fn prepare_flush(
+        &self,
+        one: &mut Participant,
+        keys: &mut Locked<'_>,
+        router: &mut Router<'_>,
+    ) -> Answer {
+        let Step::PrepareFlush {
+            flush,
+            participants,
+        } = &one.step
+        else {
+            unreachable!("the caller has matched the step");
+        };
+        if !self.pin(one.partition, std::iter::once(LockId::PARTITION)) {
+            return Answer::retry(CONTENDED);
+        }
+        let tenure = Tenure::of(self.routing, one.partition);
+        let intent = Intent {
+            locks: vec![LockId::PARTITION],
+            participants: participants.clone(),
+            now: self.node.clock.wall(),
+            actor: own_actor(&self.node.keyspace),
+            hlc: keys.tick(),
+            needs_seat: tenure.is_seated,
+            effects: Vec::new(),
+            deltas: Some(Deltas::default()),
+            flush: Some(flush.clone()),
+        };
+        one.tenure = Some(tenure);
+        self.store_intent(keys, router, one.partition, &intent)
+    }
+
+    /// Resolves a committed flush. The driver first distributes the marker, which needs the locks of all partitions.
+    pub(super) fn apply_flush(
+        &self,
+        one: &mut Participant,
+        keys: &mut Locked<'_>,
+        router: &mut Router<'_>,
+        flush: Flush,
+    ) -> Tried {
+        let Some(holders) = &one.marker_holders else {
+            return Err(Wait::Flush(flush));
+        };
+        one.releases = true;
+        if !self.is_quorum(one.partition, holders) {
+            return Ok(Answer::retry(UNANSWERED));
+        }
+        if let Err(refusal) = self.drop_intent(keys, one.partition) {
+            return Ok(Answer::refused(&refusal));
+        }
+        // As after the deltas of any intent, the answer waits for no replica.
+        router.wrote(keys, Some(1), Some(0));
+        Ok(Answer::DONE)
+    }
+
+    /// For strong keys, a holder counts only if it had promised no later epoch. Each later claim then meets one that
+    /// has the marker.
+    fn is_quorum(&self, partition: PartitionId, holders: &[MarkerHolder]) -> bool {
+        let routing = self.routing;
+        let has_majority = |epoch: Epoch| {
+            let voters = holders.iter().filter(|it| {
+                let promised = it.promises.get(usize::from(partition.0));
+                promised.is_some_and(|it| *it <= epoch)
+            });
+            routing.is_majority(partition, voters.map(|it| it.node))
+        };
+        holders.iter().any(|it| it.node == NodeIndex::ME)
+            && holders.len() >= self.terms.w.min(routing.widest).into()
+            && (!self.terms.is_strong
+                || routing.alone
+                || routing
+                    .seats
+                    .strong_epoch(partition)
+                    .is_some_and(has_majority))
+    }
+}

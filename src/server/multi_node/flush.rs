@@ -1,0 +1,72 @@
+//! FLUSHDB and FLUSHALL on a cluster. They run as a transaction, or in two rounds while a member is too old for that.
+
+use super::{Subrequests, error};
+use crate::membership::Capability;
+use crate::node::keyspace::flushdb::joined;
+use crate::protocol::transaction::flush::Flush;
+use crate::replication::{FlushQuorum, rpc};
+use crate::resp::{Argv, Value};
+use crate::server::transaction;
+use crate::types::Database;
+use crate::types::planted::{Wrong, is_planted};
+
+/// The default timeout of each round. A flush with many concurrent writes has to check every key.
+const ROUND_TIMEOUT_MS: u64 = 30_000;
+
+/// Flushes the session's database, or `all` of them.
+pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) -> Value {
+    let mode = argv.get(1).map(<[u8]>::to_ascii_lowercase);
+    if argv.len() > 2 || mode.is_some_and(|mode| mode != b"sync" && mode != b"async") {
+        return error("ERR syntax error");
+    }
+    let databases = Database::selectable(sub.worker.node.config.load().client.databases)
+        .filter(|database| all || *database == sub.session.database)
+        .collect::<Vec<_>>();
+    let result = if is_atomic(sub) {
+        transaction::flush(&sub.worker, &databases, sub.session.quorum).await
+    } else {
+        in_two_rounds(sub, databases).await
+    };
+    result.map_or_else(error, |()| Value::Simple("OK".into()))
+}
+
+fn is_atomic(sub: &Subrequests<'_>) -> bool {
+    if is_planted(Wrong::FlushNeedsNoQuorum) || is_planted(Wrong::FlushKeepsBusyKeys) {
+        return false;
+    }
+    let routing = sub.worker.node.routing();
+    !routing.alone && routing.supports(Capability::AtomicFlushes)
+}
+
+/// The first round asks each node which writes the flush must cover. The second distributes the merged answers as the
+/// marker. Nothing keeps commands out in between.
+async fn in_two_rounds(sub: &mut Subrequests<'_>, databases: Vec<Database>) -> Result<(), String> {
+    let mut sub = sub.with_default_timeout(ROUND_TIMEOUT_MS);
+    let nodes = sub.worker.plane.borrow().members().up;
+    let calls = rpc::PrepareFlush::call(&()).to_each(&nodes);
+    let replies = nodes.iter().zip(sub.rpcs(&calls).await);
+    let (answered, fixed): (Vec<_>, Vec<_>) = replies
+        .filter_map(|(node, reply)| Some((*node, reply.ok()?)))
+        .unzip();
+    let routing = sub.worker.node.shared_routing();
+    if !is_planted(Wrong::FlushNeedsNoQuorum) && !routing.alone {
+        let policies = sub.worker.node.keyspace.policies.load();
+        FlushQuorum::of(&routing, &policies, sub.session.quorum).check(&routing, &answered)?;
+    }
+    let marker = joined(&fixed);
+    let markers = rpc::Markers(Flush { databases, marker }.markers());
+    let (mut acked, members) = (0, nodes.len());
+    for reply in sub.rpcs(&rpc::Flush::call(&markers).to_each(&nodes)).await {
+        match reply {
+            Ok(()) => acked += 1,
+            Err(rpc::RpcError::Refused(text)) => return Err(text),
+            Err(_) => {}
+        }
+    }
+    if acked < members {
+        return Err(format!(
+            "NOQUORUM W={members} not met (acked {acked}); the flush may still become visible"
+        ));
+    }
+    Ok(())
+}

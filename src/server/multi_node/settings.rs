@@ -1,0 +1,95 @@
+//! Commands that change the cluster's settings, policies, users or functions.
+//!
+//! Gossip carries such a change to every member sooner or later. So a node that is cut off must refuse it.
+
+use std::time::Duration;
+
+use super::{Subrequests, With};
+use crate::commands::{Trait, resolve};
+use crate::config::settings::find;
+use crate::env::clock::sleep;
+use crate::node::Node;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::replication::rpc;
+use crate::resp::{Argv, ErrorCode, request_of};
+
+/// Gossip takes milliseconds. A member that lacks a setting after this long counts as unreachable.
+const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The pause between two rounds of pings.
+const PING_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The settings with which an operator lowers the quorums after a disaster.
+const QUORUM_SETTINGS: [&str; 3] = ["cluster.r", "cluster.w", "cluster.dw"];
+
+/// Makes the change if this node has a quorum.
+pub(super) async fn change(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    if needs_quorum(&sub.worker.node, argv)
+        && let Err(error) = require_quorum(sub).await
+    {
+        return sub.reply(|reply| reply.error(&error));
+    }
+    apply(sub, argv).await
+}
+
+/// A CONFIG SET needs none for the quorums, or for the settings of this node alone.
+fn needs_quorum(node: &Node, argv: Argv<'_>) -> bool {
+    if !resolve(argv).is_some_and(|it| it.is(Trait::CarriesSettings)) {
+        return true;
+    }
+    let current = node.config.load();
+    (2..argv.len()).step_by(2).any(|at| {
+        let word = |at| String::from_utf8_lossy(argv.get(at).unwrap_or_default());
+        find(&word(at)).is_some_and(|setting| {
+            let is_shared = setting.shared && !QUORUM_SETTINGS.contains(&setting.name);
+            // The password is that of the default user.
+            is_shared && setting.get(&current) != word(at + 1) || setting.name == "client.password"
+        })
+    })
+}
+
+/// Waits until W members answer, this node included. A majority is always enough. The error is the client's reply.
+pub(super) async fn require_quorum(sub: &mut Subrequests<'_>) -> Result<(), String> {
+    let deadline = sub.deadline();
+    loop {
+        let routing = sub.worker.node.shared_routing();
+        let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
+        let (all, w) = (members.count(), sub.session.quorum.w.unwrap_or(routing.w));
+        let needed = usize::from(w).min(all / 2 + 1);
+        if needed <= 1 {
+            return Ok(());
+        }
+        let reached = 1 + sub.worker.ping_peers().await.len();
+        if reached >= needed {
+            return Ok(());
+        }
+        if sub.now() >= deadline {
+            return Err(format!(
+                "TRYAGAIN this change needs {needed} members or a lower QUORUM W, but this node reaches {reached} of \
+                 {all}; nothing was changed"
+            ));
+        }
+        sleep(PING_INTERVAL).await;
+    }
+}
+
+/// Makes the change here, and waits until gossip has brought it to the reachable members. The others learn it when they
+/// reconnect.
+pub(super) async fn apply(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    let request = request_of(argv.iter());
+    let reply = sub.with([With::Unrouted(true)]).run(request).await;
+    let mut others = sub.worker.plane.borrow().members().up;
+    others.retain(|to| *to != NodeIndex::ME);
+    let deadline = sub.now() + GOSSIP_TIMEOUT;
+    while ErrorCode::of_reply(&reply).is_none() && sub.now() < deadline {
+        let calls = rpc::SettingsHash::call(&()).to_each(&others);
+        let digests = sub.rpcs(&calls).await;
+        let ours = sub.worker.node.facts.summary() as i64;
+        if digests.iter().flatten().all(|digest| *digest == ours) {
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    reply
+}
