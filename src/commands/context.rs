@@ -262,6 +262,15 @@ impl Found {
         self.names.len() > self.most as usize
     }
 
+    /// Like [`Self::write`], for a reply that has no cursor. It is an error if the limit has ended the scan.
+    pub(crate) fn write_all(&self, reply: &mut Reply<'_>) {
+        if self.is_full() {
+            reply.error(crate::resp::too_long_error(self.names.len()));
+        } else {
+            self.write(reply);
+        }
+    }
+
     /// Writes the keys as an array.
     pub fn write(&self, reply: &mut Reply<'_>) {
         reply.array(self.count as usize);

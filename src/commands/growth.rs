@@ -33,44 +33,77 @@ pub(super) fn check_elements(
         .check_value(lengths.map(|length| length + ELEMENT_BYTES).sum())?)
 }
 
+/// A command that adds no data counts only if it writes this much beyond its own words, as HEXPIRE of a long value and
+/// a script can. So a request can delete any number of keys when the memory is full.
+const REWRITE_BYTES: usize = 1 << 10;
+
+/// The copies of a command's words in a write batch, and of a message in place on a cluster.
+const BATCH_COPIES: usize = 4;
+
 /// What the commands of one script or EXEC have added so far.
 #[derive(Debug, Default)]
 pub(super) struct Growth {
     meter: Meter,
-    /// The size of the write batch before the last command, if that one can add data.
-    bytes_before: Option<usize>,
+    /// Set if the last command can write or publish.
+    last: Option<Begun>,
+    /// A command that adds no data has counted.
+    has_rewritten: bool,
+}
+
+#[derive(Debug)]
+struct Begun {
+    /// The size of the write batch before the command.
+    bytes_before: usize,
+    /// The command does not count up to this growth.
+    free_bytes: usize,
 }
 
 impl Growth {
-    /// Checks that the next command may run. One that adds no data always may.
+    /// Checks that the next command may run. A read always may.
     #[inline]
     pub(super) fn admit(
         &mut self,
-        context: &Context<'_>,
+        context: &mut Context<'_>,
         (command, argv): (&Command, Argv<'_>),
     ) -> Result<(), CommandError> {
         let adds = command.denyoom || command.publishes;
-        if !adds && self.bytes_before.is_none() {
+        let acts = adds || command.write;
+        if !acts && self.last.is_none() {
             return Ok(());
         }
         let now = context.keys.stage.batched_bytes();
-        if let Some(before) = std::mem::replace(&mut self.bytes_before, adds.then_some(now)) {
-            self.meter.add(now.saturating_sub(before));
+        if let Some(last) = self.last.take() {
+            let grown = now.saturating_sub(last.bytes_before);
+            if grown > last.free_bytes {
+                self.meter.add(grown);
+                self.has_rewritten |= last.free_bytes > 0;
+            }
         }
-        if command.publishes {
-            self.meter.add(argv.span());
+        if !acts {
+            return Ok(());
         }
+        let is_on_copies = context.is_on_copies();
         // In place, the log and the replicas have their copies already. The buffers can still double.
-        let copies = if context.is_on_copies() {
-            TRANSACTION_COPIES
-        } else {
-            1
-        };
-        if adds && !self.meter.has_room(copies) {
+        let copies = if is_on_copies { TRANSACTION_COPIES } else { 1 };
+        if (adds || self.has_rewritten) && !self.meter.has_room(copies) {
             return Err(CommandError::text(
                 "OOM the earlier commands of this request have filled the memory",
             ));
         }
+        if command.publishes {
+            let is_sent = !is_on_copies && !context.node.routing().alone;
+            context.keys.stage.message_bytes +=
+                argv.span() * if is_sent { BATCH_COPIES } else { 1 };
+        }
+        let free_bytes = if adds {
+            0
+        } else {
+            REWRITE_BYTES + BATCH_COPIES * argv.span()
+        };
+        self.last = Some(Begun {
+            bytes_before: now,
+            free_bytes,
+        });
         Ok(())
     }
 }

@@ -5,6 +5,7 @@
     reason = "this is the gate that the lint guards"
 )]
 
+pub(crate) mod arena;
 pub mod clock;
 pub mod descriptors;
 pub(crate) mod directory;

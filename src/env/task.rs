@@ -24,7 +24,10 @@ pub(crate) fn thread_with_stack(
     run: Box<dyn FnOnce() + Send>,
 ) -> std::io::Result<JoinHandle<()>> {
     let builder = std::thread::Builder::new().name(name.to_owned());
-    builder.stack_size(stack_bytes).spawn(run)
+    builder.stack_size(stack_bytes).spawn(|| {
+        super::arena::join();
+        run();
+    })
 }
 
 /// A thread's CPU share when it competes with a normal thread. The value is the nice level.

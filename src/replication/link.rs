@@ -172,6 +172,8 @@ pub struct Link {
     /// A pending read needs the peer's promised epoch.
     consulting: bool,
     pub(super) commands: Requests<Answered>,
+    /// The bytes of answers that have arrived since the last check of the memory.
+    unchecked_bytes: usize,
     pub(super) clock: PeerClock,
     /// Identifies this link in request IDs. It is assigned at the first forwarded write that gets a receipt.
     pub(super) origin: Option<u64>,

@@ -25,7 +25,7 @@ use super::quorum::write::written;
 use crate::node::LOG_FAILED;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::Repeat;
-use crate::resp::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
+use crate::resp::{Gathered, append_reply};
 use crate::session::{Queue, Quorum, Watched};
 use crate::types::Database;
 
@@ -111,8 +111,8 @@ pub struct PendingReplies {
     pub(super) order: Order,
     /// The outcomes of the first items, by index. Items settle in order.
     pub(super) settled: Vec<Settled>,
-    /// The total size of the replies from other nodes.
-    bytes: usize,
+    /// The replies that wait outside the output: those from other nodes, and those of deferred requests.
+    gathered: Gathered,
     overtime: Overtime,
     /// The indexes of the forwarded writes whose answers were lost, and may be recovered from receipts.
     lost: Vec<usize>,
@@ -260,7 +260,7 @@ impl PendingReplies {
     /// Sets the reply of an item that was due for a retry, after the caller has run its request outside the batch.
     pub(crate) fn resolve(&mut self, item: usize, reply: Vec<u8>) {
         if let Some(item) = self.items.get_mut(item) {
-            item.waits = Waits::Replied(reply);
+            item.waits = Waits::Replied(self.gathered.keep(reply));
         }
     }
 
@@ -340,7 +340,7 @@ impl PendingReplies {
                 Waits::Votes(votes) => votes.advance(plane, last),
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
                 Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, last),
-                Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),
+                Waits::Replied(reply) => Some(Settled::Reply(std::mem::take(reply).into())),
                 Waits::Retry { .. } => Some(self.overtime.await_retry(plane, last)),
                 Waits::TooFewNodes { error, .. } if last => {
                     plane.fail_fast();
@@ -359,7 +359,7 @@ impl PendingReplies {
                         &mut is_lost,
                     )
                     .map(|it| self.order.kept(sent.write, &sent.partitions, it))
-                    .map(|it| forwarded::bounded(it, &mut self.bytes))
+                    .map(|it| forwarded::bounded(it, &mut self.gathered))
                 }
             };
             let Some(mut settled) = settled else {
@@ -406,7 +406,7 @@ impl PendingReplies {
         let settled = std::mem::take(&mut self.settled);
         // Invariant 8: no reply leaves while it waits for its quorum.
         debug_assert_eq!(items.len(), settled.len());
-        self.bytes = 0;
+        self.gathered = Gathered::default();
         self.lost.clear();
         self.order = Order::default();
         let plain = settled.iter().all(|one| matches!(one, Settled::Stands));
@@ -446,10 +446,7 @@ impl PendingReplies {
                     // compared nothing with this node's copy.
                     Settled::Again => again(item.span, how(!refused), output),
                     _ if silent => {}
-                    Settled::Reply(reply) if output.len() + reply.len() > MAX_REPLY_BYTES => {
-                        error(REPLY_TOO_LONG, output);
-                    }
-                    Settled::Reply(reply) => output.extend_from_slice(&reply),
+                    Settled::Reply(reply) => append_reply(output, &reply),
                     Settled::Error(text) => error(&text, output),
                 }
             }

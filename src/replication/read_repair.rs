@@ -16,6 +16,7 @@ use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Absorbed, Incoming, Locked, WriteBatch, translated_clock};
 use crate::peer::Parsed;
+use crate::resp::gathered_bytes_max;
 use crate::types::{ActorIndex, Database};
 use crate::version::Floor;
 use crate::version::wire::Reader;
@@ -216,7 +217,11 @@ impl DataPlane {
                 return Ok(Some(Compared::Behind));
             }
         };
-        if behind && let Some(record) = locked.copy_against(&incoming) {
+        // A pipeline can read one stale key many times. Anti-entropy makes up for a repair that is left out.
+        if behind
+            && locked.stage.waiting_bytes() < gathered_bytes_max() / 2
+            && let Some(record) = locked.copy_against(&incoming)
+        {
             if let Some(fanout) = &mut locked.stage.fanout {
                 fanout.repair(from, named, &record);
             }

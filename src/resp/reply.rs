@@ -6,6 +6,7 @@
 //! An error replaces any reply that would take the output beyond [`MAX_REPLY_BYTES`], or beyond the free memory. Only
 //! errors are exempt from those limits.
 
+pub(super) mod gathered;
 pub(super) mod memory;
 
 use std::convert::Infallible;
@@ -145,6 +146,9 @@ impl<'a> Reply<'a> {
 
     /// An error of arbitrary bytes, for quoting a client's input.
     pub fn error_bytes(&mut self, text: &[u8]) {
+        if self.out.len() > UNCHECKED_BYTES {
+            memory::reserve_exempt(self.out, text.len() + 3);
+        }
         self.whole_line(b'-', without_line_ends(text));
     }
 
@@ -339,7 +343,7 @@ impl<'a> Reply<'a> {
     /// Tries to make room for `more` bytes beyond the limit.
     #[cold]
     fn raise_limit(&mut self, more: usize) -> bool {
-        let (length, capacity) = (self.out.len(), self.out.capacity());
+        let (length, capacity) = (self.out.len(), memory::usable(self.out));
         if self.is_too_long() || length + more > self.ceiling {
             return false;
         }

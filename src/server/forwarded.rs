@@ -14,7 +14,7 @@ mod rpc;
 mod session;
 mod slow;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, LazyCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use crate::replication::{
     Consulted, DataPlane, ForwardedRequest, PendingReplies, Router, Span, TOO_LATE,
     put_answers_with_digests,
 };
-use crate::resp::{OwnedArgv, Reply};
+use crate::resp::{OwnedArgv, Reply, dropped_reply};
 use crate::session::{ClientHandle, Session, Turn};
 use crate::types::{NodeId, WallMs};
 use crate::worker::Worker;
@@ -403,9 +403,20 @@ impl Forwarded {
     }
 
     fn answer(&self, batch: &Batch) {
+        let (dropped, mut bytes) = (LazyCell::new(dropped_reply), batch.output.len());
+        let mut answers = batch.answers();
+        if !self.worker.node.headroom().may_send(&batch.output) {
+            // Other clients share the batch, so drop only its long replies.
+            let average = bytes / answers.len();
+            let replies = answers.iter_mut().filter_map(|(_, reply)| reply.as_mut());
+            for reply in replies.filter(|it| it.len() >= average.max(dropped.len())) {
+                bytes -= reply.len() - dropped.len();
+                *reply = &dropped;
+            }
+        }
         let plane = self.worker.plane.borrow();
-        let mut out = Vec::with_capacity(batch.output.len() + batch.asks.len() * 16 + 64);
-        put_answers_with_digests(&plane, &batch.answers(), &batch.digests, &mut out);
+        let mut out = Vec::with_capacity(bytes + batch.asks.len() * 16 + 64);
+        put_answers_with_digests(&plane, &answers, &batch.digests, &mut out);
         drop(plane);
         self.wire.send(&mut out);
     }

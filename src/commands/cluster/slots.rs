@@ -6,7 +6,7 @@ use crate::commands::context::Walk;
 use crate::commands::generic::walks::{found_upto, walk};
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::{Place, cursor_at};
-use crate::resp::{Argv, MAX_REPLY_BYTES};
+use crate::resp::Argv;
 use crate::types::{SLOTS, Slot, Token, slot_of};
 
 pub(super) fn keyslot(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -47,7 +47,7 @@ fn walk_slot(context: &mut Context<'_>, slot: Slot, limit: Option<usize>) -> Out
         partition: slot.partition(context.node.keyspace.partition_count()),
         token: Token(0),
     });
-    let found = found_upto(context, MAX_REPLY_BYTES);
+    let found = found_upto(context, usize::MAX);
     let keys = Walk::Slot {
         slot,
         cursor,

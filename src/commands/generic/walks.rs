@@ -9,7 +9,7 @@ use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
 use crate::node::{Locked, Node, Scanner, Select, WriteBatch, cursor_at, partition_of};
 use crate::record::Kind;
-use crate::resp::{Argv, MAX_REPLY_BYTES, Reply};
+use crate::resp::{Argv, Reply, gathered_bytes_max};
 use crate::types::{Database, PartitionId, WallMs, slot_of};
 
 /// Keys per step of a scan. Other work can run between steps.
@@ -39,11 +39,12 @@ pub(crate) fn random_cursor(node: &Node, bits: u64) -> u64 {
 }
 
 pub(in crate::commands) fn found_upto(context: &mut Context<'_>, bytes: usize) -> Found {
-    Found::upto(bytes).visible_to(key_filter(context.node, context.session))
+    Found::upto(bytes.min(gathered_bytes_max()))
+        .visible_to(key_filter(context.node, context.session))
 }
 
 pub(super) fn keys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let found = found_upto(context, MAX_REPLY_BYTES);
+    let found = found_upto(context, usize::MAX);
     walk(
         context,
         Walk::Keys {
@@ -183,7 +184,7 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             if *cursor != 0 && !found.is_full() {
                 return false;
             }
-            found.write(reply);
+            found.write_all(reply);
         }
         Walk::Scan {
             cursor,
@@ -277,7 +278,7 @@ fn step_in_slot(
         return false;
     }
     match limit {
-        Some(_) => found.write(reply),
+        Some(_) => found.write_all(reply),
         None => reply.integer(*count as i64),
     }
     true

@@ -31,8 +31,8 @@ use crate::node::transaction::{
     Call, Copies, Draft, Effect, Key, LackedRanges, Parts, Query, Replica, Snapshot, Sources, Text,
     Want,
 };
-use crate::node::{Keyspace, Locked, Node, Refusal, WriteBatch, is_as_it_was};
-use crate::resp::{Argv, OwnedArgv, Protocol, Reply};
+use crate::node::{Keyspace, Locked, Node, WriteBatch, is_as_it_was};
+use crate::resp::{Argv, Gathered, OwnedArgv, Protocol, Reply};
 use crate::session::{ClientHandle, Session, Watched};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, WallMs};
@@ -274,12 +274,12 @@ impl Workspace {
         is_confirmed
     }
 
-    /// Runs the jobs in order, on fresh copies. Fails if a snapshot does not decode.
+    /// Runs the jobs in order, on fresh copies. Fails if a snapshot does not decode, or the copies do not fit.
     pub(crate) fn run<'j>(
         &mut self,
         (node, stats): (&Node, &WorkerStats),
         jobs: impl Iterator<Item = &'j Job>,
-    ) -> Result<Trial, Refusal> {
+    ) -> Result<Trial, String> {
         let (keyspace, mut write_batch) = Copies::keyspace(
             &node.keyspace,
             self.replica.as_ref(),
@@ -347,7 +347,7 @@ impl Workspace {
     ) -> Result<Vec<Executed>, EarlyEnd> {
         run.write_batch.draft().answers = Arc::clone(&job.answers);
         let (mut session, mut growth) = (job.session(), Growth::default());
-        let (mut all, mut reply_bytes) = (Vec::with_capacity(job.commands.len()), 0);
+        let (mut all, mut replies) = (Vec::with_capacity(job.commands.len()), Gathered::default());
         for (position, (command, argv)) in job.planned().into_iter().enumerate() {
             if let Some(stopped) = job.stopped.get(&position) {
                 all.push(stopped.clone());
@@ -365,7 +365,7 @@ impl Workspace {
                 node: run.node,
                 stats: run.stats,
             };
-            let outcome = match growth.admit(&context, (command, argv)) {
+            let outcome = match growth.admit(&mut context, (command, argv)) {
                 Ok(()) => self.run_command(&mut context, command, argv),
                 Err(error) => {
                     error.write(&mut context.reply);
@@ -376,9 +376,8 @@ impl Workspace {
             if let Some(query) = run.write_batch.draft().unanswered.take() {
                 return Err(EarlyEnd::Asks(query));
             }
-            reply_bytes += reply.len();
             let executed = Executed {
-                reply,
+                reply: replies.keep(reply),
                 replay: None,
                 published: std::mem::take(&mut run.write_batch.published),
                 calls: std::mem::take(&mut run.write_batch.draft().calls),
@@ -398,7 +397,7 @@ impl Workspace {
                     run.is_whole = false;
                 }
             }
-            let is_full = self.must_divide || reply_bytes > REPLY_BUDGET_BYTES;
+            let is_full = self.must_divide || replies.bytes() > REPLY_BUDGET_BYTES;
             if job.is_divisible && (is_full || run.node.clock.now() > run.budget_end) {
                 break;
             }
@@ -412,7 +411,7 @@ impl Workspace {
         draft: Draft,
         mut lacking: BTreeSet<Key>,
         result: Option<RunResult>,
-    ) -> Result<Trial, Refusal> {
+    ) -> Result<Trial, String> {
         let mut sources = draft.sources;
         sources.failure.take().map_or(Ok(()), Err)?;
         let result = result.filter(|_| sources.needed.is_empty());

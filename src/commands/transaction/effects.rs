@@ -8,7 +8,7 @@ use crate::commands::Context;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Applier, Effect, Operation, Replies, Text, select};
 use crate::node::{Locked, Node};
-use crate::resp::{OwnedArgv, Protocol, Reply};
+use crate::resp::{Gathered, OwnedArgv, Protocol, Reply};
 use crate::session::{ClientHandle, Session};
 use crate::types::WallMs;
 
@@ -35,7 +35,7 @@ pub(crate) fn apply_effects<'e, 'a, T>(
     let handle = Arc::new(ClientHandle::new(0, nowhere, nowhere, -1, now.0));
     let session = room.session.insert(Session::new(handle, true));
     (session.in_unit, session.is_reported) = (true, true);
-    let mut replies = Replies::new();
+    let (mut replies, mut gathered) = (Replies::new(), Gathered::default());
     let mut context = Context {
         keys,
         session,
@@ -54,7 +54,8 @@ pub(crate) fn apply_effects<'e, 'a, T>(
                 words,
             } = operation
             {
-                replies.push((*number, replay(&mut context, *protocol, words)));
+                let reply = gathered.keep(replay(&mut context, *protocol, words));
+                replies.push((*number, reply.into()));
             } else if let Err(refusal) = applier.apply(&mut context.keys, name, operation) {
                 tracing::warn!(%refusal, "skipped an effect of a transaction: a concurrent write changed its key");
             }
@@ -64,7 +65,7 @@ pub(crate) fn apply_effects<'e, 'a, T>(
     finish(&mut context.keys, replies)
 }
 
-fn replay(context: &mut Context<'_>, protocol: u8, words: &[Text]) -> Text {
+fn replay(context: &mut Context<'_>, protocol: u8, words: &[Text]) -> Vec<u8> {
     let words = OwnedArgv::from_words(words.iter().map(|word| &**word));
     let protocol = if protocol == 3 {
         Protocol::Resp3
@@ -78,7 +79,7 @@ fn replay(context: &mut Context<'_>, protocol: u8, words: &[Text]) -> Text {
         context.reply.truncate(0);
         error.write(&mut context.reply);
     }
-    let reply = context.reply.written_from(0).into();
+    let reply = context.reply.written_from(0).to_vec();
     context.reply.truncate(0);
     reply
 }

@@ -328,7 +328,7 @@ fn run_all<'a, E: Elsewhere>(
     let (mut close, mut growth) = (false, Growth::default());
     for (command, argv) in planned {
         context.keys.database = context.session.database;
-        let admitted = growth.admit(&context, (command, *argv));
+        let admitted = growth.admit(&mut context, (command, *argv));
         if let Err(error) = admitted.and_then(|()| Ok(supply(&mut context, command, *argv)?)) {
             error.write(&mut context.reply);
             continue;

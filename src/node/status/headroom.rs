@@ -3,16 +3,16 @@
 //! No memory is set aside. A request or frame is checked again as its bytes arrive, so concurrent ones see each other's
 //! buffers, and a client that only announces a length takes no room.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::doctor::words::size;
-use super::memory::{allocated, purge, resident_set};
+use super::memory::{mapped, purge, resident_set};
 use super::memory_watch;
 use crate::config::machine_memory;
-use crate::env::task;
+use crate::env::{Clock, arena, task};
 use crate::node::{AHEAD_BYTES, Node};
 use crate::resp::ReplyMemory;
 
@@ -25,7 +25,7 @@ const COPIES: u64 = 3;
 /// The copies at the seat of a write that runs as a transaction.
 pub(crate) const TRANSACTION_COPIES: u64 = 10;
 
-/// `ulimit -d` and `-v` also count stacks, the spare capacity of buffers and the address ranges that the allocator keeps.
+/// `ulimit -d` and `-v` also count the spare capacity of buffers, and free address ranges that are too short for reuse.
 /// Under them, each copy counts this many times.
 const MAPPED_FACTOR: u64 = 4;
 
@@ -101,13 +101,21 @@ impl Headroom<'_> {
         if bytes < CHECKED_BYTES {
             return Ok(());
         }
+        admit(buffer, bytes, missing, self.frame_copies())
+    }
+
+    /// Whether these replies may go to a peer in one frame. A peer without room for it would close the connection, so
+    /// this is a little stricter than [`Self::admit_frame`].
+    #[inline]
+    pub(crate) fn may_send(self, replies: &Vec<u8>) -> bool {
+        let bytes = replies.len() as u64;
+        replies.len() < CHECKED_BYTES
+            || shortage(bytes * self.frame_copies() + bytes / 4, replies).is_none()
+    }
+
+    fn frame_copies(self) -> u64 {
         // The cache can still hold the record during its compaction.
-        admit(
-            buffer,
-            bytes,
-            missing,
-            COPIES + u64::from(self.node.is_logged()),
-        )
+        COPIES + u64::from(self.node.is_logged())
     }
 }
 
@@ -144,10 +152,22 @@ pub(crate) fn check_copy(bytes: usize) -> Result<(), String> {
     if bytes < CHECKED_BYTES || fits_briefly(bytes as u64) {
         return Ok(());
     }
+    Err(no_room_for_copy(bytes))
+}
+
+/// Checks that a transaction may read so many bytes of a key. It encodes, sends, decodes and installs them.
+#[inline]
+pub(in crate::node) fn check_snapshot(bytes: usize) -> Result<(), String> {
+    if bytes < CHECKED_BYTES || fits(2 * COPIES * bytes as u64) {
+        return Ok(());
+    }
+    Err(no_room_for_copy(bytes))
+}
+
+#[cold]
+fn no_room_for_copy(bytes: usize) -> String {
     let bytes = size(bytes as u64);
-    Err(format!(
-        "OOM the memory has no room for a copy of {bytes}; nothing was written"
-    ))
+    format!("OOM the memory has no room for a copy of {bytes}; nothing was written")
 }
 
 /// Adds up many small allocations, and checks for room whenever they make another [`CHECKED_BYTES`].
@@ -175,6 +195,16 @@ impl Meter {
         }
         true
     }
+
+    /// Adds a copy of data, and checks that there is room to copy the total once more. The error is the reply.
+    #[inline]
+    pub(crate) fn add_copy(&mut self, bytes: usize) -> Result<(), String> {
+        self.add(bytes);
+        if self.has_room(1) {
+            return Ok(());
+        }
+        Err(no_room_for_copy(self.bytes))
+    }
 }
 
 /// A limit that an allocation would exceed, in bytes.
@@ -196,7 +226,7 @@ fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
     let check_all = || {
         let resident = resident_set().saturating_sub(buffer.len() as u64);
         let of_ulimit = ulimit().and_then(|limit| {
-            let mapped = allocated().saturating_sub(buffer.capacity() as u64);
+            let mapped = mapped().saturating_sub(buffer.capacity() as u64);
             check(needed * MAPPED_FACTOR, mapped.max(resident), limit)
         });
         of_ulimit.or_else(|| check(needed, resident, machine_memory()))
@@ -219,9 +249,9 @@ pub(in crate::node) fn memory_limit() -> u64 {
 /// The part of [`memory_limit`] that is not in use.
 pub(super) fn free_bytes() -> u64 {
     let resident = resident_set();
-    let mapped = |limit: u64| limit.saturating_sub(allocated().max(resident)) / MAPPED_FACTOR;
+    let unmapped = |limit: u64| limit.saturating_sub(mapped().max(resident)) / MAPPED_FACTOR;
     let free = machine_memory().saturating_sub(resident);
-    free.min(ulimit().map_or(u64::MAX, mapped))
+    free.min(ulimit().map_or(u64::MAX, unmapped))
 }
 
 /// Whether so many more bytes leave the margin free.
@@ -230,8 +260,8 @@ fn fits(bytes: u64) -> bool {
     shortage(bytes + memory_limit() / MARGIN_FRACTION, &Vec::new()).is_none()
 }
 
-/// Like [`fits`], for the working copies of one request. The allocator keeps their address range for the thread, where
-/// `ulimit` still counts it. So each thread gets only a part.
+/// Like [`fits`], for the working copies of one request. They are many and small, and leave the address range that
+/// `ulimit` counts in pieces. So each request gets only a part.
 #[cold]
 fn fits_briefly(bytes: u64) -> bool {
     const MAPPED_FRACTION: u64 = 16;
@@ -255,9 +285,23 @@ pub(in crate::node) fn wait_for_room(bytes: usize) {
 
 fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
     /// Workers take turns, so that each sees the memory that the others have taken.
-    static TURN: Mutex<()> = Mutex::new(());
-    let (_turn, length) = (TURN.lock(), buffer.len());
+    static TURN: Mutex<Option<Refused>> = Mutex::new(None);
+    /// An EXEC asks again for each of its commands, under its locks, and a refusal takes milliseconds.
+    const REFUSAL_STANDS: Duration = Duration::from_millis(100);
+    struct Refused {
+        capacity: usize,
+        until: Instant,
+    }
+    let (mut refused, length, now) = (TURN.lock(), buffer.len(), Clock::System.now());
+    if refused
+        .as_ref()
+        .is_some_and(|it| capacity >= it.capacity && now < it.until)
+    {
+        return false;
+    }
     if !fits_twice(capacity) || buffer.try_reserve_exact(capacity - length).is_err() {
+        let until = now + REFUSAL_STANDS;
+        *refused = Some(Refused { capacity, until });
         return false;
     }
     // Only touched pages count as resident.
@@ -273,9 +317,13 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
 
 /// Bounds the replies of this process by its memory, and starts to watch that memory.
 pub(crate) fn guard_process() -> std::io::Result<()> {
+    if ulimit().is_some() {
+        arena::share();
+    }
     let limit = memory_limit();
     ReplyMemory {
         grow: grow_reply,
+        has_room: fits_twice,
         gathered_bytes: (limit / GATHERED_FRACTION) as usize,
     }
     .install();

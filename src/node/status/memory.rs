@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::env::arena;
 use crate::node::Node;
 
 /// Figures for INFO memory, in bytes.
@@ -45,7 +46,7 @@ pub fn figures(node: &Node) -> MemoryFigures {
 }
 
 /// The allocated bytes, including spare capacity that is not resident. 0 if the allocator does not count them.
-pub(super) fn allocated() -> u64 {
+fn allocated() -> u64 {
     allocator().map_or(0, |(allocated, ..)| allocated)
 }
 
@@ -95,11 +96,25 @@ pub(super) fn spare_bytes() -> u64 {
     allocator().map_or(0, |(_, active, resident)| resident.saturating_sub(active))
 }
 
+/// The bytes that count against `ulimit`, without those that the allocator can use again. They include the stacks.
+pub(super) fn mapped() -> u64 {
+    const DATA: usize = 5;
+    // This also updates the allocator's statistics.
+    let allocated = allocated();
+    allocated.max(statm(DATA).saturating_sub(arena::reusable_bytes()))
+}
+
 pub(super) fn resident_set() -> u64 {
+    const RESIDENT: usize = 1;
+    statm(RESIDENT)
+}
+
+/// A field of `/proc/self/statm`, in bytes.
+fn statm(field: usize) -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages: u64 = statm
         .split(' ')
-        .nth(1)
+        .nth(field)
         .and_then(|pages| pages.parse().ok())
         .unwrap_or(0);
     pages * rustix::param::page_size() as u64

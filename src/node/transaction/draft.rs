@@ -245,7 +245,10 @@ impl Copies<'_, '_> {
         let keys = &mut *self.0;
         let (database, writes) = (keys.database, keys.stage.writes);
         let mut draft = keys.stage.draft.take().unwrap_or_default();
+        let before = keys.stage.table_bytes;
         let result = change(&mut draft, keys);
+        let copied = (keys.stage.table_bytes - before).max(0);
+        draft.sources.count(copied.cast_unsigned());
         keys.stage.draft = Some(draft);
         (keys.database, keys.stage.writes) = (database, writes);
         keys.forget_places();

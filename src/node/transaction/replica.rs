@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use super::snapshot::{digest_of, local_excerpt, snapshot_of};
+use super::snapshot::{check_parts, check_whole, digest_of, local_excerpt, snapshot_of};
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
 use crate::node::keyspace::partition::Known;
@@ -158,6 +158,7 @@ impl Replica {
             } else if let Some(Cow::Owned(packed)) = keys.collection_at(place, name) {
                 LocalCopy::Packed(Box::new(packed))
             } else {
+                check_whole(keys, name).ok()?;
                 LocalCopy::Record(keys.record(name).ok()?)
             };
             (self.keyspace.actors.read().len() == self.actors.len()).then_some((snapshot, copy))
@@ -197,6 +198,7 @@ impl Replica {
                 }
                 _ => {}
             }
+            check_parts(collection, std::slice::from_ref(&lack)).ok()?;
             let mut items = Vec::new();
             collection.put_items(kind, &[lack], PendingEntries::Split, &mut items);
             Some(items)

@@ -8,6 +8,7 @@ use super::string_excerpt::EXCERPT_BYTES_MIN;
 use crate::node::backup::portable::{self, Portable};
 use crate::node::keyspace::merge::translated;
 use crate::node::keyspace::write::patch::LongString;
+use crate::node::status::headroom::check_snapshot;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
@@ -27,8 +28,23 @@ const STREAM_FRONT_CELLS: usize = 4;
 /// For a longer record, the encoder clones the actor table, because it would hold the table's lock for too long.
 const QUICK_BYTES: usize = 4_096;
 
+/// Why a key was not copied. The transaction then writes nothing.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("{0}")]
+    NoRoom(String),
+}
+
+impl From<CodecError> for CopyError {
+    fn from(error: CodecError) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
 /// Reads a key for an executor. `None`: the key must be loaded first.
-pub(crate) fn snapshot(keys: &mut Locked<'_>, want: &Want) -> Result<Option<Snapshot>, Refusal> {
+pub(crate) fn snapshot(keys: &mut Locked<'_>, want: &Want) -> Result<Option<Snapshot>, CopyError> {
     let name = select(keys, &want.key);
     snapshot_of(keys, name, &want.parts)
 }
@@ -38,7 +54,7 @@ pub(super) fn snapshot_of(
     keys: &mut Locked<'_>,
     name: &[u8],
     parts: &Parts,
-) -> Result<Option<Snapshot>, Refusal> {
+) -> Result<Option<Snapshot>, CopyError> {
     if keys.lacks_cells(name, std::iter::empty()) {
         return Ok(None);
     }
@@ -46,6 +62,7 @@ pub(super) fn snapshot_of(
     let content = if keys.needs_merge(name) {
         // The executor merges the siblings, so that a failing merge function fails one command and not the whole
         // transaction.
+        check_whole(keys, name)?;
         let bytes = record_of(keys, name).ok_or(CodecError::Unreadable)?;
         Some(Content::Record { bytes })
     } else if !keys.touch(name)? {
@@ -110,7 +127,7 @@ pub(super) fn digest_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<u64> {
 pub(super) fn local_excerpt(
     keys: &mut Locked<'_>,
     name: &[u8],
-) -> Result<Option<Content>, Refusal> {
+) -> Result<Option<Content>, CopyError> {
     let place = keys.place(name);
     let Some(kind) = keys
         .tree_at(place, name)
@@ -133,7 +150,7 @@ fn content_of(
     name: &[u8],
     excerpt: Option<(Kind, Vec<Lack>)>,
     pending: PendingEntries,
-) -> Result<Option<Content>, Refusal> {
+) -> Result<Option<Content>, CopyError> {
     let reach = excerpt
         .as_ref()
         .map(|(_, lacks)| Reach::Lacked(lacks.clone()));
@@ -141,6 +158,10 @@ fn content_of(
         return Ok(None);
     }
     let (place, writer) = (keys.place(name), keys.stream_writer(name));
+    match excerpt.as_ref().zip(keys.tree_at(place, name)) {
+        Some(((_, lacks), collection)) => check_parts(collection, lacks)?,
+        None => check_whole(keys, name)?,
+    }
     let excerpt = excerpt.and_then(|(kind, lacks)| {
         Some(
             keys.visible(keys.tree_at(place, name)?)
@@ -164,6 +185,20 @@ fn content_of(
         },
         None => Content::Excerpt { bytes, expiry },
     }))
+}
+
+/// Checks for room to copy a whole key.
+pub(super) fn check_whole(keys: &mut Locked<'_>, name: &[u8]) -> Result<(), CopyError> {
+    check_snapshot(keys.resident_bytes(name)).map_err(CopyError::NoRoom)
+}
+
+/// Checks for room to copy these parts of a collection, if their elements are of average size. A range of scores
+/// does not say how many elements it has, so it is counted only once it is copied.
+pub(super) fn check_parts(collection: &Collection, lacks: &[Lack]) -> Result<(), CopyError> {
+    let sized = lacks.iter().filter(|it| !matches!(it, Lack::Scores(_)));
+    let cells = sized.map(Lack::cells).fold(0, usize::saturating_add);
+    let resident = collection.len_here().max(1);
+    check_snapshot(collection.bytes() / resident * cells.min(resident)).map_err(CopyError::NoRoom)
 }
 
 /// Returns the collection's type if an excerpt can replace it in a run. Small collections are excluded: an excerpt

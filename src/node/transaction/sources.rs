@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::replica::{LocalCopy, Replica};
 use super::{StringExcerpt, select, snapshot};
+use crate::node::status::headroom::Meter;
 use crate::node::storage::wal::batch::Shape;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::Key;
@@ -50,8 +51,10 @@ pub(crate) struct Sources {
     pub(crate) versioned: BTreeSet<Key>,
     /// The copies of long strings.
     pub(crate) strings: BTreeMap<Key, StringExcerpt>,
-    /// A copy did not decode.
-    pub(crate) failure: Option<Refusal>,
+    /// The memory that the run has taken.
+    meter: Meter,
+    /// The error that ends the transaction, because a copy did not decode or does not fit.
+    pub(crate) failure: Option<String>,
 }
 
 impl Sources {
@@ -70,6 +73,13 @@ impl Sources {
 
     pub(crate) fn locked_keys(&self) -> usize {
         self.snapshots.len()
+    }
+
+    /// Counts memory that the run holds until its end. The run fails if there is no room.
+    pub(crate) fn count(&mut self, bytes: usize) {
+        if self.failure.is_none() {
+            self.failure = self.meter.add_copy(bytes).err();
+        }
     }
 
     /// Whether the run may have read data that its seat does not have.
@@ -99,6 +109,9 @@ impl Sources {
 
     /// Adds the copy of a key to `copies`. Returns what a write may assume, if the key is a stream.
     pub(super) fn install(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<Writer> {
+        if self.failure.is_some() {
+            return None;
+        }
         let snapshots = Arc::clone(&self.snapshots);
         let sent = snapshots.get(key).map(|snapshot| &snapshot.content);
         if let Some(Snapshot {
@@ -176,6 +189,7 @@ impl Sources {
                         .map(|(at, it)| (*at as usize, Bytes::copy_from_slice(it)))
                         .collect(),
                 };
+                self.count(content.bytes());
                 self.strings
                     .insert(key.clone(), StringExcerpt::new(*length as usize, stored));
                 copies.overwrite(name, Some(StringExcerpt::PLACEHOLDER), *expiry, None)
@@ -191,7 +205,9 @@ impl Sources {
                 put_record(copies, name, bytes)
             }
         };
-        self.failure = self.failure.take().or(put.err());
+        if let Err(refusal) = put {
+            self.failure.get_or_insert_with(|| refusal.to_string());
+        }
     }
 }
 

@@ -148,6 +148,14 @@ impl Content {
         }
     }
 
+    /// Like [`Self::copied_bytes`], with the pieces of a long string.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::LongString { pieces, .. } => pieces.iter().map(|(_, it)| it.len()).sum(),
+            _ => self.copied_bytes(),
+        }
+    }
+
     pub(crate) fn digest(&self) -> Option<u64> {
         match self {
             Self::Digest { digest, .. } => Some(*digest),

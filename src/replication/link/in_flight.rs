@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header};
 use crate::replication::codec;
 use crate::replication::codec::framing::put_extended;
+use crate::resp::{Gathered, SHORT_REPLY_BYTES, dropped_reply};
 
 /// A queue of numbered requests, oldest first. Finished requests are removed from the front.
 #[derive(Debug)]
@@ -101,6 +102,36 @@ impl<T> Default for Requests<T> {
             slots: VecDeque::new(),
             waiting_bytes: 0,
             timed_frames: VecDeque::new(),
+        }
+    }
+}
+
+impl Requests<Answered> {
+    /// Drops the newest replies that do not fit in memory. A pipeline takes its replies in order, so they pile up here
+    /// while it waits for another node or for its commit.
+    #[cold]
+    pub(super) fn bound_replies(&mut self) {
+        let replies = self.slots.iter_mut().filter_map(|slot| match slot {
+            Slot::Answered(Answered::Reply(reply) | Answered::Unconfirmed { reply, .. }) => {
+                Some(reply).filter(|it| it.len() > SHORT_REPLY_BYTES)
+            }
+            _ => None,
+        });
+        let mut replies: Vec<_> = replies.collect();
+        let lengths = replies.iter().map(|it| it.len());
+        // The longest was admitted as a frame.
+        let bytes = lengths.clone().sum::<usize>() - lengths.max().unwrap_or(0);
+        if Gathered::fits(bytes) {
+            return;
+        }
+        // Other clients share the link, so spare the shorter replies. Make room for several frames.
+        let (average, mut dropped) = (bytes / replies.len(), 0);
+        for newest in replies.iter_mut().rev().filter(|it| it.len() >= average) {
+            dropped += newest.len();
+            **newest = dropped_reply().into();
+            if dropped >= bytes / 4 {
+                return;
+            }
         }
     }
 }

@@ -22,6 +22,9 @@ use crate::replication::rpc;
 use crate::resp::ErrorCode;
 use crate::version::wire::Reader;
 
+/// A link checks the replies that it holds whenever this much more has arrived.
+const UNCHECKED_ANSWER_BYTES: usize = 4 << 20;
+
 /// The number of the request that asks for the peer's clock. Other requests are numbered from 1.
 const CLOCK_PROBE: u64 = 0;
 
@@ -357,6 +360,11 @@ impl Link {
                 self.replied_us = Some(now_us);
             }
             self.answered(number, answered);
+        }
+        self.unchecked_bytes += frame.body.len();
+        if self.unchecked_bytes > UNCHECKED_ANSWER_BYTES {
+            self.unchecked_bytes = 0;
+            self.commands.bound_replies();
         }
         Ok(logged)
     }

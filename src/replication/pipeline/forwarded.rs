@@ -8,7 +8,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Standing};
 use crate::replication::quorum::witness::Witness;
-use crate::resp::{ErrorCode, gathered_bytes_max, too_long_error};
+use crate::resp::{ErrorCode, Gathered};
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId};
 
@@ -154,19 +154,13 @@ impl PendingReplies {
 }
 
 /// Replaces a reply with an error if the buffered replies of the batch would exceed the output limit.
-pub(super) fn bounded(settled: Settled, bytes: &mut usize) -> Settled {
-    /// The error would take as much memory as a reply of this size.
-    const SHORT_BYTES: usize = 128;
-    let Settled::Reply(reply) = &settled else {
-        return settled;
-    };
-    // A single long reply has been admitted as a frame.
-    if *bytes > SHORT_BYTES
-        && reply.len() > SHORT_BYTES
-        && *bytes + reply.len() > gathered_bytes_max()
-    {
-        return Settled::Error(too_long_error(*bytes + reply.len()).to_owned());
+#[inline]
+pub(super) fn bounded(settled: Settled, gathered: &mut Gathered) -> Settled {
+    match &settled {
+        Settled::Reply(reply) => match gathered.admit(reply.len()) {
+            Ok(()) => settled,
+            Err(error) => Settled::Error(error.to_owned()),
+        },
+        _ => settled,
     }
-    *bytes += reply.len();
-    settled
 }

@@ -13,6 +13,7 @@ use crate::replication::codec::framing::put_extended;
 use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
 use crate::replication::codec::{self, DigestReply};
 use crate::replication::quorum::witness::put_digest;
+use crate::resp::Gathered;
 use crate::version::Floor;
 
 #[derive(Default)]
@@ -28,6 +29,8 @@ pub(super) struct Answers {
     locked: Vec<u64>,
     pub(super) floor_changes: Vec<u8>,
     digests: Vec<u8>,
+    /// The records in `body`.
+    pub(super) records: Gathered,
 }
 
 impl Answers {
@@ -69,6 +72,17 @@ impl Answers {
     /// Answers that this node cannot compare the key.
     pub(super) fn unknown(&mut self) {
         self.discount();
+        self.equal();
+    }
+
+    /// Like [`Self::unknown`], and withdraws the promise that was attached to this answer.
+    pub(super) fn withhold(&mut self) {
+        if let Some(promise) = self.promises.get_mut(self.count) {
+            *promise = Epoch::NONE;
+        }
+        if self.unheard.last() != Some(&self.number) {
+            self.discount();
+        }
         self.equal();
     }
 

@@ -380,6 +380,9 @@ impl Served {
             record,
             floor,
         } = copy_of(keys, item);
+        if answers.records.admit(record.len()).is_err() {
+            return answers.withhold();
+        }
         if !has_lost_data && floor.is_long() && plane.view.supports(Capability::Retirement) {
             self.floors.put(
                 &mut answers.floor_changes,

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{ColdKeys, Participant, SEAT_MOVING, Tenure, Wait, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::RoutingTable;
+use crate::node::status::headroom::Meter;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Direct, Ledger, Ticket, lock_id, renew, select, snapshot};
 use crate::node::{Locked, Node, Refusal, has_only_expired, is_as_it_was};
@@ -214,9 +215,13 @@ impl<'a> Seat<'a> {
             .inspect_err(|_| *ticket = None)?;
         self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
+        let mut meter = Meter::default();
         for want in wanted {
             match snapshot(keys, want) {
                 Ok(Some(snapshot)) => {
+                    if let Err(error) = meter.add_copy(snapshot.content.bytes()) {
+                        return Ok(Answer::Refused { error });
+                    }
                     if want.parts == Parts::All && snapshot.content != Content::Missing {
                         self.node
                             .transactions

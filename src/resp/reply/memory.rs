@@ -8,12 +8,17 @@ use crate::resp::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
 const NO_MEMORY: &str =
     "ERR the reply does not fit in the node's memory and was dropped; the command's writes remain";
 
+/// This fraction of a long buffer is left to errors.
+const EXEMPT_FRACTION: usize = 32;
+
 static MEMORY: OnceLock<ReplyMemory> = OnceLock::new();
 
 /// The memory that this process has for replies.
 pub(crate) struct ReplyMemory {
     /// Raises a buffer's capacity to this size. Returns false if the process has no room.
     pub(crate) grow: fn(&mut Vec<u8>, usize) -> bool,
+    /// Whether replies of this size, which are in memory, can still be joined and sent.
+    pub(crate) has_room: fn(usize) -> bool,
     /// The limit on the parts of a reply that are gathered before it is written.
     pub(crate) gathered_bytes: usize,
 }
@@ -25,12 +30,32 @@ impl ReplyMemory {
     }
 }
 
-/// Whether the buffer may hold `capacity` bytes from now on.
-pub(super) fn grow(buffer: &mut Vec<u8>, capacity: usize) -> bool {
-    capacity <= buffer.capacity()
+/// The part of a buffer's capacity that replies may fill.
+pub(super) fn usable(buffer: &Vec<u8>) -> usize {
+    buffer.capacity() - buffer.capacity() / EXEMPT_FRACTION
+}
+
+/// Whether the buffer may hold `length` bytes from now on.
+pub(super) fn grow(buffer: &mut Vec<u8>, length: usize) -> bool {
+    let capacity = length + length.div_ceil(EXEMPT_FRACTION - 1);
+    length <= usable(buffer)
         || MEMORY
             .get()
             .is_none_or(|memory| (memory.grow)(buffer, capacity))
+}
+
+/// Makes room for an error or a short reply, which cannot be refused. A long buffer grows so little that it gains no
+/// [`usable`] room, which other replies would fill without a check.
+#[cold]
+pub(super) fn reserve_exempt(buffer: &mut Vec<u8>, more: usize) {
+    if buffer.capacity() - buffer.len() < more {
+        buffer.reserve_exact(more + buffer.len() / EXEMPT_FRACTION);
+    }
+}
+
+/// See [`ReplyMemory::has_room`].
+pub(super) fn has_room(bytes: usize) -> bool {
+    MEMORY.get().is_none_or(|memory| (memory.has_room)(bytes))
 }
 
 /// The most bytes that a command or a pipeline may gather for its replies.

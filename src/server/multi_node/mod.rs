@@ -33,7 +33,7 @@ use crate::commands::{
 };
 use crate::membership::Capability;
 use crate::replication::Split;
-use crate::resp::{Argv, Value};
+use crate::resp::{Argv, Value, move_reply};
 use crate::session::ReplyMode;
 
 /// Runs the pipeline's next request as a multi-node command, reports it and appends its reply.
@@ -86,7 +86,7 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, split: Split, is_new: bo
         sub.session.reply_mode = mode;
     }
     let start = sub.parent.output.len();
-    sub.parent.output.extend_from_slice(&reply);
+    move_reply(&mut sub.parent.output, reply);
     sub.session.settle_reply(start, &mut sub.parent.output);
 }
 

@@ -21,7 +21,7 @@ use crate::node::clients::slot_map::SlotMap;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Place, cursor_at, partition_of};
 use crate::replication::rpc;
-use crate::resp::{Argv, MAX_REPLY_BYTES, Value};
+use crate::resp::{Argv, Value, gathered_bytes_max};
 use crate::server::retry::RETRY;
 use crate::server::suspend::{CLIENT_GONE, is_client_gone};
 use crate::types::{PartitionId, Token, Writes};
@@ -272,7 +272,7 @@ pub(super) async fn page(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv
             Step::Refused(_) if !found.is_empty() => break,
             Step::Refused(reply) => return reply,
         }
-        if at == 0 || found.len() >= wanted || bytes > SCAN_BYTES {
+        if at == 0 || found.len() >= wanted || bytes > SCAN_BYTES.min(gathered_bytes_max()) {
             break;
         }
     }
@@ -285,7 +285,7 @@ pub(super) async fn page(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv
 pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     let pattern = argv.get(1).unwrap_or_default();
     let options: [&[u8]; 4] = [b"MATCH", pattern, b"COUNT", KEYS_STEP];
-    let (mut at, mut found) = (0, Found::upto(MAX_REPLY_BYTES));
+    let (mut at, mut found) = (0, Found::upto(gathered_bytes_max()));
     let (since, mut in_sync) = (sub.now(), None);
     loop {
         // One step lists a small keyspace, so it needs no comparison.
@@ -308,7 +308,7 @@ pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u
             Step::Refused(reply) => return sub.reply(|out| reply.write(out)),
         }
         if at == 0 || found.is_full() {
-            return sub.reply(|reply| found.write(reply));
+            return sub.reply(|reply| found.write_all(reply));
         }
         let waited = sub.now() - since;
         if is_client_gone(sub.session, &sub.socket.stream, waited) {

@@ -19,7 +19,7 @@ use crate::membership::Capability;
 use crate::node::Node;
 use crate::protocol::transaction::message::UNANSWERED;
 use crate::replication::transaction::are_concurrent;
-use crate::resp::{Argv, ErrorCode, OwnedArgv};
+use crate::resp::{Argv, ErrorCode, OwnedArgv, move_reply};
 use crate::server::transaction::execute;
 use crate::types::PartitionId;
 use crate::worker::transactions::Finish;
@@ -246,5 +246,5 @@ async fn reply(
         timing.replied(&reply);
         report_end((node, stats), sub.session, &timing, || Some(words.argv()));
     }
-    sub.parent.output.extend_from_slice(&reply);
+    move_reply(&mut sub.parent.output, reply);
 }

@@ -20,7 +20,7 @@ use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::transaction::R_NONE;
-use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
+use crate::resp::{Argv, ErrorCode, Gathered, OwnedArgv, Protocol, append_reply, request_of};
 use crate::server::transaction::execute;
 use crate::worker::transactions::Finish;
 
@@ -126,11 +126,11 @@ async fn conclude_all(
         }
         let buffered = matches!(role, Role::Executor | Role::Both).then(|| executed.next());
         if let (Role::Executor, Some(executed)) = (role, buffered.flatten()) {
-            out.extend(conclude(sub, executed).await);
+            append_reply(out, &conclude(sub, executed).await);
             continue;
         }
         let request = request_of(words.argv().iter());
-        out.extend(sub.with([With::InExec(true)]).run(request).await);
+        append_reply(out, &sub.with([With::InExec(true)]).run(request).await);
     }
 }
 
@@ -171,7 +171,7 @@ pub(super) async fn run_job(
     let has_waited = job.is_divisible && job.commands.len() == 1;
     let retry_until = sub.deadline();
     let retries_read = |last| worker.plane.borrow_mut().retries_read(last);
-    let mut quorum = sub.session.quorum;
+    let (mut quorum, mut answers) = (sub.session.quorum, Gathered::default());
     loop {
         let finish;
         (job, finish) = execute(&worker, job, quorum).await.ok_or(STOPPING)?;
@@ -217,7 +217,7 @@ pub(super) async fn run_job(
             With::Reported(true),
             With::NoBlock(true),
         ]);
-        let reply = scope.run(request_of(words.iter())).await;
+        let reply = answers.keep(scope.run(request_of(words.iter())).await);
         Arc::make_mut(&mut job.answers).insert((database, words), reply);
     }
 }

@@ -263,7 +263,7 @@ impl Attempt {
                 jobs.remove(index).finish(Finish::Asks(query));
                 return Ok(None);
             }
-            Err(refusal) if !is_first => return Err(Outcome::Refused(refusal.to_string())),
+            Err(error) if !is_first => return Err(Outcome::Refused(error)),
             _ => return Ok(None),
         };
         let commit = match &result {

@@ -29,6 +29,7 @@ mod large_values;
 mod latency;
 mod long_scripts;
 mod losses;
+mod memory_limit;
 mod narrow;
 mod nodes;
 mod one_server;

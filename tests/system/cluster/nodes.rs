@@ -89,6 +89,28 @@ impl Cluster {
         hosts: Option<Hosts>,
         settings: &[&str],
     ) -> Self {
+        Self::start_wrapped(directory, count, engine, (hosts, &[]), settings)
+    }
+
+    /// Like `start_with`, with each node under `ulimit -d` from its start.
+    pub(crate) fn start_within(
+        directory: &Path,
+        count: usize,
+        bytes: u64,
+        settings: &[&str],
+    ) -> Self {
+        let script = format!(r#"ulimit -d {} && exec "$@""#, bytes / 1024);
+        let wrapper = ["sh", "-c", &script, "-"];
+        Self::start_wrapped(directory, count, Engine::Fjall, (None, &wrapper), settings)
+    }
+
+    fn start_wrapped(
+        directory: &Path,
+        count: usize,
+        engine: Engine,
+        (hosts, wrapper): (Option<Hosts>, &[&str]),
+        settings: &[&str],
+    ) -> Self {
         let host = |n: usize| {
             let hosts = hosts.as_ref();
             hosts.map_or_else(|| "127.0.0.1".to_owned(), |hosts| hosts.address(n))
@@ -110,6 +132,7 @@ impl Cluster {
             } else {
                 launch
             };
+            launch.wrapper = wrapper.iter().map(Into::into).collect();
             if let Some(hosts) = &hosts {
                 let netns = format!("--net=/var/run/netns/{}", hosts.namespace(n));
                 launch.wrapper = vec!["nsenter".into(), netns.into()];

@@ -40,6 +40,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::full_disk::", BUSY),
     ("cluster::large_values::", BUSY),
     ("cluster::long_scripts::", BUSY),
+    ("cluster::memory_limit::", BUSY),
     ("cluster::narrow::", BUSY),
     ("cluster::operations::", BUSY),
     ("cluster::pairs::", BUSY),

@@ -50,6 +50,15 @@ pub(in crate::commands) fn call(
     }
     let is_shown = is_from_script && node.is_monitored() && !command.spec.has(Flag::SkipMonitor);
     let draft = context.keys.stage.draft();
+    // A script can make millions of calls.
+    draft.sources.count(size_of::<Call>());
+    if draft.sources.failure.is_some() {
+        context.keys.forget_places();
+        if is_optimistic {
+            context.keys.unlock();
+        }
+        return Err(no_key(database));
+    }
     let index = draft.calls.len();
     draft.denyoom |= command.denyoom;
     draft.calls.push(Call {

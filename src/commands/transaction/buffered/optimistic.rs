@@ -11,7 +11,7 @@ use crate::commands::{Command, Context, Group, Registry, is_script, sort};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Key, ReadSet};
 use crate::node::{Locked, Node, WriteBatch};
-use crate::resp::{Argv, Reply};
+use crate::resp::{Argv, Gathered, Reply};
 
 /// A read of fewer keys is a transaction. It would save little, and such keys are more often being written.
 const KEYS_MIN: usize = 16;
@@ -77,7 +77,7 @@ impl Job {
         let mut write_batch = WriteBatch::unlogged();
         write_batch.draft().read_set = Some(ReadSet::default());
         let mut executed = Vec::with_capacity(self.commands.len());
-        let (budget_end, mut reply_bytes) = (node.clock.now() + RUN_BUDGET, 0);
+        let (budget_end, mut replies) = (node.clock.now() + RUN_BUDGET, Gathered::default());
         for (command, argv) in self.planned() {
             let mut reply = Vec::new();
             let mut context = Context {
@@ -106,10 +106,9 @@ impl Job {
                     return Err(Abandoned::NeedsTransaction);
                 }
             }
-            reply_bytes += reply.len();
             let mut one = Executed {
                 calls: std::mem::take(&mut draft.calls),
-                reply,
+                reply: replies.keep(reply),
                 replay: None,
                 published: std::mem::take(&mut write_batch.published),
             };
@@ -118,7 +117,7 @@ impl Job {
             }
             executed.push(one);
             if self.is_divisible
-                && (reply_bytes > REPLY_BUDGET_BYTES || node.clock.now() > budget_end)
+                && (replies.bytes() > REPLY_BUDGET_BYTES || node.clock.now() > budget_end)
             {
                 break;
             }

@@ -85,6 +85,8 @@ pub struct WriteBatch {
     pub published: Vec<OwnedArgv>,
     /// The messages that the running command has published in place, for the other nodes.
     pub(crate) pushes: Vec<Push>,
+    /// The bytes of all messages that scripts and EXECs have published. A caller compares it, like `writes`.
+    pub(crate) message_bytes: usize,
     /// The events that the running command has emitted. `None`: notifications are off.
     pub(crate) events: Option<Vec<Event>>,
     /// The changed keys, for client-side caching.
@@ -131,6 +133,7 @@ impl WriteBatch {
             invited: Vec::new(),
             published: Vec::new(),
             pushes: Vec::new(),
+            message_bytes: 0,
             events: None,
             notices: Notices::default(),
             is_in_script: false,
@@ -424,10 +427,11 @@ impl WriteBatch {
         self.log.len() + self.left_out.bytes() + fanout
     }
 
-    /// The bytes that the writes of this batch take in the memtable, the log and the copies for other nodes.
+    /// The bytes that the writes of this batch take in the memtable, the log and the copies for other nodes, plus
+    /// `message_bytes`.
     #[inline]
     pub(crate) fn batched_bytes(&self) -> usize {
-        self.waiting_bytes() + self.table_bytes.max(0).cast_unsigned()
+        self.waiting_bytes() + self.table_bytes.max(0).cast_unsigned() + self.message_bytes
     }
 
     /// Ends a pipeline batch, after the node's totals have been updated.

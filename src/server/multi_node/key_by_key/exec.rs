@@ -46,7 +46,9 @@ pub(super) async fn run(sub: &mut Subrequests<'_>) -> Vec<u8> {
     let requests: Vec<_> = commands
         .map(|words| request_of(words.argv().iter()))
         .collect();
-    let mut out = sub.reply(|reply| reply.array(requests.len()));
-    out.extend(sub.with([With::InExec(true)]).run(requests.concat()).await);
-    out
+    let replies = sub.with([With::InExec(true)]).run(requests.concat()).await;
+    sub.reply(|reply| {
+        reply.array(requests.len());
+        reply.raw(&replies);
+    })
 }
