@@ -171,7 +171,7 @@ async fn disconnect(cluster: &Cluster, one: u8, other: u8) {
 
 /// The link between the two survivors never breaks, so nothing else makes them exchange markers soon.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_new_seat_knows_a_flush_that_it_has_missed() {
     for (bug, expected) in [(None, "3"), (Some(Wrong::ClaimIgnoresFlushes), "6")] {
         let body = async move |cluster: Cluster| {
@@ -193,7 +193,7 @@ fn a_new_seat_knows_a_flush_that_it_has_missed() {
 
 /// One survivor has not heard of the write. The other has restarted, and no longer knows when it heard from the seat.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: a few seconds"]
 fn a_flush_removes_the_last_strong_write_of_a_dead_seat() {
     for (prefix, bug, expected) in [
         ("\"\"", None, "(nil)"),

@@ -240,9 +240,15 @@ async fn try_all(cluster: Cluster, setup: Setup, fault: Fault, bug: Option<Wrong
     cluster.wait_ms(2 * NOTICED_MS).await;
     let mut wrong = Vec::new();
     for (action, reply) in ACTIONS.iter().zip(replies) {
-        let is_refusal = ["-CLUSTERDOWN", "-TRYAGAIN", "-ERR", "Broken"]
-            .iter()
-            .any(|it| reply.contains(it));
+        let is_refusal = [
+            "-CLUSTERDOWN",
+            "-TRYAGAIN",
+            "-NOQUORUM R=",
+            "-ERR",
+            "Broken",
+        ]
+        .iter()
+        .any(|it| reply.contains(it));
         if action.is_refused && !is_refusal {
             wrong.push(format!("{}: the reply is {reply}", action.name));
         }
