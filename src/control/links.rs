@@ -13,6 +13,7 @@ use crate::env::net::Stream;
 use crate::env::{rng, task};
 use crate::membership::MemberEntry;
 use crate::node::Node;
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::{
     Backoff, Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, HEADER_BYTES, Header,
@@ -34,6 +35,9 @@ pub(super) const BLOCKED_MAX_US: u64 = 2_000_000;
 /// Frame extension: the sender's wall clock, in milliseconds (8 bytes).
 const CLOCK: u64 = 2;
 
+/// Frame extension, for the client lease: the sender's monotonic clock, in microseconds (8 bytes).
+const UPTIME: u64 = 3;
+
 /// Encodes a control frame.
 pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
     let header = Header {
@@ -45,7 +49,13 @@ pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
     let clock = node.clock.wall().0.to_le_bytes();
     let mut out = Vec::with_capacity(2 * HEADER_BYTES + body.len());
     let body = |out: &mut Vec<u8>| out.extend_from_slice(body);
-    if let Err(error) = encode_extended(&header, &[(CLOCK, &clock)], body, &mut out) {
+    let uptime = node.mono_us().to_le_bytes();
+    let extensions: &[(u64, &[u8])] = if ClientLease(node).is_on() {
+        &[(CLOCK, &clock), (UPTIME, &uptime)]
+    } else {
+        &[(CLOCK, &clock)]
+    };
+    if let Err(error) = encode_extended(&header, extensions, body, &mut out) {
         tracing::error!(%error, kind = kind.0, "failed to send a control frame");
     }
     out
@@ -295,6 +305,10 @@ async fn heard(
             let ahead_ms = clock.map(|bytes| u64::from_le_bytes(bytes) as i64 - ours);
             let now = MonoMs(node.mono_ms());
             node.others.heard(peer, frame.header.layout, ahead_ms, now);
+            let uptime = frame.extensions.get(UPTIME);
+            let uptime = uptime.and_then(|bytes| bytes.try_into().ok());
+            let answers_probe = kind == FrameKind::PROBE_ANSWER;
+            ClientLease(node).heard(peer, uptime.map(u64::from_le_bytes), answers_probe);
             if !node.observe(frame.header.hlc) {
                 return false;
             }

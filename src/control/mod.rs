@@ -66,6 +66,7 @@ use crate::membership::{
     LifecycleInput, Message, RoundTrips, Start,
 };
 use crate::node::Node;
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
 use crate::protocol::pubsub::Incarnation;
@@ -264,6 +265,7 @@ impl Control {
             // Connection tasks answer probes only while this heartbeat is recent.
             node.pulses.heard(NodeIndex::ME, node.mono_us());
             self.renew_stall_deadline(STALL_US);
+            ClientLease(&node).observe();
             let now = self.now();
             let due = [
                 self.gossip.deadline(),

@@ -6,6 +6,7 @@
 use super::Control;
 use crate::membership::gathering::Load;
 use crate::membership::{Capability, DetectorInput, Report};
+use crate::node::clients::lease::ClientLease;
 use crate::peer::FrameKind;
 use crate::types::{MonoMs, NodeId};
 
@@ -66,8 +67,14 @@ impl Control {
 
     pub(super) fn probe_answered(&mut self, from: NodeId, body: &[u8]) {
         let now = self.now();
-        if let Some((sent, trips)) = body.first_chunk().zip(self.round_trips.get_mut(&from))
-            && trips.answered(MonoMs(u64::from_le_bytes(*sent)), now)
+        let sent = body.first_chunk().map(|it| MonoMs(u64::from_le_bytes(*it)));
+        if let Some(sent) = sent {
+            // Both times are rounded down.
+            let age_ms = now.0.saturating_sub(sent.0) + 1;
+            ClientLease(&self.node).calibrate(from, age_ms * 1_000);
+        }
+        if let Some((sent, trips)) = sent.zip(self.round_trips.get_mut(&from))
+            && trips.answered(sent, now)
         {
             self.detector.set_grace(from, trips.timing().grace_ms());
             self.publish();

@@ -1,5 +1,8 @@
 //! Clocks: wall time for data, monotonic time for durations and deadlines.
 
+#[cfg(feature = "simulation")]
+pub(crate) mod stopped;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -55,7 +58,7 @@ impl Clock {
     pub fn now(&self) -> Instant {
         match self {
             #[cfg(feature = "simulation")]
-            Self::Simulated(_) => tokio::time::Instant::now().into_std(),
+            Self::Simulated(machine) => stopped::now(machine),
             _ => Instant::now(),
         }
     }
@@ -63,6 +66,9 @@ impl Clock {
 
 /// Sleeps on the tokio timer.
 pub async fn sleep(duration: Duration) {
+    #[cfg(feature = "simulation")]
+    stopped::sleep(duration).await;
+    #[cfg(not(feature = "simulation"))]
     tokio::time::sleep(duration).await;
 }
 
@@ -76,6 +82,7 @@ thread_local! {
 pub fn begin_simulation() -> tokio::time::Instant {
     let now = tokio::time::Instant::now();
     BEGAN.set(Some(now));
+    stopped::forget();
     now
 }
 

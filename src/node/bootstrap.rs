@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 
 use super::clients::functions::Functions;
 use super::clients::isolation::Isolation;
+use super::clients::lease::LeaseState;
 use super::clients::slot_map::Handovers;
 use super::clients::trimmed_blocks::TrimmedBlocks;
 use super::control::fault_injection::Faults;
@@ -166,6 +167,7 @@ impl Node {
             guesses: Guesses::default(),
             handovers: Handovers::default(),
             isolation: Isolation::default(),
+            client_lease: LeaseState::default(),
             writes_at_flush: parking_lot::Mutex::default(),
             trimmed_blocks: TrimmedBlocks::default(),
             functions: Functions::default(),

@@ -162,6 +162,8 @@ pub struct Node {
     pub(crate) handovers: clients::slot_map::Handovers,
     /// Whether clients should leave this node.
     pub(crate) isolation: clients::isolation::Isolation,
+    /// Which connections may still run requests.
+    pub(crate) client_lease: clients::lease::LeaseState,
     /// SLOWLOG.
     pub slowlog: SlowLog,
     /// LATENCY.

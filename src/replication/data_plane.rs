@@ -18,6 +18,7 @@ use super::quorum::read_batch::ReadBatches;
 use super::quorum::restamp::Again;
 use super::route::reroute::Refusals;
 use super::wakeups::Waiting;
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::outbox::{Fanout, Missed};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Node, Policies, WriteBatch};
@@ -68,6 +69,8 @@ pub struct DataPlane {
     pub(super) policies: Arc<Policies>,
     /// Some prefix was strong when the current pipeline batch began.
     pub(crate) has_strong: bool,
+    /// The generation of the client lease when frames last left.
+    pub(super) lease_generation: u64,
 }
 
 impl DataPlane {
@@ -99,6 +102,7 @@ impl DataPlane {
             reads_fail_fast_until_us: 0,
             is_free_of_intents: false,
             has_strong: false,
+            lease_generation: 0,
         }
     }
 
@@ -194,6 +198,10 @@ impl DataPlane {
     /// All links, by node index.
     pub(super) fn links(&self) -> &[Link] {
         &self.links
+    }
+
+    pub(super) fn links_mut(&mut self) -> &mut [Link] {
+        &mut self.links
     }
 
     #[inline]
@@ -383,6 +391,7 @@ impl DataPlane {
 
     fn flush_links(&mut self, header: &Header) -> bool {
         let now_us = self.node.mono_us();
+        self.follow_lease(now_us);
         let mut any = false;
         let (node, links) = (&self.node, &mut self.links);
         self.flush_due.retain(|to| {
@@ -465,6 +474,9 @@ impl DataPlane {
         let now_us = self.node.mono_us();
         self.node.pulses.heard(from, now_us);
         self.node.pulses.heard_at(from, frame.header.hlc);
+        if ClientLease(&self.node).is_on() {
+            self.compare_clock(from, frame);
+        }
         match frame.header.kind {
             FrameKind::ACTORS => self.actors_named(from, frame.body)?,
             FrameKind::ACK => {

@@ -331,6 +331,13 @@ impl Link {
         }
     }
 
+    /// No operation that has been pushed may be restamped any more.
+    pub(super) fn forbid_restamps(&mut self) {
+        for group in &mut self.writes.retained {
+            group.restamp_until_us = 0;
+        }
+    }
+
     /// Has the peer committed (and fsynced, if asked) this operation?
     #[inline]
     pub(super) fn has(&self, number: u64, synced: bool) -> bool {

@@ -23,6 +23,7 @@
 //! - `data_plane`, `link`, `wakeups`: the coordinator's side of peer links.
 //! - `replica`, `rpc`: the replica's side, and internal requests.
 //! - `early_replies`: one round trip on long links.
+//! - `lease`: writes that a load balancer may have given up.
 //! - `expiry`: expiry of collections.
 //! - `codec`: the wire format.
 
@@ -31,6 +32,7 @@ mod data_plane;
 mod early_replies;
 mod expiry;
 mod flush_quorum;
+mod lease;
 mod link;
 mod pipeline;
 mod quorum;

@@ -24,6 +24,7 @@ use super::codec::epochs::{self, Epochs};
 use super::codec::forwarded::{ForwardedRequest, commands};
 use super::codec::operations::{Acknowledged, key_entry, name_actors, put_ack, put_flagged_ack};
 use super::data_plane::DataPlane;
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::outbox::PASSED_ON;
 use crate::node::storage::Searches;
 use crate::node::{Node, TOGETHER, WriteBatch};
@@ -281,7 +282,17 @@ impl Served {
         };
         self.acknowledge_receipts(plane, &acknowledged);
         let flags = flags.into_iter().flatten().flatten();
-        put_flagged_ack(&plane.header(), &mut self.out, &acknowledged, flags);
+        // Either may mean that the writer was paused, and would now restamp or commit a request that is long over.
+        let is_superseded = !acknowledged.notices.is_empty() || !acknowledged.hidden.is_empty();
+        let uptime = (is_superseded && ClientLease(&plane.node).is_on())
+            .then(|| plane.node.mono_us().to_le_bytes());
+        put_flagged_ack(
+            &plane.header(),
+            &mut self.out,
+            &acknowledged,
+            flags,
+            uptime.as_ref(),
+        );
     }
 }
 

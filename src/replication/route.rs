@@ -90,6 +90,7 @@ impl<'a> Router<'a> {
             },
             left_ms: request.left_ms(plane.batch_us, plane.view.request_timeout_ms),
             deadline_us: Some(request.deadline_us(plane.view.request_timeout_ms)),
+            is_unconfirmed: false,
             is_brief: request.is_brief,
             has_local_keys: request.has_local_keys,
             id: request.id,

@@ -1,15 +1,12 @@
 //! The loop of a client connection: read what has arrived, run it, commit it, and reply with one write.
 
 mod migrate;
-mod withheld;
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use self::withheld::cut_replies;
 use super::pipeline::{Pipeline, Step};
-use super::socket::Socket;
-use super::tracking::append_invalidations;
+use super::socket::{Replies, Socket};
+use super::withheld::CLOSE_DELAY;
 use crate::commands::end_trials;
 use crate::env::clock::sleep;
 use crate::env::net::Stream;
@@ -47,6 +44,7 @@ impl Connection {
             backlog: connection_state.ahead,
             is_gone: false,
             departure: None,
+            closes_after: None,
         };
         Self {
             worker,
@@ -69,13 +67,13 @@ impl Connection {
     }
 
     /// Sends the replies so far, and ends the connection in place of the next one.
-    async fn close_after(&mut self, delay: Duration) -> std::io::Result<Exit> {
+    async fn close(&mut self) -> std::io::Result<Exit> {
+        let Some(delay) = self.socket.closes_after else {
+            return Ok(Exit::Closed);
+        };
         let (session, output) = (&mut self.session, &mut self.pipeline.output);
         self.pipeline.input = Vec::new();
-        if session.is_tracking && !output.is_empty() {
-            append_invalidations(&self.worker.node, session, output).await;
-        }
-        self.socket.flush(session, output).await?;
+        self.socket.reply(session, output, Replies::AWAITED).await?;
         if !delay.is_zero() {
             sleep(delay).await;
         }
@@ -99,6 +97,10 @@ impl Connection {
                 let may_fail = !pipeline.pending.is_empty();
                 if may_fail {
                     pipeline.settle(session, socket).await;
+                    // A retry that has become a multi-node command may have stopped halfway.
+                    if socket.is_gone {
+                        return Ok(Exit::Closed);
+                    }
                 }
                 if let Some(since) = waits_since {
                     pipeline.report_waited(session, since, &step);
@@ -108,20 +110,21 @@ impl Connection {
                 }
                 pipeline.end_batch(session, &step);
                 session.script_move.note_replies(&pipeline.output);
-                let output = &mut pipeline.output;
-                if let Some(delay) = cut_replies(&worker.node, &session.handle, output, may_fail) {
-                    return Box::pin(self.close_after(delay)).await;
+                let replies = Replies {
+                    has_waited: may_fail,
+                    unexecuted: matches!(step, Step::Read)
+                        .then(|| pipeline.input.len() - pipeline.executed),
+                };
+                if !socket.reply(session, &mut pipeline.output, replies).await? {
+                    return Box::pin(self.close()).await;
                 }
-                if session.is_tracking
-                    && (!pipeline.output.is_empty() || matches!(step, Step::Read))
-                {
-                    append_invalidations(&worker.node, session, &mut pipeline.output).await;
-                }
-                let is_last = matches!(step, Step::Read) && socket.ends_with_reply(pipeline).await;
-                socket.flush(session, &mut pipeline.output).await?;
                 match step {
-                    Step::Read if !is_last => break,
-                    Step::Read | Step::Close => return Ok(Exit::Closed),
+                    Step::Read => break,
+                    Step::Close => return Ok(Exit::Closed),
+                    Step::Lapsed => {
+                        socket.closes_after = Some(CLOSE_DELAY);
+                        return Box::pin(self.close()).await;
+                    }
                     // Writes to a fast client never wait, so yield to other clients and to replication.
                     Step::Write => tokio::task::yield_now().await,
                     Step::Wait(ended) => {
@@ -130,12 +133,12 @@ impl Connection {
                             return Ok(Exit::MoveTo(worker));
                         }
                         pipeline.wait(session, socket, ended).await;
-                        let (client, output) = (&session.handle, &mut pipeline.output);
-                        if let Some(delay) = cut_replies(&worker.node, client, output, true) {
-                            return Box::pin(self.close_after(delay)).await;
-                        }
                         if socket.is_gone {
                             return Ok(Exit::Closed);
+                        }
+                        socket.withhold(session, &mut pipeline.output, true);
+                        if socket.closes_after.is_some() {
+                            return Box::pin(self.close()).await;
                         }
                     }
                     Step::Refuse => {

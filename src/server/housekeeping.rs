@@ -273,6 +273,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         node.keyspace.drop_idle_sieves(now);
         node.keyspace.tracking.publish_due(now);
         Bus(&node).trim();
+        Bus(&node).settle_debt();
         remove_unreachable_waiters(&node, &mut down, now);
         steps += 1;
         if steps.is_multiple_of(SILENT_STEPS) {

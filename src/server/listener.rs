@@ -27,6 +27,7 @@ use crate::env::clock::sleep;
 use crate::env::net::{self, Stream};
 use crate::env::task;
 use crate::node::Node;
+use crate::node::clients::lease::ClientLease;
 use crate::repair::Repair;
 use crate::repair::gc::replication_barrier::follow;
 use crate::repair::hints::deliver_hints;
@@ -230,6 +231,7 @@ async fn hand_to_worker(
     } else {
         handle.is_cluster_client = local.port() == node.config.load().client.cluster_port;
     }
+    ClientLease(node).admit(&handle);
     let handle = Arc::new(handle);
     node.clients.add(Arc::clone(&handle));
     let worker = spread.to(spread.or_substitute(spread.worker_of(id), &node.keyspace.long_scripts));

@@ -41,6 +41,7 @@ mod suspend;
 mod tracking;
 mod transaction;
 mod watch;
+mod withheld;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

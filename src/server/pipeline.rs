@@ -4,6 +4,7 @@
 //! `output`. There is no timer, channel or task per command.
 
 mod commit;
+mod lease;
 mod load;
 mod timings;
 mod unknown;
@@ -22,7 +23,7 @@ use crate::node::WriteBatch;
 use crate::node::storage::{CacheHold, Searches};
 use crate::replication::{Consulted, DataPlane, PendingReplies, Router, Span, Split};
 use crate::resp::{Limits, OwnedArgv, Progress, Reply, Request, RequestReader, looks_like_http};
-use crate::session::{Session, Turn};
+use crate::session::{Confirmation, Session, Turn};
 use crate::types::WallMs;
 use crate::worker::Worker;
 use crate::worker::lookahead::Due;
@@ -100,6 +101,8 @@ pub(super) enum Step {
     Close,
     /// Like `Close`, but first discard input for a while, because the client may still be sending.
     Refuse,
+    /// The client's lease has lapsed, so no further request runs. Send the pending replies, then close.
+    Lapsed,
 }
 
 impl Pipeline {
@@ -201,10 +204,19 @@ impl Pipeline {
         let router = Router::new(plane, &mut pending);
         let mut router = router.allow_postponing().allow_batching();
         router.set_consulted(consulted);
-        dispatch.elsewhere = Some(&mut router);
-        let step = self.run_all(session, worker, dispatch);
+        let step = if self.apply_lease(session, &mut router) {
+            dispatch.elsewhere = Some(&mut router);
+            self.run_all(session, worker, dispatch)
+        } else {
+            Step::Lapsed
+        };
         match step {
-            Step::Wait(Ended::Again) => self.consulted = router.take_consulted(),
+            Step::Wait(Ended::Again) => {
+                self.consulted = router.take_consulted();
+                if router.wants_confirmation() {
+                    session.confirmation = Confirmation::Wanted;
+                }
+            }
             Step::Wait(Ended::Split) => self.split = router.split(),
             _ => {}
         }

@@ -21,6 +21,7 @@ use crate::env::net::simulated::{NOWHERE, listen};
 use crate::env::net::{Listener, Stream};
 use crate::env::{Clock, task};
 use crate::membership::Refusal;
+use crate::node::clients::lease::ClientLease;
 use crate::node::sim_hooks::threads;
 use crate::node::storage::{OpenError, Storage};
 use crate::node::{Node, Part};
@@ -143,6 +144,7 @@ async fn accept(worker: Rc<Worker>, address: String) {
         let now = node.clock.wall().0;
         let id = node.clients.next_id();
         let handle = Arc::new(ClientHandle::new(id, NOWHERE, NOWHERE, -1, now));
+        ClientLease(node).admit(&handle);
         node.clients.add(Arc::clone(&handle));
         let connection = Connection::new(Rc::clone(&worker), stream, welcome(node, handle).into());
         task::local("connection", connection.run());

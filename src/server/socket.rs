@@ -1,4 +1,6 @@
 //! The socket of a client connection: reads requests, and writes replies and pushed frames.
+//!
+//! Every reply leaves through [`Socket::reply`], so no path can skip the rules for replies.
 
 use std::io::{self, ErrorKind};
 use std::pin::pin;
@@ -10,12 +12,14 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::pipeline::Pipeline;
+use super::tracking::append_invalidations;
+use super::withheld::cut_replies;
 use crate::commands::acl;
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, end_with_next};
 use crate::node::clients::departures::Departure;
 use crate::resp::MAX_REQUEST_BYTES;
-use crate::session::{Session, Turn};
+use crate::session::{Confirmation, Session, Turn};
 use crate::worker::Worker;
 use crate::worker::backlog::{AHEAD_BYTES_MAX, Ahead};
 
@@ -48,6 +52,25 @@ pub(super) struct Socket {
     pub(super) is_gone: bool,
     /// The client closed at least its sending side while writes were held.
     pub(super) departure: Option<Departure>,
+    /// No further request runs. The connection ends this long after its last reply.
+    pub(super) closes_after: Option<Duration>,
+}
+
+/// What the rules for replies need to know about those that leave together.
+#[derive(Clone, Copy)]
+pub(super) struct Replies {
+    /// One of them has depended on other nodes or on a failed commit.
+    pub(super) has_waited: bool,
+    /// They end a batch. This is the length of the input that is left, which is part of a request.
+    pub(super) unexecuted: Option<usize>,
+}
+
+impl Replies {
+    /// Replies that have waited, in the middle of a batch.
+    pub(super) const AWAITED: Self = Self {
+        has_waited: true,
+        unexecuted: None,
+    };
 }
 
 /// What ends the wait of a blocked client.
@@ -84,6 +107,7 @@ impl Socket {
                 }
             }
             if let Some(read) = self.read(&mut pipeline.input).await {
+                session.confirmation = Confirmation::Missing;
                 return read.map(|bytes| bytes > 0);
             }
         }
@@ -104,7 +128,7 @@ impl Socket {
             return Err(too_slow(session, TOO_MANY_PUSHES));
         }
         if !output.is_empty() {
-            self.flush(session, output).await?;
+            self.write(session, output).await?;
             // A subscriber may never reach the end of a batch, where buffers are trimmed.
             output.shrink_to(OUTPUT_KEPT_BYTES);
             tokio::task::yield_now().await;
@@ -164,21 +188,48 @@ impl Socket {
         read
     }
 
-    /// Whether the node is closing and this is the last reply. The FIN then travels with the reply, so that the
-    /// client sees it before it sends another request.
-    pub(super) async fn ends_with_reply(&self, pipeline: &Pipeline) -> bool {
-        let is_closing = self.worker.node.closing.load(Ordering::Relaxed);
-        if !is_closing || pipeline.output.is_empty() || pipeline.executed < pipeline.input.len() {
-            return false;
+    /// Drops the first error that the client must not get, and all later replies. If there is one, no further request
+    /// may run.
+    #[inline]
+    pub(super) fn withhold(&mut self, session: &Session, output: &mut Vec<u8>, has_waited: bool) {
+        if let Some(delay) = cut_replies(&self.worker.node, &session.handle, output, has_waited) {
+            self.closes_after = Some(delay);
         }
-        !self.has_sent_more().await && end_with_next(&self.stream).is_ok()
     }
 
-    pub(super) async fn flush(
+    /// Sends replies, without the withheld ones and with the invalidations that are due. False: the connection must
+    /// end now.
+    #[inline]
+    pub(super) async fn reply(
+        &mut self,
+        session: &mut Session,
+        output: &mut Vec<u8>,
+        replies: Replies,
+    ) -> io::Result<bool> {
+        self.withhold(session, output, replies.has_waited);
+        if session.is_tracking && (!output.is_empty() || replies.unexecuted.is_some()) {
+            append_invalidations(&self.worker.node, session, output).await;
+        }
+        // A node that is closing sends its FIN with the last reply, so that the client sends no further request.
+        let is_last = self.worker.node.closing.load(Ordering::Relaxed)
+            && replies.unexecuted == Some(0)
+            && !output.is_empty()
+            && !self.has_sent_more().await
+            && end_with_next(&self.stream).is_ok();
+        self.write(session, output).await?;
+        Ok(!is_last && self.closes_after.is_none())
+    }
+
+    /// Sends a piece of the file that SYNC asks for, which is no reply.
+    pub(super) async fn send_file(
         &mut self,
         session: &Session,
-        output: &mut Vec<u8>,
+        piece: &mut Vec<u8>,
     ) -> io::Result<()> {
+        self.write(session, piece).await
+    }
+
+    async fn write(&mut self, session: &Session, output: &mut Vec<u8>) -> io::Result<()> {
         if output.is_empty() {
             release_invalidations(session);
             return Ok(());

@@ -13,6 +13,7 @@ use super::pipeline::{Pipeline, Step};
 use super::socket::Socket;
 use crate::commands::dispatch::Ended;
 use crate::commands::{Wait, answer_at_once};
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::rpc::{self, Call, Response, RpcError};
 use crate::replication::{NodeRequest, PendingReplies};
@@ -158,6 +159,7 @@ impl<'a> Subrequests<'a> {
                 // The command's own EXEC runs even if the client has gone: other keys may have been written already.
                 Step::Wait(Ended::Hold) if session.queue.is_some() => pipeline.pause(session).await,
                 Step::Wait(ended) => Box::pin(pipeline.wait(session, socket, ended)).await,
+                Step::Lapsed => socket.is_gone = true,
                 Step::Read | Step::Close | Step::Refuse => break,
             }
         }
@@ -213,6 +215,11 @@ impl<'a> Subrequests<'a> {
     }
 
     async fn answers(&mut self, requests: &[NodeRequest]) -> Vec<Result<Vec<u8>, RpcError>> {
+        if !ClientLease(&self.worker.node).covers(&self.session.handle) {
+            self.socket.is_gone = true;
+            let unsent = requests.iter().map(|_| Err(RpcError::Unreachable));
+            return unsent.collect();
+        }
         let mut scope = self.with([With::Protocol(Protocol::Resp2)]);
         let (deadline, mut pending) = (scope.deadline(), PendingReplies::default());
         {

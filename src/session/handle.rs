@@ -96,6 +96,8 @@ pub struct ClientHandle {
     pub monitor: AtomicBool,
     /// CLIENT TRACKING.
     pub(crate) tracker: Mutex<Option<Box<Tracker>>>,
+    /// The generation of the node's client lease in which it was accepted.
+    pub(crate) lease_generation: AtomicU64,
     /// To be closed at once.
     pub killed: AtomicBool,
     /// A pending CLIENT UNBLOCK: 1 ends the wait like a timeout, and 2 ends it with an error. 0 means none.
@@ -139,6 +141,7 @@ impl ClientHandle {
             no_touch: AtomicBool::new(false),
             monitor: AtomicBool::new(false),
             tracker: Mutex::default(),
+            lease_generation: AtomicU64::new(0),
             killed: AtomicBool::new(false),
             unblock: AtomicU8::new(0),
             invitation: Mutex::default(),

@@ -121,6 +121,16 @@ pub(crate) enum ScriptSearch {
     Done,
 }
 
+/// Whether a peer has confirmed the client lease since the connection last read its socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    Missing,
+    /// A write waits for it.
+    Wanted,
+    /// It counts until this time, in microseconds since the node started.
+    Until(u64),
+}
+
 /// One connection's own state.
 #[derive(Debug)]
 pub struct Session {
@@ -176,6 +186,7 @@ pub struct Session {
     /// Whether a script moves the connection to another worker.
     pub(crate) script_move: ScriptMove,
     pub(crate) script_search: ScriptSearch,
+    pub(crate) confirmation: Confirmation,
     /// A blocked command is being retried, or a transaction runs on copies. The command does not block, and is not
     /// counted in the statistics.
     pub again: bool,
@@ -223,6 +234,7 @@ impl Session {
             script_since_us: None,
             script_move: ScriptMove::default(),
             script_search: ScriptSearch::Idle,
+            confirmation: Confirmation::Missing,
             again: false,
             is_reported: false,
             timing: None,

@@ -124,6 +124,11 @@ impl Subscription {
         Some(subscription)
     }
 
+    /// Whether the node has closed the connection.
+    pub fn is_closed(&self) -> bool {
+        Rc::strong_count(&self.0) == 1
+    }
+
     /// The messages since the last call.
     pub fn messages(&self) -> Vec<String> {
         self.0.take()

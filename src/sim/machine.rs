@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::{JoinHandle, LocalSet};
@@ -14,7 +15,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use super::oracle::Violation;
 use super::world::report_restart;
 use crate::config::{Config, Durability, Engine};
-use crate::env::clock::simulated_ms;
+use crate::env::clock::{simulated_ms, stopped};
 use crate::env::net::simulated::{Host, with};
 use crate::env::{Clock, rng};
 use crate::node::Node;
@@ -102,6 +103,8 @@ pub(super) struct Machine {
     waker: Waker,
     /// Paused, as by SIGSTOP.
     pub(super) stopped: bool,
+    /// When the pause began, if the clocks stand still too.
+    frozen_ms: Option<u64>,
     /// Powered off.
     pub(super) is_powered_off: bool,
     /// A commit log failure is armed or has occurred.
@@ -139,6 +142,7 @@ impl Machine {
             waker: Waker::from(Arc::clone(&alarm)),
             alarm,
             stopped: false,
+            frozen_ms: None,
             is_powered_off: false,
             log_breaks: false,
             disks: Disks::default(),
@@ -272,7 +276,7 @@ impl Machine {
     fn end(&mut self) {
         self.rehearse_restart();
         *self.node.borrow_mut() = None;
-        self.stopped = false;
+        (self.stopped, self.frozen_ms) = (false, None);
         self.log_breaks = false;
         drop(self.tasks.take());
     }
@@ -339,8 +343,19 @@ impl Machine {
         self.ahead_ms.load(Ordering::Relaxed)
     }
 
+    /// Pauses the machine and stops its clocks, as a hypervisor does.
+    pub(super) fn freeze(&mut self) {
+        self.stopped = true;
+        self.frozen_ms.get_or_insert_with(simulated_ms);
+    }
+
     /// Resumes after a pause.
     pub(super) fn resume(&mut self) {
+        if let Some(since_ms) = self.frozen_ms.take() {
+            let missed_ms = simulated_ms() - since_ms;
+            stopped::add(&self.ahead_ms, Duration::from_millis(missed_ms));
+            self.ahead_ms.fetch_sub(missed_ms, Ordering::Relaxed);
+        }
         self.stopped = false;
         self.alarm.wake_by_ref();
     }
@@ -357,7 +372,8 @@ impl Machine {
         let _span = tracing::info_span!("node", host = self.host, ms = simulated_ms()).entered();
         let mut context = Context::from_waker(&self.waker);
         // The task set completes only if the node failed to start.
-        let _: Poll<()> = std::pin::Pin::new(tasks).poll(&mut context);
+        let poll = || std::pin::Pin::new(tasks).poll(&mut context);
+        let _: Poll<()> = stopped::on_machine(&self.ahead_ms, poll);
         if self.ended.take() {
             self.end();
             self.part = Part::Left;

@@ -50,3 +50,7 @@ pub use direct::{Outcome, simulate};
 pub use load::{Pace, Samples, load};
 pub use oracle::Violation;
 pub use script::{Cluster, Connection, script, seeded_script};
+
+/// How long a load balancer must wait before it gives up the connections of a silent node, with the default request
+/// timeout. A node that answers `/readyz` with "cut off" can be given up at once.
+pub const BALANCER_WAIT_MS: u64 = crate::protocol::client_lease::BALANCER_WAIT_MS;

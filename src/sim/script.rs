@@ -184,6 +184,14 @@ impl Cluster {
         }
     }
 
+    /// Heals the link between two hosts, one of which may be that of the clients.
+    pub fn mend(&self, one: Host, other: Host) {
+        with(|network| {
+            network.heal(one, other);
+            network.heal(other, one);
+        });
+    }
+
     pub(super) fn across(&self, side: &[Host]) -> Vec<(Host, Host)> {
         let others = (0..self.count).filter(|host| !side.contains(host));
         others
@@ -199,6 +207,14 @@ impl Cluster {
     /// Pauses a node for `ms`, as SIGSTOP does.
     pub async fn stand_still(&self, node: Host, ms: u64) {
         self.at(node, |machine| machine.stopped = true);
+        self.wait_ms(ms).await;
+        self.at(node, Machine::resume);
+    }
+
+    /// Pauses a node's machine for `ms`, and its monotonic and wall clocks with it. The wall clock then stays behind
+    /// until [`Self::set_clock`].
+    pub async fn freeze(&self, node: Host, ms: u64) {
+        self.at(node, Machine::freeze);
         self.wait_ms(ms).await;
         self.at(node, Machine::resume);
     }

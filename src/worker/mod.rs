@@ -4,7 +4,7 @@
 //! worker's group, which commits once every ready connection has run. So one `write` to the commit log serves them all.
 //!
 //! - `pool`, `inbox`: the set of workers and their messages.
-//! - `replicate`, `durable_acks`, `large_records`, `peer_wait`, `rpc`: traffic with peers.
+//! - `replicate`, `durable_acks`, `large_records`, `peer_wait`, `rpc`, `lease`: traffic with peers.
 //! - `slow_disk`: commits on a disk that lags.
 //! - `backlog`, `lookahead`: client input.
 //! - `net`: socket utilities.
@@ -14,6 +14,7 @@ pub(crate) mod durable_acks;
 mod flushes;
 pub(crate) mod inbox;
 pub(crate) mod large_records;
+mod lease;
 pub(crate) mod lookahead;
 pub(crate) mod net;
 pub(crate) mod peer_wait;
@@ -87,6 +88,7 @@ pub(super) struct Worker {
     pub(super) disk_waiting: RefCell<durable_acks::Waiting>,
     /// Transactions across partitions that wait for the executor.
     pub(crate) transactions: transactions::TransactionQueue,
+    lease_waiting: lease::Waiting,
     buffers: RefCell<Vec<Vec<u8>>>,
 }
 
@@ -136,6 +138,7 @@ impl Worker {
             unsent_since: Cell::new(None),
             in_pieces: Cell::new(0),
             piece: Cell::new(replicate::PIECE),
+            lease_waiting: lease::Waiting::default(),
             buffers: RefCell::default(),
         })
     }

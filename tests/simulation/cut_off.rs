@@ -12,6 +12,7 @@ const CLOSED: &str = "Broken";
 const REQUESTS: &[&str] = &[
     "GET $",
     "INCR $",
+    "INCR $;INCR $;INCR $;INCR $;INCR $",
     "MGET $ $x $y",
     "MSET $ 1 $x 2",
     "MULTI;INCR $;INCR $x;EXEC",

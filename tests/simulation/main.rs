@@ -9,6 +9,7 @@
     reason = "a report for people, timed by the real clock"
 )]
 
+mod abandoned_requests;
 mod activation;
 mod commit_shortcuts;
 #[cfg(feature = "jemalloc")]
@@ -61,6 +62,7 @@ mod strong_commands;
 mod tracking;
 mod transactions;
 mod unread_keys;
+mod visible_writes;
 mod witnesses;
 
 use dynamo::sim::Wrong;

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 
+use super::lease::ClientLease;
 use crate::node::replication::routing_table::{Route, RoutingTable};
 use crate::node::{Node, Policies};
 use crate::session::{ClientHandle, ClientKind};
@@ -168,6 +169,11 @@ impl Isolation {
         self.closes.load(Relaxed) && self.is_lasting()
     }
 
+    /// Records a fault that the client lease has found.
+    pub(super) fn note_own_fault(&self, now_ms: u64) {
+        self.own_fault_ms.store(now_ms, Relaxed);
+    }
+
     /// After a stall, requests can run before the next observation does.
     fn has_stalled(&self, now_ms: u64) -> bool {
         now_ms >= self.observed_ms.load(Relaxed) + STALL_MS
@@ -212,7 +218,9 @@ pub(crate) fn watch_isolation(node: &Node) {
     let closes = node.config.load().client.closes_when_cut_off;
     node.isolation.closes.store(closes, Relaxed);
     let is_cut_off = is_cut_off(&node.routing());
-    if !node.isolation.observe(is_cut_off, node.mono_ms()) {
+    let begins_to_last = node.isolation.observe(is_cut_off, node.mono_ms());
+    ClientLease(node).watch(closes);
+    if !begins_to_last {
         return;
     }
     if closes {

@@ -13,9 +13,10 @@ use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
 use crate::protocol::pubsub::{
-    Backlog, Gap, Inbox, Incarnation, Message, Page, Peer, Push, Subscribers, Wanted,
+    Backlog, Debt, Gap, Inbox, Incarnation, Message, Page, Peer, Push, Subscribers, Wanted,
 };
 use crate::resp::Argv;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, NodeId};
 
 /// A load balancer does not move the clients of a node that was silent for less than this.
@@ -30,6 +31,7 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct MessageBus {
     state: Mutex<State>,
+    debt: Mutex<Option<Debt>>,
     /// Wakes the driver at the first subscription.
     pub(crate) subscribed: Notify,
     /// Asks the driver to hand over the last messages, and reports that it has done so.
@@ -51,6 +53,7 @@ impl MessageBus {
                 backlog: Backlog::new(unstarted),
                 inbox: Inbox::new(node),
             }),
+            debt: Mutex::new(None),
             subscribed: Notify::new(),
             sealed: Notify::new(),
             handed_over: Notify::new(),
@@ -158,6 +161,36 @@ impl Bus<'_> {
         });
     }
 
+    /// Closes the subscribers of all nodes, because a write with messages has an unknown outcome. `keys` are those that
+    /// it declares.
+    pub(crate) fn report_doubt<'k>(self, keys: impl IntoIterator<Item = &'k [u8]>) {
+        if is_planted(Wrong::MessageInDoubtIsDropped) {
+            return;
+        }
+        self.report_loss();
+        // A strong write precedes every later read of its keys, so a subscriber that catches up finds it.
+        let (policies, mut keys) = (self.0.keyspace.policies.load(), keys.into_iter().peekable());
+        if keys.peek().is_none() || !keys.all(|key| policies.is_strong(key)) {
+            *self.0.messages.debt.lock() = Some(Debt::new(self.0.mono_ms()));
+        }
+    }
+
+    /// Closes them again once such a write may have become visible. Call it periodically.
+    pub(crate) fn settle_debt(self) {
+        let (node, mut debt) = (self.0, self.0.messages.debt.lock());
+        let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
+        if debt
+            .as_mut()
+            .is_some_and(|it| it.is_due(rerouted_ms, node.mono_ms()))
+        {
+            self.report_loss();
+            let routing = node.routing();
+            if routing.nodes.iter().all(|it| it.reachable || it.gone) {
+                *debt = None;
+            }
+        }
+    }
+
     /// Handles a peer's new message. Returns its subscribers here, even if they get it a moment later.
     pub(crate) fn pushed(self, push: &Push) -> usize {
         self.with(|state, now_us, to| state.inbox.pushed(push, now_us, to))
@@ -251,6 +284,10 @@ impl Bus<'_> {
 
     /// Ends publishing, and waits until the driver has offered the last messages to the peers.
     pub(crate) async fn hand_over(self) {
+        // Without the handover, the peers close their subscribers.
+        if self.0.messages.debt.lock().is_some() {
+            return;
+        }
         self.with(|state, _, _| state.backlog.seal());
         self.0.messages.sealed.notify_one();
         self.0.messages.handed_over.notified().await;

@@ -7,6 +7,7 @@
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
+//! - `lease`: which connections a load balancer may have given up.
 //! - `departures`: clients that left while their writes were held.
 //! - `trimmed_blocks`: where XTRIM has cut the blocks of streams.
 //! - `functions`: function libraries.
@@ -17,6 +18,7 @@ pub(crate) mod denial_log;
 pub(crate) mod departures;
 pub(crate) mod functions;
 pub(crate) mod isolation;
+pub(crate) mod lease;
 pub(crate) mod message_bus;
 pub(super) mod monitor;
 pub mod script_cache;

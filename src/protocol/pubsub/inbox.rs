@@ -47,7 +47,9 @@ pub(crate) enum Gap {
     Restarted,
     #[error("the node was removed without handing over its last messages")]
     Removed,
-    #[error("the messages no longer fit in the node's buffer")]
+    #[error(
+        "the messages no longer fit in the node's buffer, or their write has an unknown outcome"
+    )]
     Overflow,
     #[error("the node has sent messages in the form of an older release")]
     Unnumbered,

@@ -5,6 +5,7 @@
 //! (`docs/internals/pubsub.md`). This file has what they exchange. The encodings are frozen.
 
 mod backlog;
+mod debt;
 mod inbox;
 mod stream;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod tests;
 use std::sync::Arc;
 
 pub(crate) use self::backlog::Backlog;
+pub(crate) use self::debt::Debt;
 pub(crate) use self::inbox::{Gap, Inbox, Peer, Subscribers};
 use super::codec::wire_struct;
 use crate::types::{Actor, NodeId};

@@ -234,6 +234,21 @@ impl Commit {
         matches!(self.phase, Phase::Decide { .. } | Phase::Pop(_))
     }
 
+    /// Whether no step that can commit has been sent. Call it before the steps of a `Next::Send` leave.
+    pub(crate) fn may_withdraw(&self) -> bool {
+        match self.phase {
+            Phase::Validate(_) | Phase::Commit | Phase::Pop(_) | Phase::Prepare => true,
+            Phase::Decide { is_proposed, .. } => !is_proposed,
+            Phase::Revoke(_) | Phase::Resolve(_) => false,
+        }
+    }
+
+    /// Aborts instead of sending those steps.
+    pub(crate) fn withdraw(&self) -> Next {
+        debug_assert!(self.may_withdraw());
+        self.abort(Outcome::Restart(CONTENDED.to_owned()))
+    }
+
     /// Takes one answer for each step that was sent.
     pub(crate) fn answered(&mut self, mut answers: Answers) -> Next {
         match &mut self.phase {

@@ -11,6 +11,7 @@
 //!                          2    hidden: count, numbers of shadowed operations
 //!                          3    empty: the sender may have lost data or promises
 //!                          4    empty: the sender has no disk
+//!                          5    the sender's monotonic clock, in microseconds (8 bytes)
 //!   read                   1    empty: requests the promised epochs
 //!   read-answer            1    promises: for each item in order, hlc (varint), node (16 bytes)
 //!                          2    unheard: count, numbers of items that the sender lacks, and may have lost
@@ -36,6 +37,8 @@ pub(super) const HIDDEN: u64 = 2;
 pub(in crate::replication) const ABSTAINS: u64 = 3;
 /// Likewise: the replica has no disk, and will acknowledge no fsync.
 pub(in crate::replication) const DISKLESS: u64 = 4;
+/// On acknowledgements with a notice or a shadowed operation: the replica's clock, for the writer's client lease.
+pub(in crate::replication) const UPTIME: u64 = 5;
 /// On reads: requests the replica's promised epochs. On their answers: holds those epochs.
 pub(in crate::replication) const PROMISES: u64 = 1;
 /// On answers to reads: the answers that do not count towards R.

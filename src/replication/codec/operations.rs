@@ -120,15 +120,16 @@ pub(crate) struct Acknowledged {
 }
 
 pub(in crate::replication) fn put_ack(header: &Header, out: &mut Vec<u8>, ack: &Acknowledged) {
-    put_flagged_ack(header, out, ack, std::iter::empty());
+    put_flagged_ack(header, out, ack, std::iter::empty(), None);
 }
 
-/// Like [`put_ack`], with an empty extension for each of the ascending tags in `flags`.
+/// Like [`put_ack`], with an empty extension for each of the ascending tags in `flags`, and the sender's clock.
 pub(in crate::replication) fn put_flagged_ack(
     header: &Header,
     out: &mut Vec<u8>,
     ack: &Acknowledged,
     flags: impl Iterator<Item = u64>,
+    uptime: Option<&[u8; 8]>,
 ) {
     let (notices, hidden) = (put_epochs(&ack.notices), put_hidden(&ack.hidden));
     let mut extensions: SmallVec<[(u64, &[u8]); 2]> = SmallVec::new();
@@ -140,6 +141,9 @@ pub(in crate::replication) fn put_flagged_ack(
     }
     for tag in flags {
         extensions.push((tag, &[]));
+    }
+    if let Some(uptime) = uptime {
+        extensions.push((super::epochs::UPTIME, uptime));
     }
     put_extended(header, FrameKind::ACK, &extensions, out, |out| {
         let refused = &ack.refused;

@@ -244,6 +244,16 @@ impl Link {
         }
     }
 
+    /// Dates the commands that have not left yet so early that the peer refuses their writes.
+    pub(in crate::replication) fn expire_unsent(&mut self) {
+        if self.commands.pending_bytes() > 0 {
+            self.dates.due_by_us = Some(0);
+        }
+        for (due_us, _) in &mut self.dates.undated {
+            *due_us = 0;
+        }
+    }
+
     /// Handles a broken connection by ending all open requests.
     pub(in crate::replication) fn disconnected(&mut self) {
         if self.dates.undated.is_empty() {

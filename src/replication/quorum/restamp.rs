@@ -91,6 +91,11 @@ impl Again {
         self.deadline_us.take().unwrap_or(u64::MAX)
     }
 
+    /// Prevents the restamp of the writes that peers have reported so far.
+    pub(in crate::replication) fn expire(&mut self) {
+        self.hidden.clear();
+    }
+
     /// Whether a shadowed write waits for the next group.
     pub(in crate::replication) fn is_due(&self) -> bool {
         !self.hidden.is_empty()
@@ -144,6 +149,10 @@ impl Again {
 impl DataPlane {
     /// Restamps the shadowed writes into the group that is being filled.
     pub(in crate::replication) fn restamp_shadowed(&mut self, write_batch: &mut WriteBatch) {
+        if !self.again.is_due() {
+            return;
+        }
+        self.follow_lease(self.node.mono_us());
         for (from, (number, entry, until_us)) in std::mem::take(&mut self.again.hidden) {
             match self.restamp_one(write_batch, &entry, until_us) {
                 Ok(Some(copies)) => self.again.record_replacement((from, number), copies),

@@ -115,7 +115,9 @@ impl Router<'_> {
         }
         let link = self.plane.link(to);
         let number = if write {
-            link.forward_write(&item, words, self.hop.deadline_us)
+            // A client's write gets its deadline when it leaves.
+            let deadline_us = self.hop.deadline_us.filter(|_| self.hop.is_from_peer());
+            link.forward_write(&item, words, deadline_us)
         } else {
             link.command(&item, words)
         };

@@ -94,8 +94,14 @@ impl Router<'_> {
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
         self.command.unread.clear();
-        if self.is_late(keys) {
-            return Before::Again;
+        if self.hop.deadline_us.is_some() {
+            if self.hop.is_unconfirmed && !keys.is_unlocked() {
+                self.declined = Some(Declined::Unconfirmed);
+                return Before::Again;
+            }
+            if self.is_late(keys) {
+                return Before::Again;
+            }
         }
         if self.hop.origin == Origin::Direct || keys.is_unlocked() {
             return Before::Run;

@@ -48,6 +48,8 @@ pub(super) struct Hop {
     pub(super) left_ms: u64,
     /// The time after which the request must not begin to write.
     pub(super) deadline_us: Option<u64>,
+    /// A peer must confirm the client lease before a write runs in place.
+    pub(super) is_unconfirmed: bool,
     /// A write has half the usual time to begin (see `link::request_age`). A read has a witness.
     pub(super) is_brief: bool,
     /// The entry node has found that the keys are local.
@@ -102,6 +104,8 @@ pub(super) enum Declined {
     NotSeat,
     /// The first run of a lost write may have arrived, or the peer cannot check that.
     Repeat,
+    /// A peer must confirm the client lease first.
+    Unconfirmed,
     Split(Split),
 }
 
@@ -126,6 +130,16 @@ impl Router<'_> {
     /// Sets the time by which the next write must begin, in microseconds since this node started.
     pub(in crate::replication) fn set_deadline(&mut self, deadline_us: Option<u64>) {
         self.hop.deadline_us = deadline_us;
+    }
+
+    /// Sets the terms of the client lease for writes in place.
+    pub(crate) fn set_lease(&mut self, deadline_us: u64, is_confirmed: bool) {
+        (self.hop.deadline_us, self.hop.is_unconfirmed) = (Some(deadline_us), !is_confirmed);
+    }
+
+    /// Whether a write has ended with `Ended::Again` because no peer has confirmed the client lease.
+    pub(crate) fn wants_confirmation(&self) -> bool {
+        self.declined == Some(Declined::Unconfirmed)
     }
 
     /// Whether the router has declined to repeat a lost write. The caller must not try it again.

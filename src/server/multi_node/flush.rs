@@ -23,7 +23,8 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) ->
         .filter(|database| all || *database == sub.session.database)
         .collect::<Vec<_>>();
     let result = if is_atomic(sub) {
-        transaction::flush(&sub.worker, &databases, sub.session.quorum).await
+        let session = &*sub.session;
+        transaction::flush(&sub.worker, &session.handle, &databases, session.quorum).await
     } else {
         in_two_rounds(sub, databases).await
     };

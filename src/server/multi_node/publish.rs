@@ -43,7 +43,8 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv
         .store(command.number, Relaxed);
     // After a stall, the client may have moved to another node, and published later messages there.
     let fault = closing_fault(&sub.worker.node, &sub.session.handle);
-    if fault == Some(Fault::Own) && has_ended(&sub.socket.stream) {
+    // The message of an EXEC belongs to writes that have committed.
+    if fault == Some(Fault::Own) && !sub.session.in_exec && has_ended(&sub.socket.stream) {
         sub.socket.is_gone = true;
         return 0;
     }

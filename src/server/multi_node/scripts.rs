@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use super::Subrequests;
-use super::transaction::{STOPPING, conclude, job, refusal, run_job};
+use super::transaction::{STOPPING, conclude, is_in_doubt, job, refusal, run_job};
 use crate::commands::sort::names_others;
 use crate::commands::{
     Executed, Group, Job, admit_to_batch, is_script, may_batch, report_end, report_start, resolve,
@@ -19,7 +19,8 @@ use crate::membership::Capability;
 use crate::node::Node;
 use crate::protocol::transaction::message::UNANSWERED;
 use crate::replication::transaction::are_concurrent;
-use crate::resp::{Argv, ErrorCode, OwnedArgv, move_reply};
+use crate::resp::{Argv, OwnedArgv, move_reply};
+use crate::server::socket::Replies;
 use crate::server::transaction::execute;
 use crate::types::PartitionId;
 use crate::worker::transactions::Finish;
@@ -75,13 +76,17 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, scripts: VecDeque<OwnedArgv>)
     let mut partitions = separate(&worker.node, &requests);
     while !requests.is_empty() {
         // Replies of an earlier commit may be large.
-        if sub
+        let output = &mut sub.parent.output;
+        let sent = sub
             .socket
-            .flush(sub.session, &mut sub.parent.output)
-            .await
-            .is_err()
-        {
-            sub.socket.is_gone = true;
+            .reply(sub.session, output, Replies::AWAITED)
+            .await;
+        if !matches!(sent, Ok(true)) {
+            sub.socket.is_gone |= sent.is_err();
+            // Requests in other partitions may have committed already, and their messages are due.
+            for executed in requests.into_iter().filter_map(|it| it.result?.ok()) {
+                conclude(sub, executed).await;
+            }
             return;
         }
         let began = sub.now();
@@ -216,10 +221,6 @@ fn divisible_job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
         is_divisible: true,
         ..job(sub, commands)
     }
-}
-
-fn is_in_doubt(error: &str) -> bool {
-    ErrorCode::of(error) == ErrorCode::NoWriteQuorum
 }
 
 /// Reports a request that has its result, and appends its reply.

@@ -85,7 +85,10 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) -> Result<(), String> {
         }
     }
     // The connection ends either way.
-    let sent = sub.socket.flush(sub.session, &mut sub.parent.output).await;
+    let sent = sub
+        .socket
+        .send_file(sub.session, &mut sub.parent.output)
+        .await;
     sub.socket.is_gone = true;
     written.and(sent.map_err(|error| error.to_string()))
 }
@@ -165,7 +168,10 @@ async fn write_frozen(
             snapshot.keys_with_siblings += u64::from(key.has_siblings);
         }
         snapshot.file.take(&mut sub.parent.output);
-        let written = sub.socket.flush(sub.session, &mut sub.parent.output).await;
+        let written = sub
+            .socket
+            .send_file(sub.session, &mut sub.parent.output)
+            .await;
         written.map_err(|error| error.to_string())?;
         tokio::task::yield_now().await;
     }
@@ -248,7 +254,10 @@ async fn write_keys(
     snapshot.file.take(&mut sub.parent.output);
     let fitting = BATCH_BYTES * keys.len() / sub.parent.output.len().max(1);
     snapshot.batch = fitting.clamp(1, BATCH_MAX.min(2 * snapshot.batch));
-    let written = sub.socket.flush(sub.session, &mut sub.parent.output).await;
+    let written = sub
+        .socket
+        .send_file(sub.session, &mut sub.parent.output)
+        .await;
     tokio::task::yield_now().await;
     written.map_err(|error| error.to_string())
 }

@@ -18,6 +18,8 @@ use crate::commands::{
 };
 use crate::env::clock::sleep;
 use crate::node::Node;
+use crate::node::clients::lease::ClientLease;
+use crate::node::clients::message_bus::Bus;
 use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, Gathered, OwnedArgv, Protocol, append_reply, request_of};
@@ -95,7 +97,11 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
             watched: std::mem::take(&mut watched),
             ..job(sub, buffered)
         };
-        match run_job(sub, job).await {
+        let result = run_job(sub, job).await;
+        if result.as_ref().is_err_and(|error| is_in_doubt(error)) {
+            drop_messages(&sub.worker.node, part);
+        }
+        match result {
             Ok(Some(executed)) => conclude_all(sub, part, executed, &mut out).await,
             Ok(None) => return sub.reply(|reply| Nothing::NullArray.write(reply)),
             Err(error) if has_run => part.iter().for_each(|_| out.extend(refusal(sub, &error))),
@@ -110,6 +116,27 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
         has_run = true;
     }
     out
+}
+
+pub(super) fn is_in_doubt(error: &str) -> bool {
+    ErrorCode::of(error) == ErrorCode::NoWriteQuorum
+}
+
+/// Whether this is a PUBLISH that the connection runs after the commit.
+fn is_message(role: Role, words: &OwnedArgv) -> bool {
+    role == Role::Connection && resolve(words.argv()).is_some_and(|command| command.publishes)
+}
+
+/// Gives up those messages, because the outcome of their EXEC is unknown. The executor has done so for all others.
+fn drop_messages(node: &Node, commands: &[(Role, OwnedArgv)]) {
+    if commands
+        .iter()
+        .any(|(role, words)| is_message(*role, words))
+    {
+        let commands = commands.iter().map(|(_, words)| words.argv());
+        let keys = commands.filter_map(|argv| Some(resolve(argv)?.keys(argv)));
+        Bus(node).report_doubt(keys.flatten());
+    }
 }
 
 /// Appends the replies of committed EXEC commands in order, and runs those that were left to the connection.
@@ -130,7 +157,12 @@ async fn conclude_all(
             continue;
         }
         let request = request_of(words.argv().iter());
-        append_reply(out, &sub.with([With::InExec(true)]).run(request).await);
+        let reply = sub.with([With::InExec(true)]).run(request).await;
+        // No request runs for a client that has gone, but its writes are visible.
+        if reply.is_empty() && sub.socket.is_gone && is_message(*role, words) {
+            publish::committed(sub, std::slice::from_ref(words), false).await;
+        }
+        append_reply(out, &reply);
     }
 }
 
@@ -181,6 +213,9 @@ pub(super) async fn run_job(
                 count_wide(&worker.node, &job, all);
                 job.note_reading_scripts(&worker.node, all);
                 return Ok(executed);
+            }
+            Finish::Failed(error) if !ClientLease(&worker.node).covers(&job.handle) => {
+                return Err(error);
             }
             Finish::Failed(error)
                 if error == NO_OWNER

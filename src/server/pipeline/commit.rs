@@ -8,14 +8,14 @@ use crate::commands::dispatch::{Dispatch, Ended};
 use crate::commands::{Plan, is_script, resolve};
 use crate::node::storage::LoadBatch;
 use crate::replication::{
-    PendingReplies, RetryState, Router, SavedSession, Span, Split, travel_ms,
+    PendingReplies, RetryState, Router, SavedSession, Span, Split, TOO_LATE, travel_ms,
 };
 use crate::resp::{OwnedArgv, Protocol, Reply};
 use crate::server::multi_node;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
 use crate::server::socket::Socket;
 use crate::server::subrequests::{Subrequests, With};
-use crate::session::{Quorum, ReplyMode, Session};
+use crate::session::{Confirmation, Quorum, ReplyMode, Session};
 
 /// A batch with more input than this is not used to measure load, because its latency reflects its size.
 const QUICK_BYTES: usize = 16 * 1024;
@@ -188,6 +188,15 @@ impl Pipeline {
         router.set_compared(how.compared);
         let instant: Instant = worker.node.clock.now();
         router.set_left(deadline.saturating_duration_since(instant));
+        if !self.apply_lease(session, &mut router) {
+            self.pending = pending;
+            write_batch.fan_out(false);
+            if !how.silent {
+                // The connection withholds this error.
+                Reply::new(out, session.protocol).error(unknown.as_deref().unwrap_or(TOO_LATE));
+            }
+            return None;
+        }
         let mut dispatch = Dispatch {
             node: &worker.node,
             stage: write_batch,
@@ -221,6 +230,9 @@ impl Pipeline {
             ended = Ended::Replied;
         }
         if !matches!(ended, Ended::Replied | Ended::Sent | Ended::Close) {
+            if router.wants_confirmation() {
+                session.confirmation = Confirmation::Wanted;
+            }
             router.try_again(how.silent);
         }
         if ended == Ended::Split && may_defer {
@@ -300,6 +312,7 @@ impl Retryable for Subrequests<'_> {
 
     async fn commit(&mut self) {
         self.parent.commit(self.session).await;
+        self.parent.confirm_lease(self.session).await;
         if !self.parent.deferred.is_empty() {
             Box::pin(run_deferred(self)).await;
         }

@@ -79,8 +79,9 @@ impl Pipeline {
                 drop(reply);
                 self.end_wait(session, audited, start);
             }
-            // `settle` has already waited for the other nodes.
-            Ended::Again | Ended::Replied | Ended::Close | Ended::Sent => {}
+            // `settle` has already waited for the replicas.
+            Ended::Again => self.confirm_lease(session).await,
+            Ended::Replied | Ended::Close | Ended::Sent => {}
         }
         handle.blocked.store(blocked, Ordering::Relaxed);
     }

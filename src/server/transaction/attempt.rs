@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 
 pub(super) use self::guesses::Approach;
 use super::transport::{BRIEF_WAIT_MS, send};
-use crate::commands::{Complete, RunResult, Trial, Workspace};
+use crate::commands::{Complete, Executed, RunResult, Trial, Workspace};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::membership::Capability;
+use crate::node::clients::lease::ClientLease;
+use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Replica;
 use crate::protocol::transaction::Key;
@@ -27,6 +29,7 @@ use crate::protocol::transaction::message::{
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
 use crate::replication::{rpc, travel_ms};
 use crate::server::retry::RETRY;
+use crate::session::ClientHandle;
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{MonoMs, PartitionId};
 use crate::worker::Worker;
@@ -99,6 +102,8 @@ pub(super) struct Attempt {
     has_popped: bool,
     approach: Approach,
     allows_one_round: bool,
+    /// The clients of the jobs that need the client lease.
+    leased: Vec<Arc<ClientHandle>>,
 }
 
 impl Attempt {
@@ -117,6 +122,7 @@ impl Attempt {
             has_popped: false,
             approach: Approach::TwoPhases,
             allows_one_round: false,
+            leased: Vec::new(),
         }
     }
 
@@ -159,6 +165,11 @@ impl Attempt {
         if is_planted(Wrong::AnEffectIsMissed) {
             complete.effects.pop();
         }
+        self.run_for(jobs.iter().map(|queued| &queued.job.handle));
+        if self.has_lapsed() {
+            self.release();
+            return Outcome::Restart(CONTENDED.to_owned());
+        }
         if let CommitKind::OneRound = commit {
             return self
                 .commit_in_one_round(jobs, workspace, complete, unlocked)
@@ -189,6 +200,10 @@ impl Attempt {
                     }
                 }
                 queued.finish(Finish::Committed(result));
+            }
+        } else if outcome == Outcome::InDoubt {
+            for (queued, result) in jobs.iter().zip(&results) {
+                self.drop_messages(queued, result.as_deref());
             }
         } else if has_guessed {
             let keys = jobs.iter().flat_map(|queued| &queued.keys);
@@ -408,6 +423,30 @@ impl Attempt {
         self.drive(plan).await
     }
 
+    /// Gives up the messages of a job whose outcome is unknown.
+    fn drop_messages(&self, queued: &Queued, result: Option<&[Executed]>) {
+        if result
+            .into_iter()
+            .flatten()
+            .any(|it| !it.published.is_empty())
+        {
+            Bus(&self.worker.node).report_doubt(queued.keys.iter().map(|key| &*key.name));
+        }
+    }
+
+    /// Makes the commit depend on the lease of these clients.
+    pub(super) fn run_for<'c>(&mut self, clients: impl IntoIterator<Item = &'c Arc<ClientHandle>>) {
+        let client_lease = ClientLease(&self.worker.node);
+        let leased = clients.into_iter().filter(|it| client_lease.applies_to(it));
+        self.leased = leased.cloned().collect();
+    }
+
+    /// Whether a job must not commit any more, because a load balancer may have given it up.
+    fn has_lapsed(&self) -> bool {
+        let client_lease = ClientLease(&self.worker.node);
+        self.leased.iter().any(|it| !client_lease.covers(it))
+    }
+
     fn release(&self) {
         self.clean_up(self.locked.iter().map(|at| (*at, Step::Release)).collect());
     }
@@ -437,12 +476,24 @@ impl Attempt {
                     self.clean_up(cleanup);
                     return outcome;
                 }
+                Next::Send(_) if commit.may_withdraw() && self.has_lapsed() => commit.withdraw(),
                 Next::Resend(_) if is_over(proposed, time_limit) => commit.give_up(),
                 Next::Resend(steps) => {
                     sleep(RETRY).await;
                     Next::Send(steps)
                 }
                 Next::Send(steps) => {
+                    // No replica can keep this step from taking effect.
+                    if let [(at, Step::Commit { .. })] = steps.as_slice()
+                        && !self.leased.is_empty()
+                        && self.is_local(*at)
+                    {
+                        Box::pin(worker.confirm_lease()).await;
+                        if self.has_lapsed() {
+                            next = commit.withdraw();
+                            continue;
+                        }
+                    }
                     let is_deciding = commit.is_deciding();
                     if commit.is_proposing() {
                         proposed.get_or_insert_with(|| clock.now());

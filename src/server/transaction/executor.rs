@@ -13,11 +13,12 @@ use crate::commands::{Footprint, Job};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
+use crate::node::clients::lease::ClientLease;
 use crate::node::transaction::{age, lock_id};
 use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, STRONG_KEY, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
-use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX};
+use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, TOO_LATE};
 use crate::resp::ErrorCode;
 use crate::server::retry::RETRY;
 use crate::session::{Quorum, Reads};
@@ -242,6 +243,9 @@ async fn run(
         extend_in_failover(node, &mut jobs);
         if is_strong {
             admit_strong(node, &mut jobs);
+        }
+        for lapsed in jobs.extract_if(.., |it| !ClientLease(node).covers(&it.job.handle)) {
+            lapsed.finish(Finish::Failed(TOO_LATE.to_owned()));
         }
         for late in jobs.extract_if(.., |queued| queued.deadline <= began) {
             late.finish(Finish::Failed(error.clone()));

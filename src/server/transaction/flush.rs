@@ -7,16 +7,17 @@ use std::time::Duration;
 use super::attempt::Attempt;
 use super::executor::{FAILOVER_GRACE, LEASE_MAX_MS, LEASE_MS, PAUSE_MAX, in_doubt};
 use crate::env::clock::sleep;
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{age, new_owner};
 use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::flush::Flush;
 use crate::protocol::transaction::message::{NO_MAJORITY, Terms, UNSEATED};
 use crate::replication::transaction::MarkerHolder;
-use crate::replication::{FlushQuorum, OVERTIME_MAX, rpc};
+use crate::replication::{FlushQuorum, OVERTIME_MAX, TOO_LATE, rpc};
 use crate::resp::ErrorCode;
 use crate::server::retry::RETRY;
-use crate::session::Quorum;
+use crate::session::{ClientHandle, Quorum};
 use crate::types::Database;
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
@@ -27,6 +28,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Makes attempts until one commits or the time is up. The error is the client's reply.
 pub(in crate::server) async fn flush(
     worker: &Rc<Worker>,
+    client: &Arc<ClientHandle>,
     databases: &[Database],
     asked: Quorum,
 ) -> Result<(), String> {
@@ -43,6 +45,9 @@ pub(in crate::server) async fn flush(
     let mut lease_ms = LEASE_MS + 3 * node.routing().round_trip_ms();
     let (mut is_sloppy, mut pause) = (false, RETRY);
     loop {
+        if !ClientLease(node).covers(client) {
+            return Err(TOO_LATE.to_owned());
+        }
         let (began, members) = (node.clock.now(), worker.refreshed().members().up);
         let quorum = FlushQuorum::of(&node.routing(), &node.keyspace.policies.load(), asked);
         let refusal = quorum.check(&node.routing(), &members).err();
@@ -61,6 +66,7 @@ pub(in crate::server) async fn flush(
                 is_strong: quorum.is_strong,
             };
             let mut attempt = Attempt::new(Rc::clone(worker), terms, timeout_ms);
+            attempt.run_for([client]);
             match attempt.run_flush(databases.to_vec(), quorum).await {
                 Outcome::Committed(_) => return Ok(()),
                 Outcome::InDoubt => return Err(in_doubt(node, &terms)),

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::seat::{self, LOAD_GRACE, Relayed};
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answer, Answers, Parts, Step, Steps, Terms};
@@ -121,7 +122,12 @@ async fn relay(
     if !asked.is_empty() {
         worker.want_fan_out();
     }
-    if !here.is_empty() {
+    if let Some((_, first)) = here.first() {
+        // This node may stall while the commit waits, and its client go on at another node.
+        let commits = matches!(first, Step::Commit { .. } | Step::Record { .. });
+        let is_leased = commits && ClientLease(&worker.node).is_on();
+        let own_us = is_leased.then(|| worker.node.mono_us() + terms.wait_ms * 1_000);
+        let deadline_us = deadline_us.or(own_us);
         answers.extend(seat::carry_out(worker, &terms, here, Relayed { deadline_us, id }).await);
     }
     if !asked.is_empty() {

@@ -7,6 +7,7 @@
 mod all_nodes;
 mod audit;
 mod backups;
+mod balancer;
 mod basic_faults;
 mod bootstrap;
 mod certificates;

@@ -4,6 +4,8 @@ use super::gather::Failed;
 use super::sub_transaction::{SubTransaction, exec_all};
 use super::{Subrequests, With};
 use crate::commands::context::Nothing;
+use crate::commands::resolve;
+use crate::node::clients::message_bus::Bus;
 use crate::resp::{Value, request, request_of};
 use crate::server::multi_node::watch::KEYS_AT_ONCE;
 use crate::session::Watched;
@@ -47,6 +49,11 @@ pub(super) async fn run(sub: &mut Subrequests<'_>) -> Vec<u8> {
         .map(|words| request_of(words.argv().iter()))
         .collect();
     let replies = sub.with([With::InExec(true)]).run(requests.concat()).await;
+    // The commands stop when the client has gone, perhaps between a write and its message.
+    let mut commands = queue.commands.iter().filter_map(|it| resolve(it.argv()));
+    if sub.socket.is_gone && commands.any(|command| command.publishes) {
+        Bus(&sub.worker.node).report_doubt([]);
+    }
     sub.reply(|reply| {
         reply.array(requests.len());
         reply.raw(&replies);

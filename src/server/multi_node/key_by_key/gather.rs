@@ -15,6 +15,7 @@ use crate::commands::Command;
 use crate::commands::scratch::{
     Again, Held, Made, Scratch, Touched, amends, keys_of, replaced, stand_in,
 };
+use crate::node::clients::message_bus::Bus;
 use crate::resp::{Argv, ErrorCode, Value, request};
 use crate::server::multi_node::is_local;
 use crate::server::multi_node::per_key::PARTIAL_WRITE;
@@ -218,7 +219,14 @@ async fn on_copies(
     check_unchanged(sub, later, &copies).await?;
     let mut has_written = false;
     for one in &touched {
-        match write_back(sub, one, &copies).await {
+        let result = write_back(sub, one, &copies).await;
+        let is_unfinished = result
+            .as_ref()
+            .is_err_and(|it| has_written || !it.wrote_nothing());
+        if is_unfinished && !published.is_empty() {
+            Bus(&sub.worker.node).report_doubt(command.keys(argv));
+        }
+        match result {
             Ok(()) => has_written = true,
             Err(failed) if has_written && failed.wrote_nothing() => {
                 return Err(error(PARTIAL_WRITE).into());

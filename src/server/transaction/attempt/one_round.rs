@@ -182,6 +182,7 @@ impl Attempt {
             answers.retain(|(_, it)| matches!(it, Answer::Decided { .. }));
         }
         for one in proposed.into_values().flatten() {
+            self.drop_messages(&one.queued, one.result.as_deref());
             one.queued
                 .finish(Finish::Failed(in_doubt(node, &self.terms)));
         }

@@ -1,8 +1,8 @@
 //! Errors that a client does not get, because its connection closes instead.
 //!
 //! An application for Redis expects that a server can vanish, but not the errors of a cluster. `client.unknown_outcome`
-//! and `client.when_cut_off` turn the one into the other. They act on the finished replies, so they cover every path of
-//! a request.
+//! and `client.when_cut_off` turn the one into the other. `Socket::reply` applies them to the finished replies,
+//! so they cover every path of a request.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::session::ClientHandle;
 
 /// Many clients reconnect at once, a few times. This pause keeps them from using up their attempts before the load
 /// balancer has noticed the fault.
-const CLOSE_DELAY: Duration = Duration::from_millis(250);
+pub(super) const CLOSE_DELAY: Duration = Duration::from_millis(250);
 
 /// Drops the first withheld error and all later replies. If there is one, the caller must close the connection after
 /// the returned delay. `has_waited`: some reply has depended on other nodes or on a failed commit.

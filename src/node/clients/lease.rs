@@ -1,0 +1,160 @@
+//! The lease under which a node runs the requests of a load balancer's clients (`protocol::client_lease`).
+//!
+//! It exists only on a cluster with `client.when_cut_off = "close"`. Whatever starts or retries a client's request asks
+//! [`ClientLease::covers`] first.
+
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use parking_lot::Mutex;
+
+use super::isolation::is_cut_off;
+use crate::node::Node;
+use crate::protocol::client_lease::{Health, Lease};
+use crate::session::ClientHandle;
+use crate::types::NodeId;
+use crate::types::planted::{Wrong, inject};
+
+/// The generation of a connection that was accepted in a quarantine. The node never reaches it.
+const NO_GENERATION: u64 = u64::MAX;
+
+/// The lease, with copies of what requests read without its lock.
+#[derive(Debug, Default)]
+pub(crate) struct LeaseState {
+    lease: Mutex<Option<Lease>>,
+    is_on: AtomicBool,
+    generation: AtomicU64,
+    valid_until_us: AtomicU64,
+    is_in_quarantine: AtomicBool,
+    /// The connections of all earlier generations have been told to close.
+    swept: AtomicU64,
+}
+
+/// The operations on a node's [`LeaseState`].
+#[derive(Clone, Copy)]
+pub(crate) struct ClientLease<'a>(pub(crate) &'a Node);
+
+impl ClientLease<'_> {
+    #[inline]
+    pub(crate) fn is_on(self) -> bool {
+        self.0.client_lease.is_on.load(Relaxed)
+    }
+
+    /// Whether this client's requests need the lease.
+    #[inline]
+    pub(crate) fn applies_to(self, client: &ClientHandle) -> bool {
+        self.is_on() && self.0.isolation.closes_silently(client)
+    }
+
+    /// Whether a request of this client may begin or run again.
+    #[inline]
+    pub(crate) fn covers(self, client: &ClientHandle) -> bool {
+        !self.is_on()
+            || client.lease_generation.load(Relaxed) == self.generation(self.0.mono_us())
+            || !self.applies_to(client)
+    }
+
+    /// The generation at this time, which the caller has just read.
+    pub(crate) fn generation(self, now_us: u64) -> u64 {
+        let state = &self.0.client_lease;
+        // After a stall, a worker can run before the next observation does.
+        if now_us >= state.valid_until_us.load(Acquire) {
+            self.observe();
+        }
+        state.generation.load(Acquire)
+    }
+
+    /// Gives a new connection its generation.
+    pub(crate) fn admit(self, client: &ClientHandle) {
+        let generation = self.generation(self.0.mono_us());
+        let is_doubtful = self.0.client_lease.is_in_quarantine.load(Acquire);
+        let generation = if is_doubtful {
+            NO_GENERATION
+        } else {
+            generation
+        };
+        client.lease_generation.store(generation, Relaxed);
+    }
+
+    /// Runs periodically. It follows the setting, and closes idle connections without a lease once new ones get one.
+    pub(super) fn watch(self, closes: bool) {
+        let (node, state) = (self.0, &self.0.client_lease);
+        let is_wanted = closes && !node.routing().alone;
+        inject!(Wrong::AbandonedRequestRuns, is_wanted = false);
+        if is_wanted != self.is_on() {
+            let mut lease = state.lease.lock();
+            let generation = state.generation.load(Acquire);
+            *lease = is_wanted.then(|| Lease::new(generation, node.mono_us()));
+            state.is_in_quarantine.store(false, Release);
+            state.is_on.store(is_wanted, Relaxed);
+        }
+        self.observe();
+        let generation = state.generation.load(Acquire);
+        if !state.is_in_quarantine.load(Acquire)
+            && state.swept.swap(generation, Relaxed) != generation
+        {
+            let clients = node.clients.all();
+            let lapsed = clients.iter().filter(|client| !self.covers(client));
+            lapsed.for_each(|client| client.kill());
+        }
+    }
+
+    /// Shows that the node runs. Several threads call it, so that one busy thread does not look like a stall.
+    pub(crate) fn observe(self) {
+        self.update(|lease, now_us| lease.observe(self.health(now_us), now_us));
+    }
+
+    fn health(self, now_us: u64) -> Health {
+        let is_cut_off = is_cut_off(&self.0.routing());
+        if is_cut_off && self.0.isolation.is_lasting() || self.0.stats.waits_for_disk(now_us) {
+            Health::Failing
+        } else if is_cut_off {
+            Health::CutOff
+        } else {
+            Health::Serving
+        }
+    }
+
+    /// Handles a peer's frame, before anything acts on it. Not every frame shows the peer's clock.
+    pub(crate) fn heard(self, peer: NodeId, shown_us: Option<u64>, answers_probe: bool) {
+        self.update(|lease, now_us| {
+            lease.heard(now_us);
+            if let Some(shown_us) = shown_us {
+                lease.compare(peer, shown_us, now_us);
+                if answers_probe {
+                    lease.answered(peer, shown_us);
+                }
+            }
+        });
+    }
+
+    /// See [`Lease::calibrate`]. The probe left at most `age_us` ago.
+    pub(crate) fn calibrate(self, peer: NodeId, age_us: u64) {
+        self.update(|lease, now_us| lease.calibrate(peer, now_us.saturating_sub(age_us)));
+    }
+
+    /// Reads the clock under the lock, so that the state machine never sees it go back.
+    fn update(self, act: impl FnOnce(&mut Lease, u64)) {
+        if !self.is_on() {
+            return;
+        }
+        let (node, state) = (self.0, &self.0.client_lease);
+        let mut locked = state.lease.lock();
+        let Some(lease) = locked.as_mut() else {
+            return;
+        };
+        act(lease, node.mono_us());
+        // Readers load these in the opposite order.
+        let is_in_quarantine = lease.is_in_quarantine();
+        let was_in_quarantine = state.is_in_quarantine.swap(is_in_quarantine, Release);
+        if state.generation.load(Relaxed) != lease.generation() {
+            node.isolation.note_own_fault(node.mono_ms());
+            state.generation.store(lease.generation(), Release);
+        }
+        state.valid_until_us.store(lease.valid_until_us(), Release);
+        drop(locked);
+        if is_in_quarantine && !was_in_quarantine {
+            tracing::warn!("back after a stall or a cut; closing the earlier client connections");
+        }
+    }
+}

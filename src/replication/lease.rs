@@ -1,0 +1,46 @@
+//! The data plane's part in the client lease (`node/clients/lease.rs`): it reads the clocks of peers, and keeps the writes
+//! that a lapse has overtaken from beginning or being restamped.
+
+use super::codec::epochs::UPTIME;
+use super::data_plane::DataPlane;
+use super::link::request_age::CLOCK;
+use crate::node::clients::lease::ClientLease;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::peer::{FrameKind, Parsed};
+
+impl DataPlane {
+    /// Shows the lease the clock in a peer's response, before anything acts on that response.
+    #[inline(never)]
+    pub(super) fn compare_clock(&self, from: NodeIndex, frame: &Parsed<'_>) {
+        let field = match frame.header.kind {
+            FrameKind::ANSWER => frame.extensions.get(CLOCK),
+            FrameKind::ACK => frame.extensions.get(UPTIME),
+            _ => None,
+        };
+        let shown = field.and_then(<[u8]>::first_chunk::<8>);
+        if let Some(peer) = self.view.node(from) {
+            let shown_us = shown.map(|it| u64::from_le_bytes(*it));
+            ClientLease(&self.node).heard(peer.id, shown_us, false);
+        }
+    }
+
+    /// Call it before a frame gets the date `now_us`, and before a restamp.
+    #[inline]
+    pub(super) fn follow_lease(&mut self, now_us: u64) {
+        if ClientLease(&self.node).is_on() {
+            self.expire_after_lapse(now_us);
+        }
+    }
+
+    #[inline(never)]
+    fn expire_after_lapse(&mut self, now_us: u64) {
+        let generation = ClientLease(&self.node).generation(now_us);
+        if std::mem::replace(&mut self.lease_generation, generation) != generation {
+            self.again.expire();
+            for link in self.links_mut() {
+                link.expire_unsent();
+                link.forbid_restamps();
+            }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! A stalled node undoes no later write of the clients of `deploy/haproxy.cfg`.
+
+use std::path::Path;
+use std::process::{Child, Command};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::nodes::{Cluster, SOON};
+use crate::common::needs::require;
+use crate::common::server::free_port;
+use crate::common::wire::{Reply, Wire};
+
+/// The time that the manual tells a load balancer to wait for a silent node.
+const BALANCER_WAIT: Duration = Duration::from_secs(2);
+
+struct Balancer {
+    process: Child,
+    port: u16,
+}
+
+impl Drop for Balancer {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+impl Balancer {
+    fn start(cluster: &Cluster) -> Self {
+        let (root, port) = (Path::new(env!("CARGO_MANIFEST_DIR")), free_port());
+        let mut command = Command::new(root.join("target/compat/bin/haproxy"));
+        command
+            .args(["-q", "-f"])
+            .arg(root.join("deploy/haproxy.cfg"));
+        command.env("LISTEN", format!("127.0.0.1:{port}"));
+        for n in 0..cluster.len() {
+            let (name, (host, port)) = (format!("NODE{}", n + 1), cluster.address(n));
+            command.env(format!("{name}_HTTP_PORT"), (port + 2_000).to_string());
+            command.env(name, format!("{host}:{port}"));
+        }
+        let process = command.spawn().unwrap();
+        Self { process, port }
+    }
+
+    /// A connection that the balancer has given to the node with this client port.
+    fn connect_to(&self, port: u16) -> Wire {
+        let (deadline, wanted) = (Instant::now() + SOON, format!("tcp_port:{port}\r"));
+        // The balancer prefers the node with the fewest connections.
+        let mut others = Vec::new();
+        loop {
+            assert!(Instant::now() < deadline, "no connection reaches {port}");
+            if let Ok(mut wire) = Wire::connect(self.port)
+                && let Ok(Reply::Bulk(Some(info))) = wire.ask("INFO server")
+            {
+                if String::from_utf8_lossy(&info).contains(&wanted) {
+                    return wire;
+                }
+                others.push(wire);
+            }
+            sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Sends a command until it gets a reply, as a library that reconnects does.
+    fn ask(&self, command: &str) -> Reply {
+        let deadline = Instant::now() + SOON;
+        loop {
+            match Wire::connect(self.port).and_then(|mut wire| wire.ask(command)) {
+                Ok(reply) => return reply,
+                Err(error) => assert!(Instant::now() < deadline, "{command}: {error}"),
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "second tier: outside programs"]
+fn a_request_that_haproxy_has_given_up_undoes_no_later_one() {
+    require!(Part("haproxy"));
+    let directory = tempfile::tempdir().unwrap();
+    let settings = [
+        "cluster.partitions=1",
+        "client.when_cut_off=close",
+        "http.enabled=true",
+    ];
+    let cluster = &mut Cluster::start_with(directory.path(), 3, &settings);
+    let balancer = Balancer::start(cluster);
+    let strong = |wire: &mut Wire| wire.ask("POLICY SET s: STRONG").unwrap() == Reply::ok();
+    cluster.until("the prefix is strong", strong);
+    for n in 0..cluster.len() {
+        let keys = ["s:session", "s:jobs", "o:session", "o:jobs"].map(|it| format!("{it}{n}"));
+        let port = cluster.address(n).1;
+        let mut wires = keys.each_ref().map(|_| balancer.connect_to(port));
+        let began = Instant::now();
+        cluster.pause(n);
+        // The signal takes a moment to stop every thread.
+        sleep(Duration::from_millis(200));
+        for (wire, key) in wires.iter_mut().zip(&keys) {
+            let name = if key.contains("jobs") { "RPUSH" } else { "SET" };
+            wire.send(format!("{name} {key} old\r\n").as_bytes())
+                .unwrap();
+        }
+        for wire in &mut wires {
+            assert!(wire.read().is_err(), "a stopped node has replied");
+            assert!(began.elapsed() >= BALANCER_WAIT, "HAProxy gave up too soon");
+        }
+        for key in &keys {
+            assert_eq!(balancer.ask(&format!("DEL {key}")), Reply::Integer(0));
+        }
+        cluster.resume(n);
+        let mut wire = balancer.connect_to(port);
+        cluster.until_whole();
+        cluster.until_settled();
+        // An old request would be retried for its timeout and a failover.
+        sleep(Duration::from_secs(3));
+        for key in &keys {
+            let found = wire.ask(&format!("EXISTS {key}")).unwrap();
+            assert_eq!(found, Reply::Integer(0), "{key}");
+        }
+    }
+}
