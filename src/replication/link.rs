@@ -100,6 +100,8 @@ pub(crate) enum Compared {
     Equal,
     /// The replica has a different copy, so the read must run again.
     Grown,
+    /// The replica has a different copy, of which this node has all by now. The read runs again if it still can.
+    Known,
     /// The replica contributes nothing: it has no record, or its record could not be merged.
     Behind,
 }

@@ -98,6 +98,12 @@ pub(crate) struct Item {
     pub(super) waits: Waits,
 }
 
+/// Whether one of the later requests of a batch has written on this node.
+fn precedes_write(later: &[Item]) -> bool {
+    let mut all = later.iter();
+    all.any(|item| matches!(item.waits, Waits::Written { .. }))
+}
+
 /// More than `FEW` pending replies suggest a long pipeline, so the list grows straight to `MANY`.
 const FEW: usize = 4;
 const MANY: usize = 32;
@@ -328,16 +334,20 @@ impl PendingReplies {
         if self.settled.is_empty() {
             self.settled.reserve(self.items.len());
         }
-        while let Some(item) = self.items.get_mut(self.settled.len()) {
+        while let Some([item, later @ ..]) = self.items.get_mut(self.settled.len()..) {
             let is_late = last && !self.overtime.is_renewed();
             let last =
                 is_late && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
             let mut is_lost = false;
             let settled = match &mut item.waits {
                 Waits::Written { copies, wanted } => written(plane, copies, *wanted, last),
-                Waits::Read(read) => read.advance(plane, last, is_late),
+                Waits::Read(read) => read
+                    .advance(plane, last, is_late, || precedes_write(later))
+                    .map(|it| self.order.kept_read(read.partitions(), it)),
                 Waits::Majority(write) => write.advance(plane, last),
-                Waits::Votes(votes) => votes.advance(plane, last),
+                Waits::Votes(votes) => votes
+                    .advance(plane, last)
+                    .map(|it| self.order.kept_read(std::iter::once(votes.partition), it)),
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
                 Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, last),
                 Waits::Replied(reply) => Some(Settled::Reply(std::mem::take(reply).into())),
@@ -358,7 +368,10 @@ impl PendingReplies {
                         last,
                         &mut is_lost,
                     )
-                    .map(|it| self.order.kept(sent.write, &sent.partitions, it))
+                    .map(|it| {
+                        self.order
+                            .kept(sent.write, sent.number, &sent.partitions, it)
+                    })
                     .map(|it| forwarded::bounded(it, &mut self.gathered))
                 }
             };

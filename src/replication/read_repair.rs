@@ -138,7 +138,7 @@ impl DataPlane {
                 DigestReply::Heard => {
                     let entry = codec::take_bytes(&mut reader)?;
                     let ahead = self.ahead(from, entry, floor_of(number))?;
-                    told.compared = Compared::Grown;
+                    told.compared = Compared::Known;
                     told.ahead = Some(Box::new(ahead));
                 }
             }
@@ -202,6 +202,7 @@ impl DataPlane {
         locked.stage.ahead.clear();
         // The replica has no record, and its floor proves that the local version was deleted.
         let is_refuted = record.is_empty() && matches!(absorbed, Ok(Absorbed::Changed { .. }));
+        let is_known = matches!(absorbed, Ok(Absorbed::Known));
         let behind = match absorbed {
             Ok(Absorbed::Known) => true,
             Ok(Absorbed::Changed { .. }) => ours_before != Some(0) && !is_refuted,
@@ -233,6 +234,8 @@ impl DataPlane {
         // nothing: the newer version may have arrived by another path after the read.
         Ok(Some(if record.is_empty() && !is_refuted {
             Compared::Behind
+        } else if is_known {
+            Compared::Known
         } else {
             Compared::Grown
         }))

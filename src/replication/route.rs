@@ -154,7 +154,7 @@ impl<'a> Router<'a> {
                 }
                 self.postpone(session, SEAT_MOVING.to_owned())
             }
-            Path::HandBack => self.hand_back(self.command.places.write),
+            Path::HandBack => self.hand_back(),
             Path::NoMajority => {
                 self.count_unreachable();
                 Routed::Refused(CommandError::text(NO_MAJORITY))
@@ -163,13 +163,11 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// Returns a request to its entry node. With `stops_writes`, later writes to its partitions follow it.
-    fn hand_back(&mut self, stops_writes: bool) -> Routed {
+    /// Returns a request to its entry node. Later writes to its partitions follow it, so that none overtakes it.
+    fn hand_back(&mut self) -> Routed {
         debug_assert!(self.hop.is_from_peer(), "a client would see the refusal");
         self.declined = Some(Declined::NotSeat);
-        if stops_writes {
-            self.pending.order.refuse(&self.command.places.partitions);
-        }
+        self.pending.order.refuse(&self.command.places.partitions);
         Routed::Refused(CommandError::text(NOT_SEAT))
     }
 

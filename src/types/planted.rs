@@ -167,6 +167,8 @@ wrong! {
     EvictsStaleCopy "an unseated node evicts a key without reading the other owners"
     StrongWaitsForEviction "a strong write waits for eviction like any other"
     RemovalHidesTtl "the tombstone of a key does not say that it had a TTL"
+    LaterReadStands "a read keeps its reply although an earlier read of its pipeline runs again"
+    SpreadReadComparesDigests "a read of several partitions is confirmed by digests, each at another moment"
     OptimisticReadIgnoresDigests "an optimistic read is confirmed although a key has changed"
     OptimisticReadIgnoresRemovals "an optimistic read is confirmed after a push and a pop of the same element"
     OptimisticReadIgnoresLocks "a seat confirms an optimistic read of a key that a transaction has locked"

@@ -311,3 +311,39 @@ fn reads_of_strong_keys_are_current_and_whole_through_faults() {
     let first = crate::number("SIM_SEED").unwrap_or(1);
     (first..first + 3).for_each(audit_through_faults);
 }
+
+/// Regression: the reader's copies had the member in neither set. One seat confirmed that after the first move, and the
+/// other after the second.
+#[test]
+fn a_union_has_a_member_that_moves_and_returns() {
+    for bug in [None, Some(Wrong::SpreadReadComparesDigests)] {
+        plant(bug);
+        let union = script(3, |cluster| async move {
+            cluster.wait_ms(HANDOVER_MS).await;
+            let [near, far] = [0, 1].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+            assert_eq!(
+                cluster.ask(0, &format!("SADD {near} stays moves")).await,
+                "2"
+            );
+            assert_eq!(cluster.ask(0, &format!("SADD {far} stays")).await, "1");
+            cluster.set_round_trip(1, 2, 90);
+            cluster.wait_ms(5_000).await;
+            assert_eq!(
+                cluster.ask(0, &format!("SMOVE {near} {far} moves")).await,
+                "1"
+            );
+            cluster.wait_ms(5).await;
+            let back = async {
+                cluster.wait_ms(8).await;
+                assert_eq!(
+                    cluster.ask(0, &format!("SMOVE {far} {near} moves")).await,
+                    "1"
+                );
+            };
+            let read = format!("SUNION {near} {far}");
+            tokio::join!(cluster.ask(2, &read), back).0
+        });
+        plant(None);
+        assert_eq!(union.contains("moves"), bug.is_none(), "{union}");
+    }
+}

@@ -1,7 +1,8 @@
 //! Which commands of a pipeline wait for earlier ones on other nodes.
 
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cluster, override_settings, script};
+use dynamo::sim::{Cluster, Wrong, override_settings, script};
+use dynamo::types::planted::plant;
 
 use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
@@ -141,5 +142,76 @@ fn a_postponed_write_waits_for_a_pause() {
             cluster.start(1);
         };
         assert_eq!(tokio::join!(cluster.ask(0, &set), pause).0, "OK");
+    });
+}
+
+/// Makes keys with one tag, whose seat is node 0. What node 1 sends there takes 40 ms, so a read that the seat does not
+/// confirm arrives again after 80 ms.
+async fn far_from_the_seat(cluster: &Cluster, policy: &str) -> [String; 2] {
+    cluster.wait_ms(HANDOVER_MS).await;
+    let tag = key_of(cluster, |owners| owners[0] == 0);
+    let keys = ["data", "ready"].map(|name| format!("{{{tag}}}{name}"));
+    assert_eq!(
+        cluster
+            .ask(0, &format!("POLICY SET {{{tag}}} {policy}"))
+            .await,
+        "OK"
+    );
+    assert_eq!(
+        cluster
+            .ask(0, &format!("MSET {} 1 {} 0", keys[0], keys[1]))
+            .await,
+        "OK"
+    );
+    cluster.wait_ms(NOTICED_MS).await;
+    cluster.slow(1, 0, 40);
+    keys
+}
+
+/// Regression: only the first read ran again, so it showed a flag that the second read's data predated.
+#[test]
+fn a_later_read_shows_no_older_state() {
+    for (policy, bug) in [
+        ("LWW", None),
+        ("STRONG", None),
+        ("STRONG", Some(Wrong::LaterReadStands)),
+    ] {
+        plant(bug);
+        let replies = script(3, move |cluster| async move {
+            let [data, ready] = far_from_the_seat(&cluster, policy).await;
+            let reads = [format!("GET {ready}"), format!("GET {data}")];
+            let writes = async {
+                cluster.wait_ms(10).await;
+                cluster.ask(0, &format!("SET {ready} 1")).await;
+                cluster.wait_ms(30).await;
+                cluster.ask(0, &format!("MSET {data} 2 {ready} 2")).await;
+            };
+            let reads = reads.each_ref().map(String::as_str);
+            tokio::join!(cluster.ask_all(1, &reads), writes).0
+        });
+        plant(None);
+        assert_eq!(
+            replies,
+            ["2", if bug.is_some() { "1" } else { "2" }],
+            "{policy}"
+        );
+    }
+}
+
+/// Regression: the read ran again after the write, and saw what another client had done because of that write.
+#[test]
+fn a_write_does_not_overtake_a_read_of_its_hash_tag() {
+    script(3, |cluster| async move {
+        let [data, ready] = far_from_the_seat(&cluster, "LWW").await;
+        let pipeline = [format!("GET {data}"), format!("SET {ready} 1")];
+        let other = async {
+            cluster.wait_ms(10).await;
+            cluster.ask(0, &format!("SET {data} before")).await;
+            while cluster.ask(0, &format!("GET {ready}")).await != "1" {}
+            cluster.ask(0, &format!("SET {data} after")).await;
+        };
+        let pipeline = pipeline.each_ref().map(String::as_str);
+        let (replies, ()) = tokio::join!(cluster.ask_all(1, &pipeline), other);
+        assert_eq!(replies, ["before", "OK"]);
     });
 }

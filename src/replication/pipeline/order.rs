@@ -1,13 +1,16 @@
 //! Keeps the commands of a pipeline in order across nodes.
 //!
-//! A read must see the connection's earlier writes, and none of its later ones.
+//! A read must see the connection's earlier writes, and none of its later ones. It must show no older state than an
+//! earlier read of its partition, even if that one runs again.
 
 use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
 use super::Settled;
+use crate::node::Place;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, Token};
 
 /// With more pending reads than this, a write waits for all of them instead of searching for its key.
@@ -20,8 +23,6 @@ struct Followed {
     to: NodeIndex,
     /// The request number of the last write among them, or 0.
     written: u64,
-    /// A read among them has a witness or follows one that has, and so may run again.
-    has_witness: bool,
 }
 
 /// The ordering constraints within one pipeline batch.
@@ -29,6 +30,10 @@ struct Followed {
 pub(crate) struct Order {
     /// Keys whose reads other owners have yet to confirm.
     reads: SmallVec<[Token; 16]>,
+    /// Their partitions, one bit for each. Partitions that are 256 apart share a bit.
+    read_partitions: [u64; 4],
+    /// A read of a strong key waits for votes.
+    pub(in crate::replication) awaits_votes: bool,
     /// The node that each partition's commands went to. Later commands go to the same node, or wait.
     followed: SmallVec<[Followed; 4]>,
     /// The partitions in `followed` whose commands are on local keys.
@@ -43,15 +48,28 @@ pub(crate) struct Order {
     refused: BTreeSet<PartitionId>,
     /// Every partition counts as being in `refused`.
     pub(super) refuses_all: bool,
-    /// Partitions in which a forwarded read runs again, because its witness did not confirm it.
+    /// Partitions in which a read runs again.
     reread: Vec<PartitionId>,
 }
 
 impl Order {
     /// Records that a read of this key awaits confirmation from other owners.
     #[inline]
-    pub(in crate::replication) fn reads(&mut self, key: Token) {
-        self.reads.push(key);
+    pub(in crate::replication) fn reads(&mut self, Place { partition, token }: Place) {
+        self.reads.push(token);
+        if let Some(word) = self
+            .read_partitions
+            .get_mut(usize::from(partition.0 / 64 % 4))
+        {
+            *word |= 1 << (partition.0 % 64);
+        }
+    }
+
+    /// Whether a read in this partition may be pending, and so may run again.
+    #[inline]
+    pub(in crate::replication) fn may_be_reading_in(&self, partition: PartitionId) -> bool {
+        let word = self.read_partitions.get(usize::from(partition.0 / 64 % 4));
+        word.is_some_and(|word| word & (1 << (partition.0 % 64)) != 0)
     }
 
     /// Whether a read of this key may be pending. If a write overtook it, replicas would report the new value, and the
@@ -74,25 +92,17 @@ impl Order {
         self.followed.get(place).map(|followed| followed.to)
     }
 
-    /// Whether a read in one of these partitions has a witness. If it runs again, so do the reads after it.
-    pub(in crate::replication) fn has_witness(&self, partitions: &[PartitionId]) -> bool {
-        let mut places = partitions.iter().filter_map(|at| self.find(*at).ok());
-        places.any(|place| self.followed.get(place).is_some_and(|it| it.has_witness))
-    }
-
     /// Records that a command went to `to`. `written` is its request number if it writes, or 0.
     pub(in crate::replication) fn follow(
         &mut self,
         partition: PartitionId,
         to: NodeIndex,
         written: u64,
-        has_witness: bool,
     ) {
         match self.find(partition) {
             Ok(place) => {
                 if let Some(followed) = self.followed.get_mut(place) {
                     followed.written = followed.written.max(written);
-                    followed.has_witness |= has_witness;
                 }
             }
             Err(place) => {
@@ -100,7 +110,6 @@ impl Order {
                     partition,
                     to,
                     written,
-                    has_witness,
                 };
                 self.followed.insert(place, followed);
             }
@@ -161,11 +170,11 @@ impl Order {
     }
 
     /// Adjusts a forwarded command's outcome to preserve order. A read that followed a refused write in its partition
-    /// is retried after that write. One that followed a read that runs again does so too, or it could show an older
-    /// state. Other reads keep their replies, because a retry could see later writes.
+    /// is retried after that write. `number` is the command's request number.
     pub(super) fn kept(
         &mut self,
         write: bool,
+        number: u64,
         partitions: &[PartitionId],
         settled: Settled,
     ) -> Settled {
@@ -174,26 +183,43 @@ impl Order {
                 self.refuse(partitions);
                 Settled::Retry
             }
-            Settled::Reply(_) if !write && self.has_refused(partitions) => Settled::Retry,
-            Settled::Reply(_) if !write && self.rereads(partitions) => self.reread(partitions),
-            Settled::Again => self.reread(partitions),
-            settled => settled,
+            settled if write => settled,
+            Settled::Reply(_) if self.has_refused(partitions) => Settled::Retry,
+            // The reads after it keep their replies, because they could see the later write.
+            Settled::Retry if self.is_overtaken(number, partitions) => Settled::Retry,
+            settled => self.kept_read(partitions.iter().copied(), settled),
+        }
+    }
+
+    /// Adjusts a read's outcome. Once a read runs again, so do the later reads of its partitions.
+    #[inline]
+    pub(super) fn kept_read(
+        &mut self,
+        partitions: impl Iterator<Item = PartitionId>,
+        settled: Settled,
+    ) -> Settled {
+        match settled {
+            Settled::Stands | Settled::Reply(_) if self.reread.is_empty() => settled,
+            Settled::Error(_) | Settled::Unsent => settled,
+            settled => self.reread(&partitions.collect::<Vec<_>>(), settled),
         }
     }
 
     #[cold]
-    fn reread(&mut self, partitions: &[PartitionId]) -> Settled {
+    fn reread(&mut self, partitions: &[PartitionId], settled: Settled) -> Settled {
+        if is_planted(Wrong::LaterReadStands) && settled == Settled::Stands {
+            return settled;
+        }
+        let has_reply = matches!(settled, Settled::Stands | Settled::Reply(_));
+        if has_reply && !partitions.iter().any(|it| self.reread.contains(it)) {
+            return settled;
+        }
         for partition in partitions {
             if !self.reread.contains(partition) {
                 self.reread.push(*partition);
             }
         }
-        Settled::Again
-    }
-
-    #[inline]
-    fn rereads(&self, partitions: &[PartitionId]) -> bool {
-        !self.reread.is_empty() && partitions.iter().any(|it| self.reread.contains(it))
+        if has_reply { Settled::Again } else { settled }
     }
 
     /// The constraints for the remaining commands of the same batch.
@@ -214,7 +240,7 @@ mod tests {
     fn each_partition_is_followed_to_where_its_first_command_went() {
         let mut order = Order::default();
         for (partition, to) in [(7, 1), (3, 2), (5, 1), (3, 1)] {
-            order.follow(PartitionId(partition), NodeIndex(to), 0, false);
+            order.follow(PartitionId(partition), NodeIndex(to), 0);
         }
         let followed = [3, 5, 7, 4].map(|partition| order.followed(PartitionId(partition)));
         let to = |to| Some(NodeIndex(to));
@@ -237,15 +263,28 @@ mod tests {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
         let mut settle =
-            |partition, write, settled| order.kept(write, &[PartitionId(partition)], settled);
+            |partition, write, settled| order.kept(write, 1, &[PartitionId(partition)], settled);
         assert_eq!(settle(7, false, reply()), reply());
         assert_eq!(settle(7, false, Settled::Again), Settled::Again);
         assert_eq!(settle(7, false, reply()), Settled::Again);
         assert_eq!(settle(7, true, reply()), reply(), "it has written");
         assert_eq!(settle(3, false, reply()), reply());
         let both = [PartitionId(7), PartitionId(3)];
-        assert_eq!(order.kept(false, &both, reply()), Settled::Again);
-        assert_eq!(order.kept(false, &both[1..], reply()), Settled::Again);
+        assert_eq!(order.kept(false, 1, &both, reply()), Settled::Again);
+        assert_eq!(order.kept(false, 1, &both[1..], reply()), Settled::Again);
+    }
+
+    #[test]
+    fn a_confirmed_read_follows_an_earlier_one_that_runs_again() {
+        for cause in [|| Settled::Again, || Settled::Retry] {
+            let mut order = Order::default();
+            let mut settle =
+                |partition, settled| order.kept_read([PartitionId(partition)].into_iter(), settled);
+            assert_eq!(settle(7, Settled::Stands), Settled::Stands);
+            assert_eq!(settle(7, cause()), cause());
+            assert_eq!(settle(7, Settled::Stands), Settled::Again);
+            assert_eq!(settle(3, Settled::Stands), Settled::Stands);
+        }
     }
 
     #[test]
@@ -253,11 +292,15 @@ mod tests {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
         let (one, other) = ([PartitionId(7)], [PartitionId(3)]);
-        assert_eq!(order.kept(false, &one, reply()), reply(), "before it");
-        assert_eq!(order.kept(true, &one, Settled::Retry), Settled::Retry);
-        assert_eq!(order.kept(false, &one, reply()), Settled::Retry);
-        assert_eq!(order.kept(true, &one, reply()), reply(), "it has written");
-        assert_eq!(order.kept(false, &other, reply()), reply());
+        assert_eq!(order.kept(false, 1, &one, reply()), reply(), "before it");
+        assert_eq!(order.kept(true, 1, &one, Settled::Retry), Settled::Retry);
+        assert_eq!(order.kept(false, 1, &one, reply()), Settled::Retry);
+        assert_eq!(
+            order.kept(true, 1, &one, reply()),
+            reply(),
+            "it has written"
+        );
+        assert_eq!(order.kept(false, 1, &other, reply()), reply());
         let next = order.successor();
         let refused = [7, 3].map(|partition| next.has_refused(&[PartitionId(partition)]));
         assert_eq!(refused, [true, false]);

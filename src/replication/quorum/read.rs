@@ -15,8 +15,9 @@ use crate::replication::link::in_flight::Standing;
 use crate::replication::link::{Compared, Link};
 use crate::replication::pipeline::Settled;
 use crate::replication::read_repair::collections::Ahead;
+use crate::replication::transaction::is_seated;
 use crate::session::{Quorum, Reads};
-use crate::types::{Database, Writes};
+use crate::types::{Database, PartitionId, Writes};
 
 /// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
 /// rule out a stale result, so a seat that is slower counts as failed.
@@ -103,6 +104,23 @@ struct Key {
 }
 
 impl Key {
+    #[inline]
+    fn new(item: &ReadItem<'_>, writes: Writes) -> Self {
+        Self {
+            place: item.place,
+            database: item.database,
+            name: SmallVec::from_slice(item.key),
+            digest: item.digest,
+            open: SmallVec::new(),
+            asked: SmallVec::new(),
+            seat: None,
+            needed: 0,
+            has_fallback: false,
+            is_available: false,
+            writes,
+        }
+    }
+
     #[inline]
     fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         // Invariant 8: no node counts twice.
@@ -200,6 +218,8 @@ pub(crate) struct Read {
     short: Option<u8>,
     /// A replica had a different copy or reported a lock, so the command must run again.
     again: bool,
+    /// Some replica had what this node lacked. Otherwise those that differed may only have been behind.
+    has_grown: bool,
     /// No hedge before this time, in microseconds.
     hedges_from_us: u64,
     /// No owner is left for a hedge.
@@ -231,17 +251,9 @@ impl Read {
         counts_own: bool,
     ) {
         let mut key = Key {
-            place: item.place,
-            database: item.database,
-            name: SmallVec::from_slice(item.key),
-            digest: item.digest,
-            open: SmallVec::new(),
-            asked: SmallVec::new(),
-            seat: None,
             needed: r.saturating_sub(u8::from(counts_own)),
-            has_fallback: false,
-            writes: self.writes,
             is_available,
+            ..Key::new(item, self.writes)
         };
         key.ask_owners(plane);
         let routing = &plane.view;
@@ -264,6 +276,17 @@ impl Read {
         if !key.open.is_empty() {
             self.keys.push(key);
         }
+    }
+
+    /// Adds a key that is confirmed already. The read still runs again if an earlier one of its partition does.
+    pub(super) fn add_confirmed(&mut self, item: &ReadItem<'_>) {
+        self.keys.push(Key::new(item, self.writes));
+    }
+
+    /// The partition of each key.
+    #[inline]
+    pub(in crate::replication) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.keys.iter().map(|key| key.place.partition)
     }
 
     /// Replaces the open requests for some keys with new ones to the same nodes.
@@ -315,11 +338,13 @@ impl Read {
 
     /// Processes the answers so far. Returns `None` if more are needed. `last` means that the time is up.
     /// `is_late`: the timeout has passed, though overtime may still let open requests finish.
+    /// `precedes_write`: a later request of the pipeline has written.
     pub(in crate::replication) fn advance(
         &mut self,
         plane: &mut DataPlane,
         last: bool,
         is_late: bool,
+        precedes_write: impl FnOnce() -> bool,
     ) -> Option<Settled> {
         if self.is_confirmed(plane) {
             self.forget(plane);
@@ -329,6 +354,12 @@ impl Read {
         self.forget(plane);
         if plane.node.keyspace.tracking.is_on() {
             self.report_unconfirmed(plane);
+        }
+        // A second run would come after that write. It is needless at a seat, whose copy was current.
+        let was_current =
+            || !self.has_grown && self.partitions().all(|it| is_seated(&plane.view, it));
+        if settled == Settled::Again && was_current() && precedes_write() {
+            return Some(Settled::Stands);
         }
         Some(settled)
     }
@@ -427,7 +458,8 @@ impl Read {
                     Standing::Answered(told) if told.heard => {
                         key.needed = key.needed.saturating_sub(1);
                         key.seat = key.seat.filter(|seat| *seat != to);
-                        self.again |= told.compared == Compared::Grown;
+                        self.again |= matches!(told.compared, Compared::Grown | Compared::Known);
+                        self.has_grown |= told.compared == Compared::Grown;
                         self.ahead.extend(told.ahead.map(|ahead| *ahead));
                     }
                     // The node holds nothing of the key, and there is no other node to ask.

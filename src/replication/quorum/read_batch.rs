@@ -231,14 +231,15 @@ impl ReadBatch {
         count
     }
 
-    /// Ends a batch without open requests. Adds an item for each command with an unconfirmed key to `items`.
+    /// Ends a batch without open requests. Adds an item to `items` for each command that may yet run again.
     pub(in crate::replication) fn finish(
         self: Box<Self>,
         plane: &mut DataPlane,
         items: &mut Vec<Item>,
     ) {
         debug_assert!(self.open.is_empty());
-        if !self.doubted.is_empty() {
+        let is_read = |item: &Item| matches!(item.waits, Waits::Read(_) | Waits::Votes(_));
+        if !self.doubted.is_empty() || items.iter().any(is_read) {
             self.fall_back(plane, items);
         }
         plane.read_batches.recycle(self);
@@ -249,26 +250,43 @@ impl ReadBatch {
         let (unbatched, mut keys_from, mut name_from) = (items.len(), 0, 0);
         // A read with an unknown digest runs again. Later reads of its key must too, or they could show an older state.
         let mut unknown = BTreeSet::new();
+        // The partitions in which a read may run again.
+        let mut unsettled = BTreeSet::new();
+        for item in items.iter() {
+            match &item.waits {
+                Waits::Read(read) => unsettled.extend(read.partitions()),
+                Waits::Votes(votes) => unsettled.extend([votes.partition]),
+                _ => {}
+            }
+        }
         for command in &self.commands {
             let (mut read, mut database) = (Read::new(Writes::Global, true), Database(0));
             for key in self.keys.iter().take(command.keys_end).skip(keys_from) {
                 let Leaf { place, .. } = key.leaf;
                 let name = self.names.get(name_from..key.name_end).unwrap_or_default();
                 (name_from, database) = (key.name_end, key.leaf.database);
+                let item = |digest| ReadItem {
+                    purpose: Purpose::Compare,
+                    place,
+                    database,
+                    key: name,
+                    digest,
+                };
                 if self.doubted.contains(&place.token) {
                     let digest = digest_as_read(plane, &key.leaf, name);
                     let digest = digest.filter(|_| !unknown.contains(&place.token));
                     if digest.is_none() {
                         unknown.insert(place.token);
                     }
-                    let item = ReadItem {
-                        purpose: Purpose::Compare,
-                        place,
-                        database,
-                        key: name,
-                        digest: digest.unwrap_or(UNKNOWN_DIGEST),
-                    };
-                    read.add(plane, &item, BATCH_QUORUM, true);
+                    unsettled.insert(place.partition);
+                    read.add(
+                        plane,
+                        &item(digest.unwrap_or(UNKNOWN_DIGEST)),
+                        BATCH_QUORUM,
+                        true,
+                    );
+                } else if unsettled.contains(&place.partition) {
+                    read.add_confirmed(&item(UNKNOWN_DIGEST));
                 }
             }
             keys_from = command.keys_end;

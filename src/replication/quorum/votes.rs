@@ -19,7 +19,7 @@ use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
 /// The votes that one read waits for.
 #[derive(Debug)]
 pub(crate) struct Votes {
-    partition: PartitionId,
+    pub(in crate::replication) partition: PartitionId,
     /// The seat's epoch. Another owner learns it from the seat's answer.
     epoch: Option<Epoch>,
     /// Open requests: the owner, and the number on its link.

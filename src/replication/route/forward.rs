@@ -124,9 +124,8 @@ impl Router<'_> {
         self.plane.node.stats.peers.forwarded.fetch_add(1, Relaxed);
         let written = if write { number } else { 0 };
         let order = &mut self.pending.order;
-        let has_witness = witness.is_some() || !write && order.has_witness(&places.partitions);
         for partition in &places.partitions {
-            order.follow(*partition, to, written, has_witness);
+            order.follow(*partition, to, written);
         }
         // The search for a lost write asks the owners in all zones.
         let tracer = (write && !is_local).then(|| self.plane.tracer(to, number));

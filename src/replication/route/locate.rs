@@ -9,9 +9,12 @@ use crate::commands::{Command, Placement, is_script, placement};
 use crate::membership::Capability;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
 use crate::replication::DataPlane;
+use crate::replication::codec::transaction::quorum_of;
+use crate::replication::quorum::read::ReadQuorum;
 use crate::replication::transaction::is_seated;
 use crate::resp::Argv;
-use crate::types::{PartitionId, Writes};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{PartitionId, Writes, hash_tag};
 
 /// Which copies a request that runs in place relies on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -149,10 +152,14 @@ impl Chooser<'_> {
         let at_seat = self.attempt.compared || is_watching || placement != Placement::Declared;
         self.place_all(places, at_seat, command.keys(argv));
         let is_spread = places.partitions.len() > 1 && !is_per_key(command);
-        // A local read of several partitions needs no transaction: the seats confirm every key, or the read runs again.
-        // A node to which it was forwarded could not restart it.
-        let is_local_read =
-            !command.write && places.to == Some(NodeIndex::ME) && placement == Placement::Declared;
+        // A local read of several partitions runs in place, and again if some key is not confirmed. A node to which it
+        // was forwarded could not restart it.
+        let is_local_read = || {
+            !command.write
+                && places.to == Some(NodeIndex::ME)
+                && placement == Placement::Declared
+                && !self.needs_versions(places, command.keys(argv))
+        };
         // An unseated coordinator would have to read each undeclared key from other replicas first. So would a fallback,
         // and a node that has stalled and may have lost its seat.
         let is_unseated = |at: &PartitionId| {
@@ -170,7 +177,7 @@ impl Chooser<'_> {
         let is_safe_pop = || is_blocking_pop(command) && plane.has_safe_pops();
         let must_stay =
             || is_tracked || !self.hop.is_from_peer() && (is_monitored() || is_safe_pop());
-        if is_spread && !is_local_read
+        if is_spread && !is_local_read()
             || places.is_remote() && must_stay()
             || placement == Placement::Buffered
             || placement == Placement::Partition && places.partitions.iter().any(is_unseated)
@@ -228,6 +235,7 @@ impl Chooser<'_> {
             let differs = |went| went != to || order.is_in_zone(partition) != places.is_in_zone();
             places.overtakes |= order.followed(partition).is_some_and(differs)
                 || write && order.may_be_reading(|| keyspace.place(key).token)
+                || write && self.overtakes_read(key, partition, to)
                 || !write && order.postpones();
             places.must_split |= *places.to.get_or_insert(to) != to;
             // Unlike `contains`, this compiles to vector instructions. An EXEC can name thousands of keys.
@@ -236,6 +244,38 @@ impl Chooser<'_> {
                 places.partitions.push(partition);
             }
         }
+    }
+
+    /// Whether a write at `to` could precede the second run of a read of another key with its hash tag. A seat's own
+    /// reads of ordinary keys need no second run.
+    #[inline]
+    fn overtakes_read(&self, key: &[u8], partition: PartitionId, to: NodeIndex) -> bool {
+        let (keyspace, order) = (&self.plane.node.keyspace, &self.pending.order);
+        (order.awaits_votes || to != NodeIndex::ME && order.may_be_reading_in(partition))
+            && (keyspace.partition_count() == 1 || hash_tag(key).len() < key.len())
+    }
+
+    /// Whether a read of several partitions must be confirmed by versions, as an optimistic read is. Other seats
+    /// confirm at different moments, and a digest can return to an earlier value in between.
+    #[cold]
+    fn needs_versions<'k>(
+        &self,
+        places: &Places,
+        mut keys: impl Iterator<Item = &'k [u8]>,
+    ) -> bool {
+        if is_planted(Wrong::SpreadReadComparesDigests) {
+            return false;
+        }
+        let (plane, quorum) = (self.plane, quorum_of(self.session));
+        let seats = || places.partitions.iter().map(|at| plane.seat(*at));
+        // Without isolation, a read should not wait for a failover.
+        let answers = |seat| seat == NodeIndex::ME || plane.is_up(seat) && !plane.lags(seat);
+        seats().any(|seat| seat != Some(NodeIndex::ME))
+            && seats().all(|seat| seat.is_some_and(answers))
+            && keys.all(|key| {
+                let quorum = ReadQuorum::of(&plane.view, quorum, &plane.policies, key);
+                quorum.r > 1 && !quorum.is_available
+            })
     }
 
     /// WATCH fingerprints each key at its seat. Unless this node is seated, that takes subrequests.

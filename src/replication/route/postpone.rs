@@ -101,7 +101,7 @@ impl Router<'_> {
     /// Retries a request until its timeout, and then fails it with `error`. A forwarded one goes back to its entry node.
     pub(super) fn postpone(&mut self, session: &Session, error: String) -> Routed {
         if self.hop.is_from_peer() {
-            return self.hand_back(true);
+            return self.hand_back();
         }
         self.pending.order.postpone(&self.command.places.partitions);
         self.push(Waits::TooFewNodes {

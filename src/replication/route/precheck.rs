@@ -29,7 +29,7 @@ impl Router<'_> {
             self.too_few(session, request)
         };
         if self.hop.is_from_peer() && self.is_losing_seat(error.is_some()) {
-            return self.hand_back(true);
+            return self.hand_back();
         }
         error.map_or(Routed::Here, |error| self.retry_or_reject(session, error))
     }

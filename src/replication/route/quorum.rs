@@ -224,7 +224,7 @@ impl Router<'_> {
         let before = waits.asked_keys();
         waits.add(self.plane, &item, quorum, is_local || !unheard);
         if waits.asked_keys() > before || waits.may_wait_for_owners() {
-            self.pending.order.reads(place.token);
+            self.pending.order.reads(place);
         }
     }
 }

@@ -93,7 +93,7 @@ impl Router<'_> {
                 }
                 return false;
             };
-            pending.order.reads(leaf.place.token);
+            pending.order.reads(leaf.place);
         }
         batch.end_command(self.command.quorum);
         if quorum.timeout_ms.is_none() {

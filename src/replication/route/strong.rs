@@ -124,6 +124,7 @@ impl Router<'_> {
         }
         if let Some(key) = read.next() {
             let votes = Votes::for_key(self.plane, keys, key);
+            self.pending.order.awaits_votes = true;
             self.push(Waits::Votes(votes));
         }
     }

@@ -56,9 +56,9 @@ impl Router<'_> {
         let witness =
             best_owner(plane, route, &[to]).filter(|it| !plane.lags(*it) && !plane.is_full(*it))?;
         let token = keyspace.token_of(key);
-        // The read may run again, so a later write of the key must wait.
-        self.pending.order.reads(token);
         let place = Place { partition, token };
+        // The read may run again, so a later write of the key must wait.
+        self.pending.order.reads(place);
         Some(Witness::ask(
             self.plane,
             witness,
@@ -68,18 +68,19 @@ impl Router<'_> {
         ))
     }
 
-    /// A read runs again if an earlier read of its partition is not confirmed by its witness. So later writes of its
-    /// keys must wait. Returns false if the read must wait instead, because it may use keys that it does not name.
+    /// A forwarded read runs again if an earlier read of its partition is not confirmed. So later writes of its keys
+    /// must wait. Returns false if the read must wait instead, because it may use keys that it does not name.
     pub(super) fn prepare_reread(&mut self, request: &Request<'_>) -> bool {
         let order = &mut self.pending.order;
-        if !order.has_witness(&self.command.places.partitions) {
+        let mut partitions = self.command.places.partitions.iter();
+        if !partitions.any(|it| order.may_be_reading_in(*it)) {
             return true;
         }
         match *request {
             Request::Command(command, argv) if !is_script(command) => {
                 let keyspace = &self.plane.node.keyspace;
                 for key in command.keys(argv) {
-                    order.reads(keyspace.token_of(key));
+                    order.reads(keyspace.place(key));
                 }
                 true
             }

@@ -13,7 +13,7 @@ use crate::node::transaction::{Key, ReadSet};
 use crate::node::{Locked, Node, WriteBatch};
 use crate::resp::{Argv, Gathered, Reply};
 
-/// A read of fewer keys is a transaction. It would save little, and such keys are more often being written.
+/// An EXEC or a script that reads fewer keys takes locks. It would save little, and its keys are more often written.
 const KEYS_MIN: usize = 16;
 
 /// A finished run.
@@ -38,7 +38,7 @@ fn only_reads(command: &Command) -> bool {
 }
 
 impl Job {
-    /// Whether the job is likely to read many keys, and to do nothing else.
+    /// Whether the job does nothing but read several keys in one command, or is likely to read many.
     pub(crate) fn reads_many(&self, node: &Node) -> bool {
         let keys = self.commands.iter().try_fold(0, |keys, words| {
             let (command, argv) = (super::resolve(words.argv())?, words.argv());
@@ -47,7 +47,12 @@ impl Job {
             }
             only_reads(command).then(|| keys + command.keys(argv).count())
         });
-        self.watched.is_empty() && keys.is_some_and(|keys| keys >= KEYS_MIN)
+        let keys_min = if self.commands.len() == 1 {
+            2
+        } else {
+            KEYS_MIN
+        };
+        self.watched.is_empty() && keys.is_some_and(|keys| keys >= keys_min)
     }
 
     /// Marks the job's scripts that have only read, and made many calls.
