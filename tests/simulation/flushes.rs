@@ -151,7 +151,7 @@ fn interrupt_flushes(prefix: &'static str, all_roles: &[[usize; 2]], stages_ms: 
 #[ignore = "second tier: a long fault test"]
 fn an_interrupted_flush_of_one_partition_takes_effect_once_or_never() {
     with_one_partition(|| {
-        interrupt_flushes("\"\"", &[[0, 0], [1, 0], [1, 1]], &[2, 7, 11, 16, 22])
+        interrupt_flushes("\"\"", &[[0, 0], [1, 0], [1, 1]], &[2, 7, 11, 16, 22]);
     });
 }
 

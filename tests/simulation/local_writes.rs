@@ -86,7 +86,7 @@ fn a_lone_site_scans_its_local_keys() {
         cluster.wait_ms(5_000).await;
         expect(cluster, 0, "SET l:a v; KEYS l:*", "[l:a]").await;
         expect(cluster, 0, "QUORUM WRITES LOCAL; KEYS *", "[l:a]").await;
-        cluster.ask(0, "POLICY SET l:global: LWW").await;
+        expect(cluster, 0, "QUORUM W 1; POLICY SET l:global: LWW", "OK").await;
         expect(cluster, 0, "SCAN 0 MATCH l:a* COUNT 1000", "[0, [l:a]]").await;
         for scan in ["SCAN 0", "KEYS l*", "KEYS l:*"] {
             let reply = cluster.ask(0, scan).await;

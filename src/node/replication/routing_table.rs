@@ -278,6 +278,11 @@ impl RoutingTable {
         !self.alone && self.supports(Capability::Transactions)
     }
 
+    /// Whether flushes run as transactions.
+    pub(crate) fn has_atomic_flushes(&self) -> bool {
+        self.supports(Capability::AtomicFlushes)
+    }
+
     /// Whether every member supports a capability.
     ///
     /// The answer becomes false again when an older node joins or a member is downgraded. A downgrade shows one gossip

@@ -9,7 +9,6 @@ use tokio::sync::OnceCell;
 
 use super::STEP;
 use crate::env::clock::sleep;
-use crate::membership::Capability;
 use crate::replication::rpc::{self, RpcError};
 use crate::types::NodeId;
 use crate::types::planted::{Wrong, is_planted};
@@ -34,7 +33,7 @@ impl ClaimMarkers {
             return true;
         }
         if !node.transactions.needs_majorities(&node.keyspace)
-            || !node.routing().supports(Capability::AtomicFlushes)
+            || !node.routing().has_atomic_flushes()
         {
             return true;
         }
