@@ -28,7 +28,6 @@ pub use self::long_outage::simulate_long_outage;
 use self::outage::Outage;
 pub use self::pubsub::{Incident, play_pubsub, simulate_pubsub};
 pub use self::sites::simulate_sites;
-pub use self::strong::simulate_strong;
 use super::direct::{Outcome, formed};
 use super::history::Ended;
 use super::link::{Link, Silence, ended};

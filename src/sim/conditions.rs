@@ -18,6 +18,7 @@ const STALL_MAX_MS: u64 = 10;
 thread_local! {
     static HAS_TWO_WORKERS: Cell<bool> = const { Cell::new(false) };
     static HAS_ONE_PARTITION: Cell<bool> = const { Cell::new(false) };
+    static HAS_RESTLESS_SEATS: Cell<bool> = const { Cell::new(false) };
     static HAS_SAFE_WRITES: Cell<bool> = const { Cell::new(false) };
     /// The number of zones of the running deployment. `None`: the run is no deployment.
     static ZONES: Cell<Option<u8>> = const { Cell::new(None) };
@@ -60,12 +61,17 @@ pub fn with_one_partition<T>(run: impl FnOnce() -> T) -> T {
     outcome
 }
 
+/// Lets the seats of the next scripts on this thread gather and spread every few seconds, whatever the load.
+pub fn set_restless_seats(are_restless: bool) {
+    HAS_RESTLESS_SEATS.set(are_restless);
+}
+
 /// Starts a run. A third of the seeds relay around broken links. In the others, and in plain scripts, a cut link stays
 /// cut, as it does where no relay is available.
 pub(super) fn begin(seed: u64) {
     slow_disk::reset();
-    flushes::set_deferred(false);
-    gathering::set_restless(false);
+    flushes::set_steps_per_flush(flushes::USUAL_STEPS);
+    gathering::set_restless(HAS_RESTLESS_SEATS.get());
     threads::set_stall_max_ms(0);
     HAS_TWO_WORKERS.set(false);
     HAS_SAFE_WRITES.set(false);
@@ -142,9 +148,9 @@ impl Cluster {
         }
     }
 
-    /// Stops the periodic flushes to the LSM tree on all nodes, so that a restart replays a long log.
-    pub fn defer_flushes(&self) {
-        flushes::set_deferred(true);
+    /// Makes one in this many steps of each flusher a flush to the tree. A step takes up to a second.
+    pub fn set_steps_per_flush(&self, steps: u64) {
+        flushes::set_steps_per_flush(steps);
     }
 
     /// Leaves a node of a deployment less free space than its reserve.

@@ -17,7 +17,6 @@ mod tests;
 
 use std::cell::{Cell, RefCell};
 
-pub(super) use self::model::UNCHECKED_PREFIX;
 pub use self::request::Form;
 use self::search::{Finding, search};
 use super::history::Ended;

@@ -42,10 +42,12 @@ mod world;
 pub use crate::types::planted::Wrong;
 pub use application::{
     Incident, Variant, Workload, play_pubsub, simulate_application, simulate_disk_limit,
-    simulate_long_outage, simulate_pubsub, simulate_sites, simulate_strong,
+    simulate_long_outage, simulate_pubsub, simulate_sites,
 };
 pub use cache::{Cache, Subscription};
-pub use conditions::{deployment, override_settings, script_in_memory, with_one_partition};
+pub use conditions::{
+    deployment, override_settings, script_in_memory, set_restless_seats, with_one_partition,
+};
 pub use direct::{Outcome, simulate};
 pub use load::{Pace, Samples, load};
 pub use oracle::Violation;
@@ -53,4 +55,4 @@ pub use script::{Cluster, Connection, script, seeded_script};
 
 /// How long a load balancer must wait before it gives up the connections of a silent node, with the default request
 /// timeout. A node that answers `/readyz` with "cut off" can be given up at once.
-pub const BALANCER_WAIT_MS: u64 = crate::protocol::client_lease::BALANCER_WAIT_MS;
+pub const BALANCER_WAIT_MS: u64 = 2_000;

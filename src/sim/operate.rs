@@ -10,6 +10,7 @@ use super::client::Notes;
 use super::link::Link;
 use super::machine::Machine;
 use super::reply::Reply;
+use super::script::Cluster;
 use super::world::Machines;
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::Host;
@@ -154,6 +155,26 @@ impl Operator {
             sleep(AGAIN).await;
         }
         last
+    }
+}
+
+impl Cluster {
+    /// Applies membership changes, each after its delay. Returns a line for each.
+    pub async fn operate(&self, seed: u64, changes: Vec<(Duration, Change)>) -> Vec<String> {
+        let notes: Rc<RefCell<Notes>> = Rc::default();
+        let operator = Operator {
+            machines: Rc::clone(&self.machines),
+            rng: Sampler::seeded(seed),
+            notes: Rc::clone(&notes),
+            leaving: Rc::default(),
+        };
+        operator.run(changes).await;
+        notes.take().log
+    }
+
+    /// The members, running or not.
+    pub fn members(&self) -> Vec<Host> {
+        present(&self.machines)
     }
 }
 

@@ -193,7 +193,7 @@ impl Plan {
 }
 
 /// The membership changes, which half of the runs have. With N = 3, two members may leave while another loses its data.
-pub(super) fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
+pub fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
     let mut rng = Sampler::seeded(seed ^ 0x00c4_a26e);
     let one = rng.below(usize::from(machines)) as Host;
     let other = (one + 1 + rng.below(usize::from(machines) - 1) as Host) % machines;
@@ -226,12 +226,8 @@ pub(super) fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
     changes.collect()
 }
 
-pub(super) fn fault(
-    rng: &mut Sampler,
-    machines: u8,
-    durability: Durability,
-    losses: &mut u32,
-) -> Fault {
+/// Draws a fault. `losses` counts down the disks that may still be lost.
+pub fn fault(rng: &mut Sampler, machines: u8, durability: Durability, losses: &mut u32) -> Fault {
     let host = rng.below(usize::from(machines)) as u8;
     let other = (host + 1 + rng.below(usize::from(machines) - 1) as u8) % machines;
     match rng.below(22) {

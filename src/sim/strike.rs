@@ -2,9 +2,22 @@
 
 use super::machine::Machine;
 use super::plan::Fault;
+use super::script::Cluster;
 use super::world::Machines;
 use crate::env::net::simulated::{Delay, Host, with};
 use crate::store::disk::simulated::Survival;
+
+impl Cluster {
+    /// Injects a fault. Returns false if its target is no member.
+    pub fn strike(&self, fault: &Fault) -> bool {
+        strike(&self.machines, fault)
+    }
+
+    /// Ends a fault.
+    pub fn end_fault(&self, fault: &Fault) {
+        end_fault(&self.machines, fault);
+    }
+}
 
 /// Injects a fault. Returns false if its target has not joined yet or has left.
 pub(super) fn strike(machines: &Machines, fault: &Fault) -> bool {

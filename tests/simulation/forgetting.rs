@@ -43,7 +43,7 @@ async fn restart(cluster: &Cluster, nodes: &[u8]) {
 /// keys show afterwards. With `is_flushed`, the LSM tree has the old values.
 fn expire_collect_and_kill(is_flushed: bool) -> (Vec<String>, Option<Violation>) {
     seeded_script(1, 3, Durability::Always, move |cluster| async move {
-        cluster.defer_flushes();
+        cluster.set_steps_per_flush(u64::MAX);
         cluster.wait_ms(NOTICED_MS).await;
         run_step(&cluster, 0).await;
         // The seat logs the floor of these writes meanwhile.

@@ -8,6 +8,7 @@ use dynamo::sim::{Variant, Workload, Wrong};
 use dynamo::types::planted::plant;
 use parking_lot::Mutex;
 
+use crate::one_server::SAME_REPLIES;
 use crate::random_runs::Kind;
 use crate::recorded_seeds::{Control, assert_all_caught};
 use crate::strong::player::play;
@@ -200,8 +201,27 @@ fn moving_jobs_catch_a_torn_snapshot() {
 
 #[test]
 #[ignore = "second tier: recorded seeds"]
+fn the_comparison_with_one_server_catches_its_bugs() {
+    let bugs = [
+        (Wrong::ReplayRevivesForgotten, "a restart changes nothing"),
+        (Wrong::FlushNeedsNoQuorum, SAME_REPLIES),
+        (Wrong::FlushKeepsBusyKeys, SAME_REPLIES),
+        (Wrong::AbandonedRequestRuns, SAME_REPLIES),
+        (Wrong::LaterReadStands, SAME_REPLIES),
+    ];
+    assert_all_caught(
+        bugs.map(|(bug, invariant)| control(Kind::OneServer, Variant::With(bug), invariant)),
+    );
+}
+
+#[test]
+#[ignore = "second tier: recorded seeds"]
 fn ordinary_keys_are_not_linearizable() {
-    assert_all_caught([control(Kind::Strong, Variant::WithoutPolicy, LINEARIZABLE)]);
+    assert_all_caught([control(
+        Kind::OneServer,
+        Variant::WithoutPolicy,
+        SAME_REPLIES,
+    )]);
 }
 
 #[test]

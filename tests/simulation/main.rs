@@ -34,6 +34,7 @@ mod merges;
 mod no_quorum;
 mod one_node_fails;
 mod one_partition;
+mod one_server;
 mod optimistic_reads;
 mod oracle;
 mod partial_failures;

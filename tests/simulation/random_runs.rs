@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 
 use dynamo::sim::{
     Outcome, Variant, Workload, simulate, simulate_application, simulate_disk_limit,
-    simulate_long_outage, simulate_pubsub, simulate_sites, simulate_strong, with_one_partition,
+    simulate_long_outage, simulate_pubsub, simulate_sites, with_one_partition,
 };
 use parking_lot::Mutex;
 
 use crate::regression_seeds::RegressionSeeds;
-use crate::{each, named, number, report, rolling_restart, safe_writes, show_logs};
+use crate::{each, named, number, one_server, report, rolling_restart, safe_writes, show_logs};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
+    OneServer,
     Mixed,
     Application,
-    Strong,
     OnePartition,
     Local,
     LongOutage,
@@ -31,18 +31,10 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) fn simulate(self, seed: u64, variant: Variant) -> Outcome {
         match self {
+            Self::OneServer => one_server::simulate(seed, variant),
             Self::Mixed => simulate(seed, variant.bug()),
             Self::Application => simulate_application(seed, variant.bug()),
-            Self::Strong => simulate_strong(seed, variant),
-            Self::OnePartition => {
-                let kind = if seed.is_multiple_of(2) {
-                    Self::Strong
-                } else {
-                    Self::Application
-                };
-                let outcome = with_one_partition(|| kind.simulate(seed.div_ceil(2), variant));
-                Outcome { seed, ..outcome }
-            }
+            Self::OnePartition => with_one_partition(|| simulate_application(seed, variant.bug())),
             Self::DiskLimit => simulate_disk_limit(seed, variant),
             Self::Local => simulate_sites(seed, variant),
             Self::LongOutage => {
@@ -58,9 +50,9 @@ impl Kind {
     /// The test that replays a seed.
     fn test(self) -> &'static str {
         match self {
+            Self::OneServer => "one_server_on_fresh_seeds",
             Self::Mixed => "promises_hold_on_fresh_seeds",
             Self::Application => "invariants_hold_on_fresh_seeds",
-            Self::Strong => "strong_keys_on_fresh_seeds",
             Self::OnePartition => "one_partition_on_fresh_seeds",
             Self::DiskLimit => "full_caches_on_fresh_seeds",
             Self::Local => "local_keys_on_fresh_seeds",
@@ -80,10 +72,16 @@ impl Kind {
                     && it.faults.values().sum::<u64>() >= 10
                     && it.simulated_ms >= 100_000
             }),
+            Self::OneServer => {
+                let undecided = all
+                    .clone()
+                    .filter(|it| it.faults.contains_key(one_server::UNDECIDED));
+                undecided.count() * 20 <= outcomes.len() && all.all(|it| it.acknowledged >= 50)
+            }
             Self::Application | Self::DiskLimit | Self::OnePartition => {
                 all.all(|it| it.acknowledged >= 30)
             }
-            Self::Strong | Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub => {
+            Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
             }
             // Any request that fails is a violation.
@@ -158,13 +156,13 @@ fn applications_survive_outages() {
 }
 
 #[test]
-fn strong_keys_are_linearizable() {
-    Kind::Strong.check(1..=1, Variant::Correct);
+fn a_cluster_answers_as_one_server() {
+    Kind::OneServer.check(1..=4, Variant::Correct);
 }
 
 #[test]
 fn one_partition_survives_outages() {
-    Kind::OnePartition.check(3..=3, Variant::Correct);
+    Kind::OnePartition.check(2..=2, Variant::Correct);
 }
 
 #[test]
@@ -206,6 +204,12 @@ fn safe_writes_hide_one_failure() {
 
 #[test]
 #[ignore = "second tier: many seeds"]
+fn one_server_on_fresh_seeds() {
+    Kind::OneServer.search(100);
+}
+
+#[test]
+#[ignore = "second tier: many seeds"]
 fn promises_hold_on_fresh_seeds() {
     Kind::Mixed.search(24);
 }
@@ -218,14 +222,8 @@ fn invariants_hold_on_fresh_seeds() {
 
 #[test]
 #[ignore = "second tier: many seeds"]
-fn strong_keys_on_fresh_seeds() {
-    Kind::Strong.search(12);
-}
-
-#[test]
-#[ignore = "second tier: many seeds"]
 fn one_partition_on_fresh_seeds() {
-    Kind::OnePartition.search(12);
+    Kind::OnePartition.search(6);
 }
 
 #[test]
@@ -287,7 +285,7 @@ fn a_seed_gives_the_same_application_run_twice() {
 
 #[test]
 #[ignore = "second tier: slow"]
-fn a_seed_gives_the_same_strong_run_twice() {
-    let [once, again] = [(); 2].map(|()| simulate_strong(1, Variant::Correct).trace);
+fn a_seed_gives_the_same_comparison_twice() {
+    let [once, again] = [(); 2].map(|()| one_server::simulate(1, Variant::Correct).trace);
     assert_eq!(once, again);
 }

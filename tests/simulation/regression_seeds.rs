@@ -36,12 +36,12 @@ fn a_seed_is_kept_once_for_its_kind() {
     let seeds = RegressionSeeds(file.path().to_owned());
     for (kind, seed) in [
         (Kind::Mixed, 7),
-        (Kind::Strong, 8),
+        (Kind::Local, 8),
         (Kind::Mixed, 9),
         (Kind::Mixed, 7),
     ] {
         seeds.add(kind, seed);
     }
     assert_eq!(seeds.of(Kind::Mixed), [7, 9]);
-    assert_eq!(seeds.of(Kind::Strong), [8]);
+    assert_eq!(seeds.of(Kind::Local), [8]);
 }

@@ -2,6 +2,7 @@
 //! are current. Each failure names the rule and how to meet it.
 
 mod command_names;
+mod compared_commands;
 mod fuzz_corpus;
 mod generated;
 mod links;

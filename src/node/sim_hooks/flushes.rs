@@ -1,16 +1,20 @@
-//! Lets a simulated run defer the flushes to the LSM tree, as a large tree does under a light load.
+//! Lets a simulated run choose how often its nodes flush to the LSM tree. That decides what a restart replays.
 
 use std::cell::Cell;
 
+/// The default of [`steps_per_flush`].
+pub(crate) const USUAL_STEPS: u64 = 4;
+
 thread_local! {
-    static ARE_DEFERRED: Cell<bool> = const { Cell::new(false) };
+    static STEPS: Cell<u64> = const { Cell::new(USUAL_STEPS) };
 }
 
-/// While this is set, the nodes on this thread flush only on request, or when dirty records reach their limit.
-pub(crate) fn set_deferred(are_deferred: bool) {
-    ARE_DEFERRED.set(are_deferred);
+/// Applies to all nodes on this thread.
+pub(crate) fn set_steps_per_flush(steps: u64) {
+    STEPS.set(steps);
 }
 
-pub(in crate::node) fn are_deferred() -> bool {
-    ARE_DEFERRED.get()
+/// One in this many steps of the flusher is a flush, if anything is dirty.
+pub(crate) fn steps_per_flush() -> u64 {
+    STEPS.get()
 }

@@ -1,6 +1,6 @@
 //! Hooks for the simulator. They do nothing in a server build.
 //!
-//! - `flushes`: a flusher that waits.
+//! - `flushes`: how often nodes flush to the tree.
 //! - `gathering`: seats that gather without a load.
 //! - `injected_bugs`: deliberate bugs that test the checkers.
 //! - `observer`: reports changes of keys.

@@ -12,7 +12,7 @@ use super::load::loader::Job;
 use crate::env::clock::sleep;
 use crate::env::rng::{self, Sampler};
 use crate::env::task;
-use crate::node::sim_hooks::flushes;
+use crate::node::sim_hooks::flushes::steps_per_flush;
 
 /// The upper limits of the pauses, in milliseconds.
 const BETWEEN_FLUSHER_STEPS_MS: u64 = 1_000;
@@ -23,9 +23,6 @@ const READ_MS: u64 = 3;
 
 /// The time that a requested fsync takes. Power can fail meanwhile.
 const FSYNC: Duration = Duration::from_millis(1);
-
-/// One in this many steps of the flusher is a flush, if anything is dirty.
-const STEPS_PER_FLUSH: u64 = 4;
 
 async fn pause(limit_ms: u64) {
     sleep(Duration::from_millis(rng::random_u64() % limit_ms)).await;
@@ -64,8 +61,8 @@ impl DiskEngine {
         loop {
             pause(BETWEEN_FLUSHER_STEPS_MS).await;
             let is_asked = self.applier.serve_waiters();
-            let is_due = self.is_dirty() && rng::random_u64().is_multiple_of(STEPS_PER_FLUSH);
-            if is_asked || is_due && !flushes::are_deferred() || self.wants_flush() {
+            let is_due = self.is_dirty() && rng::random_u64().is_multiple_of(steps_per_flush());
+            if is_asked || is_due || self.wants_flush() {
                 let result = self.flush_with_pauses().await;
                 self.applier.answer(&result);
             } else if self.is_log_current() {

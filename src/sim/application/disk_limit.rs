@@ -180,7 +180,7 @@ impl Clients<'_> {
             return;
         }
         let step = async || {
-            self.group.step(run, run.any_node(), None).await;
+            self.group.step(run, run.any_node()).await;
             run.cluster.wait_ms(500).await;
         };
         let (faults, writers) = outage.faults(run.any_node(), run.cluster.count);

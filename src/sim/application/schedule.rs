@@ -2,7 +2,6 @@
 //!
 //! Each request has a client of its own. So stuck requests do not hold back the others, and a run has a fixed cost.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,9 +9,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use super::Run;
 use crate::env::net::simulated::Host;
-use crate::env::rng::Sampler;
-use crate::sim::client::Notes;
-use crate::sim::operate::{Change, Operator, present};
+use crate::sim::operate::{Change, present};
 use crate::sim::plan::Fault;
 use crate::sim::strike::{end_fault, strike};
 
@@ -85,15 +82,11 @@ fn inflict(run: &Rc<Run>, fault: Fault, after_ms: u64, lasts_ms: u64) -> JoinHan
 
 /// Applies membership changes, each after its delay.
 pub(super) async fn operate(run: &Run, changes: Vec<(Duration, Change)>) {
-    let notes: Rc<RefCell<Notes>> = Rc::default();
-    let operator = Operator {
-        machines: Rc::clone(&run.cluster.machines),
-        rng: Sampler::seeded(run.below(usize::MAX) as u64),
-        notes: Rc::clone(&notes),
-        leaving: Rc::default(),
-    };
-    operator.run(changes).await;
-    let (mut notes, mut outcome) = (notes.take(), run.outcome.borrow_mut());
-    outcome.log.append(&mut notes.log);
-    outcome.faults.append(&mut notes.changes);
+    let names = changes.iter().map(|(_, change)| change.name());
+    names.for_each(|name| run.count(name));
+    let lines = run
+        .cluster
+        .operate(run.below(usize::MAX) as u64, changes)
+        .await;
+    run.outcome.borrow_mut().log.extend(lines);
 }

@@ -205,7 +205,7 @@ impl Sites {
 
     async fn step(&self, run: &Run, node: Host) {
         match (run.below(8), &self.strong) {
-            (0 | 1, Some(group)) => group.step(run, node, None).await,
+            (0 | 1, Some(group)) => group.step(run, node).await,
             (2 | 3, _) => self.add_and_remove(run, node).await,
             (4, _) => {
                 let write =

@@ -1,159 +1,149 @@
-//! Random runs of strong keys beside ordinary ones, through overlapping faults and membership changes.
+//! Random commands on a group of three strong keys, for the runs that mix them with local keys or a full cache.
 
-mod group;
-mod journal;
-
-use std::rc::Rc;
-
-pub(super) use self::group::Group;
-use self::journal::Journal;
-use super::tally::{COUNTS_ONCE, Tally};
-use super::{Ended, Run, Variant, schedule};
-use crate::config::Durability;
-use crate::env::net::simulated::{Delay, Host};
-use crate::env::rng::Sampler;
-use crate::sim::direct::Outcome;
-use crate::sim::linearizability::UNCHECKED_PREFIX;
-use crate::sim::machine::Shape;
-use crate::sim::operate::{Change, present};
-use crate::sim::plan::{self, Fault, PARTITIONS};
+use crate::env::net::simulated::Host;
+use crate::sim::application::Run;
+use crate::sim::history::Ended;
+use crate::sim::linearizability::{Form, History, Undecided};
+use crate::sim::operate::present;
 
 pub(super) const POLICY: &str = "POLICY SET strong: STRONG";
 
-const GROUPS: usize = 5;
+/// The commands for one use of a key. The first reads its whole value. `@` is the key, `&` is another key of the same
+/// kind, `$` is a unique number, and `%` is one of three fields.
+type Kind = &'static [&'static str];
 
-const OUTAGES: usize = 6;
+#[rustfmt::skip]
+const KINDS: &[Kind] = &[
+    &["GET @", "SET @ $", "SET @ $ GET", "APPEND @ $", "MSET @ $", "MGET @"],
+    &["GET @", "INCR @", "INCR @", "INCRBY @ $", "INCRBY @ -$", "SET @ $"],
+    &["GET @", "SET @ $ NX", "SET @ $ NX EX 900000", "GETDEL @"],
+    &["LRANGE @ 0 -1", "RPUSH @ $", "RPUSH @ $", "LPUSH @ $", "LPOP @", "RPOP @", "LMOVE @ & LEFT RIGHT"],
+    &["LRANGE @ 0 -1", "RPUSH @ $", "RPUSH @ $", "BLPOP @ 0.3", "BLMOVE @ & LEFT RIGHT 0.3"],
+    &["HMGET @ a b c", "HSET @ % $", "HINCRBY @ % $", "HDEL @ %", "HLEN @"],
+    &["SMISMEMBER @ a b c", "SADD @ %", "SADD @ %", "SREM @ %", "SCARD @"],
+    &["ZMSCORE @ a b c", "ZADD @ $ %", "ZINCRBY @ $ %", "ZREM @ %", "ZCARD @"],
+    &["XLEN @", "XADD @ 1-* field $", "XADD @ 1-* field $"],
+];
 
-/// Recovery delivers a leftover decision after 10 s, which must change nothing.
-const LATE_EFFECTS_MS: u64 = 12_000;
+const ANY_KIND: Kind = &[
+    "DEL @",
+    "EXISTS @",
+    "EXPIRE @ 900000",
+    "PERSIST @",
+    "COPY @ & REPLACE",
+];
 
-struct Clients {
-    groups: [Group; GROUPS],
-    journal: Journal,
-    ordinary: Tally,
-    /// The run's settings let faults lose acknowledged writes of ordinary keys.
-    is_lossy: bool,
-    /// Keys expire during the run. The clocks are then exact, because expiry is linearizable only without skew.
-    has_short_ttls: bool,
+struct Key {
+    name: String,
+    kind: Kind,
+    /// Another key of the same kind.
+    partner: Option<String>,
 }
 
-/// Runs strong keys under the faults of a seed.
-pub fn simulate_strong(seed: u64, variant: Variant) -> Outcome {
-    let mut random = Sampler::seeded(seed ^ 0x5790);
-    let machines = 3 + random.below(3) as u8;
-    let mut changes = plan::changes(seed, machines);
-    changes.retain(|(_, change)| machines > 3 || !matches!(change, Change::Leave(_)));
-    // The changes were planned for a longer run.
-    changes.iter_mut().for_each(|(after, _)| *after /= 3);
-    let shape = Shape {
-        machines,
-        spares: changes.iter().filter(|(_, change)| change.adds()).count() as u8,
-        durability: if random.below(2) == 0 {
-            Durability::Always
+impl Key {
+    fn read(&self) -> String {
+        self.kind
+            .first()
+            .expect("a kind has a read")
+            .replace('@', &self.name)
+    }
+
+    fn any_command(&self, run: &Run) -> String {
+        let template = *run.pick(if run.below(7) == 0 {
+            ANY_KIND
         } else {
-            Durability::Everysec
-        },
-        sloppy: random.below(4) != 0,
-        partitions: PARTITIONS,
-        cache_bytes: plan::cache_bytes(seed),
-    };
-    let delay = Delay {
-        least_ms: 1,
-        more_ms: random.below(4) as u64,
-    };
-    let has_short_ttls = seed % 4 == 3;
-    let mut outages = outages(&mut random, machines);
-    outages.retain(|faults| !(has_short_ttls && matches!(faults.as_slice(), [Fault::Clock(..)])));
-    let body = async move |run: Rc<Run>| {
-        run.log(&format!("{shape:?}"));
-        if !has_short_ttls {
-            run.skew_clocks();
-        }
-        run.form().await;
-        let w = *run.pick(&[2_u8, 2, 2, 2, 3]);
-        let clients = Rc::new(Clients {
-            groups: std::array::from_fn(|_| Group::new(&run)),
-            journal: Journal::create(&run).await,
-            ordinary: Tally::new(UNCHECKED_PREFIX),
-            is_lossy: shape.durability != Durability::Always,
-            has_short_ttls,
+            self.kind
         });
-        // The policy is set on existing data.
-        for group in clients.groups.iter().cycle().take(3 * GROUPS) {
-            group.command(&run, run.any_node()).await;
+        if template.contains('&') && self.partner.is_none() {
+            return self.read();
         }
-        run.set_policy(variant, POLICY).await;
-        tokio::join!(
-            schedule::drive(&run, outages, &clients, Clients::step),
-            schedule::operate(&run, changes),
-            change_w(&run, w),
-        );
-        clients.check(&run).await;
-    };
-    Run::simulate((seed, random), (shape, delay), variant.bug(), false, body)
+        let field = *run.pick(&["a", "b", "c"]);
+        template
+            .replace('@', &self.name)
+            .replace('&', self.partner.as_deref().unwrap_or_default())
+            .replace('$', &(run.next_id() + 1).to_string())
+            .replace('%', field)
+    }
 }
 
-/// Strong keys must survive a power loss under any `storage.durability`, and one lost disk.
-fn outages(random: &mut Sampler, machines: u8) -> Vec<Vec<Fault>> {
-    let mut losses = 1;
-    let outage = |_| {
-        if random.below(16) == 0 {
-            return (0..machines)
-                .map(|host| Fault::PowerLoss(host, random.bits()))
-                .collect();
-        }
-        match plan::fault(random, machines, Durability::Always, &mut losses) {
-            // A node cannot detect so recent a copy, and the guarantee excludes that.
-            Fault::OldCopy(host) => vec![Fault::Wipe(host)],
-            fault => vec![fault],
-        }
-    };
-    (0..OUTAGES).map(outage).collect()
+pub(super) struct Group {
+    keys: [Key; 3],
+    history: History,
 }
 
-async fn change_w(run: &Run, w: u8) {
-    run.cluster.wait_ms(run.below(5_000) as u64).await;
-    let command = format!("CONFIG SET cluster.w {w}");
-    let reply = run.cluster.ask(run.any_node(), &command).await;
-    run.log(&format!("{command}: {reply}"));
-}
-
-impl Clients {
-    async fn step(&self, run: &Run, node: Host) {
-        if self.has_short_ttls && run.below(8) == 0 {
-            run.pick(&self.groups).expire_soon(run, node).await;
-        } else if run.below(11) == 0 {
-            self.journal.append(run, node).await;
-        } else if run.below(12) == 0 {
-            let (id, key, amount) = self.ordinary.begin();
-            let ended = run
-                .send(node, &format!("INCRBY {key} {amount}"))
-                .await
-                .ended();
-            if !self.is_lossy || ended == Ended::Refused {
-                self.ordinary.end(id, ended);
-            }
+impl Group {
+    /// The keys of every fourth group share a hash tag.
+    pub(super) fn new(run: &Run) -> Self {
+        let id = format!("{}.{}", run.next_id(), run.below(100));
+        let id = if run.below(4) == 0 {
+            format!("{{{id}}}")
         } else {
-            let tally = (!self.is_lossy).then_some(&self.ordinary);
-            run.pick(&self.groups).step(run, node, tally).await;
+            id
+        };
+        let name = |letter: char| format!("strong:{id}{letter}");
+        let (pair, single) = (*run.pick(KINDS), *run.pick(KINDS));
+        let keys = [
+            ('x', pair, Some('y')),
+            ('y', pair, Some('x')),
+            ('z', single, None),
+        ];
+        Self {
+            keys: keys.map(|(letter, kind, partner)| Key {
+                name: name(letter),
+                kind,
+                partner: partner.map(name),
+            }),
+            history: History::default(),
         }
     }
 
-    async fn check(&self, run: &Run) {
-        for group in &self.groups {
-            group.read_all(run).await;
-            group.command(run, run.any_node()).await;
-        }
-        run.cluster.wait_ms(LATE_EFFECTS_MS).await;
-        for group in &self.groups {
-            group.read_all(run).await;
-            group.check(run);
-        }
-        self.journal.check(run).await;
-        let counts = async || {
-            let node = *run.pick(&present(&run.cluster.machines));
-            self.ordinary.check(run, node).await
+    /// Sends one random request.
+    pub(super) async fn step(&self, run: &Run, node: Host) {
+        let read = || run.pick(&self.keys).read();
+        let any = || run.pick(&self.keys).any_command(run);
+        let (form, commands) = match run.below(16) {
+            0..3 => (Form::Command, vec![read()]),
+            3 => (Form::Pipeline, vec![any(), any()]),
+            4 => (Form::Exec, self.keys.iter().map(Key::read).collect()),
+            5 => (Form::Exec, vec![read(), any()]),
+            6 | 7 => (Form::Exec, vec![any(), any()]),
+            8 => (Form::Watch, vec![read(), any()]),
+            9 => (Form::Script, vec![any(), any(), any()]),
+            10 => (Form::UndeclaredScript, vec![any(), any()]),
+            _ => (Form::Command, vec![any()]),
         };
-        run.eventually(COUNTS_ONCE, counts).await;
+        self.send(run, node, form, &commands).await;
+    }
+
+    async fn send(&self, run: &Run, node: Host, form: Form, commands: &[String]) -> Ended {
+        let ended = self.history.send(node, form, commands).await;
+        let outcome = &mut *run.outcome.borrow_mut();
+        outcome.requests += 1;
+        outcome.acknowledged += u64::from(ended == Ended::Acknowledged);
+        ended
+    }
+
+    /// Reads every key, as soon as the cluster has recovered.
+    pub(super) async fn read_all(&self, run: &Run) {
+        for key in &self.keys {
+            let read = async || {
+                let node = *run.pick(&present(&run.cluster.machines));
+                let ended = self.send(run, node, Form::Command, &[key.read()]).await;
+                (ended == Ended::Acknowledged)
+                    .then_some(())
+                    .ok_or_else(|| key.read())
+            };
+            run.eventually("a healed cluster serves", read).await;
+        }
+    }
+
+    pub(super) fn check(&self, run: &Run) {
+        match self.history.check() {
+            Ok(violation) => {
+                run.count("histories checked");
+                run.outcome.borrow_mut().violations.extend(violation);
+            }
+            Err(Undecided) => run.count("histories with too many possible orders"),
+        }
     }
 }

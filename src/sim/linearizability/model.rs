@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 /// The model ignores commands on keys with this prefix. They are the ordinary keys of mixed transactions.
-pub(in crate::sim) const UNCHECKED_PREFIX: &str = "ordinary:";
+const UNCHECKED_PREFIX: &str = "ordinary:";
 
 /// The pseudo-command that deletes a key if it has a TTL.
 pub(super) const EXPIRY: &str = "EXPIRY";

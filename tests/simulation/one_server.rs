@@ -1,0 +1,533 @@
+//! Compares a cluster with one server, for every command (docs/internals/simulator.md).
+//!
+//! Concurrent clients use a few keys on a simulated cluster. Some serial order that respects real time and each
+//! connection's order must give the same replies and final data on our own single node. That holds for strong keys
+//! through all faults, and for ordinary keys while nothing fails, apart from the rules in `exceptions`.
+
+mod balancer;
+mod client;
+mod exceptions;
+mod features;
+mod history;
+mod model;
+mod reply;
+mod request;
+mod schedule;
+mod search;
+mod workload;
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::env::net::simulated::{Delay, with};
+use dynamo::env::rng::{Sampler, seed_thread};
+use dynamo::sim::operate::Change;
+use dynamo::sim::plan::Fault;
+use dynamo::sim::{
+    Cluster, Outcome, Variant, Violation, override_settings, plan, seeded_script,
+    set_restless_seats,
+};
+use dynamo::types::planted::plant;
+use tokio::task::spawn_local;
+
+use self::balancer::Balancer;
+use self::client::{Client, Connection, NO_REPLY};
+use self::exceptions::Rules;
+use self::features::{Dice, Features};
+use self::history::{Ending, Exchange};
+use self::model::DATABASES;
+use self::reply::Value;
+use self::request::{Form, OTHER_KEY, Words, load_code, words};
+use self::schedule::{Outage, Schedule};
+use self::search::{Search, Verdict};
+use self::workload::Workload;
+use crate::number;
+
+pub(crate) const SAME_REPLIES: &str = "a cluster answers as one server";
+const NO_FAILURE: &str = "a healthy cluster fails no request";
+const SERVES: &str = "a healed cluster serves";
+
+/// The report counts the histories that exceed the limits of the search under this name.
+pub(crate) const UNDECIDED: &str = "history undecided";
+
+/// The founder has handed over its seats by then.
+const SETTLE_MS: u64 = 10_000;
+
+/// Recovery delivers a leftover decision after 10 s, which must change nothing.
+const LATE_EFFECTS_MS: u64 = 12_000;
+
+const RECOVERY_MAX_MS: u64 = 90_000;
+
+/// A client that is later than this for a burst leaves it out.
+const BURST_MS: u64 = 300;
+
+thread_local! {
+    static FEATURES: Cell<Option<Features>> = const { Cell::new(None) };
+}
+
+/// What the tasks of one run share.
+struct Run {
+    cluster: Cluster,
+    features: Features,
+    dice: RefCell<Dice>,
+    balancer: Balancer,
+    workload: RefCell<Workload>,
+    history: RefCell<Vec<Exchange>>,
+    outcome: RefCell<Outcome>,
+}
+
+impl Run {
+    fn dice(&self) -> RefMut<'_, Dice> {
+        self.dice.borrow_mut()
+    }
+
+    fn log(&self, text: &str) {
+        let line = format!("{:>7} ms: {text}", simulated_ms());
+        self.outcome.borrow_mut().log.push(line);
+    }
+
+    fn violate(&self, invariant: &'static str, text: String) {
+        self.outcome
+            .borrow_mut()
+            .violations
+            .push(Violation { invariant, text });
+    }
+
+    async fn wait_until(&self, time_ms: u64) {
+        self.cluster
+            .wait_ms(time_ms.saturating_sub(simulated_ms()))
+            .await;
+    }
+
+    /// Sends commands that are not part of the history. Returns the last reply.
+    async fn ask(&self, commands: &[Words]) -> Option<Value> {
+        let node = self.balancer.pick(&self.cluster, &mut self.dice());
+        let mut connection = Connection::open(self, node).await?;
+        connection.send(commands).await;
+        connection.receive(self, commands.len()).await.ok()?.pop()
+    }
+
+    /// Repeats an attempt until it succeeds, for as long as a cluster may take to recover.
+    async fn eventually(
+        &self,
+        invariant: &'static str,
+        mut attempt: impl AsyncFnMut() -> Result<(), String>,
+    ) {
+        let began_ms = simulated_ms();
+        while let Err(text) = attempt().await {
+            let waited_ms = simulated_ms() - began_ms;
+            if waited_ms > RECOVERY_MAX_MS || !self.outcome.borrow().violations.is_empty() {
+                return self.violate(invariant, text);
+            }
+            self.cluster.wait_ms(500 + waited_ms / 4).await;
+        }
+    }
+
+    async fn administer(&self, command: Words) {
+        self.eventually(SERVES, async || {
+            match self.ask(std::slice::from_ref(&command)).await {
+                Some(reply) if !reply.is_error("") => Ok(()),
+                reply => Err(format!("{}: {reply:?}", command.join(&b' ').escape_ascii())),
+            }
+        })
+        .await;
+    }
+
+    async fn set_up(&self) {
+        let features = &self.features;
+        self.cluster.set_steps_per_flush(features.steps_per_flush);
+        self.cluster.stall_threads(self.dice().pick(&[0, 10]));
+        for from in 0..features.nodes {
+            let dice = &mut *self.dice();
+            if features.has_skewed_clocks {
+                let limit_ms = dice.pick(&[2_000, 2_000, 600_000]);
+                self.cluster
+                    .set_clock(from, dice.below(2 * limit_ms) as i64 - limit_ms as i64);
+            }
+            for to in (0..features.nodes).filter(|_| features.has_uneven_links) {
+                // A round trip stays below 100 ms, after which a seat counts as late.
+                let least_ms = dice.pick(if from < to {
+                    &[1, 1, 8, 60]
+                } else {
+                    &[1, 1, 4, 15]
+                });
+                let delay = Delay {
+                    least_ms,
+                    more_ms: dice.below(4),
+                };
+                with(|network| network.set_delay(from, to, Some(delay)));
+            }
+        }
+        for command in features
+            .settings()
+            .into_iter()
+            .map(words)
+            .chain(load_code())
+        {
+            self.administer(command).await;
+        }
+        self.cluster.wait_ms(SETTLE_MS).await;
+    }
+
+    /// Runs the clients through bursts of requests, and returns when all have their replies.
+    async fn drive(self: &Rc<Self>, bursts_ms: &[u64]) {
+        let start_ms = simulated_ms();
+        let count = 3 + self.dice().below(3) as usize;
+        let steps_max = self.dice().pick(if self.features.has_faults {
+            &[1, 2, 4]
+        } else {
+            &[3, 6, 9]
+        });
+        let client = |number: usize| {
+            let (run, bursts_ms) = (Rc::clone(self), bursts_ms.to_vec());
+            let mut client = Client::new(
+                number,
+                usize::from(run.features.has_two_databases && number == 1),
+            );
+            spawn_local(async move {
+                for burst_ms in bursts_ms.into_iter().map(|it| start_ms + it) {
+                    run.wait_until(burst_ms).await;
+                    let steps = 1 + run.dice().below(steps_max);
+                    for _ in (0..steps).take_while(|_| simulated_ms() < burst_ms + BURST_MS) {
+                        let pause_ms = run.dice().below(8);
+                        run.cluster.wait_ms(pause_ms).await;
+                        client.step(&run).await;
+                    }
+                }
+                // Its abandoned connections stay open until every fault has ended.
+                client
+            })
+        };
+        let (tasks, mut clients) = ((0..count).map(client).collect::<Vec<_>>(), Vec::new());
+        for task in tasks {
+            clients.push(task.await.unwrap());
+        }
+    }
+
+    async fn inflict(self: Rc<Self>, outage: Outage) {
+        let Outage {
+            fault,
+            begins_ms,
+            lasts_ms,
+        } = outage;
+        self.cluster.wait_ms(begins_ms).await;
+        if self.cluster.strike(&fault) {
+            self.balancer.fault_begins(&fault);
+            self.log(&format!("{fault:?} for {lasts_ms} ms"));
+            *self
+                .outcome
+                .borrow_mut()
+                .faults
+                .entry(fault.name())
+                .or_default() += 1;
+        }
+        match fault {
+            // The clocks of a paused virtual machine can stop with it.
+            Fault::Stop(node) if self.features.has_skewed_clocks && self.dice().one_in(2) => {
+                self.log("its clocks stop too");
+                self.cluster.freeze(node, lasts_ms).await;
+            }
+            _ => self.cluster.wait_ms(lasts_ms).await,
+        }
+        self.cluster.end_fault(&fault);
+        self.balancer.fault_ends(&fault);
+    }
+
+    async fn change_members(self: Rc<Self>) {
+        let seed = self.dice().0.bits();
+        let mut changes = plan::changes(seed, self.features.nodes);
+        changes
+            .retain(|(_, change)| self.features.nodes > 3 || !matches!(change, Change::Leave(_)));
+        // The changes were planned for a longer run.
+        changes.iter_mut().for_each(|(after, _)| *after /= 2);
+        let lines = self.cluster.operate(seed, changes).await;
+        self.outcome.borrow_mut().log.extend(lines);
+    }
+
+    /// Writes twice the disk limit under another prefix.
+    async fn fill_disks(self: Rc<Self>) {
+        let value = "v".repeat(8_000);
+        for batch in 0..32 {
+            let write = |key| words(&format!("SET cache:{batch}:{key} {value} EX 86400"));
+            self.ask(&(0..8).map(write).collect::<Vec<_>>()).await;
+            self.cluster.wait_ms(300).await;
+        }
+    }
+
+    /// Reads all keys at a node, and DBSIZE where it must be exact.
+    async fn audit(&self, node: u8) {
+        for database in 0..DATABASES {
+            let mut client = Client::new(usize::from(node) + 10, database);
+            let mut existing = 0;
+            self.eventually(SERVES, async || {
+                let reads = self.workload.borrow_mut().audit();
+                let exchanges = client.exchange(self, node, reads, None).await;
+                let is_type = |it: &&Exchange| matches!(&it.ending, Ending::Reply(Value::Status(name)) if name != "none");
+                existing = exchanges.iter().filter(is_type).count() as i64;
+                match exchanges.iter().find(|it| !matches!(it.ending, Ending::Reply(_))) {
+                    _ if !self.cluster.members().contains(&node) => Ok(()),
+                    Some(failed) => Err(failed.to_string()),
+                    None if exchanges.is_empty() => Err(format!("node {node} takes no connection")),
+                    None => Ok(()),
+                }
+            })
+            .await;
+            // One server also counts an expired key until it has found it.
+            let features = &self.features;
+            if !features.has_faults && !features.has_short_ttls && features.eviction.is_none() {
+                let select = words(&format!("SELECT {database}"));
+                let other = self
+                    .ask(&[select.clone(), words(&format!("EXISTS {OTHER_KEY}"))])
+                    .await;
+                existing += i64::from(other == Some(Value::Integer(1)));
+                let size = self.ask(&[select, words("DBSIZE")]).await;
+                if size != Some(Value::Integer(existing)) {
+                    self.violate(
+                        SAME_REPLIES,
+                        format!("db {database} has {existing} keys, and DBSIZE is {size:?}"),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Checks that each increment of the key outside the model has counted once. A transaction can mix it with strong
+    /// keys. A loss of power or of a disk can lose ordinary writes, and so can eviction.
+    async fn audit_other_key(&self) {
+        let (mut acknowledged, mut unknown, mut is_removed) =
+            (0, 0, self.features.eviction.is_some());
+        for exchange in self
+            .history
+            .borrow()
+            .iter()
+            .filter(|it| it.request.form != Form::Discarded)
+        {
+            let calls = || exchange.request.calls.iter();
+            is_removed |=
+                calls().any(|it| it.words[0].starts_with(b"FLUSH") || it.words[0] == b"SWAPDB");
+            let count = calls()
+                .filter(|it| {
+                    exchange.database == 0 && it.words.last().unwrap() == OTHER_KEY.as_bytes()
+                })
+                .count();
+            match exchange.ending {
+                Ending::Reply(Value::Nil) | Ending::Refused(_) => {}
+                Ending::Reply(_) => acknowledged += count,
+                Ending::Unknown(_) | Ending::Lost(_) => unknown += count,
+            }
+        }
+        let is_lossy = ["power loss", "data wiped"]
+            .iter()
+            .any(|it| self.outcome.borrow().faults.contains_key(it));
+        let allowed = if is_removed || is_lossy {
+            0
+        } else {
+            acknowledged
+        }..=acknowledged + unknown;
+        self.eventually("each increment counts once", async || {
+            match self.ask(&[words(&format!("INCRBY {OTHER_KEY} 0"))]).await {
+                Some(Value::Integer(total)) if allowed.contains(&(total as usize)) => Ok(()),
+                total => Err(format!("{total:?} is not in {allowed:?}")),
+            }
+        })
+        .await;
+    }
+
+    async fn direct(self: &Rc<Self>, variant: Variant) {
+        let features = self.features;
+        self.set_up().await;
+        if features.is_strong && variant != Variant::WithoutPolicy {
+            // The policy is set on existing data. Ordinary keys promise nothing while the seats move.
+            if !features.has_restless_seats {
+                self.drive(&[0]).await;
+            }
+            let prefix = if features.partitions == 1 { "" } else { "k" };
+            self.administer(["POLICY", "SET", prefix, "STRONG"].map(Vec::from).to_vec())
+                .await;
+        }
+        if features.w != 2 {
+            self.administer(words(&format!("CONFIG SET cluster.w {}", features.w)))
+                .await;
+        }
+        let Schedule { outages, bursts_ms } = Schedule::draw(&features, &mut self.dice());
+        let mut tasks: Vec<_> = outages
+            .into_iter()
+            .map(|it| spawn_local(Rc::clone(self).inflict(it)))
+            .collect();
+        tasks.extend(
+            features
+                .has_membership_changes
+                .then(|| spawn_local(Rc::clone(self).change_members())),
+        );
+        tasks.extend(
+            features
+                .eviction
+                .map(|_| spawn_local(Rc::clone(self).fill_disks())),
+        );
+        self.drive(&bursts_ms).await;
+        for task in tasks {
+            task.await.unwrap();
+        }
+        if features.has_faults {
+            let node = self.dice().pick(&self.cluster.members());
+            self.audit(node).await;
+        }
+        self.cluster
+            .wait_ms(if features.has_faults {
+                LATE_EFFECTS_MS
+            } else {
+                3_000
+            })
+            .await;
+        for node in self.cluster.members() {
+            self.audit(node).await;
+        }
+        self.audit_other_key().await;
+    }
+}
+
+/// Checks that requests failed only where they may.
+fn check_failures(features: &Features, history: &[Exchange]) -> Option<Violation> {
+    history.iter().find_map(|exchange| {
+        let invariant = match &exchange.ending {
+            Ending::Reply(_) => return None,
+            Ending::Lost(NO_REPLY) => "every request ends",
+            _ if features.has_faults || features.eviction.is_some() => return None,
+            _ => NO_FAILURE,
+        };
+        Some(Violation {
+            invariant,
+            text: exchange.to_string(),
+        })
+    })
+}
+
+/// Searches for a serial order. A violation lists the last requests on the keys of the step that none explains.
+fn check_order(
+    features: Features,
+    workload: &Workload,
+    history: &[Exchange],
+    outcome: &mut Outcome,
+) {
+    const LISTED: usize = 40;
+    let rules = Rules {
+        features,
+        key_count: workload.key_count,
+    };
+    let steps = rules.steps(history);
+    let keys = (0..workload.key_count)
+        .map(|key| features.key(key))
+        .collect();
+    match Search::new(&steps, keys, &workload.deadlines_ms, rules.evictable()).run() {
+        Verdict::Explained => {}
+        Verdict::Undecided => *outcome.faults.entry(UNDECIDED).or_default() += 1,
+        Verdict::Stuck { step, model_reply } => {
+            let step = &steps[step];
+            let is_near = |(_, it): &(usize, &Exchange)| {
+                it.from_ms < step.to_ms
+                    && (it.to_ms >= step.from_ms || it.request.keys().overlaps(step.keys))
+            };
+            let line = |(number, it): (usize, &Exchange)| {
+                format!(
+                    "      {} {it}",
+                    if number == step.exchange { '>' } else { ' ' }
+                )
+            };
+            let lines: Vec<_> = history
+                .iter()
+                .enumerate()
+                .filter(is_near)
+                .map(line)
+                .collect();
+            let text = format!(
+                "no order explains {}\n      One order gives {} => {model_reply}\n{}",
+                history[step.exchange],
+                step.request,
+                lines[lines.len().saturating_sub(LISTED)..].join("\n"),
+            );
+            outcome.violations.push(Violation {
+                invariant: SAME_REPLIES,
+                text,
+            });
+        }
+    }
+}
+
+fn run_cluster(seed: u64, variant: Variant) -> Outcome {
+    let mut dice = Dice(Sampler::seeded(seed ^ 0x01e5));
+    let features = Features::draw(&mut dice);
+    seed_thread(Some(seed));
+    let workload = Workload::draw(features, Dice(Sampler::seeded(dice.0.bits())));
+    let log = vec![format!("{features:?}"), workload.describe()];
+    FEATURES.set(Some(features));
+    override_settings(Some(|config| FEATURES.get().unwrap().configure(config)));
+    set_restless_seats(features.has_restless_seats);
+    plant(variant.bug());
+    let body = async move |cluster| {
+        let run = Rc::new(Run {
+            cluster,
+            features,
+            dice: RefCell::new(dice),
+            balancer: Balancer::default(),
+            workload: RefCell::new(workload),
+            history: RefCell::default(),
+            outcome: RefCell::new(Outcome {
+                seed,
+                log,
+                ..Outcome::default()
+            }),
+        });
+        run.direct(variant).await;
+        let Run {
+            workload,
+            history,
+            outcome,
+            ..
+        } = Rc::into_inner(run).unwrap();
+        let mut outcome = outcome.into_inner();
+        outcome.simulated_ms = simulated_ms();
+        (outcome.trace, outcome.delivered) = with(|network| network.trace());
+        (workload.into_inner(), history.into_inner(), outcome)
+    };
+    let ((workload, mut history, mut outcome), violation) =
+        seeded_script(seed, features.nodes, features.durability, body);
+    plant(None);
+    history.sort_by_key(|it| (it.from_ms, it.client));
+    if number("SIM_HISTORY").is_some() {
+        outcome.log.extend(history.iter().map(Exchange::to_string));
+    }
+    outcome.requests = history.len() as u64;
+    outcome.acknowledged = history
+        .iter()
+        .filter(|it| matches!(it.ending, Ending::Reply(_)))
+        .count() as u64;
+    seed_thread(Some(seed));
+    check_order(features, &workload, &history, &mut outcome);
+    outcome
+        .violations
+        .extend(check_failures(&features, &history));
+    outcome.violations.extend(violation);
+    outcome
+}
+
+/// Runs a seed. A panic of a node or of the model is a violation, so that a search goes on.
+pub(crate) fn simulate(seed: u64, variant: Variant) -> Outcome {
+    let result = catch_unwind(AssertUnwindSafe(|| run_cluster(seed, variant)));
+    plant(None);
+    seed_thread(None);
+    set_restless_seats(false);
+    override_settings(None);
+    result.unwrap_or_else(|_| {
+        let violation = Violation {
+            invariant: "nothing panics",
+            text: "see the message above".to_owned(),
+        };
+        Outcome {
+            seed,
+            violations: vec![violation],
+            ..Outcome::default()
+        }
+    })
+}

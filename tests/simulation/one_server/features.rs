@@ -1,0 +1,174 @@
+//! The features of a run. Each is drawn on its own, so that the seeds cover every pair of them.
+
+use dynamo::config::{Config, Durability, Engine};
+use dynamo::env::rng::Sampler;
+
+/// Random choices.
+pub(super) struct Dice(pub(super) Sampler);
+
+impl Dice {
+    pub(super) fn below(&mut self, limit: u64) -> u64 {
+        self.0.below(limit as usize) as u64
+    }
+
+    pub(super) fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    pub(super) fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices[self.0.below(choices.len())].clone()
+    }
+}
+
+/// Which keys a node at its disk limit may evict. Other keys fill the disk meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Eviction {
+    Volatile,
+    AllKeys,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Features {
+    pub(super) nodes: u8,
+    pub(super) partitions: u16,
+    pub(super) is_strong: bool,
+    /// `client.when_cut_off` and `client.unknown_outcome` are `close`, and a balancer picks the nodes.
+    pub(super) closes: bool,
+    /// Only strong keys are compared through faults.
+    pub(super) has_faults: bool,
+    pub(super) has_membership_changes: bool,
+    pub(super) has_restless_seats: bool,
+    pub(super) has_uneven_links: bool,
+    /// Expiry is linearizable only without skew, so a run has this or `has_short_ttls`, or neither.
+    pub(super) has_skewed_clocks: bool,
+    pub(super) has_short_ttls: bool,
+    pub(super) has_early_gc: bool,
+    pub(super) has_large_keys: bool,
+    pub(super) has_safe_writes: bool,
+    pub(super) has_strict_pipelines: bool,
+    pub(super) has_notifications: bool,
+    pub(super) has_two_databases: bool,
+    pub(super) eviction: Option<Eviction>,
+    /// The number of distinct hash tags among the keys.
+    pub(super) tags: u8,
+    pub(super) steps_per_flush: u64,
+    pub(super) durability: Durability,
+    pub(super) w: u8,
+    engine: Engine,
+    cache_bytes: u64,
+    workers: u8,
+    is_sloppy: bool,
+}
+
+impl Features {
+    pub(super) fn draw(dice: &mut Dice) -> Self {
+        let is_recipe = dice.one_in(3);
+        let is_strong = is_recipe || dice.one_in(2);
+        let has_faults = is_strong && !dice.one_in(4);
+        let has_short_ttls = dice.one_in(2);
+        let eviction = dice
+            .one_in(16)
+            .then(|| dice.pick(&[Eviction::Volatile, Eviction::AllKeys]));
+        let is_in_memory = !is_strong && eviction.is_none() && dice.one_in(5);
+        Self {
+            nodes: if is_recipe {
+                3
+            } else {
+                dice.pick(&[3, 3, 4, 5])
+            },
+            partitions: if is_recipe {
+                1
+            } else {
+                dice.pick(&[1, 8, 8, 64])
+            },
+            is_strong,
+            closes: is_recipe || dice.one_in(4),
+            has_faults,
+            has_membership_changes: has_faults && dice.one_in(3),
+            has_restless_seats: has_faults && dice.one_in(5),
+            has_uneven_links: dice.one_in(3),
+            has_skewed_clocks: !has_short_ttls && dice.one_in(2),
+            has_short_ttls,
+            has_early_gc: !dice.one_in(3),
+            has_large_keys: dice.one_in(6),
+            has_safe_writes: dice.one_in(6),
+            has_strict_pipelines: dice.one_in(6),
+            has_notifications: dice.one_in(6),
+            has_two_databases: dice.one_in(5),
+            eviction,
+            tags: dice.pick(&[1, 2, 8]),
+            steps_per_flush: dice.pick(&[1, 4, u64::MAX, u64::MAX]),
+            durability: dice.pick(&[Durability::Always, Durability::Everysec]),
+            w: if dice.one_in(8) { 3 } else { 2 },
+            engine: if is_in_memory {
+                Engine::Memory
+            } else {
+                Engine::Fjall
+            },
+            cache_bytes: dice.pick(&[512, 4_096, 1 << 30, 1 << 30]),
+            workers: if dice.one_in(6) { 2 } else { 1 },
+            is_sloppy: !dice.one_in(4),
+        }
+    }
+
+    /// Applies the features that are fixed when a node starts.
+    pub(super) fn configure(&self, config: &mut Config) {
+        config.cluster.partitions = self.partitions;
+        config.cluster.sloppy = self.is_sloppy;
+        config.node.workers = self.workers.into();
+        config.storage.engine = self.engine;
+        config.storage.cache_bytes = self.cache_bytes;
+        if self.has_early_gc {
+            config.repair.interval_ms = 500;
+            config.repair.forget_after_ms = 600;
+        } else {
+            config.repair.forget_after_ms = Config::default().repair.forget_after_ms;
+        }
+        if self.eviction.is_some() {
+            config.storage.max_disk = 1 << 20;
+            config.storage.cache_bytes = self.cache_bytes.max(128 << 10);
+        }
+    }
+
+    /// The commands that apply the other settings.
+    pub(super) fn settings(&self) -> Vec<&'static str> {
+        let all = [
+            (self.closes, "CONFIG SET client.when_cut_off close"),
+            (self.closes, "CONFIG SET client.unknown_outcome close"),
+            (self.has_safe_writes, "CONFIG SET client.safe_writes all"),
+            (
+                self.has_strict_pipelines,
+                "CONFIG SET client.pipeline_order strict",
+            ),
+            (
+                self.has_notifications,
+                "CONFIG SET notify-keyspace-events KEA",
+            ),
+            (self.eviction.is_some(), "POLICY SET cache: LWW"),
+            (
+                self.eviction == Some(Eviction::Volatile),
+                "CONFIG SET maxmemory-policy volatile-lru",
+            ),
+            (
+                self.eviction == Some(Eviction::AllKeys),
+                "CONFIG SET maxmemory-policy allkeys-random",
+            ),
+        ];
+        all.into_iter()
+            .filter_map(|(applies, command)| applies.then_some(command))
+            .collect()
+    }
+
+    /// The name of a key. `request::key_number` reads it.
+    pub(super) fn key(&self, number: usize) -> String {
+        format!(
+            "k{{{}}}{number}",
+            char::from(b'a' + number as u8 % self.tags)
+        )
+    }
+
+    /// Whether two keys are certain to share a partition.
+    pub(super) fn share_partition(&self, one: usize, other: usize) -> bool {
+        self.partitions == 1 || one as u8 % self.tags == other as u8 % self.tags
+    }
+}

@@ -1,0 +1,87 @@
+//! The record of a request and its outcome, as its client saw them.
+
+use std::fmt;
+
+use super::reply::Value;
+use super::request::Request;
+
+/// The errors that promise that nothing was written (docs/consistency.md).
+const REFUSALS: [&str; 8] = [
+    "CLUSTERDOWN",
+    "TRYAGAIN",
+    "MISCONF",
+    "OOM",
+    "BUSY ",
+    "THROTTLED",
+    "NOQUORUM R=",
+    "NOSCRIPT",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// It took effect once, before the reply.
+    Reply(Value),
+    /// It never takes effect.
+    Refused(Value),
+    /// It takes effect once or never, and not after a later request on its keys.
+    Unknown(String),
+    /// It takes effect once or never, at any time.
+    Lost(&'static str),
+}
+
+impl Ending {
+    /// From the replies to the commands of one request.
+    pub(super) fn of(mut replies: Vec<Value>) -> Self {
+        let is_refusal = |reply: &Value| REFUSALS.iter().any(|it| reply.is_error(it));
+        let last = replies.pop().unwrap();
+        if last.is_error("EXECABORT")
+            && let Some(cause) = replies.into_iter().find(is_refusal)
+        {
+            Self::Refused(cause)
+        } else if is_refusal(&last) {
+            Self::Refused(last)
+        } else if last.is_error("NOQUORUM") {
+            Self::Unknown(last.to_string())
+        } else {
+            Self::Reply(last)
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Exchange {
+    pub(super) client: usize,
+    pub(super) node: u8,
+    pub(super) database: usize,
+    pub(super) request: Request,
+    /// Requests that a client sends together have the same start.
+    pub(super) from_ms: u64,
+    pub(super) to_ms: u64,
+    pub(super) ending: Ending,
+    /// For an EXEC, the start of the WATCH that guards it.
+    pub(super) watch_ms: Option<u64>,
+}
+
+impl fmt::Display for Exchange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            client,
+            node,
+            database,
+            request,
+            from_ms,
+            to_ms,
+            ..
+        } = self;
+        write!(
+            f,
+            "{from_ms} to {to_ms} ms, client {client}, node {node}, db {database}: {request} => "
+        )?;
+        match &self.ending {
+            Ending::Reply(reply) => write!(f, "{reply}"),
+            Ending::Refused(reply) => write!(f, "refused: {reply}"),
+            Ending::Unknown(cause) => write!(f, "unknown: {cause}"),
+            Ending::Lost(cause) => write!(f, "lost: {cause}"),
+        }
+    }
+}
