@@ -27,10 +27,6 @@ const RESTARTS: usize = 30;
 fn folded_counters_trimmed_clocks_and_policies_of_each_release_open_and_restore() {
     require!(Program("tar"), Program("xz"));
     for release in releases_after(SECOND_RELEASE) {
-        // 0.5.0 has no such archive yet (docs/internals/backlog.md).
-        if release.ends_with("750ea82a") {
-            continue;
-        }
         let archive = release.join(ARCHIVE);
         verify(&Cluster::start_in(unpack(&archive), &binary(), &[]));
 
