@@ -20,6 +20,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use dynamo::config::Engine;
 use dynamo::env::clock::simulated_ms;
 use dynamo::env::net::simulated::{Delay, with};
 use dynamo::env::rng::{Sampler, seed_thread};
@@ -246,6 +247,26 @@ impl Run {
         self.outcome.borrow_mut().log.extend(lines);
     }
 
+    /// Kills all nodes while no request runs. That changes no key, not even an ordinary one.
+    async fn restart_all(&self) {
+        self.log("all nodes restart");
+        let members = self.cluster.members();
+        members.iter().for_each(|node| self.cluster.kill(*node));
+        members.iter().for_each(|node| self.cluster.start(*node));
+        self.eventually(SERVES, async || {
+            let is_ready = self
+                .cluster
+                .members()
+                .iter()
+                .all(|node| self.cluster.is_ready(*node));
+            is_ready
+                .then_some(())
+                .ok_or_else(|| "a node is not ready".to_owned())
+        })
+        .await;
+        self.cluster.wait_ms(2_000).await;
+    }
+
     /// Writes twice the disk limit under another prefix.
     async fn fill_disks(self: Rc<Self>) {
         let value = "v".repeat(8_000);
@@ -381,6 +402,9 @@ impl Run {
                 3_000
             })
             .await;
+        if features.engine == Engine::Fjall && self.dice().one_in(2) {
+            self.restart_all().await;
+        }
         for node in self.cluster.members() {
             self.audit(node).await;
         }

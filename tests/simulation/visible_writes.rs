@@ -8,6 +8,9 @@ use dynamo::types::planted::plant;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
+/// The last requests start by then.
+const FAULT_MS: u64 = 24;
+
 const EVENT: &str = "__keyevent@0__:sadd";
 
 /// Each request fills the key `$`, and publishes its name on a channel.
@@ -37,6 +40,7 @@ fn unheard(
     prefix: &'static str,
     (request, channel): (&'static str, &'static str),
     fault: Fault,
+    after_ms: u64,
 ) -> Vec<String> {
     script(3, move |cluster: Cluster| async move {
         let mut setup = vec!["POLICY SET s: STRONG"];
@@ -54,7 +58,7 @@ fn unheard(
                 timeout(Duration::from_secs(1), cluster.ask_all(0, &commands)).await
             });
         }
-        cluster.wait_ms(24).await;
+        cluster.wait_ms(after_ms).await;
         match fault {
             Fault::Cut => {
                 cluster.part(&[0]);
@@ -83,7 +87,7 @@ fn unheard(
 fn assert_all_heard(requests: &[(&'static str, &'static str)], fault: Fault) {
     for prefix in ["s:", "o:"] {
         for request in requests {
-            let missed = unheard(prefix, *request, fault);
+            let missed = unheard(prefix, *request, fault, FAULT_MS);
             assert_eq!(missed, [""; 0], "{request:?}");
         }
     }
@@ -93,13 +97,15 @@ fn assert_all_heard(requests: &[(&'static str, &'static str)], fault: Fault) {
 #[ignore = "second tier: a long fault test"]
 fn a_cut_of_the_clients_node_hides_no_message() {
     assert_all_heard(REQUESTS, Fault::Cut);
-    plant(Some(Wrong::MessageInDoubtIsDropped));
-    let missed = REQUESTS
-        .iter()
-        .map(|it| unheard("s:", *it, Fault::Cut).len());
-    let missed: Vec<_> = missed.collect();
-    plant(None);
-    assert!(!missed.contains(&0), "the injected bug hides {missed:?}");
+    // Requests share their commits, so not every moment meets one between its decision and its reply.
+    for request in REQUESTS {
+        plant(Some(Wrong::MessageInDoubtIsDropped));
+        let hides = |after_ms: &u64| !unheard("s:", *request, Fault::Cut, *after_ms).is_empty();
+        let after_ms = (FAULT_MS / 2..=FAULT_MS).rev().find(hides);
+        plant(None);
+        let after_ms = after_ms.unwrap_or_else(|| panic!("the bug hides nothing of {request:?}"));
+        assert_eq!(unheard("s:", *request, Fault::Cut, after_ms), [""; 0]);
+    }
 }
 
 #[test]

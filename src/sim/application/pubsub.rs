@@ -218,7 +218,9 @@ impl Clients {
             Form::Notification => vec![format!("INCR {text}")],
         };
         let sent_ms = simulated_ms();
-        if run.last_response(node, &commands).await.is_ok() {
+        let response = run.last_response(node, &commands).await;
+        self.history.borrow_mut().has_doubt |= response.text().starts_with("-NOQUORUM W=");
+        if response.is_ok() {
             let acknowledged_ms = simulated_ms();
             self.history.borrow_mut().sent.push(Sent {
                 node,

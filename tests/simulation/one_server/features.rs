@@ -54,7 +54,7 @@ pub(super) struct Features {
     pub(super) steps_per_flush: u64,
     pub(super) durability: Durability,
     pub(super) w: u8,
-    engine: Engine,
+    pub(super) engine: Engine,
     cache_bytes: u64,
     workers: u8,
     is_sloppy: bool,

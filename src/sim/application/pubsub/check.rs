@@ -137,6 +137,8 @@ impl Incident {
 pub(super) struct History {
     pub(super) sent: Vec<Sent>,
     pub(super) connections: Vec<Rc<RefCell<Listening>>>,
+    /// A write with a message has ended with `NOQUORUM W=`.
+    pub(super) has_doubt: bool,
 }
 
 impl History {
@@ -151,8 +153,11 @@ impl History {
                 .or_default()
                 .extend(connection.closed_ms);
         }
+        // Such a write closes the subscribers at once, and again after each change of routes.
+        let doubt_max =
+            usize::from(std::mem::take(&mut self.has_doubt)) * (1 + 2 * incident.faults().len());
         for ((node, _), times_ms) in closes {
-            let is_needed = times_ms.len() <= incident.closes_max(node);
+            let is_needed = times_ms.len() <= incident.closes_max(node) + doubt_max;
             run.require(
                 is_needed,
                 "no subscriber is closed without need",
