@@ -219,7 +219,9 @@ impl Clients {
         };
         let sent_ms = simulated_ms();
         let response = run.last_response(node, &commands).await;
-        self.history.borrow_mut().has_doubt |= response.text().starts_with("-NOQUORUM W=");
+        if response.text().starts_with("-NOQUORUM W=") {
+            self.history.borrow_mut().in_doubt.insert(node);
+        }
         if response.is_ok() {
             let acknowledged_ms = simulated_ms();
             self.history.borrow_mut().sent.push(Sent {

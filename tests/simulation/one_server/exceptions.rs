@@ -331,6 +331,14 @@ impl Rules {
             && calls.iter().any(|it| is_flush(&it.0))
             && self.allows(Exception::FlushDividesExec)
         {
+            // The part before the flush checks the watched keys, even if it is empty.
+            if exchange.watch_ms.is_some() && is_flush(&calls[0].0) {
+                let reply = whole
+                    .reply
+                    .as_ref()
+                    .map(|_| Value::Status("PONG".to_owned()));
+                calls.insert(0, (Call::exact("PING"), reply));
+            }
             let parts = calls.chunk_by(|one, next| !is_flush(&one.0) && !is_flush(&next.0));
             parts
                 .filter_map(|calls| whole.with(calls.to_vec()).ended_alone())

@@ -1,7 +1,7 @@
 //! Checks what subscribers have heard against what publishers were told. It sees only the clients' side.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::{Incident, Run};
@@ -137,8 +137,8 @@ impl Incident {
 pub(super) struct History {
     pub(super) sent: Vec<Sent>,
     pub(super) connections: Vec<Rc<RefCell<Listening>>>,
-    /// A write with a message has ended with `NOQUORUM W=`.
-    pub(super) has_doubt: bool,
+    /// The nodes at which a write with a message has ended with `NOQUORUM W=`.
+    pub(super) in_doubt: BTreeSet<Host>,
 }
 
 impl History {
@@ -153,9 +153,9 @@ impl History {
                 .or_default()
                 .extend(connection.closed_ms);
         }
-        // Such a write closes the subscribers at once, and again after each change of routes.
+        // Each of those nodes closes the subscribers at once, and again after each change of routes.
         let doubt_max =
-            usize::from(std::mem::take(&mut self.has_doubt)) * (1 + 2 * incident.faults().len());
+            std::mem::take(&mut self.in_doubt).len() * (1 + 2 * incident.faults().len());
         for ((node, _), times_ms) in closes {
             let is_needed = times_ms.len() <= incident.closes_max(node) + doubt_max;
             run.require(
