@@ -1,5 +1,5 @@
-//! The data plane's part in the client lease (`node/clients/lease.rs`): it reads the clocks of peers, and keeps the writes
-//! that a lapse has overtaken from beginning or being restamped.
+//! The data plane's part in the client lease (`node/clients/lease.rs`): it reads the clocks of peers, and keeps the
+//! writes that a lapse has overtaken from beginning or being restamped.
 
 use super::codec::epochs::UPTIME;
 use super::data_plane::DataPlane;

@@ -1,7 +1,7 @@
 //! Asks the peers whether this node's clock has stood still, before a client's write runs in place.
 //!
-//! A paused machine may resume with its clocks where they stopped. Every other write passes a peer before it counts. One
-//! in place would merge whatever the replicas say. The waiting connections of a worker share one round trip.
+//! A paused machine may resume with its clocks where they stopped. Every other write passes a peer before it counts.
+//! One in place would merge whatever the replicas say. The waiting connections of a worker share one round trip.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -285,9 +285,15 @@ impl Run {
             self.eventually(SERVES, async || {
                 let reads = self.workload.borrow_mut().audit();
                 let exchanges = client.exchange(self, node, reads, None).await;
-                let is_type = |it: &&Exchange| matches!(&it.ending, Ending::Reply(Value::Status(name)) if name != "none");
+                let is_type = |it: &&Exchange| match &it.ending {
+                    Ending::Reply(Value::Status(name)) => name != "none",
+                    _ => false,
+                };
                 existing = exchanges.iter().filter(is_type).count() as i64;
-                match exchanges.iter().find(|it| !matches!(it.ending, Ending::Reply(_))) {
+                match exchanges
+                    .iter()
+                    .find(|it| !matches!(it.ending, Ending::Reply(_)))
+                {
                     _ if !self.cluster.members().contains(&node) => Ok(()),
                     Some(failed) => Err(failed.to_string()),
                     None if exchanges.is_empty() => Err(format!("node {node} takes no connection")),

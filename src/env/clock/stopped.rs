@@ -1,7 +1,7 @@
 //! The monotonic clocks of simulated machines that have stood still.
 //!
-//! All machines share the runtime's clock, so each subtracts the time that it has missed. A machine is identified by the
-//! offset of its wall clock. Tokio's own timeouts still follow the runtime.
+//! All machines share the runtime's clock, so each subtracts the time that it has missed. A machine is identified by
+//! the offset of its wall clock. Tokio's own timeouts still follow the runtime.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
