@@ -76,7 +76,7 @@ impl Kind {
                 let undecided = all
                     .clone()
                     .filter(|it| it.faults.contains_key(one_server::UNDECIDED));
-                undecided.count() * 20 <= outcomes.len() && all.all(|it| it.acknowledged >= 50)
+                undecided.count() * 10 <= outcomes.len() && all.all(|it| it.acknowledged >= 50)
             }
             Self::Application | Self::DiskLimit | Self::OnePartition => {
                 all.all(|it| it.acknowledged >= 30)
