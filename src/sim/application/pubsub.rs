@@ -133,6 +133,11 @@ impl Clients {
         run.eventually("a healed cluster reconnects", is_connected)
             .await;
         cluster.wait_ms(check::DEADLINE_MS).await;
+        // A node in doubt closes the subscribers once more after the last seat has moved back.
+        let until_ms = simulated_ms() + check::DEADLINE_MS;
+        while self.history.borrow().is_reconnecting(run) && simulated_ms() < until_ms {
+            cluster.wait_ms(100).await;
+        }
         self.history.borrow_mut().check(run, incident, began_ms);
     }
 

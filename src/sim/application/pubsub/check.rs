@@ -142,6 +142,13 @@ pub(super) struct History {
 }
 
 impl History {
+    /// Whether a subscriber has yet to return from a close that a write in doubt may have caused.
+    pub(super) fn is_reconnecting(&self, run: &Run) -> bool {
+        let all = self.connections.iter();
+        let open = all.filter(|it| it.borrow().closed_ms.is_none()).count();
+        !self.in_doubt.is_empty() && open < 2 * usize::from(run.cluster.count)
+    }
+
     /// Checks an incident from which the cluster has recovered.
     pub(super) fn check(&mut self, run: &Run, incident: &Incident, began_ms: u64) {
         let mut closes: BTreeMap<_, Vec<u64>> = BTreeMap::new();
