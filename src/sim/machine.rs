@@ -103,7 +103,7 @@ pub(super) struct Machine {
     waker: Waker,
     /// Paused, as by SIGSTOP.
     pub(super) stopped: bool,
-    /// When the pause began, if the clocks stand still too.
+    /// When the pause began, if the clocks have stopped too.
     frozen_ms: Option<u64>,
     /// Powered off.
     pub(super) is_powered_off: bool,

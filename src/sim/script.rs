@@ -185,7 +185,7 @@ impl Cluster {
     }
 
     /// Heals the link between two hosts, one of which may be that of the clients.
-    pub fn mend(&self, one: Host, other: Host) {
+    pub fn heal_link(&self, one: Host, other: Host) {
         with(|network| {
             network.heal(one, other);
             network.heal(other, one);

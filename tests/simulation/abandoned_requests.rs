@@ -60,7 +60,7 @@ async fn inflict(cluster: &Cluster, fault: Fault, ms: u64) {
             }
             cluster.wait_ms(ms).await;
             cluster.heal();
-            cluster.mend(FAILING, BALANCER);
+            cluster.heal_link(FAILING, BALANCER);
         }
     }
 }

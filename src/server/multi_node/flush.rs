@@ -1,7 +1,6 @@
 //! FLUSHDB and FLUSHALL on a cluster. They run as a transaction, or in two rounds while a member is too old for that.
 
 use super::{Subrequests, error};
-use crate::membership::Capability;
 use crate::node::keyspace::flushdb::joined;
 use crate::protocol::transaction::flush::Flush;
 use crate::replication::{FlushQuorum, rpc};
@@ -36,7 +35,7 @@ fn is_atomic(sub: &Subrequests<'_>) -> bool {
         return false;
     }
     let routing = sub.worker.node.routing();
-    !routing.alone && routing.supports(Capability::AtomicFlushes)
+    !routing.alone && routing.has_atomic_flushes()
 }
 
 /// The first round asks each node which writes the flush must cover. The second distributes the merged answers as the
