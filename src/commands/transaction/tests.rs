@@ -178,7 +178,24 @@ fn watch_detects_writes_that_restore_the_old_state() {
     bench.check(&[("EXEC", "[nil]")]);
 }
 
-/// Deduplication must not be quadratic: 100,000 keys would stall the worker.
+#[test]
+fn watch_detects_a_key_that_is_created_and_flushed() {
+    let mut bench = Bench::new();
+    for (write, reply) in [
+        ("SET other 1", "[]"),
+        ("SET k 1", "nil"),
+        ("SET k 1", "nil"),
+        ("SET other 1", "[]"),
+        ("SADD k a", "nil"),
+        ("XADD k * f v", "nil"),
+    ] {
+        for line in ["WATCH k", write, "FLUSHALL", "MULTI"] {
+            bench.run(line);
+        }
+        assert_eq!(bench.run("EXEC"), reply, "{write}");
+    }
+}
+
 /// Regression: all emptied collections had one fingerprint.
 #[test]
 fn watch_detects_a_deleted_key_that_lives_for_a_moment() {
@@ -207,6 +224,7 @@ fn watch_detects_a_deleted_key_that_lives_for_a_moment() {
     }
 }
 
+/// Deduplication must not be quadratic: 100,000 keys would stall the worker.
 #[test]
 fn a_key_is_watched_once_in_each_database() {
     let mut bench = Bench::new();

@@ -8,7 +8,7 @@ use crate::types::WallMs;
 use crate::version::Dot;
 
 /// The fingerprint of a key without a record.
-const MISSING: u64 = 0;
+pub(super) const MISSING: u64 = 0;
 
 /// Set in the fingerprint of a key that has a value.
 const LIVE: u64 = 1;
@@ -17,6 +17,16 @@ const LIVE: u64 = 1;
 /// no change.
 pub fn is_as_it_was(then: u64, now: u64) -> bool {
     then == now || (then & LIVE == 0 && now == MISSING)
+}
+
+/// Whether a fingerprint is that of a key with a value.
+pub(super) fn is_live(fingerprint: u64) -> bool {
+    fingerprint & LIVE != 0
+}
+
+/// Another fingerprint of a missing key, for one that has been created since it had `fingerprint`.
+pub(super) fn after_creation(fingerprint: u64) -> u64 {
+    fingerprint.wrapping_add(4) | 2
 }
 
 /// Whether two fingerprints show that the key has expired in between, and was not written.

@@ -30,6 +30,7 @@ pub(super) mod locked;
 pub(crate) mod long_scripts;
 pub(super) mod merge;
 pub(crate) mod merge_policy;
+mod missing_watches;
 pub(super) mod partition;
 pub(super) mod policy;
 pub(super) mod prefetch;

@@ -15,6 +15,7 @@ use super::eviction::pins::Pins;
 use super::expiry::fields::FieldChecks;
 use super::expiry::index::Deadlines;
 use super::lazy_free::free;
+use super::missing_watches::MissingWatches;
 use super::rewrites::Watches;
 use crate::node::backup::Snapshots;
 use crate::node::repair::anti_entropy::Hashes;
@@ -39,6 +40,8 @@ pub struct Space {
     pub newest: Hlc,
     /// Keys that exist, hot or cold; expired ones count until they are reaped, as in Redis.
     pub keys: u64,
+    /// The missing keys that clients have watched.
+    pub(super) missing_watches: Option<Box<MissingWatches>>,
     /// The backups that need the old content of a key before it changes.
     pub(in crate::node) snapshots: Snapshots,
     /// Deadlines of hot keys, soonest first.
@@ -87,13 +90,27 @@ impl Space {
         free(gone);
     }
 
-    /// Takes all data. Blocked clients stay queued.
+    /// Counts a write, which has created its key (1), deleted it (-1) or done neither (0).
+    #[inline]
+    pub(super) fn count_write(&mut self, token: Token, change: i8) {
+        if change < 0 {
+            self.keys = self.keys.saturating_sub(1);
+        } else if change > 0 {
+            self.keys += 1;
+            if let Some(watches) = &mut self.missing_watches {
+                watches.created(token);
+            }
+        }
+    }
+
+    /// Takes all data. Blocked clients stay queued, and missing keys stay watched.
     #[must_use]
     pub fn empty(&mut self) -> Self {
         self.seal_snapshots();
         let waiting = std::mem::take(&mut self.waiting);
         let rest = Self {
             waiting,
+            missing_watches: self.missing_watches.take(),
             // The tree may still hold those writes.
             newest: self.newest,
             ..Self::default()

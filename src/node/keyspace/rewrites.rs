@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use super::inspect::{MISSING, is_live};
 use super::locked::Locked;
 use crate::types::Token;
 
@@ -37,6 +38,13 @@ impl Locked<'_> {
     /// The fingerprint that WATCH compares with [`is_as_it_was`](super::inspect::is_as_it_was).
     pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
         let exact = self.exact_fingerprint(key);
+        if exact == MISSING {
+            let place = self.place(key);
+            let space = self.partition(place.partition).space(self.database);
+            let watches = space.and_then(|it| it.missing_watches.as_ref());
+            let noted = watches.and_then(|it| it.fingerprint(place.token));
+            return noted.unwrap_or(MISSING);
+        }
         let alias = alias(self, key).filter(|alias| alias.exact == exact);
         alias.map_or(exact, |alias| alias.shown)
     }
@@ -46,6 +54,12 @@ impl Locked<'_> {
         let (shown, place) = (self.fingerprint(key), self.place(key));
         if self.collection_at(place, key).is_some() {
             set_alias(self, key, shown);
+        }
+        if !is_live(shown) {
+            let (database, partitions) = (self.database, self.keyspace.partition_count());
+            let space = self.partition_mut(place.partition).space_mut(database);
+            let watches = space.missing_watches.get_or_insert_default();
+            watches.note(place.token, shown, partitions);
         }
         shown
     }

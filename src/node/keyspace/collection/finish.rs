@@ -131,7 +131,7 @@ impl Settled<'_> {
         space.field_checks.changed(token, &mut collection, self.now);
         if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
             let change = self.settle_in_place(space, write_batch, (number, collection), shape);
-            space.keys = space.keys.saturating_add_signed(i64::from(change));
+            space.count_write(token, change);
             return write_batch.shaped(
                 (id, self.database, token),
                 self.key,
@@ -205,7 +205,7 @@ impl Settled<'_> {
         }
         let at = (id, self.database, token);
         write_batch.shaped(at, self.key, shape, change, self.last);
-        space.keys = space.keys.saturating_add_signed(i64::from(change));
+        space.count_write(token, change);
         if !live {
             space.dead.push(self.last, token);
         }

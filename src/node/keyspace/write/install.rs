@@ -175,7 +175,7 @@ impl Write<'_> {
     #[inline]
     fn index(&self, space: &mut Space, change: i8, keeps_expiry: bool) {
         let token = self.place.token;
-        space.keys = space.keys.saturating_add_signed(i64::from(change));
+        space.count_write(token, change);
         if let Some(at) = self.expiry.filter(|_| self.live && !keeps_expiry) {
             space.expiring.insert((at, token));
         }
