@@ -1,6 +1,5 @@
 //! Destinations that a command overwrites. Only their existence matters, so their values are not copied.
 
-use super::amends;
 use crate::commands::{Command, Trait};
 use crate::rdb;
 use crate::resp::Argv;
@@ -14,7 +13,8 @@ pub fn replaced<'a>(command: &Command, argv: Argv<'a>) -> Option<&'a [u8]> {
     } else {
         None
     };
-    key.filter(|_| !amends(command, argv))
+    // A destination that is also a source is read.
+    key.filter(|key| command.keys(argv).filter(|it| it == key).count() == 1)
 }
 
 /// A placeholder payload for such a key, if it exists.

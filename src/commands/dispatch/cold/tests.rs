@@ -211,6 +211,17 @@ fn script(commands: &[String], key: &str) -> String {
     format!("EVAL return({{{}}}) 1 {key}", calls.join(","))
 }
 
+/// Regression: the destination counted as a source of the wrong type, so no elements were loaded.
+#[test]
+fn a_repeated_source_is_loaded_whatever_the_destination_holds() {
+    let (mut pair, _) = Pair::filled("s");
+    for store in ["SUNIONSTORE to s s", "ZUNIONSTORE to 2 s s"] {
+        pair.run("SET to 1");
+        pair.0.make_cold();
+        pair.run(store);
+    }
+}
+
 #[test]
 #[ignore = "second tier: slow"]
 fn partly_loaded_collections_behave_like_full_ones() {
