@@ -65,7 +65,9 @@ impl DiskEngine {
             if is_asked || is_due || self.wants_flush() {
                 let result = self.flush_with_pauses().await;
                 self.applier.answer(&result);
-            } else if self.is_log_current() {
+            }
+            // The thread's schedule leaves idle steps between flushes, even if the log always has a new floor.
+            if self.is_log_current() && !self.wants_flush() {
                 self.sweep_step();
             }
         }
