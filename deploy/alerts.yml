@@ -86,6 +86,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "the job {{ $labels.name }} keeps failing on {{ $labels.instance }}; the doctor says why"}
+      - alert: DynamoBackupsStopped
+        expr: dynamo_backup_overdue == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }}: the scheduled backups have stopped, or are all degraded"}
       - alert: DynamoRequestsBlocked
         expr: dynamo_requests_blocked{reason!~"log_failed|disk_full"} == 1
         for: 1m

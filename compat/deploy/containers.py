@@ -185,6 +185,7 @@ def check_cron_job(job: Container, objects: dict, names: str) -> None:
     assert len(list(job.path(job.volume).glob("dynamo-*/backup.dyn"))) == 1 and job.arguments[2] == "--incremental"
     restore = objects["CronJob", "shop-dynamo-restore"]["spec"]
     pod = restore["jobTemplate"]["spec"]["template"]["spec"]
+    assert restore["schedule"] == "0 0 31 2 *"
     assert restore["suspend"] and pod["volumes"] == [claim, *secrets]
     admin = ["dynamo", "admin", *job.arguments[3:]]
     job.run(*admin, "DEL", "saved")

@@ -3,6 +3,7 @@
 
 mod archive;
 mod backup;
+mod cleanup;
 mod command;
 mod copies;
 mod doctor;
@@ -15,6 +16,7 @@ mod progress;
 mod restore;
 mod s3;
 mod series;
+mod settings;
 mod stage;
 mod status;
 mod top;

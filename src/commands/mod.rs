@@ -30,7 +30,7 @@ mod list;
 mod notifications;
 mod payload;
 mod pubsub;
-mod redact;
+pub(crate) mod redact;
 pub mod ring;
 mod scripting;
 mod sentinel;

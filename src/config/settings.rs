@@ -47,7 +47,7 @@ impl Setting {
     }
 
     /// Whether the value is a path.
-    pub(super) fn is_path(&self) -> bool {
+    pub(crate) fn is_path(&self) -> bool {
         let endings = ["_dir", "_file", "_socket"];
         endings.iter().any(|ending| self.name.ends_with(ending))
     }

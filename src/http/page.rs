@@ -27,6 +27,7 @@ pub(crate) fn page(node: &Node) -> String {
     cluster(node, &mut page);
     zone_lag(node, &mut page);
     jobs(node, &mut page);
+    backups(node, &mut page);
     transactions(node, &mut page);
     if let Some(durable) = &node.durable {
         storage(durable, &mut page);
@@ -115,6 +116,16 @@ fn jobs(node: &Node, page: &mut Page) {
     put(catalog::JOB_SUCCESS, |it| {
         it.last_success.map_or(0, |at| at.0 / 1_000)
     });
+}
+
+fn backups(node: &Node, page: &mut Page) {
+    let times = node.facts.last_backup.times();
+    let overdue = times.overdue_since(node.clock.wall());
+    page.put(
+        catalog::LAST_BACKUP,
+        times.last.map_or(0, |it| it.0 / 1_000),
+    );
+    page.put(catalog::BACKUP_OVERDUE, u8::from(overdue.is_some()));
 }
 
 fn transactions(node: &Node, page: &mut Page) {

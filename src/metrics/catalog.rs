@@ -124,6 +124,8 @@ catalog! {
     JOB_FAILING: Gauge "background_job_failing" ["name"], "0 or 1", "1 when the job has kept failing for a minute. The doctor shows its last error.";
     JOB_FAILURES: Counter "background_job_failures_total" ["name"], "attempts", "Failed attempts, except those with a peer that is marked down.";
     JOB_SUCCESS: Gauge "background_job_last_success_timestamp_seconds" ["name"], "seconds", "Unix time of the job's last success, or 0 if there was none. Most jobs run only when they have work.";
+    LAST_BACKUP: Gauge "last_backup_timestamp_seconds" [], "seconds", "Unix time of the cluster's last complete backup, or 0 if there was none.";
+    BACKUP_OVERDUE: Gauge "backup_overdue" [], "0 or 1", "1 when a series of backups has stopped.";
 
     TRANSACTIONS: Counter "transactions_total" ["outcome"], "transactions", "Commands, scripts and EXECs that ran across partitions: committed or failed.";
     TRANSACTION_RESTARTS: Counter "transaction_restarts_total" [], "restarts", "Transactions that started again after a conflict or a failover.";

@@ -3,7 +3,7 @@
 //! The coordinator runs three rounds on all reachable nodes: pause, freeze and resume. So every node freezes its
 //! partitions while no node starts a write or decides a transaction. `docs/internals/backups.md` has the argument.
 //!
-//! [`Frame`] is also the content of a backup, frozen by `tests/fixtures/backup-v2`.
+//! [`Frame`] is also the content of a backup, frozen by `tests/fixtures/backup-v2` and `backup-v3`.
 
 use super::codec::{self, wire_enum, wire_struct};
 use super::transaction::TransactionId;

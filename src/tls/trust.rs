@@ -23,7 +23,7 @@ use super::{ClientAuth, Failure, provider};
 pub(crate) struct Trust {
     pub(crate) roots: RootCertStore,
     /// Those from the CA file.
-    pub(super) listed: Vec<CertificateDer<'static>>,
+    pub(crate) listed: Vec<CertificateDer<'static>>,
 }
 
 impl Trust {

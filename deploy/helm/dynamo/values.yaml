@@ -67,7 +67,7 @@ backup:
   passwordSecret: ""
   # A Secret with a client's `tls.crt` and `tls.key`, for nodes with `tls.auth_clients`.
   certificateSecret: ""
-  # The name or time of the backup that the restore job reads, and its options, such as [--replace].
+  # The name or time of the backup that the restore job reads, and its options, such as [--exact, --apply-config].
   restoreFrom: newest
   restoreOptions: []
 

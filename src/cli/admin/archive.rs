@@ -1,7 +1,9 @@
 //! Opens and verifies a backup of any format. `docs/internals/backups.md` describes the formats.
 
+mod base;
 mod chain;
 mod file;
+mod index;
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Read};
@@ -10,11 +12,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-pub(super) use self::chain::{Chain, Keys, UnreadableBase};
+pub(super) use self::base::Base;
+pub(super) use self::chain::{Chain, UnreadableBase};
 use self::file::Reader;
 pub(super) use self::file::{FILE_NAME, Writer};
+pub(super) use self::index::{Entry, Fingerprint, Place, Summary};
 use super::location::{Input, Location, ReadAhead};
 use super::progress::{Progress, size};
+use super::settings;
 use crate::env::rng;
 use crate::node::backup::{Frame, Piece, Position, SavedValue};
 use crate::store::disk::RealDisk;
@@ -25,6 +30,9 @@ use crate::types::{MAX_BULK_BYTES, PartitionId, Token, WallMs};
 pub(super) const BEGINS: &[u8] = b"backup";
 pub(super) const INSTANT: &[u8] = b"instant";
 pub(super) const SINCE: &[u8] = b"since";
+pub(super) const SETTINGS: &[u8] = b"settings";
+const INDEX: &[u8] = b"index";
+const KEYS: &[u8] = b"keys";
 pub(super) const FINISHED: &[u8] = b"finished";
 pub(super) const ENDS: &[u8] = b"end";
 
@@ -58,6 +66,12 @@ pub(in crate::cli) struct Found {
     pub(super) longest: (usize, String),
     /// The commands that create its libraries, policies and users.
     pub(super) commands: Vec<Vec<Vec<u8>>>,
+    /// Empty before format 3.
+    pub(super) settings: settings::Values,
+    /// The number of keys in the snapshot, changed or not. Format 3 has it.
+    pub(super) keys: Option<u64>,
+    /// It has format 3, so it has an index if it has a snapshot.
+    pub(super) is_indexed: bool,
     /// The number of records according to the last frame.
     ends: Option<u64>,
 }
@@ -72,7 +86,7 @@ enum Source {
 #[derive(Clone, Copy)]
 enum Check {
     All,
-    /// Only the frames before the keys. Damage in the rest shows when the keys are read.
+    /// Only the frames that identify it and its base.
     Header,
 }
 
@@ -90,6 +104,11 @@ pub(in crate::cli) fn verify(path: &Path) -> anyhow::Result<Found> {
 
 pub(super) fn verify_at(location: &Location) -> anyhow::Result<Found> {
     Ok(Archive::open(location, Check::All)?.found)
+}
+
+/// Reads only the source, the ID and the base of a backup.
+pub(super) fn header_at(location: &Location) -> anyhow::Result<Found> {
+    Ok(Archive::open(location, Check::Header)?.found)
 }
 
 /// Whether the path stands for standard input or output.
@@ -116,6 +135,17 @@ impl Archive {
             source,
             found,
         })
+    }
+
+    /// Reads all of a backup whose header is open.
+    pub(super) fn verify(&self) -> anyhow::Result<Found> {
+        let mut found = Found::default();
+        let read = found.read(&self.source, Check::All);
+        read.with_context(|| self.unreadable()).map(|()| found)
+    }
+
+    fn unreadable(&self) -> UnreadableBase {
+        UnreadableBase(shown(&self.location))
     }
 }
 
@@ -219,10 +249,17 @@ fn text(bytes: &[u8]) -> String {
 }
 
 impl Found {
+    pub(super) fn is_of(&self, cluster: &str) -> bool {
+        self.of.first().is_some_and(|it| it == cluster)
+    }
+
     fn read(&mut self, source: &Source, check: Check) -> anyhow::Result<()> {
         if let (Source::File(input), Check::Header) = (source, check) {
-            let mut reader = Reader::new(input, ReadAhead::Near)?;
-            while let Some(Frame::About { words }) = reader.frame()? {
+            let mut reader = Reader::new(input, ReadAhead::Header)?;
+            // In format 3, the frame with the version is the last of them.
+            while !self.is_indexed
+                && let Some(Frame::About { words }) = reader.frame()?
+            {
                 self.inspect_words(&words)?;
             }
             return Ok(());
@@ -256,7 +293,18 @@ impl Found {
     fn inspect_words(&mut self, words: &[Box<[u8]>]) -> anyhow::Result<()> {
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
         match words.as_slice() {
-            [BEGINS, b"1" | b"2", of @ ..] => self.of = of.iter().map(|word| text(word)).collect(),
+            [BEGINS, version @ (b"1" | b"2" | b"3"), of @ ..] => {
+                self.of = of.iter().map(|word| text(word)).collect();
+                self.is_indexed = *version == b"3";
+            }
+            [INDEX, ..] => {}
+            [KEYS, count] => self.keys = Some(text(count).parse()?),
+            [SETTINGS, pairs @ ..] => {
+                let pairs = pairs.as_chunks::<2>().0.iter();
+                self.settings = pairs
+                    .map(|[name, value]| (text(name), text(value)))
+                    .collect();
+            }
             [INSTANT, id, time] => {
                 (self.id, self.instant) = (text(id), Some(WallMs(text(time).parse()?)));
             }
@@ -264,6 +312,11 @@ impl Found {
             [FINISHED, time] => self.finished = WallMs(text(time).parse()?),
             [ENDS, count, rest @ ..] => {
                 self.ends = text(count).parse().ok();
+                // The last word of format 3 is the trailer.
+                let rest = match rest {
+                    [before @ .., _] if self.is_indexed => before,
+                    _ => rest,
+                };
                 if let [INCOMPLETE, partitions, nodes @ ..] = rest {
                     self.incomplete = text(partitions)
                         .split_whitespace()
@@ -321,8 +374,13 @@ mod tests {
     }
 
     #[test]
-    fn a_version_2_backup_is_refused_if_any_byte_is_changed_or_missing() {
-        let fixture = Path::new(FIXTURES).join("backup-v2/increment");
+    fn a_backup_is_refused_if_any_byte_is_changed_or_missing() {
+        refuses_any_damage("backup-v2/increment");
+        refuses_any_damage("backup-v3/increment");
+    }
+
+    fn refuses_any_damage(name: &str) {
+        let fixture = Path::new(FIXTURES).join(name);
         let chain = Chain::open(&Location::Local(fixture.clone()), &[]);
         assert_eq!(chain.expect("whole").bases.len(), 1);
         let bytes = fs::read(fixture).expect("the fixture");
@@ -341,14 +399,14 @@ mod tests {
 
     /// An increment on a damaged base would lack the deletes of the lost keys, and could never be restored.
     #[test]
-    fn a_base_is_refused_at_the_latest_when_its_keys_are_read() {
+    fn a_base_without_an_index_is_refused_when_its_keys_are_read() {
         let bytes = fs::read(Path::new(FIXTURES).join("backup-v2/full")).expect("the fixture");
         let file = tempfile::NamedTempFile::new().expect("a file");
         let read = |bytes: &[u8]| -> anyhow::Result<()> {
             fs::write(file.path(), bytes)?;
             let chain = Chain::open_as_base(&Location::Local(file.path().into()))?;
-            let mut keys = chain.keys()?;
-            while keys.next_if(|_| true)?.is_some() {}
+            let mut base = Base::open(&chain)?;
+            while base.next_through(Place::END)?.is_some() {}
             Ok(())
         };
         read(&bytes).expect("whole");

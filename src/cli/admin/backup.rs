@@ -1,27 +1,30 @@
 //! `dynamo admin backup`: writes a snapshot of the cluster, or its difference from an earlier backup. If the cluster
 //! cannot take a snapshot, `owners` reads the partitions one by one, and the result says so.
 
+mod changes;
 mod copied;
 mod owners;
 mod scheduled;
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
+use self::changes::Changes;
 pub(super) use self::copied::Copied;
+use self::scheduled::Run;
 use super::archive::{
-    BEGINS, Chain, ENDS, FILE_NAME, FINISHED, INCOMPLETE, INSTANT, Keys, SINCE, Writer,
+    BEGINS, Base, Chain, ENDS, FILE_NAME, FINISHED, INCOMPLETE, INSTANT, SETTINGS, SINCE, Writer,
 };
-use super::location::{Location, Output};
+use super::location::{Location, Output, after_scheme};
 use super::progress::{Progress, note, size};
-use super::series::Retention;
-use super::{Access, functions, present, users};
+use super::series::{self, Retention};
+use super::{Access, cleanup, functions, present, settings, status, users};
 use crate::cli::client::Client;
 use crate::env::{Clock, rng};
-use crate::node::backup::{Collector, Frame, NO_INSTANT, SavedKey};
+use crate::node::backup::{Frame, NO_INSTANT};
 use crate::resp::{ErrorCode, Value};
 use crate::types::WallMs;
 
@@ -42,21 +45,36 @@ pub(in crate::cli) struct BackupArgs {
     /// Write only the keys that were changed or deleted after this earlier backup.
     #[arg(long, value_name = "BACKUP", conflicts_with = "node")]
     since: Option<PathBuf>,
-    /// Add a backup to the series in DIR, named by its time. Then check it, and keep only the newest COUNT full backups
-    /// with their increments.
+    /// Add a backup to the series in DIR, named by its time. Then check it, and delete the older ones. `14d` keeps 14
+    /// days. A plain number counts days with --incremental, and otherwise full backups.
     #[arg(long, value_name = "COUNT", conflicts_with = "since")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    keep: Option<u32>,
-    /// Write only the changes since the last backup of the series, unless this is the first of the day in UTC. COUNT
-    /// is then a number of days.
+    #[arg(value_parser = Retention::parse)]
+    keep: Option<Retention>,
+    /// Write only the changes since the last backup of the series, unless this is the first of the day in UTC.
     #[arg(long, requires = "keep")]
     incremental: bool,
+    /// This job runs on several machines at the same time. Wait for the others, and do nothing if one of them has taken
+    /// the backup.
+    #[arg(long, requires = "keep")]
+    shared: bool,
+    /// The doctor warns if the series gets no complete backup for this long, such as `3h` or `2d`. By default, that
+    /// follows from the intervals between its last backups.
+    #[arg(long, value_name = "DURATION", requires = "keep", value_parser = series::parse_duration_ms)]
+    warn_after: Option<u64>,
 }
 
-/// A node failed while its part of the snapshot was being read. A new snapshot can succeed without that node.
+/// The start of the message when RING LASTBACKUP fails.
+const UNRECORDED: &str = "the cluster has not recorded this backup";
+
+/// A failure that a second attempt can avoid.
 #[derive(Debug, thiserror::Error)]
-#[error("the snapshot was lost: {0}")]
-struct Lost(String);
+enum Restart {
+    /// A node failed while its part of the snapshot was being read. A new snapshot can succeed without that node.
+    #[error("the snapshot was lost: {0}")]
+    Lost(String),
+    #[error("the backup exceeds {}, so its upload needs larger parts", size(*.0))]
+    Outgrown(u64),
+}
 
 fn word(answer: &Value, field: &str) -> String {
     answer.field(field).map(Value::plain).unwrap_or_default()
@@ -64,12 +82,19 @@ fn word(answer: &Value, field: &str) -> String {
 
 /// Backs up the cluster of the node at `address`.
 pub(super) fn backup(access: &Access, address: &str, args: &BackupArgs) -> anyhow::Result<Copied> {
-    match args.keep.map(|count| count as usize) {
-        Some(days) if args.incremental => {
-            return scheduled::add(access, address, args, Retention::Days(days));
-        }
-        Some(count) => return scheduled::add(access, address, args, Retention::Backups(count)),
-        None => {}
+    cleanup::run_on_signal()?;
+    if let Some(keep) = args.keep {
+        let retention = match keep {
+            Retention::Backups(count) if args.incremental => Retention::Days(count),
+            keep => keep,
+        };
+        let run = Run {
+            access,
+            address,
+            args,
+            retention,
+        };
+        return run.add_backup();
     }
     let location = Location::parse(&args.dir)?;
     if location.is_stream() {
@@ -85,15 +110,30 @@ pub(super) fn backup(access: &Access, address: &str, args: &BackupArgs) -> anyho
             "{location} is not empty; nothing was changed"
         );
     }
-    let open = |base: &PathBuf| Chain::open_as_base(&Location::parse(base)?);
-    let base = args.since.as_ref().map(open).transpose()?;
+    let base = args.since.as_deref().map(open_base).transpose()?;
     let mut backup = Backup::connect(access, address, args)?;
-    if location.is_stream() {
+    let copied = if location.is_stream() {
         let begun = backup.begin(base.as_ref())?;
-        return backup.write(begun, &location, &mut io::stdout().lock());
+        backup.write(begun, &location, &mut io::stdout().lock())?
+    } else {
+        backup.store(base.as_ref(), |_| ((), location.clone()))?.1
+    };
+    if let Some(time) = copied.instant.filter(|_| !copied.is_incomplete()) {
+        backup.record(time, None);
     }
-    let ((), copied) = backup.store(base.as_ref(), |_| ((), location.clone()))?;
     Ok(copied)
+}
+
+/// Opens the base of `--since`. No receipt says that it is intact, so its local files are verified. One without an
+/// index is verified when its keys are read.
+fn open_base(path: &Path) -> anyhow::Result<Chain> {
+    let chain = Chain::open_as_base(&Location::parse(path)?)?;
+    for archive in chain.all().filter(|it| it.found.is_indexed) {
+        if archive.location.local().is_some() {
+            archive.verify()?;
+        }
+    }
+    Ok(chain)
 }
 
 struct Backup<'a> {
@@ -101,6 +141,8 @@ struct Backup<'a> {
     address: &'a str,
     args: &'a BackupArgs,
     client: Client,
+    /// The size that an upload must allow for.
+    expected_bytes: u64,
 }
 
 /// A backup whose snapshot is taken or refused. Nothing is written yet, because a series names a backup by its time.
@@ -113,7 +155,7 @@ struct Begun<'a> {
     /// The node, if the backup is of one node.
     only: Option<String>,
     cut_off: BTreeSet<String>,
-    base: Option<Keys<'a>>,
+    base: Option<Base<'a>>,
     copied: Copied,
 }
 
@@ -128,7 +170,37 @@ impl<'a> Backup<'a> {
             address,
             args,
             client: access.connect_first(address)?,
+            expected_bytes: 0,
         })
+    }
+
+    /// Tells the cluster of a complete backup, and for a series, when the next one is due. The backup is good even if
+    /// this fails.
+    fn record(&mut self, time: WallMs, due: Option<WallMs>) {
+        let mut words = vec![
+            "RING".to_owned(),
+            "LASTBACKUP".to_owned(),
+            time.0.to_string(),
+        ];
+        words.extend(
+            due.into_iter()
+                .flat_map(|it| ["DUE".to_owned(), it.0.to_string()]),
+        );
+        match self.client.ask(&words) {
+            // An older release has no such command.
+            Err(error) if !error.to_string().contains("unknown subcommand") => {
+                note(&format!("{UNRECORDED}: {error:#}"));
+            }
+            _ => {}
+        }
+    }
+
+    /// The size of the files of all nodes, or 0 if that is unknown. Compression and replicas about cancel out.
+    fn stored_bytes(&self) -> u64 {
+        let client = self.access.connect(self.address);
+        let status = client.and_then(|mut it| status::ask(&mut it));
+        let nodes = status.iter().flat_map(present).flatten();
+        nodes.map(|it| it.count("disk_bytes") as u64).sum()
     }
 
     /// Writes a backup into the directory that `choose` returns for its snapshot.
@@ -137,18 +209,26 @@ impl<'a> Backup<'a> {
         base: Option<&Chain>,
         choose: impl Fn(&Copied) -> (N, Location),
     ) -> anyhow::Result<(N, Copied)> {
+        if self.args.dir.to_str().and_then(after_scheme).is_some() {
+            self.expected_bytes = self.expected_bytes.max(2 * self.stored_bytes());
+        }
         let mut attempt = || -> anyhow::Result<(N, Copied)> {
             let begun = self.begin(base)?;
             let (name, directory) = choose(&begun.copied);
-            let output = Output::create(&directory.join(FILE_NAME));
+            let output = Output::create(&directory.join(FILE_NAME), self.expected_bytes);
             let mut output = output.with_context(|| format!("cannot create {directory}"))?;
-            let copied = self.write(begun, &directory, output.writer())?;
+            let copied = self.write(begun, &directory, output.writer());
+            if let Some(bytes) = output.outgrown_bytes() {
+                self.expected_bytes = 8 * bytes;
+                bail!(Restart::Outgrown(bytes));
+            }
+            let copied = copied?;
             let finished = output.finish();
             finished.with_context(|| format!("cannot write {directory}"))?;
             Ok((name, copied))
         };
         match attempt() {
-            Err(error) if error.is::<Lost>() => {
+            Err(error) if error.is::<Restart>() => {
                 note(&format!("{error}; starting again"));
                 attempt()
             }
@@ -163,15 +243,17 @@ impl<'a> Backup<'a> {
             base.is_none_or(|it| it.is_of(&cluster)),
             "the backup given with --since is of another cluster; take a full backup"
         );
-        let keys = base.map(Chain::keys).transpose()?;
+        let keys = base.map(Base::open).transpose()?;
         let Value::Array(map) = self.client.ask(&["RING", "MAP"])? else {
             bail!("this server does not support RING MAP");
         };
         let only = self.args.node.is_some().then(|| word(&status, "node"));
         let source = only.as_deref().unwrap_or("cluster").as_bytes();
-        let mut header = vec![owned(&[BEGINS, b"2", cluster.as_bytes(), source])];
+        let mut rest = vec![owned(&[BEGINS, b"3", cluster.as_bytes(), source])];
         let policies = self.client.ask(&["POLICY", "LIST"])?;
-        header.extend(self.definitions(&policies)?);
+        rest.extend(self.definitions(&policies)?);
+        // A reader of the header stops at the version, so the ID and the base precede it.
+        let mut header = Vec::new();
         let mut copied = self.take_snapshot()?;
         // The node may have noticed a cut only while it tried to take the snapshot.
         let cut_off = match only {
@@ -199,6 +281,7 @@ impl<'a> Backup<'a> {
             let problem = |name| format!("{name} is unreachable, and may have local writes");
             copied.problems = cut_off.iter().map(problem).collect();
         }
+        header.append(&mut rest);
         Ok(Begun {
             progress,
             status,
@@ -263,7 +346,7 @@ impl<'a> Backup<'a> {
         Ok(copied)
     }
 
-    /// The libraries, policies and users as commands.
+    /// The libraries, policies and users as commands, and the settings.
     fn definitions(&mut self, policy_list: &Value) -> anyhow::Result<Vec<Vec<Vec<u8>>>> {
         let mut commands = Vec::new();
         for code in functions::codes(&mut self.client)? {
@@ -274,20 +357,30 @@ impl<'a> Backup<'a> {
         for user in users::entries(&self.client.ask(&["ACL", "LIST"])?) {
             commands.push(owned(&user));
         }
+        match settings::read(&mut self.client) {
+            Ok(values) => {
+                let words = values.into_iter().flat_map(|(name, value)| [name, value]);
+                let words = words.map(String::into_bytes);
+                commands.push([SETTINGS.to_vec()].into_iter().chain(words).collect());
+            }
+            Err(error) => note(&format!("the backup has no settings: {error:#}")),
+        }
         Ok(commands)
     }
 
     fn read_snapshot(
         &mut self,
-        mut base: Option<Keys<'_>>,
+        base: Option<Base<'_>>,
         out: &mut Writer<'_>,
         progress: &mut Progress,
     ) -> anyhow::Result<()> {
-        let (mut collector, mut read) = (Collector::default(), 0);
+        let (mut changes, mut read) = (Changes::new(base), 0);
         loop {
             let page = match self.client.call(&["RING", "BACKUP", "PAGE"])? {
                 Value::Null => break,
-                Value::Error(text) => return Err(Lost(text.replacen("ERR ", "", 1)).into()),
+                Value::Error(text) => {
+                    return Err(Restart::Lost(text.replacen("ERR ", "", 1)).into());
+                }
                 page => page,
             };
             let Some(Frame::Pieces { pieces }) = page.as_bulk().and_then(Frame::decode) else {
@@ -295,13 +388,7 @@ impl<'a> Backup<'a> {
             };
             for piece in pieces {
                 read += u64::from(piece.is_last);
-                if let Some(base) = &mut base {
-                    if let Some(key) = collector.add(piece) {
-                        write_changes(base, Some(key), out)?;
-                    }
-                } else {
-                    out.piece(piece)?;
-                }
+                changes.add(piece, out)?;
             }
             progress.show(|| {
                 format!(
@@ -310,7 +397,7 @@ impl<'a> Backup<'a> {
                 )
             });
         }
-        base.map_or(Ok(()), |mut base| write_changes(&mut base, None, out))
+        changes.finish(out)
     }
 }
 
@@ -334,28 +421,6 @@ fn quorum(status: &Value, name: &str) -> usize {
     first.unwrap_or(1)
 }
 
-/// Writes the deletes of the base's keys before `next`, and then `next` if it has changed. `None` stands for the end.
-fn write_changes(
-    base: &mut Keys<'_>,
-    next: Option<SavedKey>,
-    out: &mut Writer<'_>,
-) -> anyhow::Result<()> {
-    let mut write = |key: Option<SavedKey>| {
-        key.into_iter()
-            .flat_map(SavedKey::into_pieces)
-            .try_for_each(|it| out.piece(it))
-    };
-    let position = next.as_ref().map(|key| &key.position);
-    while let Some(gone) = base.next_if(|at| position.is_none_or(|next| at < next))? {
-        write(gone.change_to(None)?)?;
-    }
-    let old = base.next_if(|at| Some(at) == position)?;
-    match old {
-        Some(old) => write(old.change_to(next)?),
-        None => write(next),
-    }
-}
-
 fn finish(out: &mut Writer<'_>, copied: &Copied) -> anyhow::Result<()> {
     out.about(&[FINISHED, Clock::System.wall().0.to_string().as_bytes()])?;
     let incomplete: Vec<String> = copied.incomplete.iter().map(u64::to_string).collect();
@@ -365,11 +430,11 @@ fn finish(out: &mut Writer<'_>, copied: &Copied) -> anyhow::Result<()> {
         words.extend([INCOMPLETE, incomplete.as_bytes()]);
         words.extend(copied.unread_hints.iter().map(String::as_bytes));
     }
-    out.about(&words)
+    out.end(&words)
 }
 
 /// The conflict policies as POLICY SET commands.
-fn policies(list: &Value) -> Vec<Vec<Vec<u8>>> {
+pub(super) fn policies(list: &Value) -> Vec<Vec<Vec<u8>>> {
     let mut commands = Vec::new();
     let Value::Map(policies) = list else {
         return commands;

@@ -3,7 +3,7 @@
 use anyhow::bail;
 
 use crate::cli::client::Client;
-use crate::resp::{ErrorCode, Value};
+use crate::resp::{ErrorCode, Value, split_words};
 
 /// The first words of a library's entry.
 pub(super) const BEGINS: [&[u8]; 2] = [b"FUNCTION", b"LOAD"];
@@ -22,10 +22,23 @@ pub(super) fn codes(client: &mut Client) -> anyhow::Result<Vec<Vec<u8>>> {
     libraries.iter().map(code).collect()
 }
 
-/// Loads a library, unless the cluster already has a library with its name, or one of its functions.
-pub(super) fn restore(client: &mut Client, entry: &[&[u8]]) -> anyhow::Result<()> {
+/// The name in the first line of a library's code.
+pub(super) fn name(code: &[u8]) -> Vec<u8> {
+    let line = code.split(|it| *it == b'\n').next().unwrap_or_default();
+    let mut words = split_words(line).unwrap_or_default().into_iter();
+    let name = words.find_map(|word| {
+        let (key, name) = word.split_at_checked(b"name=".len())?;
+        key.eq_ignore_ascii_case(b"name=").then(|| name.to_vec())
+    });
+    name.unwrap_or_else(|| line.to_vec())
+}
+
+/// Loads a library, unless the cluster already has a library with its name, or one of its functions. It then returns
+/// the node's error.
+pub(super) fn restore(client: &mut Client, entry: &[&[u8]]) -> anyhow::Result<Option<String>> {
     match client.call(entry)? {
         Value::Error(text) if ErrorCode::of(&text) != ErrorCode::AlreadyExists => bail!("{text}"),
-        _ => Ok(()),
+        Value::Error(text) => Ok(Some(text)),
+        _ => Ok(None),
     }
 }

@@ -5,14 +5,15 @@ mod output;
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::{fmt, io};
 
 use anyhow::Context as _;
 
 pub(super) use self::input::{Cursor, Input, ReadAhead};
-pub(super) use self::output::{Output, PARTIAL};
+pub(super) use self::output::{AlreadyExists, Output, PARTIAL};
 use super::s3::{Bucket, Depth, check_key};
 
 const SCHEME: &str = "s3://";
@@ -21,7 +22,7 @@ const SCHEME: &str = "s3://";
 pub(super) enum Location {
     Local(PathBuf),
     /// A key or a prefix, without a slash at its end. It is empty for the whole bucket.
-    S3(Rc<Bucket>, String),
+    S3(Arc<Bucket>, String),
 }
 
 /// A file in a subdirectory.
@@ -29,6 +30,8 @@ pub(super) struct Nested {
     pub(super) directory: String,
     pub(super) name: String,
     pub(super) bytes: u64,
+    /// It changes when the file is written: a hash of its modification time, or of the object's `ETag`.
+    pub(super) stamp: u32,
 }
 
 /// What follows `s3://`, if the text starts with that.
@@ -107,7 +110,7 @@ impl Location {
         match self {
             Self::Local(path) => Self::Local(path.join(name)),
             Self::S3(bucket, key) => {
-                Self::S3(Rc::clone(bucket), prefix(key) + &*name.to_string_lossy())
+                Self::S3(Arc::clone(bucket), prefix(key) + &*name.to_string_lossy())
             }
         }
     }
@@ -117,7 +120,7 @@ impl Location {
             Self::Local(path) => Self::Local(path.parent().unwrap_or(path).to_owned()),
             Self::S3(bucket, key) => {
                 let parent = key.rsplit_once('/').map_or("", |it| it.0);
-                Self::S3(Rc::clone(bucket), parent.to_owned())
+                Self::S3(Arc::clone(bucket), parent.to_owned())
             }
         }
     }
@@ -164,11 +167,12 @@ impl Location {
     /// The files in the wanted subdirectories. On S3, that takes one listing for all of them.
     pub(super) fn nested(&self, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<Vec<Nested>> {
         let mut files = Vec::new();
-        let mut add = |directory: &str, name: &str, bytes| {
+        let mut add = |directory: &str, name: &str, bytes, stamp: &str| {
             files.push(Nested {
                 directory: directory.to_owned(),
                 name: name.to_owned(),
                 bytes,
+                stamp: crc32fast::hash(stamp.as_bytes()),
             });
         };
         match self {
@@ -182,11 +186,11 @@ impl Location {
                         match fs::metadata(file.path()) {
                             // A backup that is running has renamed or deleted it.
                             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                            found => add(
-                                &directory,
-                                &file.file_name().to_string_lossy(),
-                                found?.len(),
-                            ),
+                            found => {
+                                let (found, name) = (found?, file.file_name());
+                                let time = format!("{}.{}", found.mtime(), found.mtime_nsec());
+                                add(&directory, &name.to_string_lossy(), found.len(), &time);
+                            }
                         }
                     }
                 }
@@ -196,12 +200,22 @@ impl Location {
                     if let Some((directory, name)) = object.name.split_once('/')
                         && is_wanted(directory)
                     {
-                        add(directory, name, object.bytes);
+                        add(directory, name, object.bytes, &object.stamp);
                     }
                 }
             }
         }
         Ok(files)
+    }
+
+    /// Writes a small new file.
+    pub(super) fn create(&self, contents: &[u8]) -> anyhow::Result<()> {
+        let create = || {
+            let mut output = Output::create(self, 0)?;
+            output.writer().write_all(contents)?;
+            output.finish()
+        };
+        create().with_context(|| format!("cannot write {self}"))
     }
 
     /// Deletes a file, and its directory if that is then empty.

@@ -1,5 +1,7 @@
 //! `dynamo admin restore`: verifies the entire backup, then sends its keys to a cluster of any size.
 
+mod config;
+mod difference;
 mod outcome;
 mod sender;
 mod space;
@@ -7,30 +9,34 @@ mod space;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use self::config::Differences;
+use self::difference::{Difference, Kind};
 use self::outcome::Outcome;
 use self::sender::Sender;
+use super::Access;
 use super::archive::Chain;
 use super::copies::{self, Copies};
 use super::location::Location;
 use super::progress::{Progress, note, size};
 use super::series::{self, Series};
-use super::{Access, functions, users};
 use crate::cli::client::Client;
 use crate::glob;
 use crate::node::backup::{Position, SavedKey};
 use crate::resp::Value;
 use crate::store::log::SavedRef;
-use crate::types::{MAX_BULK_BYTES, Printable, WallMs};
+use crate::types::{Database, MAX_BULK_BYTES, Printable, WallMs};
 
 /// Restore a backup into a running cluster.
 ///
-/// By default the backup is merged, so later writes and deletes prevail. To undo them, add --replace or --if-missing.
+/// By default the backup is merged, so later writes and deletes prevail. To undo them, add --if-missing, --replace or
+/// --exact. The report names each setting, library, policy and user in which the cluster differs from the backup.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin restore monday
   dynamo admin restore monday --replace --match 'cart:*' --dry-run
-  dynamo admin restore s3://my-bucket/shop --at '2026-05-04 13:30 UTC' --replace
+  dynamo admin restore s3://my-bucket/shop --at '2026-05-04 13:30 UTC' --exact --apply-config
   zstdcat monday.zst | dynamo admin restore -")]
 pub(in crate::cli) struct RestoreArgs {
     /// The directory, file or `s3://` URL of the backup, or `-` for standard input.
@@ -41,12 +47,19 @@ pub(in crate::cli) struct RestoreArgs {
     #[arg(ignore_case = true, hide_possible_values = true)]
     anew: Option<String>,
     /// DIR is a series that `backup --keep` has written. Restore its last complete backup from TIME or before. TIME is
-    /// a date and time with a zone, an age such as `20m ago`, or `newest`.
+    /// a date and time with a zone, an age such as `20m ago` or `2d ago`, or `newest`.
     #[arg(long, value_name = "TIME", value_parser = series::parse_time)]
     at: Option<WallMs>,
     /// Give each key of the backup its value from the backup, whatever was written since.
     #[arg(long, conflicts_with = "anew")]
     replace: bool,
+    /// Like --replace, and also delete the keys that the backup lacks. It needs a complete backup of one instant.
+    #[arg(long, conflicts_with = "anew")]
+    exact: bool,
+    /// Give the settings, libraries, policies and users their state from the backup, but never N, limits, eviction or
+    /// paths. With --exact, also remove those that the backup lacks.
+    #[arg(long, conflicts_with = "patterns")]
+    apply_config: bool,
     /// Restore only the keys that match this glob pattern, and no users, policies or libraries. May be repeated.
     #[arg(long = "match", value_name = "PATTERN", allow_hyphen_values = true)]
     patterns: Vec<String>,
@@ -71,7 +84,7 @@ enum Mode {
 
 impl RestoreArgs {
     fn mode(&self) -> Mode {
-        match (self.replace, &self.anew) {
+        match (self.replace || self.exact, &self.anew) {
             (true, _) => Mode::Replace,
             (false, Some(_)) => Mode::Anew,
             (false, None) => Mode::Merge,
@@ -79,7 +92,11 @@ impl RestoreArgs {
     }
 
     fn selects(&self, key: &SavedKey) -> bool {
-        let matches = |pattern: &String| glob::matches(pattern.as_bytes(), &key.position.key);
+        self.selects_name(&key.position.key)
+    }
+
+    fn selects_name(&self, key: &[u8]) -> bool {
+        let matches = |pattern: &String| glob::matches(pattern.as_bytes(), key);
         self.patterns.is_empty() || self.patterns.iter().any(matches)
     }
 }
@@ -95,6 +112,9 @@ pub(super) fn restore(
     access.connect_first(address)?;
     let (chain, chosen) = open(args)?;
     let (client, found) = (&mut access.connect_first(address)?, &chain.newest.found);
+    if args.exact {
+        check_exact(&chain)?;
+    }
     let bulk_bytes = check_bulk_limit(client, &chain)?;
     if args.mode() == Mode::Merge {
         check_strong_keys(client, &chain, args)?;
@@ -102,42 +122,81 @@ pub(super) fn restore(
     if !args.no_space_check {
         space::check(client, &chain, args)?;
     }
-    let (mut saved_users, mut strong) = (Vec::new(), Vec::new());
-    for command in found
-        .commands
-        .iter()
-        .filter(|_| args.patterns.is_empty() && !args.dry_run)
-    {
-        let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        if words.starts_with(&functions::BEGINS) {
-            functions::restore(client, &words)?;
-        } else if words.starts_with(&users::BEGINS) {
-            saved_users.push(command.clone());
-        } else if matches!(words.as_slice(), [b"POLICY", b"SET", _, b"strong", ..]) {
-            strong.push(words);
-        } else {
-            policy(client, &words)?;
-        }
-    }
-    let activate = |client: &mut Client| strong.iter().try_for_each(|words| policy(client, words));
+    let mut differences = if args.patterns.is_empty() {
+        Differences::find(client, found, args)?
+    } else {
+        Differences::default()
+    };
+    let has_strong = differences.0.iter().any(Difference::is_new_strong_policy);
+    let mut apply = |client: &mut Client, is_due: fn(&Difference) -> bool| {
+        differences.apply(access, client, |it| !args.dry_run && is_due(it))
+    };
+    apply(client, |it| {
+        matches!(it.kind, Kind::Library | Kind::Policy) && !it.is_new_strong_policy()
+    })?;
     // A cluster that evicts needs these policies before their keys, or it could evict them.
-    let is_urgent = !strong.is_empty() && space::may_evict(client)?;
-    let activated = is_urgent.then(|| activate(client));
+    let is_urgent = has_strong && space::may_evict(client)?;
+    let activated = is_urgent.then(|| apply(client, Difference::is_new_strong_policy));
     let mut sender = Sender::new(client, args, bulk_bytes, chain.period())?;
+    if args.exact {
+        delete_later_keys(&chain, args, &mut sender)?;
+    }
     send_keys(&chain, args, &mut sender, &mut progress)?;
     let mut outcome = sender.finish()?;
+    if args.patterns.is_empty() && !args.exact {
+        outcome.count_later_keys(count_keys(client)?);
+    }
     outcome.backup = chain.newest.location.to_string();
     outcome.chosen = chosen;
     outcome.incomplete = (found.incomplete.len() + found.unread_hints.len()) as u64;
+    outcome.lacks_settings = args.apply_config && found.settings.is_empty();
     // Otherwise after the keys, so that the activation brings them to all owners.
-    let activated = activated.unwrap_or_else(|| activate(client));
+    let activated = activated.unwrap_or_else(|| apply(client, Difference::is_new_strong_policy));
+    apply(client, |it| it.kind == Kind::Setting)?;
     // Last, because a user's rules may end this connection's own permissions.
-    outcome.users = users::restore(client, found.of.first(), &saved_users)?;
+    apply(client, |it| it.kind == Kind::User)?;
+    outcome.differences = differences.0;
     if let Err(error) = activated {
         bail!("the keys and users are restored, but not every STRONG policy is in effect: {error}");
     }
     outcome.elapsed_ms = progress.elapsed_ms();
     Ok(outcome)
+}
+
+/// Refuses a backup that may lack keys, because `--exact` would delete them.
+fn check_exact(chain: &Chain) -> anyhow::Result<()> {
+    let found = &chain.newest.found;
+    let flaw = match found.of.get(1) {
+        Some(source) if source != "cluster" => "is of one node",
+        _ if !found.incomplete.is_empty() || !found.unread_hints.is_empty() => "is incomplete",
+        _ if found.instant.is_none() => "is not of one instant",
+        _ => return Ok(()),
+    };
+    bail!(
+        "nothing was restored: the backup {flaw}, so --exact could delete keys that existed then; use --replace"
+    )
+}
+
+/// Deletes the selected keys that the backup lacks. That comes first, because a full cluster needs their space.
+fn delete_later_keys(
+    chain: &Chain,
+    args: &RestoreArgs,
+    sender: &mut Sender<'_>,
+) -> anyhow::Result<()> {
+    let hash = |database: u8, key: &[u8]| xxh3_128_with_seed(key, database.into());
+    let mut saved = Vec::new();
+    chain.for_each_key(|key| {
+        let at = &key.position;
+        saved.extend(
+            args.selects(&key)
+                .then(|| hash(at.database.index(), &at.key)),
+        );
+        Ok(())
+    })?;
+    saved.sort_unstable();
+    sender.delete_keys(|database, key| {
+        args.selects_name(key) && saved.binary_search(&hash(database, key)).is_err()
+    })
 }
 
 /// Verifies the backup with all its bases. With `--at`, it also returns the time of the one that it has chosen.
@@ -203,12 +262,19 @@ fn send_keys(
             }
             let (record, at) = (key.take_record()?, &key.position);
             let Some(copies) = &mut copies else {
-                return sender.put(at.database.index(), &at.key, vec![record], key.is_changed);
+                return sender.put(
+                    at.database.index(),
+                    &at.key,
+                    vec![record],
+                    key.is_changed || args.exact,
+                );
             };
             let mut complete = copies.take(&saved(at, &record)).into_iter();
             complete.try_for_each(|it| sender.put(it.database, &it.key, it.records, false))
         })?;
-        sender.outcome.has_no_match = !args.patterns.is_empty() && sender.outcome.unmatched == read;
+        let outcome = &mut sender.outcome;
+        outcome.has_no_match =
+            !args.patterns.is_empty() && outcome.unmatched == read && outcome.deleted == 0;
         if !copies.as_mut().is_some_and(Copies::again) {
             return Ok(());
         }
@@ -263,30 +329,22 @@ fn check_strong_keys(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> 
     })
 }
 
-/// Restores a policy, unless the cluster has one for that prefix.
-fn policy(client: &mut Client, words: &[&[u8]]) -> anyhow::Result<()> {
-    let [b"POLICY", b"SET", prefix, ..] = words else {
-        return Ok(());
-    };
-    if client.ask(&[&b"POLICY"[..], b"GET", prefix])? != Value::Null {
-        return Ok(());
-    }
-    let mut reply = client.call(words)?;
-    // The activation of a strong policy can outlast one command.
-    while matches!(&reply, Value::Error(text) if text.contains("STRONG is pending") && !text.contains("does not answer"))
-    {
-        tracing::warn!(prefix = %Printable::new(prefix), "{}", reply.plain());
-        std::thread::sleep(std::time::Duration::from_secs(1));
-        reply = client.call(words)?;
-    }
-    match (reply, words) {
-        // The data matters more than its policy, and SIBLINGS hides none of it.
-        (Value::Error(text), [_, _, _, b"merge", _, options @ ..]) => {
-            tracing::warn!(prefix = %Printable::new(prefix), "restoring a MERGE policy as SIBLINGS: {text}");
-            let siblings: [&[u8]; 4] = [b"POLICY", b"SET", prefix, b"SIBLINGS"];
-            client.ask(&[&siblings[..], options].concat()).map(drop)
+fn database_count(client: &mut Client) -> anyhow::Result<u8> {
+    const COUNT: &str = "client.databases";
+    let count = client.ask(&["CONFIG", "GET", COUNT])?;
+    let count = count.field(COUNT).and_then(|it| it.plain().parse().ok());
+    Ok(count.unwrap_or(Database::CLASSIC_COUNT))
+}
+
+/// The number of keys in the cluster. It stops at a database that the cluster cannot count.
+fn count_keys(client: &mut Client) -> anyhow::Result<u64> {
+    let mut all = 0;
+    for database in 0..database_count(client)? {
+        let selected = client.call(&["SELECT", database.to_string().as_str()])?;
+        match (selected.code(), client.call(&["DBSIZE"])?) {
+            (None, Value::Integer(keys)) => all += keys as u64,
+            _ => break,
         }
-        (Value::Error(text), _) => bail!("{text}"),
-        _ => Ok(()),
     }
+    Ok(all)
 }

@@ -2,13 +2,16 @@
 //! fail for a transient reason.
 
 mod failure;
+mod proxy;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod upload;
 
 use std::io::Read as _;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -36,18 +39,25 @@ const MAX_PAUSE_MS: u64 = 20_000;
 /// of its body, which would hide the reason.
 const UNASKED_BYTES: usize = 64 << 10;
 
+/// The only namespace that `rusty_s3` accepts in a response.
+const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
 pub(super) struct Bucket {
     urls: rusty_s3::Bucket,
     credentials: Credentials,
     agent: Agent,
     attempts: u32,
+    /// The server has refused a conditional write.
+    refuses_conditions: AtomicBool,
 }
 
 /// One version of an object.
 pub(super) struct Object {
-    bucket: Rc<Bucket>,
+    bucket: Arc<Bucket>,
     key: String,
     etag: Option<String>,
+    /// Its ID in a bucket with versioning.
+    version: Option<String>,
     pub(super) length: u64,
 }
 
@@ -56,6 +66,8 @@ pub(super) struct Listed {
     /// The key, without the prefix of the listing.
     pub(super) name: String,
     pub(super) bytes: u64,
+    /// It changes when the object is replaced.
+    pub(super) stamp: String,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -74,8 +86,24 @@ pub(super) fn check_key(key: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn is_refusal(error: &anyhow::Error) -> bool {
+    (error.downcast_ref::<Failure>()).is_some_and(|it| it.is_refusal() && !it.is_transient())
+}
+
 fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {
     response.headers().get(name)?.to_str().ok()
+}
+
+/// Gives the root element Amazon's namespace. Google's responses have another one, and some servers' have none.
+fn in_amazon_namespace(xml: &str) -> Option<String> {
+    let mut tags = xml.match_indices('<').map(|(at, _)| xml.split_at(at + 1).1);
+    let root = tags.find(|it| !it.starts_with(['?', '!']))?;
+    let (tag, rest) = root.split_once('>')?;
+    let name = tag
+        .split(|it: char| it.is_whitespace() || it == '/')
+        .next()?;
+    let end = if tag.ends_with('/') { "/" } else { "" };
+    Some(format!("<{name} xmlns=\"{NAMESPACE}\"{end}>{rest}"))
 }
 
 /// Parses a body of XML. S3 can report an error in it after the status 200.
@@ -84,23 +112,25 @@ fn parsed<T, E: ToString>(
     parse: impl Fn(&str) -> Result<T, E>,
 ) -> Result<T, Failure> {
     let text = response.body_mut().read_to_string()?;
-    parse(text.trim_start()).map_err(|error| {
+    let xml = in_amazon_namespace(&text).unwrap_or_default();
+    parse(&xml).map_err(|error| {
         Failure::within(&text).unwrap_or_else(|| Failure::Malformed(error.to_string()))
     })
 }
 
 impl Bucket {
     /// Reads the AWS variables of the environment. It sends no request.
-    pub(super) fn named(name: &str) -> anyhow::Result<Rc<Self>> {
+    pub(super) fn named(name: &str) -> anyhow::Result<Arc<Self>> {
         Self::with(name, &|variable| std::env::var(variable).ok())
     }
 
-    fn with(name: &str, variables: &dyn Fn(&str) -> Option<String>) -> anyhow::Result<Rc<Self>> {
+    fn with(name: &str, variables: &dyn Fn(&str) -> Option<String>) -> anyhow::Result<Arc<Self>> {
         let settings = Settings(variables);
         let (urls, credentials) = (settings.urls(name)?, settings.credentials()?);
-        Ok(Rc::new(Self {
+        Ok(Arc::new(Self {
             agent: settings.agent(&urls)?,
             attempts: settings.attempts()?,
+            refuses_conditions: AtomicBool::new(false),
             urls,
             credentials,
         }))
@@ -175,7 +205,7 @@ impl Bucket {
     }
 
     /// Looks up an object. It requests the first byte, because the response to a HEAD request cannot name an error.
-    pub(super) fn open(self: &Rc<Self>, key: &str) -> anyhow::Result<Option<Object>> {
+    pub(super) fn open(self: &Arc<Self>, key: &str) -> anyhow::Result<Option<Object>> {
         check_key(key)?;
         let mut action = self.urls.get_object(Some(&self.credentials), key);
         action.headers_mut().insert("range", "bytes=0-0");
@@ -188,20 +218,30 @@ impl Bucket {
             let mut body = response.body_mut().as_reader().take(2);
             body.read_to_end(&mut Vec::new())?;
             let length = length.ok_or_else(|| Failure::Malformed("it has no length".into()))?;
-            Ok((length, header(&response, "etag").map(str::to_owned)))
+            let text = |name| header(&response, name).map(str::to_owned);
+            Ok((length, text("etag"), text("x-amz-version-id")))
         });
-        let (length, etag) = match found {
+        let (length, etag, version) = match found {
             Err(failure) if failure.has_code("NoSuchKey") => return Ok(None),
             // An empty object has no first byte.
-            Err(failure) if failure.has_code("InvalidRange") => (0, None),
+            Err(failure) if failure.has_code("InvalidRange") => (0, None, None),
             found => found?,
         };
         Ok(Some(Object {
-            bucket: Rc::clone(self),
+            bucket: Arc::clone(self),
             key: key.to_owned(),
             etag,
+            version,
             length,
         }))
+    }
+
+    /// Whether an object is known to exist. A user who may only write cannot tell.
+    fn shows(self: &Arc<Self>, key: &str) -> anyhow::Result<bool> {
+        match self.open(key) {
+            Err(error) if is_refusal(&error) => Ok(false),
+            found => Ok(found?.is_some()),
+        }
     }
 
     /// Lists the keys that start with a prefix. Any page may be short or empty, so only a missing token ends the list.
@@ -217,9 +257,18 @@ impl Bucket {
                 action.with_continuation_token(token.clone());
             }
             let page = self.send(action, None, |it| parsed(it, ListObjectsV2::parse_response))?;
-            let objects = page.contents.iter().map(|it| (&it.key, it.size));
-            let prefixes = page.common_prefixes.iter().map(|it| (&it.prefix, None));
-            for (key, bytes) in objects.chain(prefixes) {
+            let objects = (page.contents.iter()).map(|it| {
+                (
+                    &it.key,
+                    it.size,
+                    it.etag.as_ref().or(it.last_modified.as_ref()),
+                )
+            });
+            let prefixes = page
+                .common_prefixes
+                .iter()
+                .map(|it| (&it.prefix, None, None));
+            for (key, bytes, stamp) in objects.chain(prefixes) {
                 let Some(name) = key.strip_prefix(prefix) else {
                     bail!("the S3 server lists {key}, which does not start with {prefix}");
                 };
@@ -228,6 +277,7 @@ impl Bucket {
                     all.push(Listed {
                         name: name.trim_end_matches('/').to_owned(),
                         bytes: bytes.unwrap_or_default(),
+                        stamp: stamp.cloned().unwrap_or_default(),
                     });
                 }
             }
@@ -242,13 +292,47 @@ impl Bucket {
         }
     }
 
-    /// Deletes an object, if it exists.
-    pub(super) fn delete(&self, key: &str) -> anyhow::Result<()> {
-        check_key(key)?;
-        let action = self.urls.delete_object(Some(&self.credentials), key);
-        match self.send(action, None, |_| Ok(())) {
-            Err(failure) if failure.has_code("NoSuchKey") => Ok(()),
-            done => Ok(done?),
+    /// Deletes an object, if it exists. In a bucket with versioning, a plain delete would only hide it, so this deletes
+    /// its versions, unless the user may not or Object Lock keeps them.
+    pub(super) fn delete(self: &Arc<Self>, key: &str) -> anyhow::Result<()> {
+        let (mut deleted, mut refusal) = (None, None);
+        while refusal.is_none() {
+            let version = match self.open(key) {
+                Ok(None) => return Ok(()),
+                Ok(Some(object)) => object.version,
+                // An archived object cannot be read.
+                Err(error) if is_refusal(&error) => None,
+                Err(error) => return Err(error),
+            };
+            if version.is_none() || version == deleted {
+                break;
+            }
+            match self.delete_version(key, version.as_deref()) {
+                Err(failure) if failure.is_refusal() => refusal = Some(failure),
+                done => deleted = done.map(|_| version)?,
+            }
+        }
+        if self.delete_version(key, None)?
+            && let Some(refusal) = refusal
+        {
+            note(&format!(
+                "{key} is hidden, but keeps its space: {refusal}; allow s3:DeleteObjectVersion, or let a lifecycle \
+                 rule expire noncurrent versions"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the server has added a delete marker instead.
+    fn delete_version(&self, key: &str, version: Option<&str>) -> Result<bool, Failure> {
+        let mut action = self.urls.delete_object(Some(&self.credentials), key);
+        if let Some(version) = version {
+            action.query_mut().insert("versionId", version);
+        }
+        let is_marker = |it: Response<Body>| Ok(header(&it, "x-amz-delete-marker") == Some("true"));
+        match self.send(action, None, is_marker) {
+            Err(failure) if failure.has_code("NoSuchKey") => Ok(false),
+            done => done,
         }
     }
 }

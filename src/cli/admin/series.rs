@@ -2,26 +2,36 @@
 //! file lists and deletes the backups, and serves `dynamo admin backups` and `restore --at`.
 
 mod catalog;
+mod claim;
+mod receipt;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
-use jiff::{SignedDuration, Timestamp};
+use anyhow::{Context as _, bail, ensure};
+use jiff::{Span, SpanRelativeTo, Timestamp};
 
 use self::catalog::{Catalog, Point};
 pub(super) use self::catalog::{Name, Retention};
-use super::archive::FILE_NAME;
-use super::location::{Location, Nested, PARTIAL};
+pub(super) use self::claim::Claim;
+use self::receipt::Receipt;
+use super::archive::{self, Chain, FILE_NAME, Found};
+use super::location::{AlreadyExists, Location, PARTIAL};
 use super::progress::note;
 use crate::env::Clock;
 use crate::env::directory::create_durably;
 use crate::resp::Value;
 use crate::types::WallMs;
 
+/// A disk does not notice that a file has decayed, as S3 does. So in a directory, each time a chain has grown by this
+/// many backups, the job verifies all of it.
+const RECHECK_BACKUPS: usize = 16;
+
 /// List the points in time that `restore --at` can choose from.
 ///
-/// The exit code is 2 if an increment lacks a base. This reads only names. `restore --dry-run` verifies the contents.
+/// The exit code is 2 if a backup has the wrong size or lacks a base. This reads only names. `restore --dry-run`
+/// verifies the contents.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin backups /var/lib/dynamo-backup
@@ -35,9 +45,13 @@ pub(in crate::cli) struct BackupsArgs {
 pub(super) fn list(args: &BackupsArgs) -> anyhow::Result<(Value, bool)> {
     let catalog = Series::read_existing(Location::parse(&args.series)?)?.catalog;
     let text = |text: String| Value::Bulk(text.into_bytes());
-    let row = |&Point { name, bytes }: &Point| {
+    let row = |point: &Point| {
+        let Point { name, bytes, .. } = *point;
+        let keys = point.receipt.map(|it| Value::Integer(it.keys as i64));
         let state = match catalog.missing_base(name) {
+            _ if point.is_damaged() => "damaged",
             Some(_) => "broken",
+            None if catalog.bases(name).any(Point::is_damaged) => "broken",
             None if name.is_degraded => "degraded",
             None => "complete",
         };
@@ -48,6 +62,7 @@ pub(super) fn list(args: &BackupsArgs) -> anyhow::Result<(Value, bool)> {
             ("state", text(state.into())),
             ("bytes", Value::Integer(bytes as i64)),
             ("name", text(name.to_string())),
+            ("keys", keys.unwrap_or(Value::Null)),
         ];
         Value::Map(fields.map(|(it, value)| (text(it.into()), value)).into())
     };
@@ -57,7 +72,24 @@ pub(super) fn list(args: &BackupsArgs) -> anyhow::Result<(Value, bool)> {
         note(&format!("the backup of {time} is missing"));
     }
     let rows = Value::Array(points.iter().map(row).collect());
-    Ok((rows, missing.is_some()))
+    Ok((
+        rows,
+        missing.is_some() || points.iter().any(Point::is_damaged),
+    ))
+}
+
+/// Parses a text such as `2d 3h`. It is negative if it ends with `ago`.
+fn signed_duration_ms(text: &str) -> Option<i64> {
+    let span = text.parse::<Span>().ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    duration.as_millis().try_into().ok()
+}
+
+pub(super) fn parse_duration_ms(text: &str) -> Result<u64, &'static str> {
+    let positive = signed_duration_ms(text.trim()).filter(|it| *it > 0);
+    positive
+        .map(|it| it as u64)
+        .ok_or("write a duration such as 90m, 3h or 2d")
 }
 
 /// Parses the operand of `--at`. It refuses a time without a zone, because a wrong guess would restore another state.
@@ -66,41 +98,55 @@ pub(super) fn parse_time(text: &str) -> Result<WallMs, &'static str> {
     let milliseconds = if text == "newest" {
         Some(i64::MAX)
     } else if text.ends_with(" ago") {
-        let offset = text.parse::<SignedDuration>().ok();
-        offset.and_then(|it| (now.0 as i64).checked_add(it.as_millis().try_into().ok()?))
+        signed_duration_ms(text).and_then(|it| (now.0 as i64).checked_add(it))
     } else {
         let time = text.replace(" UTC", "Z").parse::<Timestamp>().ok();
         time.map(Timestamp::as_millisecond)
     };
     let time = milliseconds.and_then(|it| it.try_into().ok()).map(WallMs);
-    time.ok_or("write '2026-05-04 13:30:00 UTC', 2026-05-04T15:30+02:00, '20m ago' or newest")
+    time.ok_or(
+        "write '2026-05-04 13:30:00 UTC', 2026-05-04T15:30+02:00, '20m ago', '2d ago' or newest",
+    )
 }
 
 pub(super) struct Series {
     location: Location,
     pub(super) catalog: Catalog,
-    /// The files of interrupted backups.
-    partial: Vec<Location>,
+    /// The name of each receipt's file, with its backup.
+    receipts: Vec<(Name, String)>,
+    /// The files of interrupted writes, and the receipts of deleted backups.
+    leftovers: Vec<Location>,
 }
 
 impl Series {
     pub(super) fn read(location: Location) -> anyhow::Result<Self> {
         let files = location.nested(|it| Name::parse(it).is_some());
         let files = files.with_context(|| format!("cannot list {location}"))?;
-        let point = |file: &Nested| {
-            Some(Point {
-                name: Name::parse(&file.directory).filter(|_| file.name == FILE_NAME)?,
-                bytes: file.bytes,
-            })
-        };
-        let partial_name = Path::new(FILE_NAME).with_added_extension(PARTIAL);
-        let partial = files
-            .iter()
-            .filter(|it| Path::new(&it.name) == partial_name);
+        let partial_name = format!("{FILE_NAME}.{PARTIAL}");
+        let (mut points, mut receipts, mut leftovers) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let named = || (files.iter()).filter_map(|it| Some((Name::parse(&it.directory)?, it)));
+        for (name, file) in named().filter(|it| it.1.name == FILE_NAME) {
+            let mut point = Point::new(name, file.bytes);
+            point.stamp = file.stamp;
+            points.insert(name, point);
+        }
+        for (name, file) in named() {
+            if let (Some(point), Some(receipt)) =
+                (points.get_mut(&name), Receipt::parse(&file.name))
+            {
+                if !point.is_checked() {
+                    point.receipt = Some(receipt);
+                }
+                receipts.push((name, file.name.clone()));
+            } else if file.name == partial_name || file.name.starts_with(receipt::PREFIX) {
+                leftovers.push(location.join(&file.directory).join(&file.name));
+            }
+        }
         Ok(Self {
-            catalog: Catalog::new(files.iter().filter_map(point).collect()),
-            partial: (partial.map(|it| location.join(&it.directory).join(&it.name))).collect(),
             location,
+            catalog: Catalog::new(points.into_values().collect()),
+            receipts,
+            leftovers,
         })
     }
 
@@ -115,7 +161,7 @@ impl Series {
         Ok(series)
     }
 
-    /// Waits until no other backup writes to a local series. The lock lasts as long as the file. S3 has no locks.
+    /// Waits until no other backup writes to a local series. The lock lasts as long as the file. S3 has a [`Claim`].
     pub(super) fn lock(location: &Location) -> anyhow::Result<Option<File>> {
         let lock = |directory: &Path| {
             create_durably(directory)?;
@@ -155,19 +201,82 @@ impl Series {
         Ok(name)
     }
 
-    /// Deletes what interrupted backups have left. The caller holds the lock.
-    pub(super) fn delete_partial(&mut self) -> anyhow::Result<()> {
-        self.partial.drain(..).try_for_each(|it| it.delete())
+    /// Opens the chain for a new increment. It verifies the backups that may have changed since their last check.
+    pub(super) fn open_base(&self, name: Name, cluster: &str) -> anyhow::Result<Chain> {
+        let location = self.location_of(name);
+        let chain = Chain::open_as_base(&location)?;
+        ensure!(chain.is_of(cluster), "{location} is of another cluster");
+        let is_recheck_due =
+            self.location.local().is_some() && chain.all().count().is_multiple_of(RECHECK_BACKUPS);
+        // One without an index is verified when its keys are read.
+        for archive in chain.all().filter(|it| it.found.is_indexed) {
+            let name = archive.location.name().to_str().and_then(Name::parse);
+            let point = name.and_then(|it| self.catalog.point(it));
+            if is_recheck_due || !point.is_some_and(Point::is_checked) {
+                let found = archive.verify()?;
+                point
+                    .into_iter()
+                    .for_each(|it| self.write_receipt(it, &found));
+            }
+        }
+        Ok(chain)
+    }
+
+    /// Verifies a new backup, without its bases.
+    pub(super) fn check(&self, name: Name) -> anyhow::Result<()> {
+        let found = archive::verify_at(&self.location_of(name))?;
+        if let Some(point) = self.catalog.point(name) {
+            self.write_receipt(point, &found);
+        }
+        Ok(())
+    }
+
+    /// A failure only makes the next run verify the backup again.
+    fn write_receipt(&self, point: &Point, found: &Found) {
+        let Some(keys) = found.keys.filter(|_| !point.is_checked()) else {
+            return;
+        };
+        let Point {
+            name, bytes, stamp, ..
+        } = *point;
+        let file = self
+            .location_of(name)
+            .join(Receipt { keys, bytes, stamp }.to_string());
+        match file
+            .create(receipt::CONTENTS)
+            .and_then(|()| self.delete_receipts(name))
+        {
+            Err(error) if !error.is::<AlreadyExists>() => note(&format!("{error:#}")),
+            _ => {}
+        }
+    }
+
+    /// Deletes those that the listing had.
+    fn delete_receipts(&self, name: Name) -> anyhow::Result<()> {
+        let mut own = self.receipts.iter().filter(|it| it.0 == name);
+        own.try_for_each(|it| self.location_of(name).join(&it.1).delete())
+    }
+
+    /// Deletes what interrupted jobs have left. In a directory, the caller holds the lock.
+    pub(super) fn delete_leftovers(&mut self) -> anyhow::Result<()> {
+        self.leftovers.drain(..).try_for_each(|it| it.delete())
     }
 
     pub(super) fn delete(&self, name: Name) -> anyhow::Result<()> {
-        self.location_of(name).join(FILE_NAME).delete()
+        self.location_of(name).join(FILE_NAME).delete()?;
+        self.delete_receipts(name)
     }
 
     /// Applies the retention after a backup was added, and returns how many backups it has deleted.
     pub(super) fn prune(&self, retention: Retention, name: Name) -> anyhow::Result<u64> {
         let mut points = self.catalog.points().to_vec();
-        points.push(Point { name, bytes: 0 });
+        // A listing may lag behind an upload.
+        points.extend(
+            self.catalog
+                .point(name)
+                .is_none()
+                .then(|| Point::new(name, 0)),
+        );
         let expired = Catalog::new(points).expired(retention, name);
         expired.iter().try_for_each(|it| self.delete(*it))?;
         Ok(expired.len() as u64)
@@ -200,7 +309,13 @@ mod tests {
             assert!(parse_time(text).is_err(), "{text}");
         }
         let before = Clock::System.wall().0;
-        let now = parse_time("1h 20m ago").unwrap().0 + 80 * 60_000;
-        assert!((before..=Clock::System.wall().0).contains(&now));
+        for (text, minutes) in [
+            ("1h 20m ago", 80),
+            ("2d ago", 2_880),
+            ("1 week ago", 10_080),
+        ] {
+            let now = parse_time(text).unwrap().0 + minutes * 60_000;
+            assert!((before..=Clock::System.wall().0).contains(&now), "{text}");
+        }
     }
 }

@@ -45,6 +45,8 @@ pub(super) fn reword(status: &mut Value) {
     // The doctor names the capabilities that a member lacks.
     if let Value::Map(fields) = status {
         fields.retain(|(name, _)| name.plain() != "capabilities");
+        // `last_backup` says the same in words.
+        fields.retain(|(name, _)| name.plain() != "last_backup_age_ms");
     }
     if let Some(writes) = field_mut(status, "writes").filter(|it| it.plain() == "taken") {
         *writes = text("accepted");

@@ -1,13 +1,11 @@
 //! Users in a backup. Each is one entry: the words of the ACL SETUSER that creates it.
 
-use crate::cli::client::Client;
 use crate::resp::Value;
-use crate::types::ColdSort as _;
 
 /// The first words of a user's entry.
-pub(super) const BEGINS: [&[u8]; 2] = [b"ACL", b"SETUSER"];
+const BEGINS: [&[u8]; 2] = [b"ACL", b"SETUSER"];
 
-const DEFAULT: &[u8] = b"default";
+pub(super) const DEFAULT: &[u8] = b"default";
 
 /// The entry of a default user that nobody has changed.
 const UNCHANGED: &[u8] = b"ACL SETUSER default on ~* &* +@all";
@@ -36,34 +34,35 @@ pub(super) fn entries(list: &Value) -> Vec<Vec<&[u8]>> {
     entries.filter(|it| it.join(&b' ') != UNCHANGED).collect()
 }
 
-/// Creates the users that the cluster lacks, and returns their number. Creates none in the cluster that the backup came
-/// from, because a user that is missing there has been deleted.
-pub(super) fn restore(
-    client: &mut Client,
-    source: Option<&String>,
-    saved: &[Vec<Vec<u8>>],
-) -> anyhow::Result<u64> {
-    if saved.is_empty() {
-        return Ok(0);
-    }
-    let status = client.ask(&["RING", "STATUS"])?;
-    if status.field("cluster").map(Value::plain).as_ref() == source {
-        return Ok(0);
-    }
-    let list = client.ask(&["ACL", "LIST"])?;
-    let held = entries(&list);
-    let mut missing: Vec<Vec<&[u8]>> = saved
-        .iter()
-        .map(|entry| entry.iter().map(Vec::as_slice).collect())
-        .collect();
-    missing.retain(|entry| !held.iter().any(|held| held.get(2) == entry.get(2)));
-    // The default user goes last, because it may be the one that is restoring.
-    missing.cold_sort_by_key(|entry| entry.get(2) == Some(&DEFAULT));
-    for entry in &mut missing {
-        if entry.get(2) == Some(&DEFAULT) {
-            entry.insert(3, b"resetkeys");
-        }
-        client.ask(entry)?;
-    }
-    Ok(missing.len() as u64)
+pub(super) fn unchanged_default() -> Vec<Vec<u8>> {
+    UNCHANGED
+        .split(|it| *it == b' ')
+        .map(<[u8]>::to_vec)
+        .collect()
+}
+
+pub(super) fn is_entry(words: &[Vec<u8>]) -> bool {
+    words.iter().take(BEGINS.len()).eq(BEGINS)
+}
+
+/// Whether this is the entry of a default user for which no password is valid.
+pub(super) fn is_locked(entry: &[Vec<u8>]) -> bool {
+    entry.get(3).is_some_and(|it| it == b"resetpass")
+}
+
+/// The command that gives a user exactly the rules of its entry. `has_rules`: the user may have others now. The default
+/// user keeps its password.
+pub(super) fn with_reset<'a>(entry: &[&'a [u8]], has_rules: bool) -> Vec<&'a [u8]> {
+    let reset: &[&[u8]] = match (entry.get(2) == Some(&DEFAULT), has_rules) {
+        (true, true) => &[
+            b"resetkeys",
+            b"clearselectors",
+            b"max-commands-per-second=0",
+        ],
+        (true, false) => &[b"resetkeys"],
+        (false, true) => &[b"reset"],
+        (false, false) => &[],
+    };
+    let (name, rules) = entry.split_at(entry.len().min(3));
+    [name, reset, rules].concat()
 }

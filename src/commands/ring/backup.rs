@@ -1,4 +1,4 @@
-//! RING BACKUP and RING RESTORE, which `dynamo admin backup` and `restore` send (`docs/backup.md`).
+//! RING BACKUP, LASTBACKUP and RESTORE, which `dynamo admin backup` and `restore` send (`docs/backup.md`).
 
 use super::number;
 use super::repair::known_partition;
@@ -7,7 +7,12 @@ use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait, Wait
 use crate::membership::Capability;
 use crate::node::Locked;
 use crate::node::backup::{Ask, Page, RestoreTarget, Restored, Restorer};
+use crate::node::control::last_backup::{due_fact, time_fact};
 use crate::resp::{Argv, Reply};
+use crate::types::WallMs;
+
+/// A backup's time comes from another clock. One that is further ahead is a mistake, such as a wrong unit.
+const AHEAD_MAX_MS: u64 = 3_600_000;
 
 pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 2);
@@ -30,6 +35,29 @@ pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         Ask::Partition(id)
     };
     Ok(Flow::Wait(Wait::Backup(ask)))
+}
+
+pub(super) fn last_backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let (mut args, mut facts) = (Args::new(argv, 2), Vec::new());
+    let time = |args: &mut Args<'_>| {
+        let time = u64::try_from(args.integer()?);
+        time.map(WallMs).map_err(|_| CommandError::NotInteger)
+    };
+    if args.take("UNSCHEDULED") {
+        facts.push(due_fact(None));
+    } else {
+        let taken = time(&mut args)?;
+        if taken.0 > context.node.clock.wall().0 + AHEAD_MAX_MS {
+            return Err(CommandError::text("ERR the backup's time is in the future"));
+        }
+        facts.push(time_fact(taken));
+        if args.take("DUE") {
+            facts.push(due_fact(Some(time(&mut args)?)));
+        }
+    }
+    args.finish()?;
+    let ticket = context.node.facts.say(facts);
+    Ok(context.once_kept(ticket, None))
 }
 
 /// If this request can be the first of a backup or a restore, returns what follows the command's name in the audit

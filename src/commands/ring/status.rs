@@ -70,6 +70,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     });
     let ready = node.readiness();
     let max_clients = node.config.load().client.max_clients;
+    let (backups, now) = (node.facts.last_backup.times(), node.clock.wall());
     let status = Status {
         node: name_at(&routing, NodeIndex::ME),
         cluster: node.cluster.to_string(),
@@ -100,6 +101,8 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
             (node.clients.len() >= max_clients as usize)
                 .then(|| format!("refused: client.max_clients ({max_clients}) is reached")),
         ),
+        last_backup: IfAny(Some(backups.describe(now))),
+        last_backup_age_ms: backups.age_ms(now),
     };
     status.write(&mut context.reply);
     Ok(Flow::Done)

@@ -297,6 +297,28 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             ..RING
         },
         CommandSpec {
+            name: "lastbackup",
+            arity: -3,
+            flags: CHANGES,
+            summary: "Records the time of a complete backup, or that no further one is expected.",
+            args: &[Arg::one_of(
+                "what",
+                &[
+                    Arg::block(
+                        "backup",
+                        &[
+                            Arg::integer("time-ms"),
+                            Arg::integer("due-ms").with("DUE").maybe(),
+                        ],
+                    ),
+                    Arg::word("unscheduled", "UNSCHEDULED"),
+                ],
+            )],
+            traits: &[Trait::Audited],
+            run: backup::last_backup,
+            ..RING
+        },
+        CommandSpec {
             name: "restore",
             arity: -4,
             keys: ONE_WRITE,

@@ -3,7 +3,7 @@
 //! - `snapshot`: this node's part in a snapshot of the cluster.
 //! - `preimages`, `frozen`, `elements`: freeze a partition, and read it while the node serves.
 //! - `reading`: reads a partition or the hints apart from such a snapshot.
-//! - `saved_key`: joins, compares and cuts the keys of a backup.
+//! - `saved_key`: joins and cuts the keys of a backup.
 //! - `portable`: a record format that any cluster can restore.
 //! - `restore`, `merge`: write such a record as a new version, or merge it like any other remote write.
 //! - `claims`: finds the deleted versions among several copies of a partition.
@@ -33,10 +33,11 @@ pub(crate) use crate::protocol::snapshot::{Frame, Piece, Position};
 pub(crate) use crate::store::table::entry::SLOT_BYTES;
 pub use claims::Claims;
 pub(crate) use merge::{FOLDED, FOLDED_IN_BACKUP, RestoreTarget};
+pub(crate) use portable::NotPortable;
 pub(in crate::node) use preimages::Snapshots;
 pub use restore::Restored;
 pub(crate) use restore::{Restorer, with_scratch};
-pub(crate) use saved_key::{Collector, SavedKey, SavedValue};
+pub(crate) use saved_key::{Collector, SavedKey, SavedValue, piece_digest};
 pub(crate) use snapshot::{ClusterSnapshots, Cursor, SnapshotSteps};
 
 use super::Node;

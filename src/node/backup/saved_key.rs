@@ -1,7 +1,7 @@
 //! Processes one key of a backup without a keyspace.
 //!
-//! A backup stores a large collection in several *pieces*. This file joins them, and compares the key with an earlier
-//! backup. For a restore, it splits the key into *slices* that each fit one request.
+//! A backup stores a large collection in several *pieces*. This file joins them, and lets the key supersede that of an
+//! earlier backup. For a restore, it splits the key into *slices* that each fit one request.
 
 use super::elements::cell_bytes;
 use super::portable::{self, NotPortable, Portable};
@@ -17,8 +17,6 @@ use crate::version::{ActorTable, Floor, History, Interval};
 pub(crate) struct SavedKey {
     pub(crate) position: Position,
     pub(crate) records: Vec<Box<[u8]>>,
-    /// In an incremental backup: the key has been deleted since the base.
-    pub(crate) is_deleted: bool,
     /// The key was read from an increment, so it has changed since the full backup.
     pub(crate) is_changed: bool,
 }
@@ -37,32 +35,12 @@ impl Collector {
         Some(SavedKey {
             position: piece.position,
             records: std::mem::take(&mut self.0),
-            is_deleted: piece.is_deleted,
             is_changed: false,
         })
     }
 }
 
 impl SavedKey {
-    pub(crate) fn into_pieces(self) -> impl Iterator<Item = Piece> {
-        let Self {
-            position,
-            records,
-            is_deleted,
-            ..
-        } = self;
-        let count = records.len();
-        records
-            .into_iter()
-            .enumerate()
-            .map(move |(index, record)| Piece {
-                position: position.clone(),
-                record,
-                is_last: index + 1 == count,
-                is_deleted,
-            })
-    }
-
     /// Joins the pieces into one portable record.
     pub(crate) fn take_record(&mut self) -> Result<Vec<u8>, NotPortable> {
         let mut records = std::mem::take(&mut self.records);
@@ -79,44 +57,43 @@ impl SavedKey {
         encode(&Record::from_parts(history, cells), &actors)
     }
 
-    /// The digest of the live dots, the history, and whether there is a value.
-    fn summary(&self, actors: &mut ActorTable) -> Result<(u64, History, bool), NotPortable> {
-        let (mut digest, mut history, mut has_value) = (0, History::default(), false);
+    fn history(&self, actors: &mut ActorTable) -> Result<History, NotPortable> {
+        let mut history = History::default();
         for piece in &self.records {
-            let piece = Portable::parse(piece)?;
-            digest ^= digest_of(piece.record, &piece.actors).ok_or(NotPortable::Damaged)?;
-            history.join(piece.in_table(actors)?.history());
-            has_value |= piece.decoded.has_value();
+            history.join(Portable::parse(piece)?.in_table(actors)?.history());
         }
-        Ok((digest, history, has_value))
+        Ok(history)
     }
 
-    /// Compares this key from the base backup with its current state, `now`. Returns the entry for the incremental
-    /// backup, or `None` if it needs none. The entry includes the base's history, so it supersedes the base even if the
-    /// cluster has dropped the tombstones in between.
-    pub(crate) fn change_to(self, now: Option<Self>) -> Result<Option<Self>, NotPortable> {
-        if now.as_ref().is_some_and(|now| now.records == self.records) {
-            return Ok(None);
-        }
+    /// Adds the history that the key has in an earlier backup. It then supersedes that backup, even if the cluster has
+    /// dropped the tombstones in between.
+    pub(crate) fn supersede(&mut self, earlier: &Self) -> Result<(), NotPortable> {
         let mut actors = ActorTable::default();
-        let (old_digest, old_history, had_value) = self.summary(&mut actors)?;
-        let mut now = now.unwrap_or(Self {
-            position: self.position,
-            records: Vec::new(),
-            is_deleted: true,
-            is_changed: true,
-        });
-        let (digest, history, has_value) = now.summary(&mut actors)?;
-        if digest == old_digest || !(had_value || has_value) {
-            return Ok(None);
+        let past = earlier.history(&mut actors)?;
+        if self.records.is_empty() || !self.history(&mut actors)?.includes(&past) {
+            let past = Record::from_parts(past, Vec::new());
+            self.records.push(encode(&past, &actors)?.into());
         }
-        if now.records.is_empty() || !history.includes(&old_history) {
-            let past = Record::from_parts(old_history, Vec::new());
-            now.records.push(encode(&past, &actors)?.into());
-        }
-        now.is_deleted = !has_value;
-        Ok(Some(now))
+        Ok(())
     }
+
+    /// The key as it is after a later backup has found it deleted.
+    pub(crate) fn into_deleted(self) -> Result<Self, NotPortable> {
+        let mut deleted = Self {
+            position: self.position.clone(),
+            records: Vec::new(),
+            is_changed: true,
+        };
+        deleted.supersede(&self).map(|()| deleted)
+    }
+}
+
+/// The digest of a piece's live dots, and whether it has a value. The XOR of a key's digests does not depend on how the
+/// key was cut into pieces.
+pub(crate) fn piece_digest(record: &[u8]) -> Result<(u64, bool), NotPortable> {
+    let piece = Portable::parse(record)?;
+    let digest = digest_of(piece.record, &piece.actors).ok_or(NotPortable::Damaged)?;
+    Ok((digest, piece.decoded.has_value()))
 }
 
 fn encode(record: &Record, actors: &ActorTable) -> Result<Vec<u8>, NotPortable> {

@@ -5,6 +5,7 @@
 //! - `credentials`: the reload of certificates and secrets.
 //! - `fault_injection`: `RING CUT`.
 //! - `heartbeats`: the last contact with each peer.
+//! - `last_backup`: the time of the cluster's last backup.
 //! - `rebalance`: the progress of a layout change.
 //! - `seat`: events for the seat machine.
 //! - `settings`: cluster-wide settings.
@@ -14,6 +15,7 @@ pub mod admin_queue;
 mod credentials;
 pub mod fault_injection;
 pub mod heartbeats;
+pub(crate) mod last_backup;
 mod policy_rules;
 pub mod rebalance;
 pub(super) mod seat;

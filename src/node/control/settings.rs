@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::activation::{Activation, strong_facts};
+use super::last_backup::LastBackup;
 use crate::config::Config;
 use crate::config::settings::{SETTINGS, Setting};
 use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
@@ -58,6 +59,7 @@ pub struct Facts {
     /// The facts of prefixes that have a policy, or had one.
     policies: Mutex<BTreeSet<Bytes>>,
     pub(crate) activation: Activation,
+    pub(crate) last_backup: LastBackup,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +81,7 @@ impl Default for Facts {
             staged: AtomicU64::new(0),
             policies: Mutex::default(),
             activation: Activation::default(),
+            last_backup: LastBackup::default(),
         }
     }
 }
@@ -265,6 +268,7 @@ impl Node {
     pub fn learn(&self, facts: &membership::Facts, summary: u64) {
         let staged = membership::staged(facts).len() as u64;
         self.facts.staged.store(staged, Ordering::Relaxed);
+        self.facts.last_backup.learn(facts);
         *self.keyspace.floors.announced_ws.lock() = membership::staged::least_ws(facts);
         let one_at_a_time = self.changing.lock();
         let before = self.config.load_full();

@@ -367,13 +367,17 @@ fn strong_and_local_policies_are_restored() {
 }
 
 #[test]
-fn a_backup_of_format_2_is_restored() {
+fn backups_of_formats_2_and_3_are_restored() {
+    for format in [2, 3] {
+        restore_fixture(format);
+    }
+}
+
+fn restore_fixture(format: u8) {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::memory(directory.path()).start();
-    let fixture = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/fixtures/backup-v2/increment"
-    );
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+    let fixture = &format!("{fixtures}/backup-v{format}/increment");
     // The clock of this machine may be behind that of the fixture.
     says(server.port, &["restore", fixture, "--replace"], 0);
     let read = "MGET kept changed gone; LRANGE list 0 -1; POLICY GET cart; SELECT 3; HGETALL hash";

@@ -172,6 +172,9 @@ const ON_ONE_NODE: &[Case] = &[
     ("policy-misses", "DEL", "", |it| {
         it.run("policy set '*:lock' strong");
     }),
+    ("backups-stopped", "unscheduled", "", |it| {
+        it.run("ring lastbackup 1 due 2");
+    }),
     ("clients-near-limit", "config", "100", |it| {
         it.run("config set maxclients 1");
     }),

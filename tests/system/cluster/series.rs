@@ -13,6 +13,8 @@ use serde_json::Value;
 use super::backups::{FEW_PARTITIONS, has, repeat, run};
 use super::certificates::Authority;
 use super::nodes::Cluster;
+use super::s3_mock::Mock;
+use super::s3_servers::{SHARED, output, spawn};
 use super::seaweed::Seaweed;
 use crate::common::server::{Launch, binary};
 use crate::common::wire::{Reply, Wire, encode};
@@ -20,36 +22,39 @@ use crate::common::writers::until;
 
 /// Where a series is. A test changes its files behind the tool's back.
 #[derive(Clone, Copy)]
-enum Store<'a> {
+pub(super) enum Store<'a> {
     Directory(&'a Path),
     S3(&'a Seaweed),
+    Mock(&'a Mock),
 }
 
 /// It needs escaping in a URL.
-const SERIES: &str = "shop +1%";
+pub(super) const SERIES: &str = "shop +1%";
 
 impl Store<'_> {
     fn url(self, name: &str) -> String {
         match self {
             Self::Directory(path) => path.join(name).display().to_string(),
-            Self::S3(_) => format!("s3://backups/{name}"),
+            Self::S3(_) | Self::Mock(_) => format!("s3://backups/{name}"),
         }
     }
 
-    fn get(self, name: &str) -> Vec<u8> {
+    pub(super) fn get(self, name: &str) -> Vec<u8> {
         match self {
             Self::Directory(path) => fs::read(path.join(name)).unwrap(),
             Self::S3(server) => server.get(name),
+            Self::Mock(server) => server.bucket().get(name),
         }
     }
 
-    fn put(self, name: &str, bytes: &[u8]) {
+    pub(super) fn put(self, name: &str, bytes: &[u8]) {
         match self {
             Self::Directory(path) => {
                 fs::create_dir_all(path.join(name).parent().unwrap()).unwrap();
                 fs::write(path.join(name), bytes).unwrap();
             }
             Self::S3(server) => server.put(name, bytes),
+            Self::Mock(server) => server.bucket().put(name, Some(bytes.to_vec())),
         }
     }
 
@@ -57,36 +62,39 @@ impl Store<'_> {
         match self {
             Self::Directory(path) => fs::remove_file(path.join(name)).unwrap(),
             Self::S3(server) => server.delete(name),
+            Self::Mock(server) => server.bucket().put(name, None),
         }
     }
 }
 
-fn file(name: &str) -> String {
+pub(super) fn file(name: &str) -> String {
     format!("{SERIES}/{name}/backup.dyn")
 }
 
 /// A row of `dynamo admin backups`.
 #[derive(Debug, PartialEq, serde::Deserialize)]
-struct Point {
-    time: String,
+pub(super) struct Point {
+    pub(super) time: String,
     kind: String,
     state: String,
-    name: String,
+    pub(super) name: String,
+    pub(super) keys: Option<u64>,
 }
 
 /// Runs `dynamo admin` on a store and a node.
 #[derive(Clone)]
-struct Tool<'a> {
+pub(super) struct Tool<'a> {
     store: Store<'a>,
     port: u16,
     variables: Vec<(&'static str, String)>,
 }
 
 impl<'a> Tool<'a> {
-    fn new(store: Store<'a>, port: u16) -> Self {
+    pub(super) fn new(store: Store<'a>, port: u16) -> Self {
         let variables = match store {
             Store::Directory(_) => Vec::new(),
             Store::S3(server) => server.variables(),
+            Store::Mock(server) => server.variables(),
         };
         Self {
             store,
@@ -95,13 +103,13 @@ impl<'a> Tool<'a> {
         }
     }
 
-    fn with(&self, variable: &'static str, value: &str) -> Self {
+    pub(super) fn with(&self, variable: &'static str, value: &str) -> Self {
         let mut tool = self.clone();
         tool.variables.push((variable, value.to_owned()));
         tool
     }
 
-    fn command(&self, verb: &str, name: &str, flags: &[&str]) -> Command {
+    pub(super) fn command(&self, verb: &str, name: &str, flags: &[&str]) -> Command {
         let mut command = Command::new(binary());
         command.env_clear().envs(self.variables.clone());
         command.args(["admin", "--json", "-p", &self.port.to_string(), verb]);
@@ -110,27 +118,27 @@ impl<'a> Tool<'a> {
     }
 
     /// Checks the exit code. Returns the JSON on the first line, and then standard error.
-    fn says(&self, verb: &str, name: &str, flags: &[&str], code: i32) -> String {
+    pub(super) fn says(&self, verb: &str, name: &str, flags: &[&str], code: i32) -> String {
         let output = self.command(verb, name, flags).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{verb} {flags:?}: {text}");
         text
     }
 
-    fn back_up(&self, code: i32) -> String {
+    pub(super) fn back_up(&self, code: i32) -> String {
         self.says("backup", SERIES, &["--keep", "2", "--incremental"], code)
     }
 
-    fn restore(&self, time: &str, code: i32) -> String {
+    pub(super) fn restore(&self, time: &str, code: i32) -> String {
         self.says("restore", SERIES, &["--at", time, "--replace"], code)
     }
 
-    fn points(&self, code: i32) -> Vec<Point> {
+    pub(super) fn points(&self, code: i32) -> Vec<Point> {
         let text = self.says("backups", SERIES, &[], code);
         serde_json::from_str(text.lines().next().unwrap()).unwrap()
     }
 
-    fn kinds(&self, code: i32) -> String {
+    pub(super) fn kinds(&self, code: i32) -> String {
         let kind = |it: Point| format!("{} {}", it.state, it.kind);
         let kinds: Vec<String> = self.points(code).into_iter().map(kind).collect();
         kinds.join(", ")
@@ -138,7 +146,7 @@ impl<'a> Tool<'a> {
 }
 
 /// A new day in UTC would start a new chain.
-fn avoid_midnight() {
+pub(super) fn avoid_midnight() {
     let left_s = 86_400 - Clock::System.wall().0 / 1_000 % 86_400;
     if left_s < 180 {
         sleep(Duration::from_secs(left_s));
@@ -152,7 +160,6 @@ fn a_broken_chain_is_refused_and_replaced(tool: &Tool<'_>, target: &Tool<'_>) {
     let (base, last) = (file(&points[1].name), &points[2].time);
     let whole = store.get(&base);
     let mut damaged = whole.clone();
-    // This is in the last frame, so the next backup notices it late.
     *damaged.last_mut().unwrap() ^= 1;
     store.put(&base, &damaged);
     has(&target.restore(last, 1), "it is damaged in the frame");
@@ -232,6 +239,34 @@ fn a_series_in_a_directory_is_listed_pruned_and_restored() {
     assert_eq!(fs::read_dir(store.url(SERIES)).unwrap().count(), 4);
 }
 
+/// The file keeps its size and its time, as when a disk decays.
+#[test]
+#[ignore = "second tier: slow or timed"]
+fn silent_damage_in_a_directory_ends_its_chain() {
+    avoid_midnight();
+    let directory = tempfile::tempdir().unwrap();
+    let launch = Launch::memory(&directory.path().join("data"));
+    let (node, store) = (
+        launch.set("cluster.partitions=1").start(),
+        Store::Directory(directory.path()),
+    );
+    let tool = Tool::new(store, node.port);
+    repeat(&mut node.connect(), 500, "SET k# value");
+    tool.back_up(0);
+    let name = file(&tool.points(0)[0].name);
+    let (path, mut bytes) = (directory.path().join(&name), store.get(&name));
+    let time = fs::metadata(&path).unwrap().modified().unwrap();
+    bytes[10_000] ^= 1;
+    store.put(&name, &bytes);
+    fs::File::open(&path).unwrap().set_modified(time).unwrap();
+    has(
+        &tool.says("backup", "manual", &["--since", path.to_str().unwrap()], 1),
+        "it is damaged",
+    );
+    let runs = (1..=16).find(|_| tool.back_up(0).contains("taking a full backup"));
+    assert_eq!(runs, Some(16));
+}
+
 #[test]
 #[ignore = "second tier: outside programs"]
 fn s3_restores_a_lost_cluster_as_it_was_before_a_flush() {
@@ -252,7 +287,9 @@ fn s3_restores_a_lost_cluster_as_it_was_before_a_flush() {
     let (tool, wire) = (Tool::new(store, cluster.address(0).1), &mut cluster.wire(1));
     run(wire, "QUORUM TIMEOUT 20000; POLICY SET cart SIBLINGS");
     repeat(wire, 500, "SET k# old");
-    tool.back_up(0);
+    let jobs = [0, 1, 2].map(|n| spawn(&Tool::new(store, cluster.address(n).1), SHARED));
+    drop(jobs.map(|it| output(it, 0)));
+    assert_eq!(tool.kinds(0), "complete full");
     repeat(wire, 20, "SET k# new");
     has(&tool.back_up(0), "Saved 20 records");
     run(wire, "DEL k500; RPUSH jobs a b");
@@ -282,9 +319,9 @@ fn s3_restores_a_lost_cluster_as_it_was_before_a_flush() {
 }
 
 /// Two parts of an upload, and three requests of a download.
-const LARGE_MIB: usize = 17;
+pub(super) const LARGE_MIB: usize = 17;
 
-fn large_value(key: u8) -> Vec<u8> {
+pub(super) fn large_value(key: u8) -> Vec<u8> {
     let mut random = dynamo::env::rng::Sampler::seeded(key.into());
     let words = (0..1 << 17).map(|_| random.bits().to_le_bytes());
     words.collect::<Vec<_>>().concat()

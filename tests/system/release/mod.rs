@@ -4,6 +4,7 @@
 //! `BLESS=1 cargo test --test system is_recorded`. Never change the files of an earlier release.
 //! `RELEASE_BINARY` names a ready binary of the latest release. `.ci/build-release` builds any other from git history.
 
+mod backups;
 mod cluster;
 mod data;
 mod field_expiry;

@@ -54,7 +54,9 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 spec:
-  schedule: "@yearly"
+  # 31 February never comes, so resuming all CronJobs starts no restore.
+  schedule: "0 0 31 2 *"
+  startingDeadlineSeconds: 1
   suspend: true
   jobTemplate:
     spec:

@@ -1,4 +1,4 @@
-//! Reads an incremental backup and its bases as one backup. All have the same key order, so reading needs no index.
+//! Reads an incremental backup and its bases as one backup. All have the same key order, so they are read side by side.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 
 use super::file::Reader;
+use super::index::Place;
 use super::{Archive, Check, ENDS, Source, TRUNCATED, shown};
 use crate::cli::admin::location::{Location, ReadAhead};
-use crate::node::backup::{Collector, Frame, Piece, Position, SavedKey};
+use crate::node::backup::{Collector, Frame, Piece, SavedKey};
 use crate::types::{ColdSort as _, WallMs};
 
 /// The context of an error that occurs while the keys of a chain are read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot use the backup in {0}")]
-pub(in crate::cli::admin) struct UnreadableBase(String);
+pub(in crate::cli::admin) struct UnreadableBase(pub(super) String);
 
 /// A backup and its bases, newest first. Each backup is an increment on the next one.
 pub(in crate::cli::admin) struct Chain {
@@ -56,7 +57,7 @@ impl Chain {
         Self::open_with(location, given, Check::All)
     }
 
-    /// Opens the base of a new increment. `keys` verifies it, so that it is read only once.
+    /// Opens the base of a new increment. It checks that the chain is complete, and reads no keys.
     pub(in crate::cli::admin) fn open_as_base(location: &Location) -> anyhow::Result<Self> {
         let chain = Self::open_with(location, &[], Check::Header)?;
         chain.ensure_sorted()?;
@@ -105,7 +106,7 @@ impl Chain {
     }
 
     pub(in crate::cli::admin) fn is_of(&self, cluster: &str) -> bool {
-        self.newest.found.of.first().is_some_and(|it| it == cluster)
+        self.newest.found.is_of(cluster)
     }
 
     pub(in crate::cli::admin) fn all(&self) -> impl Iterator<Item = &Archive> {
@@ -128,28 +129,16 @@ impl Chain {
         }
     }
 
-    /// The keys in order, each from the newest backup that has it.
-    pub(in crate::cli::admin) fn keys(&self) -> anyhow::Result<Keys<'_>> {
-        self.ensure_sorted()?;
-        let mut layers = Vec::new();
-        for (age, archive) in self.all().enumerate() {
-            let layer = Layer::open(archive, age);
-            layers.push(layer.with_context(|| UnreadableBase(shown(&archive.location)))?);
-        }
-        layers.retain(|it| it.next().is_some());
-        layers.cold_sort_by(|one, other| one.rank().cmp(&other.rank()));
-        Ok(Keys(layers))
-    }
-
     /// Visits every record. A backup that is not a point-in-time snapshot may have several records of one key.
     pub(in crate::cli::admin) fn for_each_key(
         &self,
         mut visit: impl FnMut(SavedKey) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         if !self.bases.is_empty() {
-            let mut keys = self.keys()?;
-            while let Some(key) = keys.next_if(|_| true)? {
-                visit(key)?;
+            self.ensure_sorted()?;
+            let mut keys = Keys::open(self.all())?;
+            while let Some((_, found)) = keys.next_place()? {
+                found.into_iter().try_for_each(&mut visit)?;
             }
             return Ok(());
         }
@@ -207,11 +196,12 @@ impl<'a> Layer<'a> {
         Ok(())
     }
 
-    fn next(&self) -> Option<&Position> {
-        self.pieces.as_slice().first().map(|piece| &piece.position)
+    fn next(&self) -> Option<Place> {
+        let piece = self.pieces.as_slice().first()?;
+        Some(Place::new(&piece.position))
     }
 
-    fn rank(&self) -> (Option<&Position>, usize) {
+    fn rank(&self) -> (Option<Place>, usize) {
         (self.next(), self.age)
     }
 
@@ -230,33 +220,52 @@ impl<'a> Layer<'a> {
 
 /// Merges the sorted keys of several backups. The unfinished ones are kept in the order of their rank. The full backup
 /// is mostly first, so a key costs about the same in a chain of any length.
-pub(in crate::cli::admin) struct Keys<'a>(Vec<Layer<'a>>);
+pub(super) struct Keys<'a>(Vec<Layer<'a>>);
 
-impl Keys<'_> {
-    pub(in crate::cli::admin) fn next_if(
-        &mut self,
-        is_wanted: impl Fn(&Position) -> bool,
-    ) -> anyhow::Result<Option<SavedKey>> {
-        let Some(key) = self.take_first(is_wanted)? else {
-            return Ok(None);
-        };
-        // Older backups may have the key too.
-        while self.take_first(|it| *it == key.position)?.is_some() {}
-        Ok(Some(key))
+impl<'a> Keys<'a> {
+    /// Takes the backups of snapshots, newest first.
+    pub(super) fn open(archives: impl Iterator<Item = &'a Archive>) -> anyhow::Result<Self> {
+        let mut layers = Vec::new();
+        for (age, archive) in archives.enumerate() {
+            layers.push(Layer::open(archive, age).with_context(|| archive.unreadable())?);
+        }
+        layers.retain(|it| it.next().is_some());
+        layers.cold_sort_by_key(Layer::rank);
+        Ok(Self(layers))
     }
 
-    fn take_first(
-        &mut self,
-        is_wanted: impl Fn(&Position) -> bool,
-    ) -> anyhow::Result<Option<SavedKey>> {
+    /// The keys at the next place, each from the newest backup that has it. Several only if their tokens collide.
+    ///
+    /// An increment of format 3 was written without the records of its base. It has all keys of the place, or an empty
+    /// record if none is left. So the names of the deleted keys, and the histories to supersede, are added here.
+    pub(super) fn next_place(&mut self) -> anyhow::Result<Option<(Place, Vec<SavedKey>)>> {
+        let Some((newest, Some(place))) = self.0.first().map(|it| (it, it.next())) else {
+            return Ok(None);
+        };
+        let (newest_age, is_indexed) = (newest.age, newest.archive.found.is_indexed);
+        let mut keys: Vec<SavedKey> = Vec::new();
+        while let Some((age, key)) = self.take_first(place)? {
+            match keys.iter_mut().find(|it| it.position == key.position) {
+                _ if key.records.iter().all(|it| it.is_empty()) => {}
+                Some(newer) if is_indexed => newer.supersede(&key)?,
+                Some(_) => {}
+                None if is_indexed && age != newest_age => keys.push(key.into_deleted()?),
+                None => keys.push(key),
+            }
+        }
+        Ok(Some((place, keys)))
+    }
+
+    /// Takes the first key if it is at this place. Also returns the age of its backup.
+    fn take_first(&mut self, place: Place) -> anyhow::Result<Option<(usize, SavedKey)>> {
         let Some((first, others)) = self.0.split_first_mut() else {
             return Ok(None);
         };
-        if !first.next().is_some_and(is_wanted) {
+        if first.next() != Some(place) {
             return Ok(None);
         }
-        let key = first.take_key();
-        let key = key.with_context(|| UnreadableBase(shown(&first.archive.location)))?;
+        let (age, key) = (first.age, first.take_key());
+        let key = key.with_context(|| first.archive.unreadable())?;
         if first.next().is_none() {
             self.0.remove(0);
         } else {
@@ -264,6 +273,6 @@ impl Keys<'_> {
             let count = passed.count();
             self.0.split_at_mut(count + 1).0.rotate_left(1);
         }
-        Ok(Some(key))
+        Ok(Some((age, key)))
     }
 }

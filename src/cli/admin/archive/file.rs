@@ -1,4 +1,4 @@
-//! The file of a backup, format 2: a magic line, then frames. It can be written to a pipe.
+//! The file of a backup, formats 2 and 3: a magic line, then frames. It can be written to a pipe.
 //!
 //! ```text
 //!   length 4 | CRC-32 of this payload and all before it 4 | payload
@@ -9,13 +9,16 @@ use std::io::{BufReader, BufWriter, Read as _, Write};
 use anyhow::{Context as _, ensure};
 use crc32fast::Hasher;
 
+use super::index::{self, Entry, IndexWriter, Span, Summary};
+use super::{BEGINS, INDEX, KEYS};
 use crate::cli::admin::location::{Cursor, Input, ReadAhead};
 use crate::node::backup::{Frame, Piece};
 
 /// The file's name in a backup directory.
 pub(in crate::cli::admin) const FILE_NAME: &str = "backup.dyn";
 
-const MAGIC: [u8; 16] = *b"dynamo backup 2\n";
+const MAGIC: [u8; 16] = *b"dynamo backup 3\n";
+const MAGIC_2: [u8; 16] = *b"dynamo backup 2\n";
 
 /// A frame ends with the piece that reaches this size.
 const FRAME_BYTES: usize = 256 << 10;
@@ -28,6 +31,9 @@ pub(in crate::cli::admin) struct Writer<'a> {
     /// The pieces of the next frame, and their size.
     pieces: Vec<Piece>,
     piece_bytes: usize,
+    index: IndexWriter,
+    /// The file's last bytes, which locate the index. A backup without a snapshot has none.
+    trailer: Vec<u8>,
     pub(in crate::cli::admin) records: u64,
     pub(in crate::cli::admin) bytes: u64,
 }
@@ -41,6 +47,8 @@ impl<'a> Writer<'a> {
             checksum: Hasher::new(),
             pieces: Vec::new(),
             piece_bytes: 0,
+            index: IndexWriter::default(),
+            trailer: Vec::new(),
             records: 0,
             bytes: MAGIC.len() as u64,
         })
@@ -61,6 +69,47 @@ impl<'a> Writer<'a> {
             self.end_frame()?;
         }
         Ok(())
+    }
+
+    /// Adds the key whose pieces were just written to the index.
+    pub(in crate::cli::admin) fn entry(&mut self, entry: Entry) -> anyhow::Result<()> {
+        self.index.run.push(entry);
+        if self.index.is_run_full() {
+            self.end_run()?;
+        }
+        Ok(())
+    }
+
+    /// Completes the index of a snapshot that has this many keys.
+    pub(in crate::cli::admin) fn summary(
+        &mut self,
+        summary: &Summary,
+        keys: u64,
+    ) -> anyhow::Result<()> {
+        self.end_run()?;
+        let directory = std::mem::take(&mut self.index.directory);
+        for part in [index::encode(&summary.ranges), directory] {
+            Span::new(self.index_part(&part)?, &part).put(&mut self.trailer);
+        }
+        self.about(&[KEYS, keys.to_string().as_bytes()])
+    }
+
+    /// Writes the last frame, with the trailer as a further word.
+    pub(in crate::cli::admin) fn end(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
+        let trailer = std::mem::take(&mut self.trailer);
+        self.about(&[words, &[trailer.as_slice()]].concat())
+    }
+
+    fn end_run(&mut self) -> anyhow::Result<()> {
+        let offset = self.index_part(&index::encode(&self.index.run))?;
+        self.index.end_run(offset);
+        Ok(())
+    }
+
+    /// Returns the offset of these bytes in the file. A frame ends with its last word.
+    fn index_part(&mut self, bytes: &[u8]) -> anyhow::Result<u64> {
+        self.about(&[INDEX, bytes])?;
+        Ok(self.bytes - bytes.len() as u64)
     }
 
     fn end_frame(&mut self) -> anyhow::Result<()> {
@@ -93,6 +142,8 @@ pub(super) struct Reader<'a> {
     offset: u64,
     length: u64,
     checksum: Hasher,
+    /// The format according to the magic line.
+    version: &'static [u8],
 }
 
 impl<'a> Reader<'a> {
@@ -103,7 +154,7 @@ impl<'a> Reader<'a> {
             input.read_exact(&mut magic)?;
         }
         ensure!(
-            magic == MAGIC,
+            magic == MAGIC || magic == MAGIC_2,
             "it contains no backup that this version can read; if it is compressed, unpack it first"
         );
         Ok(Self {
@@ -111,6 +162,7 @@ impl<'a> Reader<'a> {
             offset,
             length,
             checksum: Hasher::new(),
+            version: if magic == MAGIC { b"3" } else { b"2" },
         })
     }
 
@@ -128,6 +180,16 @@ impl<'a> Reader<'a> {
             frame.is_some(),
             "it is damaged in the frame at byte {start}"
         );
+        // No checksum covers the magic line.
+        if let Some(Frame::About { words }) = &frame
+            && let [first, version, ..] = words.as_slice()
+            && **first == *BEGINS
+        {
+            ensure!(
+                **version == *self.version,
+                "it is damaged in its first line"
+            );
+        }
         Ok(frame)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use crate::cli::admin::series::Retention;
 use crate::node::status::doctor::words::{counted, size};
 use crate::resp::Value;
 use crate::types::WallMs;
@@ -31,8 +32,10 @@ pub(in crate::cli::admin) struct Copied {
     pub(super) pause_ms: u64,
     /// The base of an incremental backup.
     pub(super) since: Option<PathBuf>,
-    /// In a series: how many older backups were deleted.
-    pub(super) deleted: Option<u64>,
+    /// In a series: how many older backups were deleted, and by which rule.
+    pub(super) pruned: Option<(u64, Retention)>,
+    /// Another job has taken this backup.
+    pub(super) is_skipped: bool,
 }
 
 impl Copied {
@@ -48,6 +51,9 @@ impl Copied {
 
     /// Says what the backup holds.
     pub(in crate::cli::admin) fn summary(&self) -> String {
+        if let Some(time) = self.instant.filter(|_| self.is_skipped) {
+            return format!("Another job has saved the backup of {time}. Nothing was written.");
+        }
         let saved = format!(
             "Saved {} ({})",
             counted(self.records, "record"),
@@ -70,11 +76,11 @@ impl Copied {
                 self.why_no_instant
             ),
         };
-        match self.deleted {
+        match self.pruned {
             None => contents,
-            Some(0) => format!("{contents} It has passed its check."),
-            Some(count) => format!(
-                "{contents} It has passed its check. Deleted {}.",
+            Some((0, _)) => format!("{contents} It has passed its check."),
+            Some((count, retention)) => format!(
+                "{contents} It has passed its check. Deleted {}, to keep {retention}.",
                 counted(count, "older backup")
             ),
         }
@@ -100,6 +106,7 @@ impl Copied {
                 Value::Array(self.problems.iter().map(|it| text(it)).collect()),
             ),
             ("records", number(self.records)),
+            ("skipped", number(self.is_skipped.into())),
             (
                 "unread_hints",
                 Value::Array(self.unread_hints.iter().map(|it| text(it)).collect()),

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
 use crate::cli::admin::s3::Object;
@@ -17,8 +18,10 @@ pub(in crate::cli::admin) enum Input {
 pub(in crate::cli::admin) enum ReadAhead {
     /// Enough that the transfer takes longer than the request's latency.
     Far,
-    /// For a header, or for one of many objects that are read side by side.
+    /// For one of many objects that are read side by side.
     Near,
+    /// For the first few frames of a backup.
+    Header,
 }
 
 impl Input {
@@ -34,8 +37,19 @@ impl Input {
         }
     }
 
+    /// Reads these bytes, with one request.
+    pub(in crate::cli::admin) fn read_range(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        let mut cursor = Cursor {
+            input: self,
+            offset: range.start,
+        };
+        cursor.read_exact(&mut bytes).map(|()| bytes)
+    }
+
     pub(in crate::cli::admin) fn reader(&self, ahead: ReadAhead) -> BufReader<Cursor<'_>> {
         let capacity: u64 = match (self, ahead) {
+            (_, ReadAhead::Header) => 512,
             (Self::File(..), _) => 64 << 10,
             (Self::Object(_), ReadAhead::Near) => 512 << 10,
             (Self::Object(_), ReadAhead::Far) => 8 << 20,

@@ -1,16 +1,24 @@
 //! A new file or object. It gets its name only once it is complete, so an interrupted write never counts.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
+
 use super::Location;
+use crate::cli::admin::cleanup::Cleanup;
 use crate::cli::admin::s3::Upload;
 use crate::env::directory::create_durably;
 
 /// The extension of a local file while it is written.
 pub(in crate::cli::admin) const PARTIAL: &str = "partial";
+
+/// Another file or object has taken the name of an output.
+#[derive(Debug, thiserror::Error)]
+#[error("another backup has taken that name, and was left alone")]
+pub(in crate::cli::admin) struct AlreadyExists;
 
 /// Dropping it discards what was written.
 pub(in crate::cli::admin) enum Output {
@@ -22,7 +30,7 @@ pub(in crate::cli::admin) struct Partial {
     file: File,
     /// The name of the complete file.
     path: PathBuf,
-    is_in_new_directory: bool,
+    discard: Cleanup,
 }
 
 fn directory_of(path: &Path) -> &Path {
@@ -31,20 +39,42 @@ fn directory_of(path: &Path) -> &Path {
 }
 
 impl Output {
-    pub(in crate::cli::admin) fn create(location: &Location) -> anyhow::Result<Self> {
+    /// An object can have at least `expected_bytes`.
+    pub(in crate::cli::admin) fn create(
+        location: &Location,
+        expected_bytes: u64,
+    ) -> anyhow::Result<Self> {
         let path = match location {
             Location::Local(path) => path,
-            Location::S3(bucket, key) => return Upload::new(bucket, key).map(Self::Object),
+            Location::S3(bucket, key) => {
+                return Upload::new(bucket, key, expected_bytes).map(Self::Object);
+            }
         };
         let is_in_new_directory = !directory_of(path).exists();
         create_durably(directory_of(path))?;
         let mut options = File::options();
         let options = options.write(true).create_new(true).mode(0o600);
+        let partial = path.with_added_extension(PARTIAL);
+        let file = options.open(&partial)?;
+        let discard = Cleanup::new(move || {
+            // The error that has interrupted the write is the one to report.
+            if fs::remove_file(&partial).is_ok() && is_in_new_directory {
+                let _ = fs::remove_dir(directory_of(&partial));
+            }
+        });
         Ok(Self::File(Partial {
-            file: options.open(path.with_added_extension(PARTIAL))?,
+            file,
             path: path.clone(),
-            is_in_new_directory,
+            discard,
         }))
+    }
+
+    /// The size that an object has exceeded, if a larger `expected_bytes` would help.
+    pub(in crate::cli::admin) fn outgrown_bytes(&self) -> Option<u64> {
+        match self {
+            Self::File(_) => None,
+            Self::Object(upload) => upload.outgrown_bytes(),
+        }
     }
 
     pub(in crate::cli::admin) fn writer(&mut self) -> &mut dyn Write {
@@ -57,27 +87,19 @@ impl Output {
     /// Gives it its name, durably.
     pub(in crate::cli::admin) fn finish(self) -> anyhow::Result<()> {
         match self {
-            Self::File(partial) => Ok(partial.finish()?),
+            Self::File(partial) => partial.finish(),
             Self::Object(upload) => upload.finish(),
         }
     }
 }
 
 impl Partial {
-    fn finish(&self) -> io::Result<()> {
+    fn finish(self) -> anyhow::Result<()> {
         self.file.sync_all()?;
+        // No other writer can finish meanwhile, because it would need the same partial file.
+        ensure!(!self.path.try_exists()?, AlreadyExists);
         fs::rename(self.path.with_added_extension(PARTIAL), &self.path)?;
-        File::open(directory_of(&self.path))?.sync_all()
-    }
-}
-
-impl Drop for Partial {
-    fn drop(&mut self) {
-        // The error that has interrupted the write is the one to report.
-        if fs::remove_file(self.path.with_added_extension(PARTIAL)).is_ok()
-            && self.is_in_new_directory
-        {
-            let _ = fs::remove_dir(directory_of(&self.path));
-        }
+        self.discard.cancel();
+        Ok(File::open(directory_of(&self.path))?.sync_all()?)
     }
 }

@@ -1,9 +1,13 @@
 //! The result of a restore.
 
 use super::Mode;
-use crate::node::status::doctor::words::counted;
+use super::difference::{Action, Difference, Kind, State};
+use crate::node::status::doctor::words::{all, counted};
 use crate::resp::Value;
 use crate::types::WallMs;
+
+/// A sentence names this many differences. The table has all.
+const NAMED_MAX: usize = 10;
 
 #[derive(Debug, Default)]
 pub(in crate::cli::admin) struct Outcome {
@@ -13,6 +17,7 @@ pub(in crate::cli::admin) struct Outcome {
     pub(super) chosen: Option<WallMs>,
     pub(super) mode: Mode,
     pub(super) is_dry_run: bool,
+    pub(super) is_exact: bool,
     pub(super) taken: u64,
     /// Deleted or expired records that a merge has stored.
     pub(super) tombstones: u64,
@@ -21,12 +26,16 @@ pub(in crate::cli::admin) struct Outcome {
     pub(super) forgotten: u64,
     /// Keys that are deleted or expired in the backup, so that there is nothing to write.
     pub(super) dead: u64,
-    /// Keys that were deleted because an incremental backup says so.
+    /// Keys that were deleted because an incremental backup says so, or because the restore is exact.
     pub(super) deleted: u64,
     /// In a dry run: keys whose current value would be replaced.
     pub(super) overwritten: u64,
     pub(super) unmatched: u64,
-    pub(super) users: u64,
+    /// Keys that stay although the backup lacks them. There may be more.
+    pub(super) later: u64,
+    pub(super) differences: Vec<Difference>,
+    /// `--apply-config` was given a backup without settings.
+    pub(super) lacks_settings: bool,
     /// The size of the requests that were sent.
     pub(super) bytes: u64,
     pub(super) elapsed_ms: u64,
@@ -47,6 +56,40 @@ impl Outcome {
             || !self.too_long.is_empty()
             || !self.unmerged.is_empty()
             || self.has_no_match
+            || (self.differences.iter()).any(|it| matches!(it.state, State::Failed(_)))
+    }
+
+    /// Takes the number of keys in the cluster after the restore.
+    pub(super) fn count_later_keys(&mut self, keys: u64) {
+        let saved = match (self.mode, self.is_dry_run) {
+            (Mode::Replace, true) => self.overwritten + self.deleted,
+            (Mode::Anew, true) => self.known,
+            _ => self.taken + self.known + (self.too_long.len() + self.unmerged.len()) as u64,
+        };
+        self.later = keys.saturating_sub(saved);
+    }
+
+    /// Names the settings, libraries, policies and users that differ.
+    fn differences_in_words(&self) -> Vec<String> {
+        type Selects = fn(&State) -> bool;
+        let groups: [(&str, Selects); 4] = [
+            ("Would change", |it| matches!(it, State::Planned(_))),
+            ("Changed", |it| matches!(it, State::Done(_))),
+            ("Failed to change", |it| matches!(it, State::Failed(_))),
+            ("The cluster differs from the backup in", |it| {
+                matches!(it, State::Kept(_))
+            }),
+        ];
+        let sentence = |(start, selects): (&str, Selects)| {
+            let group = self.differences.iter().filter(|it| selects(&it.state));
+            let mut names: Vec<String> = group.map(Difference::title).collect();
+            if names.len() > NAMED_MAX {
+                let more = format!("{} more", names.len() - NAMED_MAX);
+                names.splice(NAMED_MAX.., [more]);
+            }
+            (!names.is_empty()).then(|| format!("{start} {}.", all(&names)))
+        };
+        groups.into_iter().filter_map(sentence).collect()
     }
 
     /// Says what was restored and what was skipped.
@@ -74,7 +117,11 @@ impl Outcome {
             (
                 deleted,
                 self.deleted,
-                "that the incremental backup shows as deleted or expired",
+                if self.is_exact {
+                    "that the backup lacks"
+                } else {
+                    "that the incremental backup shows as deleted or expired"
+                },
             ),
             (merged, self.tombstones, "of deleted or expired keys"),
             (skipped, self.known, known),
@@ -102,11 +149,25 @@ impl Outcome {
         if self.incomplete > 0 {
             sentences.push("The backup itself is incomplete.".to_owned());
         }
+        if self.later > 0 {
+            sentences.push(format!(
+                "The cluster keeps at least {} that the backup lacks; --exact deletes such keys.",
+                counted(self.later, "key")
+            ));
+        }
+        sentences.extend(self.differences_in_words());
+        if self.lacks_settings {
+            sentences.push("The backup has no settings.".to_owned());
+        }
         sentences.join(" ")
     }
 
     /// The figures, to be printed as text or JSON.
     pub(in crate::cli::admin) fn answer(&self) -> Value {
+        let is_new_user =
+            |it: &&Difference| it.kind == Kind::User && it.state == State::Done(Action::Create);
+        let users = self.differences.iter().filter(is_new_user).count();
+        let differences = self.differences.iter().map(Difference::row);
         let fields = [
             ("taken", self.taken + self.tombstones),
             ("known", self.known + self.dead),
@@ -114,7 +175,7 @@ impl Outcome {
             ("deleted", self.deleted),
             ("unmatched", self.unmatched),
             ("incomplete", self.incomplete),
-            ("users", self.users),
+            ("users", users as u64),
             ("bytes", self.bytes),
             ("elapsed_ms", self.elapsed_ms),
         ];
@@ -126,6 +187,8 @@ impl Outcome {
             ("too_long", names(&self.too_long)),
             ("unmerged", names(&self.unmerged)),
             ("backup", Value::Bulk(self.backup.clone().into_bytes())),
+            ("later", Value::Integer(self.later as i64)),
+            ("differences", Value::Array(differences.collect())),
         ]);
         let fields = fields.map(|(name, value)| (Value::Simple(name.to_owned()), value));
         Value::Map(fields.collect())

@@ -1,5 +1,6 @@
 //! Turns the keys of a backup into requests, and counts their results. Every request can safely be sent again.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::Duration;
@@ -7,8 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 
 use super::outcome::Outcome;
-use super::{Mode, RestoreArgs};
+use super::{Mode, RestoreArgs, database_count};
 use crate::cli::admin::archive::SMALL_BYTES;
+use crate::cli::admin::progress::Progress;
 use crate::cli::client::{Client, request};
 use crate::env::Clock;
 use crate::node::backup::{FOLDED, FOLDED_IN_BACKUP, NO_SNAPSHOT, SavedValue};
@@ -68,8 +70,8 @@ impl<'c> Sender<'c> {
         let probe = client.call(&["RING", "BACKUP", "PAGE"])?;
         let is_current =
             probe.plain().contains(NO_SNAPSHOT) || probe.code() == Some(ErrorCode::NoPerm);
-        if !is_current && (args.replace || args.dry_run) {
-            bail!("--replace and --dry-run need release 0.3.0 or later on every member");
+        if !is_current && (args.mode() == Mode::Replace || args.dry_run) {
+            bail!("--replace, --exact and --dry-run need release 0.3.0 or later on every member");
         }
         let can_slice = is_current || args.mode() == Mode::Merge;
         Ok(Self {
@@ -88,6 +90,7 @@ impl<'c> Sender<'c> {
             outcome: Outcome {
                 mode: args.mode(),
                 is_dry_run: args.dry_run,
+                is_exact: args.exact,
                 ..Outcome::default()
             },
         })
@@ -98,8 +101,55 @@ impl<'c> Sender<'c> {
         Ok(self.outcome)
     }
 
+    fn select(&mut self, database: u8) -> anyhow::Result<()> {
+        if self.database.replace(database) != Some(database) {
+            self.call(&[b"SELECT", database.to_string().as_bytes()])?;
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8], count: Count) -> anyhow::Result<()> {
+        let command: &[u8] = if self.outcome.is_dry_run {
+            b"EXISTS"
+        } else {
+            b"DEL"
+        };
+        self.queue(key, &[command, key], count)
+    }
+
+    /// Scans all databases, and deletes the keys that `is_unwanted` selects.
+    pub(super) fn delete_keys(
+        &mut self,
+        is_unwanted: impl Fn(u8, &[u8]) -> bool,
+    ) -> anyhow::Result<()> {
+        const INVALID: &str = "the node has sent an invalid reply to SCAN";
+        let (mut progress, mut scanned) = (Progress::start(), 0);
+        for database in 0..database_count(self.client)? {
+            self.select(database)?;
+            let mut cursor = b"0".to_vec();
+            loop {
+                let page = self.call(&[b"SCAN", &cursor, b"COUNT", b"1000"])?;
+                let Some([Value::Bulk(next), Value::Array(keys)]) = page.as_array() else {
+                    bail!(INVALID);
+                };
+                // A page can list a key twice.
+                let keys: BTreeSet<&[u8]> = keys.iter().filter_map(Value::as_bulk).collect();
+                scanned += keys.len();
+                progress.show(|| format!("looking for later keys: {scanned} scanned"));
+                for key in keys.into_iter().filter(|it| is_unwanted(database, it)) {
+                    self.delete(key, count_later)?;
+                }
+                if next == b"0" {
+                    break;
+                }
+                cursor.clone_from(next);
+            }
+        }
+        self.flush().map(drop)
+    }
+
     /// Restores a key from its records. In merge mode, the caller passes one record at a time. `is_changed` says that
-    /// an increment lists the key.
+    /// an increment lists the key, or that the restore is exact. A replacement then deletes a key without a value.
     pub(super) fn put(
         &mut self,
         database: u8,
@@ -107,16 +157,13 @@ impl<'c> Sender<'c> {
         records: Vec<Vec<u8>>,
         is_changed: bool,
     ) -> anyhow::Result<()> {
-        if self.database.replace(database) != Some(database) {
-            self.call(&[b"SELECT", database.to_string().as_bytes()])?;
-        }
+        self.select(database)?;
         let (mode, is_dry_run) = (self.outcome.mode, self.outcome.is_dry_run);
         let (value, now) = (SavedValue::of(&records)?, Clock::System.wall());
         let is_live = value.is_live(now);
         if mode == Mode::Replace && !is_live && (is_changed || self.has_expired_since_base(&value))
         {
-            let command: &[u8] = if is_dry_run { b"EXISTS" } else { b"DEL" };
-            return self.queue(key, &[command, key], count_deleted);
+            return self.delete(key, count_deleted);
         }
         if mode != Mode::Merge && !is_live {
             self.outcome.dead += 1;
@@ -331,6 +378,10 @@ fn count_deleted(outcome: &mut Outcome, _: &[u8], reply: &Value) {
         Value::Integer(0) => outcome.dead += 1,
         _ => outcome.deleted += 1,
     }
+}
+
+fn count_later(outcome: &mut Outcome, _: &[u8], reply: &Value) {
+    outcome.deleted += u64::from(*reply != Value::Integer(0));
 }
 
 fn count_existing(outcome: &mut Outcome, _: &[u8], reply: &Value) {

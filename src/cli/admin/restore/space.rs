@@ -173,7 +173,11 @@ pub(super) fn check(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> a
         } else {
             0
         };
-        let needed = replaced.max(limit.used + share(missing));
+        let needed = if args.exact && args.patterns.is_empty() {
+            replaced
+        } else {
+            replaced.max(limit.used + share(missing))
+        };
         ensure!(
             needed <= limit.bytes.max(limit.used),
             "nothing was restored: {} would hold {} or more, and its {} is {}; raise the limit, select fewer keys \

@@ -51,6 +51,7 @@ fn advice(code: &str) -> Option<&'static str> {
         "ExpiredToken" | "InvalidToken" => "renew AWS_SESSION_TOKEN",
         "AuthorizationQueryParametersError" | "PermanentRedirect" => "check AWS_REGION",
         "RequestTimeTooSkewed" => "check the clock of this machine",
+        "KMS.AccessDeniedException" => "allow kms:GenerateDataKey and kms:Decrypt",
         "PreconditionFailed" => "the object was replaced while it was being read",
         _ => return None,
     })
@@ -88,6 +89,22 @@ impl Failure {
         matches!(self, Self::Refused { code, .. } if code == wanted)
     }
 
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused { .. })
+    }
+
+    /// Whether the condition of the request was false.
+    pub(super) fn is_precondition(&self) -> bool {
+        matches!(self, Self::Refused { status: 412, .. }) || self.has_code("PreconditionFailed")
+    }
+
+    /// Whether the server may have refused a header that it does not implement.
+    pub(super) fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Refused { status: 501, .. })
+            || (["NotImplemented", "InvalidArgument", "InvalidRequest"].iter())
+                .any(|code| self.has_code(code))
+    }
+
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Connection { error, .. } => match error {
@@ -102,6 +119,7 @@ impl Failure {
                     || matches!(
                         code.as_str(),
                         "BadDigest"
+                            | "ConditionalRequestConflict"
                             | "IncompleteBody"
                             | "InternalError"
                             | "OperationAborted"

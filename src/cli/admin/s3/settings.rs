@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use rusty_s3::{Credentials, UrlStyle};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, Proxy};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _, TcpConnector};
+use ureq::{Agent, ProxyProtocol};
 
-use crate::tls::provider;
+use super::proxy::Endpoint;
+use super::tls::TlsConnector;
+use crate::tls::Trust;
 
 /// With their pauses, these outlast an outage of 20 to 45 seconds.
 const ATTEMPTS: u32 = 9;
@@ -24,7 +27,7 @@ pub(super) struct Settings<'a>(pub(super) &'a dyn Fn(&str) -> Option<String>);
 
 impl Settings<'_> {
     /// The first of these variables that is not blank. A Secret that was made from a file often ends with a line break.
-    fn get(&self, names: &[&str]) -> Option<String> {
+    pub(super) fn get(&self, names: &[&str]) -> Option<String> {
         let values = names.iter().filter_map(|name| self.0(name));
         values
             .map(|it| it.trim().to_owned())
@@ -88,16 +91,17 @@ impl Settings<'_> {
 
     pub(super) fn agent(&self, urls: &rusty_s3::Bucket) -> anyhow::Result<Agent> {
         let url = urls.base_url();
-        let uses_tls = url.scheme() == "https";
-        // For a proxy, these names mean another machine.
-        let is_local = matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
-        let roots = if uses_tls { self.roots()? } else { Vec::new() };
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(provider())
-            .root_certs(RootCerts::new_with_certs(&roots));
+        let endpoint = Endpoint {
+            uses_tls: url.scheme() == "https",
+            host: url.host_str().unwrap_or_default().trim_matches(['[', ']']),
+            port: url.port_or_known_default().unwrap_or_default(),
+        };
+        let proxy = endpoint.proxy(self)?;
+        let uses_tls = endpoint.uses_tls
+            || (proxy.as_ref()).is_some_and(|it| it.protocol() == ProxyProtocol::Https);
+        let trust = uses_tls.then(|| self.trust()).transpose()?;
         let config = Agent::config_builder()
-            .tls_config(tls.build())
-            .proxy(Proxy::try_from_env().filter(|_| !is_local))
+            .proxy(proxy)
             .user_agent(concat!("dynamo/", env!("CARGO_PKG_VERSION")))
             .http_status_as_error(false)
             // A signature is valid for one host.
@@ -105,24 +109,34 @@ impl Settings<'_> {
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_per_read(Some(SILENCE_TIMEOUT))
             .timeout_per_write(Some(SILENCE_TIMEOUT));
-        Ok(config.build().new_agent())
+        let connector =
+            ().chain(ConnectProxyConnector::default())
+                .chain(TcpConnector::default())
+                .chain(TlsConnector::new(trust.as_ref())?);
+        Ok(Agent::with_parts(
+            config.build(),
+            connector,
+            DefaultResolver::default(),
+        ))
     }
 
-    fn roots(&self) -> anyhow::Result<Vec<Certificate<'static>>> {
+    fn trust(&self) -> anyhow::Result<Trust> {
         let bundle = self.get(&["AWS_CA_BUNDLE"]);
         let found = match &bundle {
             Some(file) => rustls_native_certs::load_certs_from_paths(Some(Path::new(file)), None),
             None => rustls_native_certs::load_native_certs(),
         };
+        let mut trust = Trust::empty();
+        trust.roots.add_parsable_certificates(found.certs.clone());
         ensure!(
-            !found.certs.is_empty(),
-            "found no CA certificate in {}; check AWS_CA_BUNDLE",
+            !trust.roots.is_empty(),
+            "found no CA certificate in {}; install ca-certificates, or check AWS_CA_BUNDLE",
             bundle.as_deref().unwrap_or("the system")
         );
-        let roots = found.certs.iter();
-        Ok(roots
-            .map(|it| Certificate::from_der(it).to_owned())
-            .collect())
+        if bundle.is_some() {
+            trust.listed = found.certs;
+        }
+        Ok(trust)
     }
 }
 

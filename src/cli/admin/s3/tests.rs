@@ -6,9 +6,10 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 use super::upload::{MAX_PARTS, part_bytes};
 use super::*;
+use crate::cli::admin::location::AlreadyExists;
 use crate::env::task;
 
-const NAMESPACE: &str = r#"xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
+const XMLNS: &str = r#"xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
 
 fn response(status: u16, headers: &str, body: &str) -> String {
     let length = body.len();
@@ -40,7 +41,7 @@ fn receive(stream: &mut TcpStream) -> String {
 }
 
 /// Answers each connection with the next response. Returns a client that makes three attempts, and its requests.
-fn serve(responses: Vec<String>) -> (Rc<Bucket>, Receiver<String>) {
+fn serve(responses: Vec<String>) -> (Arc<Bucket>, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let (sender, requests) = sync_channel(responses.len());
@@ -76,9 +77,39 @@ fn assert_sent(requests: &Receiver<String>, wanted: &[&str]) {
 
 #[test]
 fn the_parts_are_within_the_limits_of_s3() {
-    let sizes = || (0..MAX_PARTS).map(|sent| part_bytes(sent) as u64);
-    assert!(sizes().all(|bytes| (5 << 20..=5 << 30).contains(&bytes)));
-    assert!(sizes().sum::<u64>() >= 1 << 40);
+    for expected in [0, 100 << 30, (200 << 30) + 1, 4 << 40] {
+        let bytes = part_bytes(expected) as u64;
+        assert!((5 << 20..=5 << 30).contains(&bytes));
+        assert!(bytes * MAX_PARTS as u64 >= expected);
+    }
+}
+
+/// R2 refuses parts of different sizes, so a backup must start again with larger ones.
+#[test]
+fn an_upload_that_runs_out_of_parts_says_so() {
+    let (bucket, _) = serve(Vec::new());
+    let mut upload = Upload::new(&bucket, "k", 0).unwrap();
+    assert_eq!(upload.outgrown_bytes(), None);
+    upload.etags.resize(MAX_PARTS, String::new());
+    assert!(upload.write_all(&vec![0; part_bytes(0) + 1]).is_err());
+    assert!(part_bytes(8 * upload.outgrown_bytes().unwrap()) > part_bytes(0));
+}
+
+#[test]
+fn a_refused_condition_means_another_object_unless_a_response_was_lost() {
+    for (stored, is_own) in [("ab", true), ("ax", false)] {
+        let (bucket, _requests) = serve(vec![
+            missing(),
+            String::new(),
+            error(412, "PreconditionFailed"),
+            response(206, "content-range: bytes 0-0/2\r\n", "a"),
+            response(206, "content-range: bytes 0-1/2\r\n", stored),
+        ]);
+        let mut upload = Upload::new(&bucket, "k", 0).unwrap();
+        upload.write_all(b"ab").unwrap();
+        let finished = upload.finish().map_err(|it| it.is::<AlreadyExists>());
+        assert_eq!(finished, if is_own { Ok(()) } else { Err(true) });
+    }
 }
 
 #[test]
@@ -86,7 +117,7 @@ fn a_listing_continues_after_an_empty_page_and_a_failure() {
     let page = |contents: &str, token: &str| {
         let more = !token.is_empty();
         let body = format!(
-            "<ListBucketResult {NAMESPACE}><EncodingType>url</EncodingType><IsTruncated>{more}</IsTruncated>\
+            "<ListBucketResult {XMLNS}><EncodingType>url</EncodingType><IsTruncated>{more}</IsTruncated>\
              <NextContinuationToken>{token}</NextContinuationToken>{contents}</ListBucketResult>"
         );
         response(200, "", &body)
@@ -170,11 +201,11 @@ fn a_read_gets_its_range_of_the_version_that_was_opened() {
 /// Uploads one byte more than a part. `rest` are the responses after that to the first part.
 fn upload(rest: &[String], wanted: &[&str]) -> anyhow::Result<()> {
     let created = format!(
-        "<InitiateMultipartUploadResult {NAMESPACE}><UploadId>u</UploadId></InitiateMultipartUploadResult>"
+        "<InitiateMultipartUploadResult {XMLNS}><UploadId>u</UploadId></InitiateMultipartUploadResult>"
     );
     let start = [response(200, "", &created), stored()];
     let (bucket, requests) = serve([&start, rest].concat());
-    let mut upload = Upload::new(&bucket, "k").unwrap();
+    let mut upload = Upload::new(&bucket, "k", 0).unwrap();
     upload.write_all(&vec![0; part_bytes(0) + 1]).unwrap();
     let finished = upload.finish();
     let start = ["post uploads=", "put partnumber=1 content-length: 16777216"];
@@ -186,15 +217,20 @@ fn stored() -> String {
     response(200, "etag: \"e\"\r\n", "")
 }
 
+fn missing() -> String {
+    error(404, "NoSuchKey")
+}
+
 /// The digest is that of one zero byte.
 const LAST_PART: &str = "put partnumber=2 content-md5: k7ifrf4noinn9jsqt9wfcq==";
-const COMPLETE: &str = "post uploadid=u";
+const COMPLETE: &str = "post uploadid=u if-none-match";
 
 #[test]
 fn an_error_after_the_status_200_aborts_the_upload() {
     let rest = [
         error(400, "BadDigest"),
         stored(),
+        missing(),
         error(200, "InternalError"),
         error(200, "InvalidPart"),
         response(204, "", ""),
@@ -202,6 +238,7 @@ fn an_error_after_the_status_200_aborts_the_upload() {
     let wanted = [
         LAST_PART,
         LAST_PART,
+        "get",
         COMPLETE,
         COMPLETE,
         "delete uploadid=u",
@@ -212,12 +249,14 @@ fn an_error_after_the_status_200_aborts_the_upload() {
 
 #[test]
 fn an_upload_is_complete_although_the_response_was_lost() {
-    let length = format!("content-range: bytes 0-0/{}\r\n", part_bytes(0) + 1);
+    let range = |last| format!("content-range: bytes 0-{last}/{}\r\n", part_bytes(0) + 1);
     let rest = [
         stored(),
+        missing(),
         String::new(),
         error(404, "NoSuchUpload"),
-        response(206, &length, "0"),
+        response(206, &range(0), "0"),
+        response(206, &range(255), &"\0".repeat(256)),
     ];
-    upload(&rest, &[LAST_PART, COMPLETE, COMPLETE, "get"]).unwrap();
+    upload(&rest, &[LAST_PART, "get", COMPLETE, COMPLETE, "get", "get"]).unwrap();
 }

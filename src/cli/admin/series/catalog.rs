@@ -8,17 +8,28 @@ use std::fmt;
 
 use jiff::Timestamp;
 
+use super::receipt::Receipt;
+use crate::node::status::doctor::words::counted;
 use crate::types::{ColdSort as _, WallMs};
 
 const SECOND_MS: u64 = 1_000;
 const DAY_MS: u64 = 86_400 * SECOND_MS;
 
-/// An increment and a restore read the whole chain side by side, with a buffer and a file for each backup.
+/// A restore reads the whole chain side by side, with a buffer and a file for each backup.
 const MAX_INCREMENTS: usize = 100;
 
 /// A chain also ends once its increments are larger than its full backup, and than this. So reading it costs about two
 /// full backups at most.
 const FREE_INCREMENT_BYTES: u64 = 64 << 20;
+
+/// Jobs that start within this time of each other belong to one run of a schedule. Cron's shortest interval is longer.
+const SAME_RUN_MS: u64 = 45 * SECOND_MS;
+
+/// The interval of a schedule is the longest between this many recent backups, which covers a pause on weekends.
+const RECENT_BACKUPS: usize = 10;
+
+/// A series counts as stopped no sooner than this, so that a restart or an upgrade raises no alarm.
+const MIN_WAIT_MS: u64 = 3_600 * SECOND_MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::cli::admin) struct Name {
@@ -70,15 +81,66 @@ impl fmt::Display for Name {
 pub(in crate::cli::admin) struct Point {
     pub(in crate::cli::admin) name: Name,
     pub(in crate::cli::admin) bytes: u64,
+    /// It changes when the file is written.
+    pub(super) stamp: u32,
+    pub(super) receipt: Option<Receipt>,
+}
+
+impl Point {
+    pub(super) fn new(name: Name, bytes: u64) -> Self {
+        Self {
+            name,
+            bytes,
+            stamp: 0,
+            receipt: None,
+        }
+    }
+
+    /// Whether the file is the one that has passed its check.
+    pub(super) fn is_checked(&self) -> bool {
+        (self.receipt).is_some_and(|it| (it.bytes, it.stamp) == (self.bytes, self.stamp))
+    }
+
+    /// Whether its size shows damage. Another stamp does not, because the series may have been copied.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.bytes == 0 || self.receipt.is_some_and(|it| it.bytes != self.bytes)
+    }
 }
 
 /// How much of a series to keep.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cli::admin) enum Retention {
-    /// The newest full backups.
+    /// The newest full backups. It spares the earlier days with increments that `Days` would keep, so that manual
+    /// backups do not displace those of a schedule.
     Backups(usize),
     /// All backups of the newest days that have a full one. Extra full backups then displace no earlier day.
     Days(usize),
+}
+
+impl Retention {
+    /// Parses the operand of `--keep`.
+    pub(in crate::cli::admin) fn parse(text: &str) -> Result<Self, &'static str> {
+        let days = text.strip_suffix('d');
+        let count = days
+            .unwrap_or(text)
+            .parse::<u32>()
+            .ok()
+            .filter(|it| *it > 0);
+        let count = count.ok_or("write a number of days such as 14d, or a number from 1")? as usize;
+        Ok(days.map_or(Self::Backups(count), |_| Self::Days(count)))
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Days(count) => f.write_str(&counted(count as u64, "day")),
+            Self::Backups(count) => {
+                let backups = counted(count as u64, "full backup");
+                write!(f, "{backups}; --keep {count}d counts days instead")
+            }
+        }
+    }
 }
 
 pub(in crate::cli::admin) struct Catalog {
@@ -102,8 +164,33 @@ impl Catalog {
         &self.points
     }
 
+    pub(super) fn point(&self, name: Name) -> Option<&Point> {
+        self.points.iter().find(|it| it.name == name)
+    }
+
+    /// The complete and checked backup that a job has taken in the run of the schedule that `began` belongs to.
+    pub(in crate::cli::admin) fn taken_since(&self, began: WallMs, now: WallMs) -> Option<Name> {
+        let (first, last) = (
+            began.0.saturating_sub(SAME_RUN_MS),
+            began.max(now).0 + SAME_RUN_MS,
+        );
+        let mut recent = self.complete.range(WallMs(first)..WallMs(last));
+        recent.rfind(|it| it.1.is_checked()).map(|it| it.1.name)
+    }
+
+    /// How long the series can go without a backup after that of `time`, which took `elapsed_ms`, before it counts as
+    /// stopped. One run may fail, and the next may be a slow full backup. A new series is taken to be daily.
+    pub(in crate::cli::admin) fn longest_wait_ms(&self, time: WallMs, elapsed_ms: u64) -> u64 {
+        let earlier = self.complete.range(..time).rev().map(|it| it.0.0);
+        let later = std::iter::once(time.0).chain(earlier.clone());
+        let gaps = later.zip(earlier).map(|(later, earlier)| later - earlier);
+        let gaps = gaps.filter(|it| *it > SAME_RUN_MS).take(RECENT_BACKUPS);
+        let interval_ms = gaps.max().unwrap_or(DAY_MS);
+        MIN_WAIT_MS.max(2 * interval_ms + interval_ms / 10 + 4 * elapsed_ms)
+    }
+
     /// The bases that exist, newest first.
-    fn bases(&self, name: Name) -> impl Iterator<Item = &Point> {
+    pub(super) fn bases(&self, name: Name) -> impl Iterator<Item = &Point> {
         let base_of = |name: Name| self.complete.get(&name.base?);
         std::iter::successors(base_of(name), move |it| base_of(it.name))
     }
@@ -141,13 +228,14 @@ impl Catalog {
         is_open.then_some(last.name)
     }
 
-    /// The time for a new name: the first free second after the snapshot, and after the base.
+    /// The time for a new name: the first second after the snapshot and the base. Runs in quick succession push their
+    /// names into the future, so it also follows those.
     pub(in crate::cli::admin) fn next_time(&self, instant: WallMs, base: Option<WallMs>) -> WallMs {
         let latest = base.map_or(instant, |base| base.max(instant));
         let mut time = WallMs((latest.0 / SECOND_MS + 1) * SECOND_MS);
         for point in &self.points {
-            if point.name.time == time {
-                time.0 += SECOND_MS;
+            if (time.0..time.0 + SAME_RUN_MS).contains(&point.name.time.0) {
+                time.0 = point.name.time.0 + SECOND_MS;
             }
         }
         time
@@ -170,8 +258,15 @@ impl Catalog {
         let (complete, degraded) = (kept_since(false, period_ms), kept_since(true, SECOND_MS));
         // After a clock has gone back, the new backup can seem to be the oldest.
         let current = self.root(added);
+        let earlier_days =
+            (added.time.0 / DAY_MS + 1).saturating_sub(count as u64)..added.time.0 / DAY_MS;
+        let increments = names().filter(|it| it.base.is_some());
+        let scheduled: BTreeSet<Name> = increments.map(|it| self.root(it)).collect();
         let is_expired = |name: &Name| {
             let root = self.root(*name);
+            if earlier_days.contains(&(root.time.0 / DAY_MS)) && scheduled.contains(&root) {
+                return false;
+            }
             let is_degraded = root.is_degraded && root.base.is_none();
             root != current && root.time < if is_degraded { degraded } else { complete }
         };
@@ -203,7 +298,7 @@ mod tests {
     }
 
     fn catalog(names: &[Name], bytes: u64) -> Catalog {
-        Catalog::new(names.iter().map(|&name| Point { name, bytes }).collect())
+        Catalog::new(names.iter().map(|&name| Point::new(name, bytes)).collect())
     }
 
     #[test]
@@ -252,6 +347,7 @@ mod tests {
         assert_eq!(all.next_time(WallMs(1_700), None), WallMs(2_000));
         let after = WallMs(HOUR_MS + SECOND_MS);
         assert_eq!(all.next_time(WallMs(HOUR_MS - 1), None), after);
+        assert_eq!(all.next_time(WallMs(HOUR_MS - 2_500), None), after);
         assert_eq!(all.next_time(WallMs(5), Some(hour)), after);
         assert_eq!(all.last_at(WallMs(HOUR_MS - 1), false), None);
         assert_eq!(all.last_at(hour, false), Some(name("1")));
@@ -265,6 +361,7 @@ mod tests {
             ("1 2<1 !3<2 24 25<24 48", Backups(2), "!3<2 2<1 1"),
             ("1 24 25 26", Backups(2), "24 1"),
             ("1 24 25 26", Days(2), ""),
+            ("1 2<1 24 25<24 48 49 50", Backups(2), "48 2<1 1"),
             ("1 2 240 241 480", Days(2), "2 1"),
             ("1 !24 !25 !48", Days(1), "!25 !24"),
             ("2<1 24 26<25 27<24", Days(1), "2<1"),
@@ -276,6 +373,23 @@ mod tests {
             let expired = catalog(&names_in_order, 1).expired(retention, added);
             assert_eq!(expired, names(wanted), "{all}");
         }
+    }
+
+    #[test]
+    fn a_series_is_overdue_after_two_of_its_intervals() {
+        for (all, wanted_hours) in [
+            ("", 50),
+            ("98 99", 2),
+            ("4 28 52 76", 50),
+            ("28 97 98 99", 144),
+        ] {
+            let wait_ms = catalog(&names(all), 1).longest_wait_ms(WallMs(100 * HOUR_MS), 0);
+            assert_eq!(wait_ms / HOUR_MS, wanted_hours, "{all}");
+        }
+        let all = catalog(&names("1"), 1);
+        let soon = WallMs(HOUR_MS + HOUR_MS / 4);
+        assert_eq!(all.longest_wait_ms(soon, 0), MIN_WAIT_MS);
+        assert!(all.longest_wait_ms(soon, HOUR_MS) > 4 * HOUR_MS);
     }
 
     proptest! {

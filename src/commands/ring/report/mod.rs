@@ -46,6 +46,8 @@ reports! {
         pending: IfAny,
         import: IfAny,
         connections: IfAny,
+        last_backup: IfAny,
+        last_backup_age_ms: Option<u64>,
     }
 
     /// A node in RING STATUS.

@@ -80,6 +80,7 @@ fn verdict(report: &Overview) -> Markup {
                         (status.reachable) " of " (counted(status.members, "member")) " reachable · "
                         (counted(status.partitions, "partition")) " · "
                         (format!("N={} R={} W={}", status.n, status.r, status.w)) " · layout " (status.layout)
+                        @if let Some(age) = &status.last_backup.0 { " · last backup: " (age) }
                     }
                     @if status.change != "none" { p { a href="/repair" { "Change" } " " (prose(&status.change)) } }
                     @if let Some(pending) = &status.pending.0 { p { "Pending: " (prose(pending)) } }

@@ -332,6 +332,13 @@ pub(super) fn intents(facts: &Facts, found: &mut Findings) {
     }
 }
 
+pub(super) fn backups(facts: &Facts, found: &mut Findings) {
+    if let Some(due) = facts.backup_overdue {
+        let what = format!("The series of backups has stopped. A complete one was due by {due}.");
+        found.add(catalog::BACKUPS_STOPPED, "cluster", what);
+    }
+}
+
 /// Strong policies whose guarantee does not hold.
 pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
     found.add_all(catalog::POLICY_MISSES, &facts.node, &facts.policy_mistakes);

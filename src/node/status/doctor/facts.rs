@@ -62,6 +62,8 @@ pub struct Facts {
     pub(crate) not_imported: Option<String>,
     /// Background jobs that keep failing, one description each.
     pub(crate) failing_jobs: Vec<String>,
+    /// When the next backup of a series was due, if that has passed.
+    pub(crate) backup_overdue: Option<WallMs>,
     /// Strong prefixes that are not active yet.
     pub(crate) pending_strong: Vec<Box<[u8]>>,
     /// Prefixes that are strong only in this node's file.
@@ -238,6 +240,7 @@ impl Facts {
             unprotected_claims: PolicyAdvisor::of(node).unprotected_claims(),
             not_imported: node.stats.redis_files.advice(node.cluster),
             failing_jobs: failing_jobs(node, &routing, now),
+            backup_overdue: node.facts.last_backup.times().overdue_since(now),
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.ignored_strong_prefixes(),
             untagged: node.stats.untagged.frequent(node.mono_ms()),

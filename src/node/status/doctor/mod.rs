@@ -125,6 +125,7 @@ const CHECKS: &[Check] = &[
     cluster::versions,
     cluster::second_clusters,
     cluster::intents,
+    cluster::backups,
     cluster::strong_policies,
     cluster::hash_tags,
 ];

@@ -367,6 +367,12 @@ fn quorums_that_do_not_overlap_are_reported() {
 }
 
 #[test]
+fn an_overdue_backup_is_reported() {
+    let overdue = after(|facts| facts.backup_overdue = Some(crate::types::WallMs(1)));
+    assert_eq!(overdue, about("backups-stopped", "cluster"));
+}
+
+#[test]
 fn intents_are_reported_once_recovery_is_overdue() {
     assert_eq!(after(|facts| facts.orphaned_intents = (2, 3_000)), []);
     let overdue = after(|facts| facts.orphaned_intents = (2, 12_000));

@@ -21,7 +21,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// A span of time: `12 s`, `5 min`, `3 h`, `9 days`.
-pub(super) fn span(ms: u64) -> String {
+pub(crate) fn span(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
         0..=119 => format!("{seconds} s"),
@@ -37,7 +37,7 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
 }
 
 /// A list of names: `a, b and c`.
-pub(super) fn all(names: &[String]) -> String {
+pub(crate) fn all(names: &[String]) -> String {
     match names {
         [] => "nobody".to_owned(),
         [one] => one.clone(),

@@ -1,0 +1,190 @@
+//! Writes the keys of a snapshot with their index: all of them, or those that differ from a base.
+//!
+//! An increment holds the keys of one range of the base's summary. If their digest is the summary's, it drops them and
+//! reads nothing of the base. Otherwise it compares each with the base's entry.
+
+use std::collections::VecDeque;
+
+use crate::cli::admin::archive::{Base, Entry, Fingerprint, Place, Summary, Writer};
+use crate::node::backup::Piece;
+
+/// A range that has grown beyond this counts as changed, so that its keys need not stay in memory.
+const HELD_BYTES_MAX: usize = 4 << 20;
+
+/// About what a piece takes in memory beside its key and its record.
+const PIECE_BYTES: usize = 128;
+
+/// The key at one place of the snapshot.
+struct Key {
+    place: Place,
+    fingerprint: Fingerprint,
+    bytes: usize,
+    /// A full backup writes each piece at once, and keeps none.
+    pieces: Vec<Piece>,
+}
+
+impl Key {
+    fn entry(&self) -> Entry {
+        self.fingerprint.entry(self.place)
+    }
+}
+
+pub(super) struct Changes<'a> {
+    comparison: Option<Comparison<'a>>,
+    unfinished: Option<Key>,
+    summary: Summary,
+    /// The keys of the snapshot that have a value.
+    keys: u64,
+}
+
+impl<'a> Changes<'a> {
+    pub(super) fn new(base: Option<Base<'a>>) -> Self {
+        Self {
+            comparison: base.map(|mut base| Comparison {
+                has_summary: base.summary.is_some(),
+                ranges: base.summary.take().unwrap_or_default().into(),
+                base,
+                range: OpenRange::default(),
+            }),
+            unfinished: None,
+            summary: Summary::default(),
+            keys: 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, piece: Piece, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        let place = Place::new(&piece.position);
+        if let Some(key) = self.unfinished.take_if(|it| it.place != place) {
+            self.add_key(key, out)?;
+        }
+        let key = self.unfinished.get_or_insert_with(|| Key {
+            place,
+            fingerprint: Fingerprint::default(),
+            bytes: 0,
+            pieces: Vec::new(),
+        });
+        key.fingerprint.add_piece(&piece.record)?;
+        if piece.is_last {
+            key.fingerprint.end_key(&piece.position.key);
+        }
+        key.bytes += PIECE_BYTES + piece.position.key.len() + piece.record.len();
+        if self.comparison.is_none() {
+            return out.piece(piece);
+        }
+        key.pieces.push(piece);
+        Ok(())
+    }
+
+    fn add_key(&mut self, key: Key, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        self.keys += key.fingerprint.keys;
+        self.summary.add(key.entry(), key.bytes);
+        match &mut self.comparison {
+            Some(comparison) => comparison.add(key, out),
+            None => out.entry(key.entry()),
+        }
+    }
+
+    /// Writes the remaining changes, and the snapshot's summary.
+    pub(super) fn finish(mut self, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        if let Some(key) = self.unfinished.take() {
+            self.add_key(key, out)?;
+        }
+        if let Some(comparison) = &mut self.comparison {
+            comparison.end_ranges_before(Place::END, out)?;
+            comparison.delete_through(Place::END, out)?;
+            comparison.base.finish()?;
+        }
+        out.summary(&self.summary, self.keys)
+    }
+}
+
+/// What the snapshot has in the current range.
+#[derive(Default)]
+struct OpenRange {
+    digest: u64,
+    /// The keys that are not compared yet.
+    held: Vec<Key>,
+    /// The size of all keys so far.
+    bytes: usize,
+    is_changed: bool,
+}
+
+struct Comparison<'a> {
+    base: Base<'a>,
+    has_summary: bool,
+    /// The base's summary, from the current range on.
+    ranges: VecDeque<Entry>,
+    range: OpenRange,
+}
+
+impl Comparison<'_> {
+    fn add(&mut self, key: Key, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        self.end_ranges_before(key.place, out)?;
+        let range = &mut self.range;
+        range.is_changed |= self.ranges.is_empty() || range.bytes > HELD_BYTES_MAX;
+        range.digest = key.entry().extend_digest(range.digest);
+        range.bytes += key.bytes;
+        range.held.push(key);
+        if range.is_changed {
+            self.compare_held(out)?;
+        }
+        Ok(())
+    }
+
+    fn end_ranges_before(&mut self, place: Place, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        while let Some(old) = self.ranges.pop_front_if(|it| it.place < place) {
+            if self.range.is_changed || self.range.digest != old.digest {
+                self.compare_held(out)?;
+                self.delete_through(old.place, out)?;
+            }
+            self.base.skip_through(old.place);
+            self.range = OpenRange::default();
+        }
+        if self.has_summary && self.ranges.is_empty() {
+            // The base has no further key, although its older indexes may list many.
+            self.base.skip_through(Place::END);
+        }
+        Ok(())
+    }
+
+    fn compare_held(&mut self, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        for key in self.range.held.drain(..) {
+            let (new, mut same_place) = (key.entry(), None);
+            while let Some(old) = self.base.next_through(key.place)? {
+                if old.place == key.place {
+                    same_place = Some(old);
+                } else {
+                    delete(old, out)?;
+                }
+            }
+            // One tombstone is as good as another.
+            if same_place.is_none_or(|old| old != new && (old.has_value() || new.has_value())) {
+                key.pieces.into_iter().try_for_each(|it| out.piece(it))?;
+                out.entry(new)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The snapshot has none of the base's remaining keys up to `last`.
+    fn delete_through(&mut self, last: Place, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        while let Some(old) = self.base.next_through(last)? {
+            delete(old, out)?;
+        }
+        Ok(())
+    }
+}
+
+/// Records that a key is gone. A restore finds its name and its history in the base.
+fn delete(old: Entry, out: &mut Writer<'_>) -> anyhow::Result<()> {
+    if !old.has_value() {
+        return Ok(());
+    }
+    out.piece(Piece {
+        position: old.place.position(),
+        record: Box::default(),
+        is_last: true,
+        is_deleted: true,
+    })?;
+    out.entry(Entry { digest: 0, ..old })
+}

@@ -1,0 +1,77 @@
+//! The time of the cluster's last complete backup, and when the next one of a series is due.
+//!
+//! `dynamo admin backup` reports both with RING LASTBACKUP. Each is a gossiped fact that holds Unix milliseconds, so it
+//! outlasts any node. A release that does not know them stores and relays them.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::settings::Said;
+use crate::membership::Facts;
+use crate::node::status::doctor::words::span;
+use crate::types::WallMs;
+
+const TIME: &[u8] = b"backup/time";
+
+/// A backup outside a series leaves this alone, so it does not hide that the series has stopped.
+const DUE: &[u8] = b"backup/due";
+
+/// What this node has learned of both facts.
+#[derive(Debug, Default)]
+pub(crate) struct LastBackup(Mutex<BackupTimes>);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BackupTimes {
+    pub(crate) last: Option<WallMs>,
+    due: Option<WallMs>,
+}
+
+impl LastBackup {
+    pub(super) fn learn(&self, facts: &Facts) {
+        let time = |name| {
+            str::from_utf8(facts.get(name)?)
+                .ok()?
+                .parse()
+                .ok()
+                .map(WallMs)
+        };
+        *self.0.lock() = BackupTimes {
+            last: time(TIME),
+            due: time(DUE),
+        };
+    }
+
+    pub(crate) fn times(&self) -> BackupTimes {
+        *self.0.lock()
+    }
+}
+
+pub(crate) fn time_fact(time: WallMs) -> Said {
+    (Bytes::from_static(TIME), time.0.to_string().into())
+}
+
+/// `None`: no backup is expected.
+pub(crate) fn due_fact(due: Option<WallMs>) -> Said {
+    let text = due.map(|it| it.0.to_string()).unwrap_or_default();
+    (Bytes::from_static(DUE), text.into())
+}
+
+impl BackupTimes {
+    pub(crate) fn age_ms(self, now: WallMs) -> Option<u64> {
+        self.last.map(|it| now.0.saturating_sub(it.0))
+    }
+
+    /// When the next backup of the series was due, if that has passed.
+    pub(crate) fn overdue_since(self, now: WallMs) -> Option<WallMs> {
+        self.due.filter(|it| *it < now)
+    }
+
+    /// Such as `12 min ago`.
+    pub(crate) fn describe(self, now: WallMs) -> String {
+        match (self.age_ms(now), self.overdue_since(now)) {
+            (None, _) => "never".to_owned(),
+            (Some(age_ms), None) => format!("{} ago", span(age_ms)),
+            (Some(age_ms), Some(_)) => format!("{} ago; the series has stopped", span(age_ms)),
+        }
+    }
+}
