@@ -1,5 +1,6 @@
 //! A cluster with one partition runs all keys as if they had one hash tag. `random_runs` takes it through faults.
 
+use dynamo::sim::plan::Fault;
 use dynamo::sim::{Cluster, script, with_one_partition};
 
 use super::scenarios::NOTICED_MS;
@@ -59,4 +60,20 @@ fn a_script_on_an_ordinary_key_can_use_an_undeclared_strong_one() {
         assert!(commits(&cluster, 1).await > 0);
     };
     with_one_partition(|| script(3, body));
+}
+
+/// Regression: the node that owns no partition had nothing to rebuild, so its rebuild never ended.
+#[test]
+fn each_of_four_nodes_is_ready_again_after_losing_its_disk() {
+    with_one_partition(|| {
+        script(4, |cluster| async move {
+            for node in 0..4 {
+                assert!(cluster.strike(&Fault::Wipe(node)));
+                cluster.wait_ms(NOTICED_MS).await;
+                cluster.end_fault(&Fault::Wipe(node));
+                cluster.wait_ms(15_000).await;
+                assert!(cluster.is_ready(node), "node {node}");
+            }
+        });
+    });
 }

@@ -23,7 +23,13 @@ impl Node {
     /// Whether the node is still warming its cache or rebuilding lost data.
     pub fn warms(&self) -> bool {
         let is_warm = |durable: &DiskEngine| durable.is_warm();
-        !self.durable.as_deref().is_none_or(is_warm) || self.wholeness.is_partial()
+        // A node that owns no partition has nothing to rebuild yet, and keeps its marker until it does.
+        let must_rebuild = || {
+            let routing = self.routing();
+            !routing.has_layout() || !self.wholeness.lacking(&routing).is_empty()
+        };
+        !self.durable.as_deref().is_none_or(is_warm)
+            || self.wholeness.is_partial() && must_rebuild()
     }
 
     /// Why this node refuses writes, if it does.
