@@ -109,3 +109,29 @@ fn a_read_shows_no_older_state_than_an_earlier_one_that_ran_again() {
         assert_eq!(replies, ["newer", "[newer, newer]", "OK"]);
     });
 }
+
+/// Regression: the EXEC ran again at the seat, and the GET kept the older value that its witness had confirmed.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_read_shows_no_older_state_than_one_that_ran_again_at_the_seat() {
+    // If the seat asks the slow owner first, it later asks the other too, which has the newer value by then.
+    let replies = [1, 2].map(|slow| {
+        script(4, move |cluster| async move {
+            let key = stored_key(&cluster).await;
+            cluster.slow(SEAT, slow, 300);
+            let (get, set) = (format!("GET {key}"), format!("SET {key} newer"));
+            let commands = ["MULTI", &get, "EXEC", &get];
+            let overwrite = async {
+                cluster.wait_ms(6).await;
+                cluster.ask(SEAT, &set).await
+            };
+            let (replies, _) = tokio::join!(cluster.ask_all(ENTRY, &commands), overwrite);
+            replies[2..].join(" ")
+        })
+    });
+    assert!(
+        replies.iter().any(|it| it.starts_with("[newer]")),
+        "{replies:?}"
+    );
+    assert!(replies.iter().all(|it| it != "[newer] old"), "{replies:?}");
+}

@@ -9,6 +9,7 @@ use crate::replication::codec::transaction::quorum_of;
 use crate::replication::quorum::read::{ReadQuorum, best_owner};
 use crate::replication::quorum::witness::Witness;
 use crate::session::Session;
+use crate::types::PartitionId;
 
 /// Whether `seat` is the seat, and it and any other owner are a read quorum.
 fn needs_one_more(route: &Route, seat: NodeIndex, quorum: ReadQuorum) -> bool {
@@ -88,16 +89,19 @@ impl Router<'_> {
         }
     }
 
-    /// Whether the entry node can confirm this read with its witness.
+    /// Whether the entry node can confirm this read with its witness. It cannot if an earlier read of the partition may
+    /// run again here, because this one would then keep an older state.
     #[inline]
     pub(super) fn is_witnessed(&self, route: &Route, quorum: ReadQuorum) -> bool {
         let places = &self.command.places;
+        let may_be_reading_in = |it: &PartitionId| self.pending.order.may_be_reading_in(*it);
         self.hop.is_brief
             && !places.write
             && places.to == Some(NodeIndex::ME)
             && self.hop.origin == Origin::Forwarded
             && places.consistency == Consistency::Quorum
             && needs_one_more(route, NodeIndex::ME, quorum)
+            && !places.partitions.iter().any(may_be_reading_in)
     }
 
     /// The digest that must accompany the reply, if the entry node has to confirm it.
