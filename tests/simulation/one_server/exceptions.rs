@@ -21,10 +21,11 @@ enum Exception {
     SwapDbIsRefused,
     KeysAreEvicted,
     BlockedClientsTakeTurns,
+    ClockIsReadEarly,
 }
 
 /// The page and the sentence of each exception.
-const MANUAL: [(Exception, &str, &str); 9] = [
+const MANUAL: [(Exception, &str, &str); 10] = [
     (
         Exception::AtomicPerKey,
         "consistency.md",
@@ -69,6 +70,11 @@ const MANUAL: [(Exception, &str, &str); 9] = [
         Exception::BlockedClientsTakeTurns,
         "compatibility.md",
         "an element is briefly visible before the blocked client receives it",
+    ),
+    (
+        Exception::ClockIsReadEarly,
+        "consistency.md",
+        "A transaction can read the clock before its turn",
     ),
 ];
 
@@ -201,7 +207,9 @@ impl Rules {
             let watch = exchange
                 .watch_ms
                 .and_then(|ms| steps.iter().position(|it| of_client(it, ms)));
-            for (position, Stage(alternatives)) in self.stages(exchange).into_iter().enumerate() {
+            for (position, Stage(alternatives)) in
+                self.stages(exchange, history).into_iter().enumerate()
+            {
                 let (first, count) = (
                     steps.len(),
                     alternatives.iter().map(Vec::len).sum::<usize>(),
@@ -227,6 +235,7 @@ impl Rules {
                             database,
                             request,
                             is_optional: reply.is_none(),
+                            may_read_clock_early: self.allows(Exception::ClockIsReadEarly),
                             reply,
                             keys,
                             from_ms: exchange.from_ms,
@@ -273,7 +282,7 @@ impl Rules {
             || self.spans_partitions(keys)
     }
 
-    fn stages(&self, exchange: &Exchange) -> Vec<Stage> {
+    fn stages(&self, exchange: &Exchange, history: &[Exchange]) -> Vec<Stage> {
         let reply = match &exchange.ending {
             // An EXEC may abort whenever it watches a key.
             Ending::Reply(Value::Nil) if exchange.watch_ms.is_some() => return Vec::new(),
@@ -310,7 +319,11 @@ impl Rules {
                 && self.allows(Exception::ScansAreNotIsolated)
             {
                 if let Some(reply) = reply.as_ref().filter(|_| form == Form::Alone) {
-                    return self.scan(whole.database, scan, reply).into_iter().collect();
+                    let changing = self.keys_in_transactions(exchange, history);
+                    return self
+                        .scan(whole.database, scan, reply, changing)
+                        .into_iter()
+                        .collect();
                 }
                 // It can also fail alone, for lack of owners or in a script that runs in place.
                 (call.comparison, reply) = (Comparison::Ignored, reply.map(|_| Value::Nil));
@@ -356,8 +369,23 @@ impl Rules {
                 && self.allows(Exception::ScriptsCannotFlush)
     }
 
-    /// A listing shows each key as it was at a moment of its own.
-    fn scan(&self, database: usize, scan: Scan, reply: &Value) -> Option<Stage> {
+    /// The keys of the writes across partitions that run beside a request.
+    fn keys_in_transactions(&self, exchange: &Exchange, history: &[Exchange]) -> KeySet {
+        let beside = history
+            .iter()
+            .filter(|it| it.from_ms <= exchange.to_ms && exchange.from_ms <= it.to_ms);
+        let writes = beside
+            .filter(|it| it.request.may_write())
+            .map(|it| it.request.keys());
+        let spread: Vec<KeySet> = writes.filter(|keys| self.spans_partitions(*keys)).collect();
+        (0..self.key_count)
+            .filter(|key| spread.iter().any(|it| it.has(*key)))
+            .collect()
+    }
+
+    /// A listing shows each key as it was at a moment of its own. It does not wait for a transaction that has taken
+    /// effect in another partition, so it says nothing about the `changing` keys.
+    fn scan(&self, database: usize, scan: Scan, reply: &Value, changing: KeySet) -> Option<Stage> {
         let (listed, is_complete) = match (scan, reply) {
             _ if self.allows(Exception::ScansCanBeStale) => return None,
             (Scan::Keys, Value::Array(keys)) => (keys.as_slice(), true),
@@ -375,7 +403,10 @@ impl Rules {
                 .then(|| Part::alone(database, call, Some(Value::Integer(is_listed.into()))))
         };
         Some(Stage(vec![
-            (0..self.key_count).filter_map(exists).collect(),
+            (0..self.key_count)
+                .filter(|key| !changing.has(*key))
+                .filter_map(exists)
+                .collect(),
         ]))
     }
 

@@ -153,7 +153,7 @@ impl Model {
         (reply, self.current)
     }
 
-    /// The state at a later time, when keys and fields may have expired.
+    /// The state at another time. At a later one, keys and fields may have expired.
     pub(super) fn advance(&mut self, state: State, time_ms: u64) -> State {
         if time_ms == state.time_ms {
             return state;
