@@ -158,10 +158,15 @@ pub(crate) struct Usage {
     pub(crate) evictable: Histogram,
     /// The part of `evictable` that was written before the cycle began.
     pub(crate) earlier: u64,
-    /// Tombstones, and elements of deleted collections.
+    /// Tombstones, which may have to stay for a while.
     pub(crate) dead: u64,
     /// The part of `dead` that the node may drop.
     pub(crate) tombstones: Histogram,
+    /// What the sweep can delete at once, so it displaces no key: the elements of deleted collections, and the keys
+    /// that a FLUSHDB covers.
+    pub(crate) garbage: u64,
+    /// `garbage` includes such keys.
+    pub(crate) has_flushed_keys: bool,
     /// Everything read from the LSM tree, including keys whose deletes are not flushed yet.
     pub(crate) scanned: u64,
     pub(crate) partitions: Vec<PartitionUsage>,
@@ -169,7 +174,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(crate) fn total(&self) -> u64 {
-        self.protected + self.evictable.bytes() + self.dead
+        self.protected + self.evictable.bytes() + self.dead + self.garbage
     }
 
     /// The live bytes that each partition may keep: its protected keys, and a common fraction of the others.

@@ -1,4 +1,5 @@
-//! Keeps the disk engine within `storage.max_disk`: measures the data, has the seats evict the excess, and compacts.
+//! Keeps the disk engine within `storage.max_disk`: measures the data, has the seats evict the excess, has the
+//! sweep delete the garbage, and compacts.
 //!
 //! A node asks each seat to shrink its partitions to a size, and not by an amount. So owners that fill up together do
 //! not evict the same excess several times.
@@ -31,6 +32,9 @@ const STEP: Duration = Duration::from_millis(50);
 /// After a cycle that made no progress or left nothing to free, the next waits this long plus a multiple of the time
 /// that it took.
 const REST: Duration = Duration::from_millis(500);
+
+/// That rest ends once this fraction of the keys is deleted.
+const MASS_DELETE_FRACTION: u64 = 8;
 
 /// How long a seat may take to scan and shrink its partitions.
 const SHRINK_TIMEOUT: Duration = Duration::from_mins(10);
@@ -92,6 +96,7 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             sleep(STEP).await;
             continue;
         }
+        let keys = durable.key_count();
         let Cycle {
             usage,
             has_removed,
@@ -102,7 +107,9 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
         let obstacles = &node.stats.obstacles;
         obstacles.unevictable_bytes.store(protected, Relaxed);
         let can_free = limit.evicts
-            && (has_removed || usage.evictable.bytes() > 0 || usage.dead > limit.percent(5));
+            && (has_removed
+                || usage.evictable.bytes() > 0
+                || usage.dead + usage.garbage > limit.percent(5));
         // Keys without a quorum become evictable when nodes return, so the writes wait and the cycles go on.
         let awaits_quorum = limit.evicts && has_withheld && !can_free;
         if awaits_quorum {
@@ -114,7 +121,18 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
         settled = (!can_free && !awaits_quorum && !has_progressed).then_some(inputs);
         if !can_free || !has_progressed {
             let factor = if can_free { 1 } else { 4 };
-            sleep(REST + Duration::from_millis(factor * (node.mono_ms() - began_ms))).await;
+            let time = REST + Duration::from_millis(factor * (node.mono_ms() - began_ms));
+            rest(durable, time, keys).await;
+        }
+    }
+}
+
+/// Waits for this time, or until many of the `keys` that the node had before its last cycle are deleted.
+async fn rest(durable: &DiskEngine, time: Duration, keys: u64) {
+    for _ in 0..time.as_millis() / STEP.as_millis() {
+        sleep(STEP).await;
+        if durable.key_count() < keys - keys / MASS_DELETE_FRACTION {
+            return;
         }
     }
 }
@@ -178,9 +196,12 @@ impl Reclaimer<'_> {
         {
             (usage, has_removed) = (left, true);
         }
+        let least = limit.percent(1);
+        if usage.garbage > least && durable.sweep_for_limit(usage.has_flushed_keys).await {
+            usage.garbage = 0;
+        }
         let left = (usage.total() as f64 * self.ratio.unwrap_or(1.0).min(1.0)) as u64;
         // A ratio that is too low hides an excess, but it also makes the tree seem to hold garbage.
-        let least = limit.percent(1);
         let has_garbage = left + least < before.max(durable.tree_data_bytes());
         let fit_snapshots = |needed| worker.node.fit_snapshots_to_disk(needed);
         if self.ratio.is_some() && !has_garbage

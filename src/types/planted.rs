@@ -167,6 +167,7 @@ wrong! {
     EvictsStaleCopy "an unseated node evicts a key without reading the other owners"
     StrongWaitsForEviction "a strong write waits for eviction like any other"
     RemovalHidesTtl "the tombstone of a key does not say that it had a TTL"
+    GarbageAwaitsSweep "the disk limit leaves the elements of deleted collections to the sweep's usual pace"
     LaterReadStands "a read keeps its reply although an earlier read of its pipeline runs again"
     SpreadReadComparesDigests "a read of several partitions is confirmed by digests, each at another moment"
     OptimisticReadIgnoresDigests "an optimistic read is confirmed although a key has changed"

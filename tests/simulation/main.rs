@@ -18,6 +18,7 @@ mod cut_off;
 mod deadlines;
 mod deletes;
 mod disk_limit;
+mod disk_limit_types;
 mod eviction;
 mod flushes;
 mod forgetting;

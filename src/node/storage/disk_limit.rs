@@ -180,6 +180,34 @@ impl DiskEngine {
             .await;
     }
 
+    /// Has the sweep delete the [garbage](crate::protocol::disk_limit::Usage::garbage) now, so that a compaction frees
+    /// its space. Returns false if the sweep has stalled.
+    pub(crate) async fn sweep_for_limit(&self, has_flushed_keys: bool) -> bool {
+        // The elements of a flushed collection become garbage for the sweep once a flush has deleted its header.
+        if has_flushed_keys && self.scan_urgently().await {
+            self.flush_for_limit().await;
+        }
+        self.scan_urgently().await
+    }
+
+    async fn scan_urgently(&self) -> bool {
+        let position = || self.applier.walk.lock().position();
+        self.applier.sweep_urgently();
+        while self.applier.is_sweep_urgent() {
+            let before = position();
+            self.poll_until(|| !self.applier.is_sweep_urgent()).await;
+            if position() == before && self.applier.is_sweep_urgent() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The number of keys in all databases, as of the last commit.
+    pub(crate) fn key_count(&self) -> u64 {
+        self.writer.lock().counts.total()
+    }
+
     /// Compacts the whole LSM tree, and waits until the old files are deleted. `left` is the expected size of the
     /// result. Returns false if the disk has no room for that.
     ///

@@ -67,8 +67,12 @@ impl DiskEngine {
                 self.applier.answer(&result);
             }
             // The thread's schedule leaves idle steps between flushes, even if the log always has a new floor.
-            if self.is_log_current() && !self.wants_flush() {
-                self.sweep_step();
+            while self.is_log_current()
+                && !self.wants_flush()
+                && self.sweep_step() > 0
+                && self.applier.is_sweep_urgent()
+            {
+                pause(READ_MS).await;
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::{Heard, PendingReplies, Router, rpc};
 use crate::server::watch::may_be_stale;
 use crate::types::PartitionId;
-use crate::types::planted::{Wrong, inject};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::worker::Worker;
 
 /// After this many removals a seat waits for the replicas, because clients' writes share the links.
@@ -65,6 +65,8 @@ impl<'a> Remover<'a> {
             let mut from = Some(Vec::new());
             while let Some(page) = self.page(id, &mut from).await {
                 usage.dead += page.dead;
+                usage.garbage += page.garbage;
+                usage.has_flushed_keys |= page.has_flushed_keys;
                 usage.scanned += page.scanned;
                 for tombstone in &page.tombstones {
                     usage.tombstones.add(tombstone.rank, tombstone.bytes);
@@ -83,6 +85,9 @@ impl<'a> Remover<'a> {
             }
             usage.protected += partition.protected;
             usage.partitions.push(partition);
+        }
+        if is_planted(Wrong::GarbageAwaitsSweep) {
+            usage.dead += std::mem::take(&mut usage.garbage);
         }
         usage
     }

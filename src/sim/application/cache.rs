@@ -19,6 +19,9 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ("SET @ 100", &["INCR @", "GET @"], &["101 101", "101 (nil)", "1 1", "1 (nil)"]),
     ("HSET @ old 1", &["DEL @", "HSET @ new 1", "HKEYS @"], &["1 1 [new]", "0 1 [new]", "1 1 []", "0 1 []"]),
     ("RPUSH @ a", &["RPUSH @ b", "LRANGE @ 0 -1"], &["2 [a, b]", "2 []", "1 [b]", "1 []"]),
+    ("SADD @ a b", &["SREM @ a", "SMEMBERS @"], &["1 [b]", "1 []", "0 []"]),
+    ("ZADD @ 5 a", &["ZINCRBY @ 1 a", "ZSCORE @ a"], &["6 6", "6 (nil)", "1 1", "1 (nil)"]),
+    ("XADD @ 1-1 f a", &["XADD @ 2-1 f b", "XLEN @"], &["2-1 2", "2-1 1", "2-1 0"]),
 ];
 
 pub(super) fn configure(config: &mut Config) {

@@ -23,6 +23,15 @@ const LIMIT_BYTES: usize = 1 << 20;
 /// The size of an entry. Few large ones keep a run short.
 const ENTRY_BYTES: usize = 3_500;
 
+/// For each type of collection, the Lua arguments that add the element `ARGV[1]`.
+const ADDITIONS: [&str; 5] = [
+    "'HSET', KEYS[1], 'f', ARGV[1]",
+    "'SADD', KEYS[1], ARGV[1]",
+    "'RPUSH', KEYS[1], ARGV[1]",
+    "'ZADD', KEYS[1], 1, ARGV[1]",
+    "'XADD', KEYS[1], '*', 'f', ARGV[1]",
+];
+
 const PIPELINE_ENTRIES: usize = 6;
 
 /// A simulated cycle takes up to five seconds, and a heal can need several.
@@ -291,41 +300,43 @@ impl Clients<'_> {
     /// The commands for one entry, which ends by expiry, by DEL or by eviction.
     fn entry(&self) -> Vec<String> {
         // The hash tag spares the nodes a CRC of the whole key.
-        let key = format!(
-            "cache:{{{}}}{}",
-            self.run.next_id(),
-            "k".repeat(self.key_bytes)
-        );
+        let id = self.run.next_id();
+        let key = format!("cache:{{{id}}}{}", "k".repeat(self.key_bytes));
+        let addition = ADDITIONS.get(id as usize % ADDITIONS.len());
+        let addition = addition.expect("the remainder is in range");
         let value = "v".repeat(ENTRY_BYTES - self.key_bytes);
         if !self.has_ttl_policy {
-            return self.entry_with_own_ttl(&key, &value);
+            return self.entry_with_own_ttl(addition, &key, &value);
         }
         match self.run.below(if self.is_short_lived { 3 } else { 6 }) {
             0 => vec![format!("SET {key} {value} PX 500")],
             1 => vec![format!("SET {key} {value}"), format!("DEL {key}")],
-            2 => {
-                let script = "redis.call('HSET', KEYS[1], 'f', ARGV[1]) return redis.call('EXPIRE', KEYS[1], 9000)";
-                vec![super::eval(script, &format!("1 {key} {value}"))]
-            }
+            2 | 3 => vec![add_with_ttl(addition, &key, &value, LONG_TTL_MS)],
             _ => vec![format!("SET {key} {value}")],
         }
     }
 
     /// Each kind of removal leaves another kind of tombstone.
-    fn entry_with_own_ttl(&self, key: &str, value: &str) -> Vec<String> {
+    fn entry_with_own_ttl(&self, addition: &str, key: &str, value: &str) -> Vec<String> {
         let set = |ttl_ms: u64| format!("SET {key} {value} PX {ttl_ms}");
-        let add = |ttl_ms: u64| {
-            let script = "redis.call('SADD', KEYS[1], ARGV[1]) return redis.call('PEXPIRE', KEYS[1], ARGV[2])";
-            super::eval(script, &format!("1 {key} {value} {ttl_ms}"))
-        };
+        let add = |ttl_ms: u64| add_with_ttl(addition, key, value, ttl_ms);
         match self.run.below(if self.is_short_lived { 5 } else { 10 }) {
             0 => vec![set(500)],
             1 => vec![add(500)],
             2 => vec![set(LONG_TTL_MS), format!("DEL {key}")],
             3 => vec![add(LONG_TTL_MS), format!("DEL {key}")],
-            4 => vec![add(LONG_TTL_MS), format!("SREM {key} {value}")],
-            5 => vec![add(LONG_TTL_MS)],
+            4 => vec![
+                add_with_ttl("'SADD', KEYS[1], ARGV[1]", key, value, LONG_TTL_MS),
+                format!("SREM {key} {value}"),
+            ],
+            5 | 6 => vec![add(LONG_TTL_MS)],
             _ => vec![set(LONG_TTL_MS)],
         }
     }
+}
+
+/// A script that makes one of the [`ADDITIONS`], and sets a TTL.
+fn add_with_ttl(addition: &str, key: &str, value: &str, ttl_ms: u64) -> String {
+    let script = format!("redis.call({addition}) return redis.call('PEXPIRE', KEYS[1], ARGV[2])");
+    super::eval(&script, &format!("1 {key} {value} {ttl_ms}"))
 }

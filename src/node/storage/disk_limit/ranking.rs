@@ -133,6 +133,8 @@ pub(crate) struct StoredTombstone {
 enum Stored {
     Live(StoredKey),
     Dead(Key, Record),
+    /// A FLUSHDB covers it.
+    Flushed,
 }
 
 /// The records in one range of a partition.
@@ -140,8 +142,11 @@ enum Stored {
 pub(crate) struct Page {
     pub(crate) keys: Vec<StoredKey>,
     pub(crate) tombstones: Vec<StoredTombstone>,
-    /// The bytes that belong to no live key, such as tombstones and elements of deleted collections.
+    /// The bytes of tombstones and of unreadable records.
     pub(crate) dead: u64,
+    /// The bytes of deleted collections' elements, and of the keys that a FLUSHDB covers.
+    pub(crate) garbage: u64,
+    pub(crate) has_flushed_keys: bool,
     /// All bytes read, including those of keys whose delete is not flushed yet.
     pub(crate) scanned: u64,
     /// Where the next page begins.
@@ -195,6 +200,7 @@ impl DiskEngine {
                     return ControlFlow::Continue(());
                 };
                 let bytes = (name.len() + value.len()) as u64;
+                let mut is_garbage = !place.rest.is_empty();
                 if place.rest.is_empty() {
                     if page.keys.len() + page.tombstones.len() >= PAGE_KEYS
                         || page.scanned >= PAGE_BYTES
@@ -213,6 +219,7 @@ impl DiskEngine {
                                 rank,
                             }));
                         }
+                        Some(Stored::Flushed) => (is_garbage, page.has_flushed_keys) = (true, true),
                         None => {}
                     }
                 }
@@ -223,6 +230,7 @@ impl DiskEngine {
                 });
                 match owner {
                     Some(key) => key.bytes += bytes,
+                    None if is_garbage => page.garbage += bytes,
                     None => page.dead += bytes,
                 }
                 ControlFlow::Continue(())
@@ -262,14 +270,16 @@ impl DiskEngine {
         });
     }
 
-    /// `None`: a FLUSHDB covers the record, or it is unreadable.
+    /// `None`: the record is unreadable.
     fn classify(
         &self,
         database: Database,
         token: Token,
         (key, bytes): (&[u8], &[u8]),
     ) -> Option<Stored> {
-        let left = surviving_flushdb(&self.keyspace, database, bytes)?;
+        let Some(left) = surviving_flushdb(&self.keyspace, database, bytes) else {
+            return Some(Stored::Flushed);
+        };
         let (key, mut is_plain) = (Key::new(database, key), false);
         let (written, expiry, generation) = if Head::is(bytes) {
             let head = Head::decode(bytes).ok()?;

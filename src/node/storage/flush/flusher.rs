@@ -167,6 +167,18 @@ impl Applier {
         self.sweep.store(true, Ordering::Release);
     }
 
+    /// Like [`Self::sweep_all`], without pauses between the steps.
+    pub(in crate::node::storage) fn sweep_urgently(&self) {
+        let mut walk = self.walk.lock();
+        walk.restart_everywhere();
+        walk.is_urgent = true;
+        self.sweep.store(true, Ordering::Release);
+    }
+
+    pub(in crate::node::storage) fn is_sweep_urgent(&self) -> bool {
+        self.walk.lock().is_urgent
+    }
+
     /// Bytes of log that wait for the next ingestion.
     pub(super) fn pending(&self) -> u64 {
         self.pending.load(Ordering::Relaxed)
@@ -185,12 +197,12 @@ impl DiskEngine {
     pub(in crate::node::storage) fn run_flusher_thread(self: &Arc<Self>) {
         let started = self.clock.now();
         let (mut schedule, mut mass_delete) = (Schedule::default(), MassDelete::default());
-        let (mut rests_from, mut frees_space) = (REST_AFTER, false);
+        let (mut rests_from, mut frees_space, mut keeps_sweeping) = (REST_AFTER, false, false);
         while !self.stopping.load(Ordering::Acquire) {
             let applier = &self.applier;
             let is_due = applier.pending() >= INGEST_BYTES && self.tree_has_room();
             let mut waiters = applier.waiters.lock();
-            if waiters.is_empty() && !is_due {
+            if !std::mem::take(&mut keeps_sweeping) && waiters.is_empty() && !is_due {
                 applier.signal.wait_for(&mut waiters, STEP);
             }
             drop(waiters);
@@ -232,7 +244,7 @@ impl DiskEngine {
                     && !self.stall.holds_log()
                     && !self.disk_limit.is_rewriting()
                 {
-                    self.sweep_step();
+                    keeps_sweeping = self.sweep_step() > 0 && applier.is_sweep_urgent();
                 }
                 if now >= rests_from {
                     self.compact_past(REST_PERCENT);
@@ -242,11 +254,14 @@ impl DiskEngine {
         }
     }
 
+    /// Whether writes are refused because the disk is full or at `storage.max_disk`.
+    pub(super) fn lacks_space(&self) -> bool {
+        self.disk_full.load(Ordering::Acquire) || self.disk_limit.is(Admission::Refuse)
+    }
+
     fn observe(&self, now: Duration, frees_space: bool) -> Observed {
         let applier = &self.applier;
-        let lacks_space = self.disk_full.load(Ordering::Acquire)
-            || self.disk_limit.is(Admission::Refuse)
-            || self.holds_writes();
+        let lacks_space = self.lacks_space() || self.holds_writes();
         // A replayed log is not counted as pending, so repeated crashes could make it grow.
         let is_first = applier.finished_flushes() == 0;
         let has_released = applier.released_keys.load(Ordering::Relaxed) > 0;

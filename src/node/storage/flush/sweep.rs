@@ -6,6 +6,8 @@
 //!
 //! Each ingestion adds a run, and every ten runs start a merge. So the sweep leaves the delete of a key to the next
 //! flush, and deletes the cells of old generations in large batches.
+//!
+//! The disk limit cannot wait for that pace. It asks for an *urgent* scan, which starts at once and has no pauses.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -60,6 +62,10 @@ pub(in crate::node::storage) struct Walk {
     began: Option<Instant>,
     /// When the next scan may begin.
     rests_until: Option<Instant>,
+    /// The same for a node that refuses writes for lack of space.
+    rests_at_least_until: Option<Instant>,
+    /// The disk limit waits for the end of this scan.
+    pub(in crate::node::storage) is_urgent: bool,
     /// A flush has asked for another scan.
     again: bool,
     /// A part of the tree could not be read.
@@ -102,8 +108,23 @@ impl Walk {
         *self = Self {
             agendas: std::mem::take(&mut self.agendas),
             number: self.number + 1,
+            is_urgent: self.is_urgent,
             ..Self::default()
         };
+    }
+
+    /// Changes with each step that makes progress.
+    pub(in crate::node::storage) fn position(&self) -> (u64, u16, Option<Vec<u8>>) {
+        (self.number, self.partition, self.from.clone())
+    }
+
+    fn is_resting(&self, now: Instant, lacks_space: bool) -> bool {
+        let until = if lacks_space {
+            self.rests_at_least_until
+        } else {
+            self.rests_until
+        };
+        until.is_some_and(|until| now < until)
     }
 
     fn agenda(&mut self, id: PartitionId) -> &mut Agenda {
@@ -121,6 +142,7 @@ impl Walk {
         let least = if self.has_gaps { PAUSE_MAX } else { PAUSE_MIN };
         self.restart();
         self.rests_until = Some(now + (took * REST_FACTOR).clamp(least, PAUSE_MAX));
+        (self.rests_at_least_until, self.is_urgent) = (Some(now + least), false);
         again
     }
 }
@@ -173,8 +195,7 @@ impl DiskEngine {
         }
         let mut dead_cells = applier.sweeping.lock();
         let now = self.clock.now();
-        let rests_until = applier.walk.lock().rests_until;
-        if rests_until.is_some_and(|until| now < until) {
+        if applier.walk.lock().is_resting(now, self.lacks_space()) {
             return 0;
         }
         // Dropped keys are dirty. They must leave room for writers, and on the disk for their own flush.
