@@ -12,8 +12,10 @@
 //! ```
 
 mod form;
+mod template;
 
 pub(super) use self::form::Form;
+pub(super) use self::template::Templates;
 use super::listpack::Listpack;
 use super::{Payload, Restored, intset, length, string};
 use crate::datatypes::encoding::Encoding;

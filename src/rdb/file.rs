@@ -6,6 +6,12 @@
 //! ```
 //!
 //! A deadline, an idle time or a frequency is a record in front of its key. A checksum of zero is not checked.
+//!
+//! With `rdbcompression lz4`, Valkey wraps the whole file:
+//!
+//! ```text
+//! | VCS | version 1 | codec 1 | reserved | kind of stream | one LZ4 frame |
+//! ```
 
 mod reader;
 #[cfg(test)]
@@ -15,6 +21,10 @@ mod writer;
 pub(crate) use reader::{FileError, Item, Piece, read_file};
 pub(crate) use writer::FileWriter;
 
+/// Redis: the field names that several hashes share.
+const HASH_TEMPLATE: u8 = 242;
+/// Valkey: a command that ran during a full sync without a fork. Only replicas that ask for them get these.
+const INLINE_COMMAND: u8 = 242;
 /// Valkey: a slot migration that is in progress.
 const SLOT_IMPORT: u8 = 243;
 const SLOT_INFO: u8 = 244;

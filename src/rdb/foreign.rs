@@ -3,17 +3,31 @@
 //! ```text
 //! module value: | module ID | opcode, item ... | 0 |
 //! module ID:    | 9 letters of 6 bits | version, 10 bits |
-//! array:        | elements | has a cursor | cursor, if so | index, tag, item ... |
+//! Redis 28:     | elements | has a cursor | cursor, if so | index, tag, item ... |      an array
+//! Redis 33:     | length | string |                                                     a Roaring bitmap
+//! Redis 34:     | earliest deadline 8 | listpack |                                      a set with member TTLs
+//! Redis 35:     | earliest deadline 8 | members | deadline, member ... |                the same
+//! Redis 36:     | time |                                                                a GCRA rate limiter
+//! Valkey 23:    | paths | path, number of fields, field, value ... ... |                a path hash
 //! ```
 
 use super::input::Input;
 use super::length::{read_number, read_plain};
 use super::string;
 use super::value::{Decoded, Dialect};
+use crate::datatypes::string::MAX_LENGTH;
 
 const MODULE_1: u8 = 6;
 const MODULE_2: u8 = 7;
 const ARRAY: u8 = 28;
+const BITMAP: u8 = 33;
+const EXPIRING_SET_LISTPACK: u8 = 34;
+const EXPIRING_SET: u8 = 35;
+const RATE_LIMITER: u8 = 36;
+const VALKEY_PATH_HASH: u8 = 23;
+
+/// In Redis, precedes a key that BLESS protects from eviction. It has no operands.
+pub(super) const NO_EVICT: u8 = 241;
 
 /// In Redis, precedes a key to which modules have attached data.
 pub(super) const KEY_METADATA: u8 = 243;
@@ -26,19 +40,53 @@ pub(super) fn skip_value<'a>(
     dialect: Dialect,
     input: &mut impl Input<'a>,
 ) -> Option<Decoded> {
-    let name = match (kind, dialect) {
+    let (name, skipped) = match (kind, dialect) {
         (MODULE_2, _) => return skip_module(input).map(Decoded::Skipped),
-        (ARRAY, Dialect::Redis) => {
-            skip_array(input)?;
-            return Some(Decoded::Skipped("the type array".to_owned()));
+        (ARRAY, Dialect::Redis) => ("the type array", skip_array(input)),
+        (BITMAP, Dialect::Redis) => ("Roaring bitmaps", skip_number_and_string(input)),
+        (EXPIRING_SET_LISTPACK | EXPIRING_SET, Dialect::Redis) => {
+            ("TTLs of set members", skip_expiring_set(kind, input))
         }
-        (MODULE_1, _) => "the module format of Redis 4.0's release candidates",
-        (29..=32 | 242, Dialect::Redis) => "hash templates",
-        (KEY_METADATA, Dialect::Redis) => "modules' metadata of a key",
-        (_, Dialect::Redis) => return Some(Decoded::Unknown(format!("Redis's RDB type {kind}"))),
-        (_, Dialect::Valkey) => return Some(Decoded::Unknown(format!("Valkey's RDB type {kind}"))),
+        (RATE_LIMITER, Dialect::Redis) => ("GCRA rate limiters", read_number(input).map(drop)),
+        (VALKEY_PATH_HASH, Dialect::Valkey) => ("path hashes", skip_path_hash(input)),
+        _ => return Some(Decoded::Unknown(name_of_unknown(kind, dialect))),
     };
-    Some(Decoded::Unknown(name.to_owned()))
+    skipped.map(|()| Decoded::Skipped(name.to_owned()))
+}
+
+fn name_of_unknown(kind: u8, dialect: Dialect) -> String {
+    match (kind, dialect) {
+        (MODULE_1, _) => "the module format of Redis 4.0's release candidates".to_owned(),
+        (KEY_METADATA, Dialect::Redis) => "modules' metadata of a key".to_owned(),
+        (_, Dialect::Redis) => format!("Redis's RDB type {kind}"),
+        (_, Dialect::Valkey) => format!("Valkey's RDB type {kind}"),
+    }
+}
+
+/// Passes over a command in RESP, and returns its name and its first argument.
+pub(super) fn skip_command<'a>(input: &mut impl Input<'a>) -> Option<Vec<Vec<u8>>> {
+    let mut words = Vec::new();
+    for index in 0..read_resp_length(b'*', input)? {
+        let length = read_resp_length(b'$', input).filter(|it| *it <= MAX_LENGTH)?;
+        let word = input.slice(length)?;
+        input.array::<2>().filter(|end| end == b"\r\n")?;
+        words.extend((index < 2).then(|| word.into_owned()));
+    }
+    Some(words)
+}
+
+fn read_resp_length<'a>(mark: u8, input: &mut impl Input<'a>) -> Option<usize> {
+    input.array::<1>().filter(|first| *first == [mark])?;
+    let mut length = 0_usize;
+    loop {
+        match input.array()? {
+            [digit @ b'0'..=b'9'] => {
+                length = length.checked_mul(10)?.checked_add((digit - b'0').into())?;
+            }
+            [b'\r'] => return (input.array::<1>()? == *b"\n").then_some(length),
+            _ => return None,
+        }
+    }
 }
 
 /// Passes over a module's value or its auxiliary data, and names the module's type.
@@ -89,6 +137,29 @@ fn skip_array<'a>(input: &mut impl Input<'a>) -> Option<()> {
             1 | 2 => input.array::<8>().map(drop),
             _ => None,
         }?;
+    }
+    Some(())
+}
+
+fn skip_number_and_string<'a>(input: &mut impl Input<'a>) -> Option<()> {
+    read_number(input)?;
+    string::read(input).map(drop)
+}
+
+fn skip_expiring_set<'a>(kind: u8, input: &mut impl Input<'a>) -> Option<()> {
+    let _earliest = input.array::<8>()?;
+    if kind == EXPIRING_SET_LISTPACK {
+        return string::read(input).map(drop);
+    }
+    (0..read_number(input)?).try_for_each(|_| skip_number_and_string(input))
+}
+
+fn skip_path_hash<'a>(input: &mut impl Input<'a>) -> Option<()> {
+    for _ in 0..read_number(input)? {
+        let _path = string::read(input)?;
+        for _ in 0..read_number(input)?.checked_mul(2)? {
+            string::read(input)?;
+        }
     }
     Some(())
 }

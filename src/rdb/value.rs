@@ -1,7 +1,10 @@
 //! A value of any type, and what the type byte in front of it means.
 
+use super::collection::Templates;
 use super::input::{Input, MayGrow, Metered};
-use super::{RestoreError, Restored, Texts, collection, foreign, split_footer, stream, string};
+use super::{
+    RestoreError, Restored, Texts, collection, crc64, foreign, split_footer, stream, string,
+};
 use crate::types::WallMs;
 
 /// Valkey numbers its own formats from here on. Redis's stay below.
@@ -61,6 +64,7 @@ pub(super) enum Decoded {
 /// Takes a value off the front of `input`. `None`: it is damaged, or `pieces` has stopped the decoder.
 pub(super) fn read<'a>(
     (kind, dialect): (u8, Dialect),
+    templates: &Templates,
     input: &mut impl Input<'a>,
     pieces: &mut Pieces<'_>,
 ) -> Option<Decoded> {
@@ -68,6 +72,8 @@ pub(super) fn read<'a>(
         Value::Plain(Restored::String(string::read(input)?.into_owned()))
     } else if let Some(form) = collection::Form::of(kind, dialect) {
         form.read(input, pieces)?
+    } else if Templates::has_type(kind, dialect) {
+        templates.read_hash(kind, input, pieces)?
     } else if stream::is_stream(kind, dialect) {
         Value::Stream(stream::read(kind, input, pieces)?)
     } else {
@@ -85,7 +91,12 @@ pub(super) fn unknown_type(kind: u8, dialect: Dialect) -> Option<String> {
     // Only a known type needs input.
     let mut may_grow = |_, _| true;
     let mut nothing = Metered::new(&[], &mut may_grow);
-    match read((kind, dialect), &mut nothing, &mut pieces)? {
+    match read(
+        (kind, dialect),
+        &Templates::default(),
+        &mut nothing,
+        &mut pieces,
+    )? {
         Decoded::Unknown(name) => Some(name),
         Decoded::Value(_) | Decoded::Skipped(_) => None,
     }
@@ -95,6 +106,18 @@ impl Value {
     /// Reads a DUMP payload of any version. As in Redis, bytes between the value and the footer are ignored.
     pub(crate) fn of_payload(payload: &[u8]) -> Result<Self, PayloadError> {
         Self::of_payload_within(payload, &mut |_, _| true)
+    }
+
+    /// Like [`Self::of_payload`], for a RESTORE that a server replicates. Redis leaves out the checksum of a payload
+    /// that it has made itself, as for HIMPORT.
+    pub(crate) fn of_replicated_payload(payload: &[u8]) -> Result<Self, PayloadError> {
+        match payload.strip_suffix(&[0; 8]) {
+            Some(covered) => {
+                let checksum = crc64::checksum(covered).to_le_bytes();
+                Self::of_payload(&[covered, checksum.as_slice()].concat())
+            }
+            None => Self::of_payload(payload),
+        }
     }
 
     /// Like [`Self::of_payload`], but reports the payload as damaged once `may_grow` refuses.
@@ -139,14 +162,17 @@ impl Value {
         may_grow: MayGrow<'_>,
     ) -> Result<Self, PayloadError> {
         let (body, version) = split_footer(payload).ok_or(RestoreError::Footer)?;
-        let (&kind, body) = body.split_first().ok_or(RestoreError::Format)?;
-        let mut body = Metered::new(body, may_grow);
         let dialect = if version >= FIRST_VALKEY_VERSION {
             Dialect::Valkey
         } else {
             Dialect::Redis
         };
-        match read((kind, dialect), &mut body, pieces) {
+        let may_have_mark = dialect == Dialect::Redis && version > LAST_SHARED_VERSION;
+        let unmarked = body.strip_prefix(&[foreign::NO_EVICT]);
+        let body = unmarked.filter(|_| may_have_mark).unwrap_or(body);
+        let (&kind, body) = body.split_first().ok_or(RestoreError::Format)?;
+        let mut body = Metered::new(body, may_grow);
+        match read((kind, dialect), &Templates::default(), &mut body, pieces) {
             Some(Decoded::Value(Self::Stream(value))) => Ok(Self::Stream(
                 stream::read_trailer(value, body.rest).ok_or(RestoreError::Format)?,
             )),

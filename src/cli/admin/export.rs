@@ -103,7 +103,10 @@ fn save(mut replica: Replica, file: &File) -> anyhow::Result<(Value, bool)> {
                     .strip_prefix(NO_INSTANT.as_bytes())
                     .map(|it| Printable::new(it).to_string());
             }
-            Item::Aux(..) | Item::Skipped(_) | Item::SkippedKey { .. } => {}
+            Item::Aux(..)
+            | Item::Skipped(_)
+            | Item::SkippedKey { .. }
+            | Item::SkippedCommand { .. } => {}
         }
         progress.show(|| format!("exporting: {keys} keys, {}", size(bytes.get())));
         Ok(())

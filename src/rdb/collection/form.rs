@@ -217,13 +217,13 @@ impl Elements {
     }
 }
 
-fn unpacked<'a>(unpack: Unpack, input: &mut impl Input<'a>) -> Option<Texts> {
+pub(super) fn unpacked<'a>(unpack: Unpack, input: &mut impl Input<'a>) -> Option<Texts> {
     let mut texts = Texts::default();
     unpack(&string::read(input)?, &mut texts)?;
     Some(texts)
 }
 
-fn are_distinct<'t>(names: impl Iterator<Item = &'t [u8]>) -> bool {
+pub(super) fn are_distinct<'t>(names: impl Iterator<Item = &'t [u8]>) -> bool {
     let mut names: Vec<&[u8]> = names.collect();
     names.sort_unstable();
     names.is_sorted_by(|one, next| one < next)

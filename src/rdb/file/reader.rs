@@ -1,12 +1,16 @@
-//! Reads an RDB file as it arrives. Memory is bounded by the longest string in it, and by the groups of one stream.
+//! Reads an RDB file as it arrives. Memory is bounded by the longest string in it, by its hash templates, and by the
+//! groups of one stream.
 
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, Read};
 
+use lz4_flex::frame::FrameDecoder;
+
 use super::{
-    AUX, DEADLINE_MS, DEADLINE_SECONDS, EARLY_FUNCTION, END, FREQUENCY, IDLE, MODULE_AUX, RESIZE,
-    SELECT, SLOT_IMPORT, SLOT_INFO,
+    AUX, DEADLINE_MS, DEADLINE_SECONDS, EARLY_FUNCTION, END, FREQUENCY, HASH_TEMPLATE, IDLE,
+    INLINE_COMMAND, MODULE_AUX, RESIZE, SELECT, SLOT_IMPORT, SLOT_INFO,
 };
+use crate::rdb::collection::Templates;
 use crate::rdb::crc64::Running;
 use crate::rdb::input::Input;
 use crate::rdb::length::read_number;
@@ -32,7 +36,12 @@ pub(crate) enum Item<'a> {
         key: &'a [u8],
         what: &'a str,
     },
-    /// Data of a module that is no key, or a function in a format that no release has.
+    /// The name and the first argument of a command between the keys.
+    SkippedCommand {
+        database: u64,
+        words: &'a [Vec<u8>],
+    },
+    /// Data of a module that is no key, a mark on keys, or a function in a format that no release has.
     Skipped(&'a str),
     Library(&'a [u8]),
     /// The name and the value of an auxiliary field.
@@ -50,13 +59,18 @@ pub(crate) struct Piece<'a> {
     pub(crate) is_last: bool,
 }
 
-/// Why a file cannot be read. Offsets count bytes from its start.
+/// Why a file cannot be read. Offsets count bytes from its start, after any decompression.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
     #[error("not an RDB file: it does not start with REDIS or VALKEY and a version")]
     Header,
     #[error("not an RDB file: it is compressed with {0}; decompress it first")]
     Compressed(&'static str),
+    #[error(
+        "Valkey has compressed the file with codec {codec} in format {version}, which dynamo does not support; save it \
+         with `rdbcompression lz4` or `yes`"
+    )]
+    Codec { version: u8, codec: u8 },
     #[error("a string exceeds the limit of 512 MB, or its length is damaged, in {place}")]
     TooLong { place: String },
     #[error("the data ends early, at offset {offset}, in {place}")]
@@ -80,13 +94,44 @@ pub(crate) fn read_file<E: From<FileError>>(
     source: impl Read,
     mut take: impl FnMut(Item<'_>) -> Result<(), E>,
 ) -> Result<u64, E> {
-    let mut input = FileInput {
-        source,
-        offset: 0,
-        checksum: Running::new(),
-        error: None,
-    };
-    let header = input.array();
+    let mut input = FileInput::new(source);
+    let header = input.array::<9>();
+    match header {
+        Some([b'V', b'C', b'S', 1, 1, _, _, frame @ ..]) => {
+            let rest = read_lz4_frame(&frame, &mut input.source, &mut take)?;
+            Ok(input.offset + rest)
+        }
+        Some([b'V', b'C', b'S', version, codec, ..]) => {
+            Err(FileError::Codec { version, codec }.into())
+        }
+        _ => read_after_header(header, input, take),
+    }
+}
+
+/// Reads the file in a frame whose first bytes are `start`. Returns the number of bytes that it took from `source`.
+fn read_lz4_frame<E: From<FileError>>(
+    start: &[u8],
+    source: &mut dyn Read,
+    take: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+) -> Result<u64, E> {
+    let mut counted = source.take(u64::MAX);
+    let mut frame = FrameDecoder::new(start.chain(&mut counted));
+    let mut input = FileInput::new(&mut frame);
+    let offset = read_after_header(input.array(), input, take)?;
+    // The frame's checksum replaces that of the file. The decoder checks it at the end of the frame.
+    let extra = frame.read(&mut [0]);
+    if extra.map_err(|source| FileError::Io { offset, source })? > 0 {
+        let place = "the end of the LZ4 frame".to_owned();
+        return Err(FileError::Damaged { offset, place }.into());
+    }
+    Ok(u64::MAX - counted.limit())
+}
+
+fn read_after_header<E: From<FileError>>(
+    header: Option<[u8; 9]>,
+    input: FileInput<impl Read>,
+    mut take: impl FnMut(Item<'_>) -> Result<(), E>,
+) -> Result<u64, E> {
     if let Some(tool) = header.and_then(compressor) {
         return Err(FileError::Compressed(tool).into());
     }
@@ -104,6 +149,8 @@ pub(crate) fn read_file<E: From<FileError>>(
         deadline: None,
         start: 0,
         key: None,
+        templates: Templates::default(),
+        has_named_no_evict: false,
     };
     let mut refusal = None;
     let mut take = |item: Item<'_>| take(item).map_err(|error| refusal = Some(error)).ok();
@@ -130,6 +177,7 @@ fn compressor(header: [u8; 9]) -> Option<&'static str> {
         [0x1f, 0x8b, ..] => "gzip",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => "zstd",
         [0xfd, b'7', b'z', b'X', b'Z', ..] => "xz",
+        [0x04, 0x22, 0x4d, 0x18, ..] => "lz4",
         [b'B', b'Z', b'h', ..] => "bzip2",
         [b'P', b'K', 3, 4, ..] => "zip",
         _ => return None,
@@ -155,6 +203,15 @@ struct FileInput<R> {
 }
 
 impl<R: Read> FileInput<R> {
+    fn new(source: R) -> Self {
+        Self {
+            source,
+            offset: 0,
+            checksum: Running::new(),
+            error: None,
+        }
+    }
+
     fn count(&mut self, result: io::Result<()>, bytes: &[u8]) -> Option<()> {
         result.map_err(|error| self.error = Some(error)).ok()?;
         self.offset += bytes.len() as u64;
@@ -210,6 +267,8 @@ struct Reader<R> {
     /// The offset and the key of the current record.
     start: u64,
     key: Option<Vec<u8>>,
+    templates: Templates,
+    has_named_no_evict: bool,
 }
 
 impl<R: Read> Reader<R> {
@@ -264,6 +323,16 @@ impl<R: Read> Reader<R> {
                     take(Item::Skipped(&format!("the settings of {module}")))?;
                 }
                 (foreign::KEY_METADATA, Dialect::Redis) => foreign::skip_key_metadata(input)?,
+                (foreign::NO_EVICT, Dialect::Redis) => {
+                    if !std::mem::replace(&mut self.has_named_no_evict, true) {
+                        take(Item::Skipped("the NO-EVICT marks of BLESS"))?;
+                    }
+                }
+                (HASH_TEMPLATE, Dialect::Redis) => self.templates.read_template(input)?,
+                (INLINE_COMMAND, Dialect::Valkey) => take(Item::SkippedCommand {
+                    database: self.database,
+                    words: &foreign::skip_command(input)?,
+                })?,
                 (SLOT_IMPORT, Dialect::Valkey) => {
                     let _job = string::read(input)?;
                     let ranges = read_number(input)?;
@@ -302,7 +371,12 @@ impl<R: Read> Reader<R> {
             size: PIECE_SIZE,
             emit: &mut |value| emit(value, false),
         };
-        match value::read((kind, self.dialect), &mut self.input, &mut pieces)? {
+        match value::read(
+            (kind, self.dialect),
+            &self.templates,
+            &mut self.input,
+            &mut pieces,
+        )? {
             Decoded::Value(value) => emit(value, true)?,
             Decoded::Skipped(what) => take(Item::SkippedKey {
                 database,

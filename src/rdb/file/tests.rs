@@ -1,5 +1,7 @@
 //! Files with every opcode, values of current servers, large collections, and damage.
 
+mod newer;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -44,6 +46,7 @@ fn read(file: &[u8]) -> Result<Vec<String>, String> {
                 format!("{} {} {deadline:?}", it.database, it.key.escape_ascii())
             }
             Item::SkippedKey { key, what, .. } => format!("{}: {what}", key.escape_ascii()),
+            Item::SkippedCommand { words, .. } => words.join(&b' ').escape_ascii().to_string(),
             Item::Skipped(what) => what.to_owned(),
             Item::Library(code) => format!("library {}", code.escape_ascii()),
             Item::Aux(name, value) => format!("{}={}", name.escape_ascii(), value.escape_ascii()),
@@ -120,8 +123,9 @@ fn every_cut_and_every_changed_byte_is_an_error_with_an_offset() {
     let duplicate = file(b"REDIS0006", &[b"\x02\x01k\x02\x01a\x01a"]);
     let expected = "the data is damaged before offset 17, in the key \"k\" at offset 9";
     assert_eq!(read(&duplicate).unwrap_err(), expected);
-    let unknown = read(&file(b"VALKEY081", &[b"\x17\x01k"])).unwrap_err();
-    assert!(unknown.contains("Valkey's RDB type 23"), "{unknown}");
+    let unknown = read(&file(b"VALKEY081", &[b"\x18\x01k"])).unwrap_err();
+    assert!(unknown.contains("the key \"k\""), "{unknown}");
+    assert!(unknown.contains("Valkey's RDB type 24"), "{unknown}");
 }
 
 #[test]
@@ -166,7 +170,7 @@ fn a_payload_of_an_unsupported_type_is_refused_by_name() {
     };
     let vectors = [&[7], &unhex(VECTORS)[..]].concat();
     assert!(refusal(&vectors, 14).ends_with("does not support the module type vectorset"));
-    assert!(refusal(&[29, 0], 15).ends_with("hash templates"));
+    assert!(refusal(&[36, 0], 17).ends_with("GCRA rate limiters"));
     assert!(refusal(&[26, 0], 81).ends_with("Valkey's RDB type 26"));
     assert_eq!(refusal(&[40, 0], 10), "ERR Bad data format");
 }
@@ -235,7 +239,7 @@ fn a_file_that_is_taken_in_parts_has_the_checksum_of_the_whole() {
 proptest! {
     #[test]
     fn no_record_makes_the_reader_panic(
-        kind in prop_oneof![0_u8..30, 243_u8..=255],
+        kind in prop_oneof![0_u8..38, 241_u8..=255],
         rest in proptest::collection::vec(prop_oneof![0_u8..4, any::<u8>()], 0..60),
     ) {
         for header in [b"REDIS0014", b"VALKEY080"] {

@@ -8,7 +8,7 @@ use std::io::Read;
 
 use anyhow::bail;
 
-use super::batch::{Batch, quoted};
+use super::batch::{Batch, describe, quoted};
 use super::cluster::{Cluster, Link};
 use super::translate::Translator;
 use super::{Report, aof};
@@ -126,6 +126,12 @@ impl<'a, 't> Loader<'a, 't> {
                 &format!("the key {} of database {database}", quoted(key)),
                 &format!("dynamo does not support {what}"),
             ),
+            Item::SkippedCommand { database, words } => {
+                report.skip(
+                    &format!("{} in database {database}", describe(words)),
+                    "it ran during the sync that wrote this file; save the file again",
+                );
+            }
             Item::Skipped(what) => note(&format!("ignored {what}")),
             Item::Library(code) if !self.libraries.contains(code) => {
                 self.libraries.insert(code.to_vec());

@@ -19,8 +19,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(5);
 const BUFFER_BYTES: usize = 256 << 10;
 const LINE_BYTES_MAX: u64 = 4_096;
 
-/// Without this, Valkey sends the format of Redis 7.2, and fails on a hash with field TTLs.
-const VALKEY_VERSION: &str = "9.1.0";
+/// Without this, Valkey sends the format of Redis 7.2, and fails on a key of a newer type.
+const VALKEY_VERSION: &str = "9.2.0";
 
 /// The error with which a server has answered SYNC or PSYNC.
 #[derive(Debug, thiserror::Error)]

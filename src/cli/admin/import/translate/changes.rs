@@ -183,7 +183,7 @@ impl Translator {
             deadline: Unit(1, !is_absolute)
                 .deadline(time)
                 .filter(|_| *time != b"0"),
-            value: Value::of_payload(payload).map_err(|error| error.to_string())?,
+            value: Value::of_replicated_payload(payload).map_err(|error| error.to_string())?,
             is_first: true,
             is_last: true,
         };
