@@ -10,7 +10,7 @@ use super::signals::{self, Signals};
 use crate::commands::acl;
 use crate::config::load::load_and_convert;
 use crate::config::{Config, Engine, Loaded, settings};
-use crate::env::{Clock, descriptors, files, log, task};
+use crate::env::{Clock, descriptors, files, huge_pages, log, task};
 use crate::http::{Connecting, Opening};
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
@@ -98,6 +98,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         log::use_json();
     }
     log::start(&config.log.level);
+    huge_pages::disable();
     super::test_build::check()?;
     for warning in warnings {
         tracing::warn!("{warning}");

@@ -24,7 +24,9 @@ pub use client::ClientConfig;
 pub(crate) use client::SafeWrites;
 pub use idle::{IDLE, Idle};
 pub use load::{LoadError, Loaded, load};
-pub(crate) use memory::machine_memory;
+pub(crate) use memory::{
+    machine_memory, memory_at_start, proc_field_bytes, reread_memory, uncommitted_bytes,
+};
 pub use policy::PolicyConfig;
 pub(crate) use policy::check_strong_count;
 pub(crate) use redis_conf::FlagValues;
@@ -293,8 +295,8 @@ impl Default for StorageConfig {
         Self {
             engine: Engine::Fjall,
             durability: Durability::Everysec,
-            cache_bytes: value::share_of_memory(25),
-            dirty_bytes: value::share_of_memory(12),
+            cache_bytes: memory::share_of_memory(25),
+            dirty_bytes: memory::share_of_memory(12),
             segment_bytes: 64 << 20,
             reserve_bytes: 64 << 20,
             max_memory: 0,

@@ -146,7 +146,7 @@ pub(super) fn host_names(text: &str) -> Option<Vec<String>> {
 pub(super) fn bytes(text: &str) -> Option<u64> {
     let lower = text.trim().to_ascii_lowercase();
     if let Some(percent) = lower.strip_suffix('%') {
-        return number(percent.trim_end(), 1..=100).map(share_of_memory);
+        return number(percent.trim_end(), 1..=100).map(super::memory::share_of_memory);
     }
     let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit: u128 = match lower.get(digits.len()..)? {
@@ -172,11 +172,6 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     let bytes = count.checked_mul(unit)? / 10_u128.checked_pow(fraction.len() as u32)?;
     // Sums of sizes are kept as i64. Zero often means no limit, so nothing is rounded down to it.
     (bytes < 1 << 62 && (bytes > 0 || count == 0)).then_some(bytes as u64)
-}
-
-/// A percentage of the available memory.
-pub(super) fn share_of_memory(percent: u64) -> u64 {
-    super::machine_memory() / 100 * percent
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub mod clock;
 pub mod descriptors;
 pub(crate) mod directory;
 pub mod files;
+pub(crate) mod huge_pages;
 pub mod log;
 pub mod net;
 pub mod rng;

@@ -132,6 +132,12 @@ impl PendingReplies {
         self.items.is_empty() && self.told.is_empty() && self.reads.is_none()
     }
 
+    /// Frees the room for more than so many requests.
+    pub(crate) fn shrink_to(&mut self, requests: usize) {
+        self.items.shrink_to(requests);
+        self.settled.shrink_to(requests);
+    }
+
     /// Queues the requests for the reads that have joined the batch.
     #[inline]
     pub(crate) fn send_reads(&mut self, plane: &mut DataPlane) {

@@ -90,6 +90,7 @@ impl Connection {
             if !has_request && !socket.receive(session, pipeline).await? {
                 return Ok(Exit::Closed);
             }
+            pipeline.borrow_output();
             loop {
                 let step = migrate::run_movable(worker, session, pipeline);
                 let waits_since = (!pipeline.pending.is_empty()).then(|| worker.node.clock.now());
@@ -132,6 +133,7 @@ impl Connection {
                             pipeline.trim(session, socket);
                             return Ok(Exit::MoveTo(worker));
                         }
+                        pipeline.return_output();
                         pipeline.wait(session, socket, ended).await;
                         if socket.is_gone {
                             return Ok(Exit::Closed);

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use crate::config::memory_at_start;
 use crate::env::clock::sleep;
 use crate::node::clients::isolation::watch_isolation;
 use crate::node::clients::message_bus::Bus;
@@ -16,6 +17,7 @@ use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
 use crate::node::repair::gc::horizon::HorizonInputs;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::status::history::record_traffic;
+use crate::node::status::memory_watch::follow_limit;
 use crate::node::status::obstacles::measure_unevictable;
 use crate::node::status::policy_advice::PolicyAdvisor;
 use crate::node::transaction::LedgerScan;
@@ -247,6 +249,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         // a failure.
         let _ = durable.log_own(&moment);
     }
+    let mut memory_bytes = memory_at_start();
     watch_isolation(&node);
     loop {
         sleep(STEP).await;
@@ -261,6 +264,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         watch_isolation(&node);
         PolicyAdvisor::of(&node).watch();
         node.stats.audit.report_omitted(node.mono_ms());
+        follow_limit(&node, &mut memory_bytes);
         announce_sentinel_clients(&worker);
         let now = node.clock.wall();
         let seconds = node.mono_ms() / 1_000;

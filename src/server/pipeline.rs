@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use self::commit::Deferred;
 use self::timings::{Timings, first_request, parse_first};
-use super::socket::{OUTPUT_KEPT_BYTES, Socket, buffer_limit};
+use super::socket::{Socket, buffer_limit};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::node::WriteBatch;
 use crate::node::storage::{CacheHold, Searches};
@@ -31,6 +31,9 @@ use crate::worker::lookahead::Due;
 /// Replies beyond this size are written before more commands run, so that large GETs do not pile up in memory.
 const WRITE_EARLY_BYTES: usize = 1 << 20;
 
+/// After a large batch, the lists of requests keep room for this many.
+const REQUESTS_KEPT: usize = 128;
+
 pub(super) struct Pipeline {
     pub(super) worker: Rc<Worker>,
     pub(super) reader: RequestReader,
@@ -41,6 +44,8 @@ pub(super) struct Pipeline {
     /// The length of the incomplete request at the end of `input`, as far as it is known.
     pub(super) next_bytes: usize,
     pub(super) output: Vec<u8>,
+    /// The replies have outgrown what an idle connection keeps, so each batch takes `output` from the worker's pool.
+    borrows_output: bool,
     /// Replies that wait for other nodes.
     pub(super) pending: PendingReplies,
     pub(super) held: Held,
@@ -115,6 +120,7 @@ impl Pipeline {
             executed: 0,
             next_bytes: 0,
             output: Vec::new(),
+            borrows_output: false,
             pending: PendingReplies::default(),
             held: Held::default(),
             is_local: false,
@@ -366,6 +372,27 @@ impl Pipeline {
         }
     }
 
+    /// Prepares room for the replies of a batch.
+    #[inline]
+    pub(super) fn borrow_output(&mut self) {
+        if self.borrows_output && self.output.capacity() == 0 {
+            self.output = self.worker.take_buffer();
+        }
+    }
+
+    /// Gives up a large buffer of replies, and the lists that a deep pipeline has grown, before the connection waits.
+    #[inline]
+    pub(super) fn return_output(&mut self) {
+        if self
+            .worker
+            .reclaim_output(&mut self.output, self.borrows_output)
+        {
+            self.borrows_output = true;
+            self.uncommitted.shrink_to(REQUESTS_KEPT);
+            self.pending.shrink_to(REQUESTS_KEPT);
+        }
+    }
+
     /// Frees the buffers between batches, except for an incomplete request and some room for replies.
     pub(super) fn trim(&mut self, session: &Session, socket: &Socket) {
         if self.executed == self.input.len() {
@@ -374,7 +401,7 @@ impl Pipeline {
             self.input.drain(..self.executed);
         }
         (self.executed, self.searches) = (0, Searches::default());
-        self.output.shrink_to(OUTPUT_KEPT_BYTES);
+        self.return_output();
         let unexecuted = self.input.len() + socket.backlog.bytes();
         super::publish_state(session, unexecuted, self.batch_at);
     }

@@ -26,9 +26,6 @@ use crate::worker::backlog::{AHEAD_BYTES_MAX, Ahead};
 /// What one read asks for; a request larger than this grows its buffer as it arrives.
 const READ_BYTES: usize = 16 * 1024;
 
-/// An idle connection keeps this much room for replies, which is enough for a usual pipeline.
-pub(super) const OUTPUT_KEPT_BYTES: usize = 64 * 1024;
-
 /// Reasons to close a client that does not read.
 const TOO_MANY_PUSHES: &str = "its pending output exceeded client-output-buffer-limit";
 const TOO_MANY_REQUESTS: &str = "it sent 1 GB of requests without reading the replies";
@@ -124,13 +121,20 @@ impl Socket {
             return Err(ErrorKind::PermissionDenied.into());
         }
         release_invalidations(session);
+        let is_borrowed = output.capacity() == 0;
+        if is_borrowed {
+            *output = self.worker.take_buffer();
+        }
         if !session.handle.mailbox.drain(output) {
             return Err(too_slow(session, TOO_MANY_PUSHES));
         }
-        if !output.is_empty() {
+        let has_frames = !output.is_empty();
+        if has_frames {
             self.write(session, output).await?;
-            // A subscriber may never reach the end of a batch, where buffers are trimmed.
-            output.shrink_to(OUTPUT_KEPT_BYTES);
+        }
+        // A subscriber may never reach the end of a batch, where buffers are trimmed.
+        self.worker.reclaim_output(output, is_borrowed);
+        if has_frames {
             tokio::task::yield_now().await;
         }
         Ok(())

@@ -99,9 +99,15 @@ const LINK_IN_FLIGHT_MAX: usize = 32 << 20;
 /// The in-flight limit of the worker for large requests. It admits a few of them, or one of any length.
 const BULK_LINK_IN_FLIGHT_MAX: usize = 256 << 20;
 
-/// Buffers kept for reuse, and the largest worth keeping.
-const BUFFERS_KEPT: usize = 64;
+/// Buffers kept for reuse, and the largest worth keeping. A busy connection takes up to two.
+const BUFFERS_KEPT: usize = 128;
 const BUFFER_KEPT_BYTES: usize = 256 * 1024;
+
+/// An idle connection keeps this much room for replies, which is enough for a pipeline of short ones.
+const OUTPUT_KEPT_BYTES: usize = 2 * 1024;
+
+/// A buffer of replies returns to the pool with this much room at most.
+const OUTPUT_POOLED_BYTES: usize = 64 * 1024;
 
 impl Worker {
     pub(super) fn new(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> Rc<Self> {
@@ -316,6 +322,21 @@ impl Worker {
     /// Takes a buffer from the pool, or a new one.
     pub(super) fn take_buffer(&self) -> Vec<u8> {
         self.buffers.borrow_mut().pop().unwrap_or_default()
+    }
+
+    /// Takes an empty buffer of replies away if it is too large for an idle connection, and returns whether it did.
+    /// Only a borrowed buffer goes to the pool, which would otherwise grow with the number of connections.
+    #[inline]
+    pub(super) fn reclaim_output(&self, output: &mut Vec<u8>, is_borrowed: bool) -> bool {
+        let is_reclaimed = output.capacity() > OUTPUT_KEPT_BYTES && output.is_empty();
+        if is_reclaimed {
+            let mut buffer = std::mem::take(output);
+            if is_borrowed {
+                buffer.shrink_to(OUTPUT_POOLED_BYTES);
+                self.give_buffer(buffer);
+            }
+        }
+        is_reclaimed
     }
 
     /// Gives a buffer back.

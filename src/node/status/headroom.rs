@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::doctor::words::size;
-use super::memory::{mapped, purge, resident_set};
+use super::memory::{mapped, occupied_bytes, purge};
 use super::memory_watch;
-use crate::config::machine_memory;
+use crate::config::{machine_memory, uncommitted_bytes};
 use crate::env::{Clock, arena, task};
 use crate::node::{AHEAD_BYTES, Node};
 use crate::resp::ReplyMemory;
@@ -224,16 +224,23 @@ fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
         })
     };
     let check_all = || {
-        let resident = resident_set().saturating_sub(buffer.len() as u64);
+        let resident = occupied_bytes().saturating_sub(buffer.len() as u64);
         let of_ulimit = ulimit().and_then(|limit| {
             let mapped = mapped().saturating_sub(buffer.capacity() as u64);
             check(needed * MAPPED_FACTOR, mapped.max(resident), limit)
         });
-        of_ulimit.or_else(|| check(needed, resident, machine_memory()))
+        of_ulimit.or_else(|| check(needed, used_bytes(resident), machine_memory()))
     };
     check_all()?;
     purge();
     check_all()
+}
+
+/// The part of the machine's memory that this process cannot take, if it occupies so many bytes. Without overcommit,
+/// other processes and untouched pages use up the kernel's limit too, and an allocation beyond it aborts the process.
+fn used_bytes(occupied: u64) -> u64 {
+    let committed = uncommitted_bytes().map(|left| machine_memory().saturating_sub(left));
+    occupied.max(committed.unwrap_or(0))
 }
 
 fn ulimit() -> Option<u64> {
@@ -248,9 +255,9 @@ pub(in crate::node) fn memory_limit() -> u64 {
 
 /// The part of [`memory_limit`] that is not in use.
 pub(super) fn free_bytes() -> u64 {
-    let resident = resident_set();
+    let resident = occupied_bytes();
     let unmapped = |limit: u64| limit.saturating_sub(mapped().max(resident)) / MAPPED_FACTOR;
-    let free = machine_memory().saturating_sub(resident);
+    let free = machine_memory().saturating_sub(used_bytes(resident));
     free.min(ulimit().map_or(u64::MAX, unmapped))
 }
 

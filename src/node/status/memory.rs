@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::config::proc_field_bytes;
 use crate::env::arena;
 use crate::node::Node;
 
@@ -104,7 +105,18 @@ pub(super) fn mapped() -> u64 {
     allocated.max(statm(DATA).saturating_sub(arena::reusable_bytes()))
 }
 
-pub(super) fn resident_set() -> u64 {
+/// The bytes of the process in memory and in swap. Under a limit, the kernel swaps pages out before the resident set
+/// reaches it.
+pub(super) fn occupied_bytes() -> u64 {
+    occupied_in(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
+}
+
+fn occupied_in(status: &str) -> u64 {
+    let field = |name| proc_field_bytes(status, name).unwrap_or(0);
+    field("VmRSS:") + field("VmSwap:")
+}
+
+fn resident_set() -> u64 {
     const RESIDENT: usize = 1;
     statm(RESIDENT)
 }
@@ -138,4 +150,13 @@ pub fn cpu_seconds() -> (f64, f64) {
     };
     let hertz = rustix::param::clock_ticks_per_second() as f64;
     (ticks(13) / hertz, ticks(12) / hertz)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn swapped_pages_count() {
+        let status = "VmHWM:\t  900 kB\nVmRSS:\t  300 kB\nRssAnon:\t 200 kB\nVmSwap:\t   40 kB\n";
+        assert_eq!(super::occupied_in(status), 340 << 10);
+    }
 }

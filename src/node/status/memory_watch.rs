@@ -6,8 +6,11 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::doctor::words::size;
 use super::headroom::{free_bytes, memory_limit};
 use super::memory::{purge, spare_bytes};
+use crate::config::{machine_memory, reread_memory};
+use crate::node::Node;
 
 /// This fraction of the memory is no room. It takes what is allocated between two samples.
 const RESERVE_FRACTION: u64 = 16;
@@ -17,6 +20,9 @@ const SPARE_BYTES: u64 = 8 << 20;
 
 /// How long spare pages may wait for reuse, as in jemalloc, unless half of the memory is in use.
 const SPARE_MS: u64 = 10_000;
+
+/// The interval between two reads of the memory limit, which can change.
+const REREAD_MS: u64 = 1_000;
 
 /// Without the thread, as in the simulator, there is always room.
 static ROOM_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
@@ -35,8 +41,12 @@ pub(in crate::node) fn is_short() -> bool {
 
 /// Runs for ever.
 pub(super) fn run() {
-    let mut spare_ms = 0;
+    let (mut spare_ms, mut unread_ms) = (0, 0);
     loop {
+        if unread_ms >= REREAD_MS {
+            reread_memory();
+            unread_ms = 0;
+        }
         let (limit, mut free) = (memory_limit(), free_bytes());
         if spare_bytes() < SPARE_BYTES {
             spare_ms = 0;
@@ -51,5 +61,29 @@ pub(super) fn run() {
         let rest_ms = (room >> 20).clamp(10, 1_000);
         std::thread::sleep(Duration::from_millis(rest_ms));
         spare_ms += rest_ms;
+        unread_ms += rest_ms;
     }
+}
+
+/// Resizes the settings that are percentages of the memory, if that is no longer `known` bytes. Updates `known`.
+pub(crate) fn follow_limit(node: &Node, known: &mut u64) {
+    let now = machine_memory();
+    let before = std::mem::replace(known, now);
+    if now == before {
+        return;
+    }
+    tracing::info!(
+        "the memory limit has changed from {} to {}",
+        size(before),
+        size(now)
+    );
+    let _one_at_a_time = node.changing.lock();
+    let mut config = node.config.load().as_ref().clone();
+    config.storage.follow_memory(before, now);
+    if let Some(durable) = &node.durable {
+        durable
+            .limits
+            .set_sizes(config.storage.cache_bytes, config.storage.dirty_bytes);
+    }
+    node.apply(config);
 }

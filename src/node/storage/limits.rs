@@ -10,8 +10,8 @@ const SMALLEST_TOTAL: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Limits {
-    cache_setting: u64,
-    dirty_setting: u64,
+    cache_setting: AtomicU64,
+    dirty_setting: AtomicU64,
     /// `u64::MAX` if `storage.max_memory` is not set.
     total: AtomicU64,
 }
@@ -19,10 +19,16 @@ pub(crate) struct Limits {
 impl Limits {
     pub(super) fn new(cache_bytes: u64, dirty_bytes: u64) -> Self {
         Self {
-            cache_setting: cache_bytes,
-            dirty_setting: dirty_bytes,
+            cache_setting: AtomicU64::new(cache_bytes),
+            dirty_setting: AtomicU64::new(dirty_bytes),
             total: AtomicU64::new(u64::MAX),
         }
+    }
+
+    /// Applies `storage.cache_bytes` and `storage.dirty_bytes`.
+    pub(in crate::node) fn set_sizes(&self, cache_bytes: u64, dirty_bytes: u64) {
+        self.cache_setting.store(cache_bytes, Relaxed);
+        self.dirty_setting.store(dirty_bytes, Relaxed);
     }
 
     /// Applies `storage.max_memory`, where 0 means no limit.
@@ -36,13 +42,18 @@ impl Limits {
 
     /// Above this, clean records leave memory. The cache gets half of the total.
     pub(crate) fn cache_bytes(&self) -> u64 {
-        self.cache_setting.min(self.total.load(Relaxed) / 2)
+        self.cache_setting
+            .load(Relaxed)
+            .min(self.total.load(Relaxed) / 2)
     }
 
     /// Above this, writes wait for a flush. Unflushed records get a quarter of the total, and so does the flush in
     /// progress. That flush copies them, so they must also fit into the room of the process.
     pub(super) fn dirty_bytes(&self) -> u64 {
-        let limit = self.dirty_setting.min(self.total.load(Relaxed) / 4);
+        let limit = self
+            .dirty_setting
+            .load(Relaxed)
+            .min(self.total.load(Relaxed) / 4);
         limit.min(room_bytes().max(4 * SMALLEST_TOTAL))
     }
 }

@@ -5,6 +5,7 @@
 
 mod faults;
 mod health;
+mod host_memory;
 mod large_values;
 mod light_load;
 mod max_disk;
