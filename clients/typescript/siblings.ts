@@ -82,6 +82,26 @@ function parseEntry(reply: unknown): Entry {
   return Object.fromEntries(reply.flatMap((name, at) => (at % 2 === 0 ? [[name, reply[at + 1]]] : [])));
 }
 
+/** The part of an ioredis `Cluster` that sends a command without automatic pipelining. */
+interface IoRedisCluster extends IoRedis {
+  createBuiltinCommand(name: string): { string: (this: object, ...args: string[]) => Promise<unknown> };
+  sendCommand(command: { getKeys(): string[] }): unknown;
+}
+
+function isCluster(client: IoRedis): client is IoRedisCluster {
+  return 'isCluster' in client && client.isCluster === true;
+}
+
+/**
+ * Sends a command that ioredis does not know to the node of its key. `call` would choose a random node, and an
+ * automatic pipeline does not follow the redirects of its commands.
+ */
+function sendToSlot(cluster: IoRedisCluster, [name, key, ...args]: Command): Promise<unknown> {
+  const getKeys = (): string[] => [key];
+  const sendCommand = (command: object): unknown => cluster.sendCommand(Object.assign(command, { getKeys }));
+  return cluster.createBuiltinCommand(name).string.call({ options: cluster.options, sendCommand }, key, ...args);
+}
+
 /** Returns a function that sends a command, with the client's prefix before its key. */
 function sender(client: IoRedis | NodeRedis): (command: Command) => Promise<unknown> {
   if (!client.options) throw new TypeError("expected an ioredis client, or one from node-redis's createClient");
@@ -89,8 +109,11 @@ function sender(client: IoRedis | NodeRedis): (command: Command) => Promise<unkn
   if (typeof prefix !== 'string') throw new TypeError("the client's keyPrefix must be a string");
   if ('call' in client) {
     // ioredis adds the prefix itself, but only to the commands of Redis.
-    const isPrefixed = (name: string): boolean => name === 'type' || name === 'pexpiretime';
-    return ([name, key, ...args]) => client.call(name, isPrefixed(name) ? key : prefix + key, ...args);
+    return ([name, key, ...args]) => {
+      if (name === 'type' || name === 'pexpiretime') return client.call(name, key, ...args);
+      if (isCluster(client)) return sendToSlot(client, [name, prefix + key, ...args]);
+      return client.call(name, prefix + key, ...args);
+    };
   }
   return ([name, key, ...args]) => client.sendCommand([name, prefix + key, ...args], { typeMapping: {} });
 }

@@ -20,7 +20,9 @@ async function connect(library: string, mode: string, port: number): Promise<IoR
   if (library === 'node-redis') {
     return createClient({ socket, keyPrefix, RESP: protocol }).on('error', ignore).connect();
   }
-  if (mode === 'cluster') return new Cluster([socket], { keyPrefix }).on('error', ignore);
+  if (mode === 'cluster' || mode === 'pipelined') {
+    return new Cluster([socket], { keyPrefix, enableAutoPipelining: mode === 'pipelined' }).on('error', ignore);
+  }
   return new Redis({ ...socket, keyPrefix, protocol }).on('error', ignore);
 }
 
@@ -28,6 +30,10 @@ async function run([retryMs, ttlMs, verb, fullKey, item]: string[]): Promise<str
   const options = { retryForMs: Number(retryMs), ttlMs: Number(ttlMs) || undefined };
   const wishes = new Siblings(client, union, options);
   const key = fullKey.slice(keyPrefix.length);
+  if (process.argv[3] === 'pipelined') {
+    // Concurrent calls share pipelines, and these keys have several nodes.
+    await Promise.all(Array.from({ length: 30 }, (_, number) => wishes.update(`other:${number}`, () => ['item'])));
+  }
   if (verb === 'delete') {
     await wishes.delete(key);
     return 'ok';

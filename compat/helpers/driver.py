@@ -6,6 +6,7 @@ from datetime import timedelta
 
 import dynamo_siblings
 import redis
+from redis.cache import CacheConfig
 
 
 def union(lists: list[list[str]]) -> list[str]:
@@ -15,6 +16,8 @@ def union(lists: list[list[str]]) -> list[str]:
 def connect(mode: str, port: int) -> redis.Redis | redis.RedisCluster:
     if mode == "cluster":
         return redis.RedisCluster("127.0.0.1", port)
+    if mode == "cached":
+        return redis.Redis("127.0.0.1", port, protocol=3, cache_config=CacheConfig())
     return redis.Redis("127.0.0.1", port, protocol=2 if mode == "resp2" else 3, decode_responses=mode == "resp2")
 
 

@@ -129,7 +129,8 @@ class Siblings(Generic[T]):
                 versions.values.append(fields[b"value"])
                 versions.ttls_ms.append(fields[b"ttl"])
         # A collection has no values, but its context covers its elements.
-        if context and not versions.values and self._query(backoff, "TYPE", key) not in (b"none", b"string"):
+        # In lower case, the command bypasses redis-py's client-side cache, whose answer could be stale.
+        if context and not versions.values and self._query(backoff, "type", key) not in (b"none", b"string"):
             raise WrongTypeError(key)
         return versions
 
@@ -147,7 +148,7 @@ class Siblings(Generic[T]):
     def _query(self, backoff: _Backoff, *command: str | bytes) -> Any:
         while True:
             try:
-                return self.client.execute_command(*command, NEVER_DECODE=True)
+                return self.client.execute_command(*command, NEVER_DECODE=True, keys=[command[1]])
             except _CLIENT_ERRORS as error:
                 if not (is_transient(error) and backoff.wait()):
                     raise

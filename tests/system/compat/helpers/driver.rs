@@ -3,6 +3,9 @@
 //! The Rust helper runs in this process. The programs of `compat/helpers` take a mode (`resp2`, `resp3` or `cluster`)
 //! and a port. They read lines of `RETRY_MS TTL_MS get|add|delete KEY [ITEM]`, and answer each with `ok [ITEM...]`,
 //! `missing`, `wrongtype`, `unknown` or `error TEXT`. `add` appends, so a change that is applied twice shows.
+//!
+//! redis-py also has the mode `cached`, with its client-side cache. ioredis has `pipelined`: a cluster client with
+//! automatic pipelining, which runs further updates beside each other.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};

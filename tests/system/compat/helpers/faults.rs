@@ -158,6 +158,7 @@ fn concurrent_writers_lose_no_item_through_a_kill_and_a_split() {
     let cluster_clients = ["redis-py", "ioredis", "go-redis"];
     await_status(&nodes, "reachable", "4");
     drivers.extend(cluster_clients.map(|it| Driver::start(it, "cluster", cluster_ports[1])));
+    drivers.push(Driver::start("ioredis", "pipelined", cluster_ports[1]));
     for request in ["get", "add last"] {
         for driver in &mut drivers {
             until(&Vec::new(), || {
@@ -165,4 +166,7 @@ fn concurrent_writers_lose_no_item_through_a_kill_and_a_split() {
             });
         }
     }
+    // Regression: some calls threw MOVED.
+    let pipelined = drivers.last_mut().unwrap();
+    (0..10).for_each(|_| pipelined.check("wishes:absent", "get", "missing"));
 }

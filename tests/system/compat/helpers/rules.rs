@@ -66,7 +66,9 @@ impl Case<'_> {
 fn every_helper_follows_the_rules() {
     require!(Part("helpers"));
     let directory = tempfile::tempdir().unwrap();
-    let server = &Launch::memory(directory.path()).start();
+    let server = &Launch::memory(directory.path())
+        .set("client.hello_as_redis=yes")
+        .start();
     let proxy = &Proxy::start(server.port);
     let rules: [fn(Case<'_>); 8] = [
         an_update_replaces_the_siblings_that_it_has_read,
@@ -79,7 +81,8 @@ fn every_helper_follows_the_rules() {
         an_unknown_outcome_is_reported,
     ];
     for library in LIBRARIES {
-        for mode in ["resp2", "resp3"] {
+        let cached = (library == "redis-py").then_some("cached");
+        for mode in ["resp2", "resp3"].into_iter().chain(cached) {
             let driver = &mut Driver::start(library, mode, proxy.port);
             println!("{}", driver.name);
             for (number, rule) in rules.iter().enumerate() {
@@ -120,6 +123,9 @@ fn concurrent_writes_survive(mut case: Case<'_>) {
 }
 
 fn a_collection_is_refused(mut case: Case<'_>) {
+    // A client-side cache must not keep the type that the helper sees here.
+    case.run(&["SET []", "DEL"]);
+    case.check("get", "missing");
     // The second write hides the hash behind a concurrent string.
     for write in ["HSET bread 1", "PUTCTX '' []"] {
         case.run(&[write]);
