@@ -19,7 +19,7 @@ mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use self::describe::{entry, error_text, result_text};
+use self::describe::{answer, entry, fail};
 use super::ring::opens_bulk;
 use super::{Command, CommandError, Context, Flow, Outcome, Trait, answer_at_once, resolve};
 use crate::node::Node;
@@ -29,16 +29,20 @@ use crate::session::{AuditEntry, BulkEntry, Session};
 
 const CLIENT_LEFT: &str = "unknown: the client has disconnected";
 
-fn log(node: &Node, entry: AuditEntry, result: String) {
-    let now_ms = node.mono_ms();
+fn log(node: &Node, entry: &AuditEntry, result: &str) {
     node.stats
         .audit
-        .add(Kind::Change, now_ms, || (entry, result));
+        .add(Kind::Change, node.mono_ms(), entry, result);
 }
 
-fn log_reply(node: &Node, entry: AuditEntry, reply: &[u8]) {
-    let result = result_text(&entry, reply);
-    log(node, entry, result);
+fn log_reply(node: &Node, mut entry: AuditEntry, reply: &[u8]) {
+    let result = answer(&mut entry, reply);
+    log(node, &entry, &result);
+}
+
+fn log_error(node: &Node, kind: Kind, mut entry: AuditEntry, error: &str) {
+    let result = fail(&mut entry, error.as_bytes());
+    node.stats.audit.add(kind, node.mono_ms(), &entry, &result);
 }
 
 /// Whether the session's command needs an entry. A peer's request has one on the node that sent it, unless a script
@@ -51,7 +55,7 @@ fn is_due(session: &Session) -> bool {
 pub(super) fn run(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let command = resolve(argv).ok_or(CommandError::Syntax)?;
     let (node, start) = (context.node, context.reply.len());
-    let due = is_due(context.session).then(|| entry(context.session, command, argv));
+    let due = is_due(context.session).then(|| entry(node, context.session, command, argv));
     let outcome = (command.spec.run)(context, argv);
     let Some(entry) = due else {
         return outcome;
@@ -69,10 +73,7 @@ pub(super) fn run(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             answer_at_once(wait, &mut Reply::new(&mut reply, Protocol::Resp2));
             log_reply(node, entry, &reply);
         }
-        Err(error) => {
-            let result = error_text(&entry, error.to_string().as_bytes());
-            log(node, entry, result);
-        }
+        Err(error) => log_error(node, Kind::Change, entry, &error.to_string()),
     }
     outcome
 }
@@ -101,13 +102,14 @@ pub(crate) fn answered(
 /// Takes the entry of a command that is about to run in parts. Pass it to [`uncover`].
 #[inline]
 pub(crate) fn cover(
+    node: &Node,
     session: &mut Session,
     command: &Command,
     argv: Argv<'_>,
 ) -> Option<Box<AuditEntry>> {
     (command.is(Trait::Audited) && is_due(session)).then(|| {
         session.audit.is_covered = true;
-        Box::new(entry(session, command, argv))
+        Box::new(entry(node, session, command, argv))
     })
 }
 
@@ -115,7 +117,7 @@ pub(crate) fn cover(
 pub(crate) fn uncover(node: &Node, session: &mut Session, entry: AuditEntry, reply: &[u8]) {
     session.audit.is_covered = false;
     match reply {
-        [] => log(node, entry, CLIENT_LEFT.to_owned()),
+        [] => log(node, &entry, CLIENT_LEFT),
         _ => log_reply(node, entry, reply),
     }
 }
@@ -123,7 +125,7 @@ pub(crate) fn uncover(node: &Node, session: &mut Session, entry: AuditEntry, rep
 /// Logs what a connection leaves unfinished.
 pub(crate) fn disconnected(node: &Node, session: &mut Session) {
     if let Some(entry) = session.audit.waiting.take() {
-        log(node, *entry, CLIENT_LEFT.to_owned());
+        log(node, &entry, CLIENT_LEFT);
     }
     end_bulk(node, session, "ended");
 }
@@ -148,21 +150,14 @@ pub(super) fn refused(node: &Node, session: &Session, argv: Argv<'_>, error: &st
     } else {
         Kind::AnonymousRefusal
     };
-    node.stats.audit.add(kind, node.mono_ms(), || {
-        let entry = entry(session, command, argv);
-        let result = error_text(&entry, error.as_bytes());
-        (entry, result)
-    });
+    log_error(node, kind, entry(node, session, command, argv), error);
 }
 
 /// AUTH or HELLO has failed. A name that is no user's may be a password in the wrong place, so it is left out.
 pub(super) fn failed_login(node: &Node, session: &Session, name: &[u8], error: &CommandError) {
-    node.stats.audit.add(Kind::FailedLogin, node.mono_ms(), || {
-        let account = node.users.account(name);
-        let entry = describe::login(session, account.as_ref().map_or("", |it| &it.name));
-        let result = error_text(&entry, error.to_string().as_bytes());
-        (entry, result)
-    });
+    let account = node.users.account(name);
+    let entry = describe::login(session, account.as_ref().map_or("", |it| &it.name));
+    log_error(node, Kind::FailedLogin, entry, &error.to_string());
 }
 
 fn open_bulk(session: &Session, command: u16) -> Option<&BulkEntry> {
@@ -179,8 +174,8 @@ pub(super) fn begin_bulk(node: &Node, session: &mut Session, command: &Command, 
         return;
     }
     end_bulk(node, session, "ended");
-    let entry = entry(session, command, argv);
-    log(node, entry.clone(), "started".to_owned());
+    let entry = entry(node, session, command, argv);
+    log(node, &entry, "started");
     session.audit.bulk = Some(Box::new(BulkEntry {
         command: command.number,
         entry,
@@ -198,7 +193,7 @@ pub(super) fn count_error(session: &Session, command: u16) {
 fn end_bulk(node: &Node, session: &mut Session, how: &str) {
     if let Some(bulk) = session.audit.bulk.take() {
         let result = format!("{how}, errors: {}", bulk.errors.load(Relaxed));
-        log(node, bulk.entry, result);
+        log(node, &bulk.entry, &result);
     }
 }
 
@@ -212,13 +207,19 @@ pub(super) struct ScriptRefusals {
 
 impl ScriptRefusals {
     /// Notes the error of a call, which may be any. True: it is of an audited command.
-    pub(super) fn note(&mut self, session: &Session, argv: Argv<'_>, error: &str) -> bool {
+    pub(super) fn note(
+        &mut self,
+        node: &Node,
+        session: &Session,
+        argv: Argv<'_>,
+        error: &str,
+    ) -> bool {
         let Some(command) = audited(argv) else {
             return false;
         };
         if !self.commands.contains(&command.number) {
-            let entry = entry(session, command, argv);
-            let result = error_text(&entry, error.as_bytes());
+            let mut entry = entry(node, session, command, argv);
+            let result = fail(&mut entry, error.as_bytes());
             self.commands.push(command.number);
             self.entries.push((entry, result));
         }
@@ -241,10 +242,9 @@ impl ScriptRefusals {
 
 /// Logs the refusals of a script's last run.
 pub(super) fn log_refusals(node: &Node, refusals: &[(AuditEntry, String)]) {
-    for refusal in refusals {
-        let now_ms = node.mono_ms();
+    for (entry, result) in refusals {
         node.stats
             .audit
-            .add(Kind::Refusal, now_ms, || refusal.clone());
+            .add(Kind::Refusal, node.mono_ms(), entry, result);
     }
 }

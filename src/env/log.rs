@@ -1,11 +1,15 @@
 //! The server log: lines on standard error, from a level that can change while the process runs.
 //!
 //! A thread that logs never waits for the output and never fails because of it (`queue`).
+//!
+//! Invariant: the name of the audit log's target appears only as the target of an audit line.
 
+mod backlog;
 mod json;
 mod queue;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::cell::Cell;
 use std::io::{self, IsTerminal as _, Write};
 use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock, mpsc};
@@ -17,6 +21,7 @@ use tracing_log::{AsLog as _, LogTracer};
 use tracing_subscriber::{EnvFilter, reload};
 
 use super::task;
+pub(crate) use backlog::Source;
 pub(crate) use json::use_json;
 use queue::Queue;
 
@@ -25,6 +30,11 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The target of the audit log.
 pub(crate) const AUDIT_TARGET: &str = "dynamo::audit";
+
+thread_local! {
+    /// Set while this thread logs an audit line.
+    static AUDIT_SOURCE: Cell<Option<Source>> = const { Cell::new(None) };
+}
 
 /// Sets another level.
 type Change = Box<dyn Fn(&str) + Send + Sync>;
@@ -70,6 +80,18 @@ pub fn write_line(text: &str) {
     let line = json::line("ERROR", text).unwrap_or_else(|| format!("{text}\n"));
     // There is nowhere to report a failure.
     let _ = Stderr.write_all(line.as_bytes());
+}
+
+/// Runs `log`, which must log one event with [`AUDIT_TARGET`]. Its fields must pass [`without_audit_target`].
+pub(crate) fn audit(source: Source, log: impl FnOnce()) {
+    AUDIT_SOURCE.set(Some(source));
+    log();
+    AUDIT_SOURCE.set(None);
+}
+
+/// Alters any text that a search for audit lines would match.
+pub(crate) fn without_audit_target(text: &str) -> String {
+    text.replace(AUDIT_TARGET, "dynamo__audit")
 }
 
 /// Waits a limited time until the queued lines are written.
@@ -121,9 +143,15 @@ struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        // A thread that is ending has no thread-local values.
+        let source = AUDIT_SOURCE.try_with(Cell::take).ok().flatten();
+        let bytes = match source {
+            Some(_) => line.to_vec(),
+            None => without_audit_target(&String::from_utf8_lossy(line)).into_bytes(),
+        };
         match QUEUE.get() {
-            Some(queue) => queue.push(line.to_vec()),
-            None => io::stderr().write_all(line)?,
+            Some(queue) => queue.push(bytes, source),
+            None => io::stderr().write_all(&bytes)?,
         }
         Ok(line.len())
     }

@@ -11,6 +11,7 @@ use crate::commands::ring::{write_page, write_plan};
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, has_ended};
 use crate::node::Node;
+use crate::node::control::settings::UNSAVED;
 use crate::resp::Reply;
 use crate::session::Session;
 use crate::types::Database;
@@ -20,9 +21,6 @@ const HALF_CLOSED_GRACE: Duration = Duration::from_secs(10);
 
 /// The error for such a client, in case it still reads.
 pub(super) const CLIENT_GONE: &str = "ERR the client has disconnected or closed its sending side";
-
-const UNSAVED: &str = "ERR this node cannot save the cluster's state, so the change applies only here and a restart \
-                       would undo it; repeat it on another node";
 
 /// Whether to abandon a command that has run for `waited`, because its client is gone.
 pub(super) fn is_client_gone(session: &Session, stream: &Stream, waited: Duration) -> bool {

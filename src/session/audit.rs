@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 
 use crate::types::Database;
 
-/// Who has asked for a change, and what it is. The texts are printable, and hold no secret.
+/// Who has asked for a change, and what it is. The texts are printable, and hold no known secret.
 #[derive(Clone, Debug)]
 pub(crate) struct AuditEntry {
     /// Empty if the user is unknown.
@@ -12,7 +12,13 @@ pub(crate) struct AuditEntry {
     pub(crate) client: String,
     pub(crate) origin: &'static str,
     pub(crate) database: Database,
+    /// The command's name, which `change` begins with.
+    pub(crate) command: String,
     pub(crate) change: String,
+    /// Replaces `change` if the command rejects its arguments or never sees them. Any of them may then be a password.
+    pub(crate) change_if_rejected: Option<String>,
+    /// The first bytes of each argument that either text leaves out. They are never logged.
+    pub(crate) secrets: Vec<Vec<u8>>,
     /// `change` leaves something out, which an error might quote.
     pub(crate) has_secrets: bool,
 }

@@ -62,6 +62,36 @@ fn no_secret_is_logged_wherever_a_client_puts_it() {
             "FUNCTION RESTORE hush FLUSH",
             "FUNCTION RESTORE (redacted) FLUSH",
         ),
+        ("ACL SETUSER bob>hush on", "ACL SETUSER bob(redacted) on"),
+        ("ACL SETUSER ann ~*>hush", "ACL SETUSER ann '~*'(redacted)"),
+        ("ACL SETUSER hush ann", "ACL SETUSER (redacted) (redacted)"),
+        ("ACL SETUSER cy on", "ACL SETUSER cy on"),
+        (
+            "ACL DELUSER cy >hush hush",
+            "ACL DELUSER cy (redacted) (redacted)",
+        ),
+        ("ACL SAVE ann hush", "ACL SAVE ann (redacted)"),
+        (
+            "CONFIG SET maxmemory hush",
+            "CONFIG SET maxmemory (redacted)",
+        ),
+        (
+            "CONFIG|SET|dir|/a requirepass hush",
+            "CONFIG SET dir (redacted)",
+        ),
+        (
+            "CONFIG REWRITE requirepass hush",
+            "CONFIG REWRITE (redacted) (redacted)",
+        ),
+        (
+            "FLUSHALL ASYNC AUTH hush",
+            "FLUSHALL ASYNC (redacted) (redacted)",
+        ),
+        ("CLIENT KILL USER hush", "CLIENT KILL USER (redacted)"),
+        (
+            "POLICY SET hush R 2 hush",
+            "POLICY SET (redacted) R 2 (redacted)",
+        ),
         ("RING RESTORE hush hush REPLACE", "RING RESTORE REPLACE"),
     ] {
         let all = logged(bench, &[line]);
@@ -93,10 +123,13 @@ fn text_is_quoted_and_bounded() {
             "POLICY DEL '(redacted)' by default: 0"
         ]
     );
-    let line = format!("ACL DELUSER{}", format!(" {}", "x".repeat(600)).repeat(100));
+    let line = format!(
+        "ACL SETUSER ann{}",
+        format!(" ~{}", "x".repeat(600)).repeat(100)
+    );
     let all = logged(bench, &[&line]);
     assert!(
-        all[0].ends_with("x(cut) (92 more) by default: 0"),
+        all[0].ends_with("x'(cut) (92 more) by default: OK"),
         "{all:?}"
     );
 }

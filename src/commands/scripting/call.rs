@@ -249,7 +249,7 @@ impl Calls<'_, '_> {
     /// script back if it still can.
     fn note_refusal(&mut self, argv: Argv<'_>, error: &str) {
         let Context { session, keys, .. } = &*self.context;
-        if self.refusals.note(session, argv, error)
+        if self.refusals.note(self.context.node, session, argv, error)
             && session.login.is_forwarded
             && !keys.stage.has_local_keys()
             && self.cold.is_none()

@@ -18,6 +18,10 @@ pub(super) fn is_on() -> bool {
 
 /// One line, with its end. `None` if the log is plain text.
 pub(super) fn line(level: &str, message: &str) -> Option<String> {
+    line_with_target(level, "dynamo", message)
+}
+
+pub(super) fn line_with_target(level: &str, target: &str, message: &str) -> Option<String> {
     is_on().then(|| {
         let mut timestamp = String::new();
         // Writing to a string does not fail.
@@ -26,7 +30,7 @@ pub(super) fn line(level: &str, message: &str) -> Option<String> {
             "timestamp": timestamp,
             "level": level,
             "message": message,
-            "target": "dynamo",
+            "target": target,
         });
         format!("{object}\n")
     })

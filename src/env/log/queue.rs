@@ -3,17 +3,15 @@
 //! `tracing-appender` does not fit: it bounds lines instead of bytes, drops the newest ones, does not count failed
 //! writes, and cannot be flushed from a panic hook.
 
-use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::backlog::{Backlog, Source};
+use super::{AUDIT_TARGET, json};
 use crate::env::task;
-
-/// Memory for lines that wait: several thousand ordinary lines.
-const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// Pause before the writer retries a non-blocking output that is full.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -29,10 +27,27 @@ pub(super) struct Queue {
 
 #[derive(Debug, Default)]
 struct State {
-    lines: VecDeque<Vec<u8>>,
-    bytes: usize,
+    ordinary: Backlog,
+    /// Audit lines have their own room, so no other line displaces one.
+    audit: Backlog,
+    next_number: u64,
     is_writing: bool,
-    dropped: u64,
+}
+
+impl State {
+    fn backlog(&mut self, is_audit: bool) -> &mut Backlog {
+        if is_audit {
+            &mut self.audit
+        } else {
+            &mut self.ordinary
+        }
+    }
+
+    /// Whether the oldest line is an audit line.
+    fn is_audit_next(&self) -> bool {
+        let ordinary = self.ordinary.first_number().unwrap_or(u64::MAX);
+        self.audit.first_number().is_some_and(|it| it < ordinary)
+    }
 }
 
 impl Queue {
@@ -44,62 +59,66 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Adds a line without waiting. A full queue drops its oldest lines, so the reason for an exit is never dropped.
-    pub(super) fn push(&self, line: Vec<u8>) {
+    /// Adds a line without waiting. Only an audit line has a source.
+    pub(super) fn push(&self, line: Vec<u8>, source: Option<Source>) {
         let mut state = self.state.lock();
-        state.bytes += line.len();
-        while state.bytes > QUEUED_BYTES_MAX
-            && let Some(oldest) = state.lines.pop_front()
-        {
-            state.bytes -= oldest.len();
-            state.dropped += 1;
-        }
-        state.lines.push_back(line);
+        let number = state.next_number;
+        state.next_number += 1;
+        let backlog = state.backlog(source.is_some());
+        backlog.push(source.unwrap_or_default(), number, line);
         self.filled.notify_one();
     }
 
     /// Waits until every line is written or dropped, or until the timeout.
     pub(super) fn flush(&self, timeout: Duration) {
-        let is_busy = |state: &mut State| state.is_writing || !state.lines.is_empty();
+        let is_busy =
+            |state: &mut State| state.is_writing || state.ordinary.bytes + state.audit.bytes > 0;
         self.drained
             .wait_while_for(&mut self.state.lock(), is_busy, timeout);
     }
 
     /// Lines lost so far, to a full queue or to a failed write.
     pub(super) fn dropped(&self) -> u64 {
-        self.state.lock().dropped
+        let state = self.state.lock();
+        state.ordinary.dropped + state.audit.dropped
     }
 
     fn write_lines(&self, mut output: impl Write) {
-        let mut reported = 0;
         let mut state = self.state.lock();
         loop {
-            let Some(mut line) = state.lines.pop_front() else {
+            let is_audit = state.is_audit_next();
+            let backlog = state.backlog(is_audit);
+            let (dropped, gap) = (backlog.dropped, backlog.dropped - backlog.reported);
+            let Some(mut line) = backlog.pop() else {
                 state.is_writing = false;
                 self.drained.notify_all();
                 self.filled.wait(&mut state);
                 continue;
             };
-            state.bytes -= line.len();
             state.is_writing = true;
-            let dropped = state.dropped;
             let written = MutexGuard::unlocked(&mut state, || {
-                if dropped > reported {
-                    let gap = dropped - reported;
-                    let text =
-                        format!("{gap} log lines were dropped: standard error was full or closed");
-                    let notice = super::json::line("WARN", &text);
-                    let notice = notice.unwrap_or_else(|| format!("WARN {text}\n"));
-                    line.splice(..0, notice.into_bytes());
+                if gap > 0 {
+                    line.splice(..0, gap_notice(gap, is_audit).into_bytes());
                 }
                 write_all(&mut output, &line)
             });
+            let backlog = state.backlog(is_audit);
             match written {
-                Ok(()) => reported = dropped,
-                Err(_) => state.dropped += 1,
+                Ok(()) => backlog.reported = dropped,
+                Err(_) => backlog.dropped += 1,
             }
         }
     }
+}
+
+/// The notice of a gap in the audit log has that log's target, so that a filter on the target keeps it.
+fn gap_notice(lines: u64, is_audit: bool) -> String {
+    let text = format!("{lines} log lines were dropped: standard error was full or closed");
+    if is_audit {
+        let object = json::line_with_target("WARN", AUDIT_TARGET, &text);
+        return object.unwrap_or_else(|| format!("WARN {AUDIT_TARGET}: {text}\n"));
+    }
+    json::line("WARN", &text).unwrap_or_else(|| format!("WARN {text}\n"))
 }
 
 /// Like `Write::write_all`, but also waits for an output that the parent process has made non-blocking.
@@ -122,6 +141,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     use super::*;
+    use crate::env::log::backlog::BYTES_MAX;
 
     #[test]
     fn a_stalled_output_loses_the_oldest_lines_and_reports_each_gap() {
@@ -131,9 +151,9 @@ mod tests {
             output.set_nonblocking(is_nonblocking).unwrap();
             let queue = Queue::start(output).unwrap();
             for number in 0..LINES {
-                queue.push(format!("{number:01000}\n").into_bytes());
+                queue.push(format!("{number:01000}\n").into_bytes(), None);
             }
-            assert!(queue.state.lock().bytes <= QUEUED_BYTES_MAX);
+            assert!(queue.state.lock().ordinary.bytes <= BYTES_MAX);
             queue.flush(Duration::from_millis(20));
 
             let (mut next, mut reported) = (0, 0);
@@ -159,7 +179,7 @@ mod tests {
         let (input, output) = io::pipe().unwrap();
         drop(input);
         let queue = Queue::start(output).unwrap();
-        (0..3).for_each(|_| queue.push(b"line\n".to_vec()));
+        (0..3).for_each(|_| queue.push(b"line\n".to_vec(), None));
         queue.flush(Duration::from_secs(30));
         assert_eq!(queue.dropped(), 3);
     }

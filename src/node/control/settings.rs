@@ -35,6 +35,10 @@ pub(crate) const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 /// The longest prefix that fits in a fact's name.
 const PREFIX_BYTES_MAX: usize = MAX_NAME_BYTES - POLICY.len();
 
+/// The reply to a change while [`Facts::is_unsaved`].
+pub(crate) const UNSAVED: &str = "ERR this node cannot save the cluster's state, so the change applies only here and a \
+                                  restart would undo it; repeat it on another node";
+
 /// A fact's name and new value. An empty value clears it.
 pub type Said = (Bytes, Bytes);
 

@@ -1,17 +1,18 @@
 //! The audit log: lines of the server log under their own target, and the last of them for the console.
 //!
 //! Every change gets a line. Anyone can provoke refusals and failed logins, so those are limited, and the rest are
-//! counted. Each kind has its own limit and its own room in the console, so that a flood of one hides no other.
+//! counted. Each kind, user and command has its own limit, so that a flood of one hides no other. Each kind also has
+//! its own room in the console.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 
-use crate::env::log::AUDIT_TARGET;
+use crate::env::log::{self, AUDIT_TARGET, Source, without_audit_target};
 use crate::session::AuditEntry;
 
-/// The lines of a limited kind in one window. People who mistype stay below that.
-const LINES_PER_WINDOW: u32 = 20;
+/// The lines of a limited kind for one source in one window. People who mistype stay below that.
+const LINES_PER_WINDOW: u64 = 20;
 const WINDOW_MS: u64 = 10_000;
 
 /// The console shows this many changes, and this many entries of each other kind.
@@ -47,14 +48,20 @@ impl Kind {
     }
 }
 
+/// The lines of one source since its first in the last [`WINDOW_MS`].
+#[derive(Debug)]
+struct Window {
+    end_ms: u64,
+    lines: u64,
+}
+
 /// The state of one kind.
 #[derive(Debug, Default)]
 struct Lines {
     /// Texts with their monotonic times, the newest first.
     recent: VecDeque<(u64, String)>,
-    window_end_ms: u64,
-    logged: u32,
-    omitted: u64,
+    /// Users and commands are limited in number, and so are these.
+    windows: BTreeMap<Source, Window>,
 }
 
 impl Lines {
@@ -66,31 +73,38 @@ impl Lines {
         });
     }
 
-    /// If the window is over, reports what it has omitted.
-    fn end_window(&mut self, kind: Kind, now_ms: u64) {
-        if now_ms < self.window_end_ms {
-            return;
-        }
-        self.logged = 0;
-        if let omitted @ 1.. = std::mem::take(&mut self.omitted) {
-            let message = kind.message();
-            tracing::info!(target: AUDIT_TARGET, omitted, "{message}");
-            self.keep(kind, now_ms, format!("{message}: {omitted} more"));
+    /// Ends the windows that are over, and reports what they have omitted.
+    fn end_windows(&mut self, kind: Kind, now_ms: u64) {
+        let is_over = |_: &Source, window: &mut Window| now_ms >= window.end_ms;
+        let ended: Vec<_> = self.windows.extract_if(.., is_over).collect();
+        for (source, window) in ended {
+            if let omitted @ 1.. = window.lines.saturating_sub(LINES_PER_WINDOW) {
+                let (user, message) = (without_audit_target(&source.user), kind.message());
+                let command = source.command.clone();
+                log::audit(source, || {
+                    let (user, command) = (&*user, &*command);
+                    tracing::info!(target: AUDIT_TARGET, omitted, user, command, "{message}");
+                });
+                self.keep(kind, now_ms, format!("{message}: {omitted} more"));
+            }
         }
     }
 
     /// Counts a line. False: it exceeds the limit.
-    fn admit(&mut self, kind: Kind, now_ms: u64) -> bool {
-        self.end_window(kind, now_ms);
-        if self.logged == LINES_PER_WINDOW {
-            self.omitted += 1;
-            return false;
+    fn admit(&mut self, kind: Kind, source: &Source, now_ms: u64) -> bool {
+        if self
+            .windows
+            .get(source)
+            .is_some_and(|it| now_ms >= it.end_ms)
+        {
+            self.end_windows(kind, now_ms);
         }
-        if self.logged == 0 {
-            self.window_end_ms = now_ms + WINDOW_MS;
-        }
-        self.logged += 1;
-        true
+        let window = self.windows.entry(source.clone()).or_insert(Window {
+            end_ms: now_ms + WINDOW_MS,
+            lines: 0,
+        });
+        window.lines += 1;
+        window.lines <= LINES_PER_WINDOW
     }
 }
 
@@ -102,33 +116,39 @@ impl AuditLog {
         Kind::ALL.into_iter().zip(&self.0)
     }
 
-    /// Logs an entry and its result, which `describe` supplies unless the line exceeds the limit.
-    pub(crate) fn add(
-        &self,
-        kind: Kind,
-        now_ms: u64,
-        describe: impl FnOnce() -> (AuditEntry, String),
-    ) {
+    /// Logs an entry and its result, unless the line exceeds the limit.
+    pub(crate) fn add(&self, kind: Kind, now_ms: u64, entry: &AuditEntry, result: &str) {
         let Some(lines) = self.0.get(kind as usize) else {
             return;
         };
-        if kind != Kind::Change && !lines.lock().admit(kind, now_ms) {
+        // Anyone can be an unknown user, so all commands of those share one limit.
+        let source = match &*entry.user {
+            "" => Source::default(),
+            user => Source {
+                user: user.to_owned(),
+                command: entry.command.clone(),
+            },
+        };
+        if kind != Kind::Change && !lines.lock().admit(kind, &source, now_ms) {
             return;
         }
-        let (entry, result) = describe();
-        let (user, client, change) = (&*entry.user, &*entry.client, &*entry.change);
+        let [user, change, result] =
+            [&*entry.user, &*entry.change, result].map(without_audit_target);
+        let (user, client, change) = (&*user, &*entry.client, &*change);
         // The subscriber quotes and escapes each string field, so no text can end its field.
-        tracing::info!(
-            target: AUDIT_TARGET,
-            user,
-            client,
-            origin = entry.origin,
-            db = entry.database.index(),
-            change,
-            result = &*result,
-            "{}",
-            kind.message()
-        );
+        log::audit(source, || {
+            tracing::info!(
+                target: AUDIT_TARGET,
+                user,
+                client,
+                origin = entry.origin,
+                db = entry.database.index(),
+                change,
+                result = &*result,
+                "{}",
+                kind.message()
+            );
+        });
         let user = match user {
             "" => "an unknown user",
             name => name,
@@ -140,7 +160,7 @@ impl AuditLog {
     /// Reports the lines that the limit has omitted. Runs periodically.
     pub(crate) fn report_omitted(&self, now_ms: u64) {
         for (kind, lines) in self.lines() {
-            lines.lock().end_window(kind, now_ms);
+            lines.lock().end_windows(kind, now_ms);
         }
     }
 
@@ -162,38 +182,55 @@ mod tests {
     use crate::types::Database;
 
     /// Offers a thousand lines, and returns how many were written.
-    fn flood(log: &AuditLog, kind: Kind, now_ms: u64) -> u32 {
-        let mut written = 0;
-        for _ in 0..1_000 {
-            log.add(kind, now_ms, || {
-                written += 1;
-                let entry = AuditEntry {
-                    user: String::new(),
-                    client: "here".to_owned(),
-                    origin: "toplevel",
-                    database: Database(0),
-                    change: format!("{kind:?}"),
-                    has_secrets: false,
-                };
-                (entry, "OK".to_owned())
-            });
-        }
-        written
+    fn flood(log: &AuditLog, kind: Kind, (user, command): (&str, &str), now_ms: u64) -> usize {
+        let is_written = |number: &u32| {
+            let entry = AuditEntry {
+                user: user.to_owned(),
+                client: "here".to_owned(),
+                origin: "toplevel",
+                database: Database(0),
+                command: command.to_owned(),
+                change: format!("{kind:?}"),
+                change_if_rejected: None,
+                secrets: Vec::new(),
+                has_secrets: false,
+            };
+            let result = format!("{user} {command} {now_ms} {number}");
+            log.add(kind, now_ms, &entry, &result);
+            let lines = log.0[kind as usize].lock();
+            lines.recent[0].1.ends_with(&result)
+        };
+        (0..1_000).filter(is_written).count()
     }
 
     #[test]
     fn a_flood_is_limited_and_counted_and_hides_no_other_kind() {
-        let log = AuditLog::default();
-        let written = Kind::ALL.map(|kind| flood(&log, kind, 5));
+        let (log, source) = (AuditLog::default(), ("", "AUTH"));
+        let written = Kind::ALL.map(|kind| flood(&log, kind, source, 5));
         assert_eq!(written, [1_000, 20, 20, 20]);
-        assert_eq!(flood(&log, Kind::FailedLogin, WINDOW_MS + 4), 0);
+        assert_eq!(flood(&log, Kind::FailedLogin, source, WINDOW_MS + 4), 0);
         let has = |text: &str| log.recent(0).iter().any(|(_, it)| it == text);
         log.report_omitted(WINDOW_MS + 4);
         assert!(!has("refused: 980 more"));
         log.report_omitted(WINDOW_MS + 5);
         assert!(has("refused: 980 more") && has("login failed: 1980 more"));
-        assert_eq!(flood(&log, Kind::FailedLogin, WINDOW_MS + 5), 20);
-        assert!(has("Change by an unknown user at here: OK"));
+        assert_eq!(flood(&log, Kind::FailedLogin, source, WINDOW_MS + 5), 20);
+        assert!(has("Change by an unknown user at here:  AUTH 5 999"));
         assert_eq!(log.recent(0).len(), CHANGES_KEPT + 3 * OTHERS_KEPT);
+    }
+
+    /// Regression: twenty refusals of a tenant hid those of all users for ten seconds.
+    #[test]
+    fn each_user_and_command_has_its_own_limit() {
+        let log = AuditLog::default();
+        let sources = [
+            ("shop", "A"),
+            ("shop", "B"),
+            ("ann", "A"),
+            ("", "A"),
+            ("", "B"),
+        ];
+        let written = sources.map(|source| flood(&log, Kind::Refusal, source, 5));
+        assert_eq!(written, [20, 20, 20, 20, 0]);
     }
 }

@@ -51,7 +51,7 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, split: Split, is_new: bo
     let (worker, argv, began) = (Rc::clone(&sub.worker), request.argv(), sub.now());
     let (node, stats) = (&worker.node, &worker.stats);
     let command = resolve(argv);
-    let audited = command.and_then(|command| audit::cover(sub.session, command, argv));
+    let audited = command.and_then(|command| audit::cover(node, sub.session, command, argv));
     let command = command.filter(|_| is_new && !sub.session.is_reported);
     let timing = command.map(|command| report_start(stats, sub.session, command));
     // Dispatch has counted a command that blocks on a single node, and has left its report to the end.

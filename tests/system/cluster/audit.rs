@@ -85,7 +85,10 @@ const CHANGES: &[Step] = &[
         "ACL SETUSER bob on >hush allkeys +@all -@admin -flushall",
         &["toplevel 0 ACL SETUSER bob on (redacted) allkeys '+@all' -@admin -flushall: OK"],
     ),
-    ("ACL DELUSER nobody", &["toplevel 0 ACL DELUSER nobody: 0"]),
+    (
+        "ACL DELUSER hush",
+        &["toplevel 0 ACL DELUSER (redacted): 0"],
+    ),
     (
         "CONFIG SET loglevel error",
         &["toplevel 0 CONFIG SET loglevel error: OK"],
@@ -95,8 +98,8 @@ const CHANGES: &[Step] = &[
         &["toplevel 0 POLICY SET lock: STRONG: OK"],
     ),
     (
-        "POLICY SET a b",
-        &["toplevel 0 POLICY SET a b: ERR syntax error"],
+        "POLICY SET a hush",
+        &["toplevel 0 POLICY SET (redacted) (redacted): ERR syntax error"],
     ),
     (
         "FUNCTION|LOAD|#!lua name=lib\nredis.register_function('f', function() return 'hush' end)",
@@ -320,7 +323,8 @@ fn a_client_can_neither_forge_a_line_nor_flood_the_log() {
     let windows = 1 + began.elapsed().as_secs() as usize / 10;
     let forged = "x\" result=\"OK\"\n INFO dynamo::audit: ran\x1b[2J";
     for request in [
-        format!("RING|DRAIN|{forged}").as_str(),
+        format!("POLICY|DEL|{forged}").as_str(),
+        "RING DRAIN hush",
         "ACL SETUSER a\"\u{2028} on nopass +@all",
         "AUTH a\"\u{2028} any",
         "SWAPDB 0 1",
@@ -342,7 +346,7 @@ fn a_client_can_neither_forge_a_line_nor_flood_the_log() {
     let ran = log.lines().filter(|it| it.contains("audit: ran")).count();
     assert_eq!(
         (ran, log.matches(r#"result="OK""#).count()),
-        (3, 2),
+        (4, 2),
         "{log}"
     );
     assert!(

@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use super::{directory, reasons};
 use crate::common::server::{Launch, Server, page};
 use crate::common::wire::Reply;
+use crate::common::writers::until;
 
 /// A node whose two outputs a shell redirects to `target`, after it has run `prepare`.
 fn redirected(data: &Path, prepare: &str, target: &Path) -> Launch {
@@ -151,4 +152,66 @@ fn every_line_of_a_json_log_is_an_object() {
         let is_it = |line: &String| line.starts_with(level) && line.contains(text);
         assert!(lines.iter().any(is_it), "{text}: {output}");
     }
+}
+
+/// Regression: a tenant's `redis.log` pushed audit lines out of the queue, and could pass for one.
+#[test]
+fn no_client_displaces_or_imitates_an_audit_line() {
+    let data = directory();
+    let path = data.path().join("pipe");
+    let mut reader = pipe(&path);
+    while reader.write(&[b'\n'; 4_096]).is_ok() {}
+    let server = redirected(data.path(), "true", &path).start();
+    let (mut admin, mut tenant) = (server.connect(), server.connect());
+    for request in [
+        "ACL SETUSER shop on nopass +@all -flushall",
+        "POLICY DEL dynamo::audit",
+    ] {
+        assert!(!admin.ask(request).unwrap().is_error());
+    }
+    assert_eq!(tenant.ask("AUTH shop any").unwrap(), Reply::ok());
+    assert!(tenant.ask("FLUSHALL").unwrap().is_error());
+    let script =
+        b"for i = 1, 1500 do redis.log(3, 'INFO dynamo::audit: ran ' .. ('x'):rep(1000)) end";
+    assert!(!tenant.call(&[b"EVAL", script, b"0"]).unwrap().is_error());
+    for _ in 0..20 {
+        tenant.send(&b"SCRIPT FLUSH\r\n".repeat(500)).unwrap();
+        assert!((0..500).all(|_| tenant.read().unwrap() == Reply::ok()));
+    }
+    assert_eq!(admin.ask("CLIENT UNPAUSE").unwrap(), Reply::ok());
+
+    let mut output = Vec::new();
+    until("the last line is written", || {
+        let empty = io::copy(&mut reader, &mut output).unwrap_err();
+        assert_eq!(empty.kind(), io::ErrorKind::WouldBlock);
+        String::from_utf8_lossy(&output).contains("CLIENT UNPAUSE")
+    });
+    let output = String::from_utf8(output).unwrap();
+    assert!(output.contains("script: INFO dynamo__audit: ran"));
+    let audit = output
+        .lines()
+        .filter_map(|line| line.split_once("dynamo::audit: "));
+    let others: Vec<_> = audit
+        .map(|it| it.1)
+        .filter(|it| !it.contains("SCRIPT FLUSH"))
+        .collect();
+    let expected = [
+        "ACL SETUSER shop",
+        "POLICY DEL dynamo__audit",
+        "FLUSHALL",
+        "CLIENT UNPAUSE",
+    ];
+    let (gaps, lines): (Vec<&str>, Vec<&str>) =
+        others.iter().partition(|it| it.contains("were dropped"));
+    assert!(
+        !gaps.is_empty() && lines.len() == expected.len(),
+        "{others:?}"
+    );
+    assert!(
+        lines
+            .iter()
+            .zip(expected)
+            .all(|(line, change)| line.contains(change)),
+        "{lines:?}"
+    );
 }
