@@ -4,8 +4,7 @@ name: dynamo
 x-environment: &environment
   DYNAMO_CLIENT_PASSWORD: ${DYNAMO_CLIENT_PASSWORD:?set it to the password for clients}
   DYNAMO_PEER_SECRET: ${DYNAMO_PEER_SECRET:?set it to the output of openssl rand -hex 32}
-  DYNAMO_PEER_BIND: 0.0.0.0
-  DYNAMO_CLIENT_WHEN_CUT_OFF: close
+  DYNAMO_PEER_BIND: "*"
   # For `docker compose exec n1 dynamo admin status`.
   REDISCLI_AUTH: ${DYNAMO_CLIENT_PASSWORD:-}
 
@@ -13,7 +12,8 @@ x-node: &node
   build:
     context: ..
     dockerfile: deploy/Dockerfile
-  command: [--bootstrap-expect, "3", --seed, "n1:16379", --seed, "n2:16379", --seed, "n3:16379"]
+  command: [/purpose.toml, --bootstrap-expect, "3", --seed, "n1:16379", --seed, "n2:16379", --seed, "n3:16379"]
+  configs: [{source: purpose, target: /purpose.toml}]
   restart: unless-stopped
   stop_grace_period: 60s
   read_only: true
@@ -58,6 +58,11 @@ services:
     depends_on: [n1, n2, n3]
     ports: ["127.0.0.1:7000:6379"]
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
+
+configs:
+  # CLUSTER_PURPOSE is replace-redis or sharded. It cannot change after the first start.
+  purpose:
+    file: ./helm/dynamo/files/${CLUSTER_PURPOSE:-sharded}.toml
 
 volumes:
   n1:

@@ -72,7 +72,10 @@ def compose(directory: Path, binary: Path, tools: Path) -> list[Container]:
     without_secrets = subprocess.run(command, env=BASE_ENVIRONMENT, capture_output=True, text=True)
     assert without_secrets.returncode != 0 and "set it to" in without_secrets.stderr
     secrets = {"DYNAMO_CLIENT_PASSWORD": "only-for-this-test", "DYNAMO_PEER_SECRET": "also-only-for-this-test"}
-    services = json.loads(run(*command, env=BASE_ENVIRONMENT | secrets))["services"]
+    project = json.loads(run(*command, env=BASE_ENVIRONMENT | secrets))
+    switched = json.loads(run(*command, env=BASE_ENVIRONMENT | secrets | {"CLUSTER_PURPOSE": "replace-redis"}))
+    assert "partitions = 1" in Path(switched["configs"]["purpose"]["file"]).read_text()
+    services = project["services"]
     balancer = services.pop("redis")
     nodes = {name: Container(directory, binary) for name in services}
     names = "".join(f"{node.address} {name}\n" for name, node in nodes.items())
@@ -81,6 +84,8 @@ def compose(directory: Path, binary: Path, tools: Path) -> list[Container]:
         assert (Path(service["build"]["context"]) / service["build"]["dockerfile"]).is_file()
         node.environment |= service["environment"]
         node.arguments = service["command"]
+        for config in service["configs"]:
+            node.write(config["target"], Path(project["configs"][config["source"]]["file"]).read_text())
         node.seal(service["volumes"][0]["target"], names)
     first, *others = nodes.values()
     health_check = services["n1"]["healthcheck"]["test"][1:]
@@ -168,6 +173,10 @@ def make_pod(node: Container, name: str, zone: str, objects: dict, pod: dict) ->
     node.arguments = [expand(argument) for argument in container["args"]]
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"] or []}
     for volume in pod["volumes"] or []:
+        if "configMap" in volume:
+            for key, content in objects["ConfigMap", volume["configMap"]["name"]]["data"].items():
+                node.write(f"{mounts[volume['name']]}/{key}", content)
+            continue
         for key, content in objects["Secret", volume["secret"]["secretName"]]["data"].items():
             file = node.write(f"{mounts[volume['name']]}/{key}", base64.b64decode(content))
             file.chmod(volume["secret"]["defaultMode"])
@@ -221,11 +230,17 @@ def check_policy_job(job: Container, objects: dict, names: str) -> None:
 
 
 def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
+    """The run without TLS has the purpose `replace-redis`, and names with only IPv6 addresses."""
     tls = ["--set", "tls.enabled=true,tls.existingSecret=certificate"] if uses_tls else []
     values = ["--set-json", 'settings={"storage.cache_bytes": 100000000}', "--set", "preStopSeconds=0"]
     if uses_tls:
         values += ["--set-string", r"settings.tls\.auth_clients=yes"]
+    else:
+        values += ["--set", "purpose=replace-redis"]
     objects = render(directory, tools, [*values, *tls])
+    # A Secret that was made from a file ends with a line break.
+    secret = objects["Secret", "shop-dynamo"]["data"]
+    secret["password"] = base64.b64encode(base64.b64decode(secret["password"]) + b"\n")
     stateful_set = objects["StatefulSet", "shop-dynamo"]["spec"]
     headless = objects["Service", stateful_set["serviceName"]]["spec"]
     assert stateful_set["podManagementPolicy"] == "Parallel" and headless["publishNotReadyAddresses"]
@@ -238,7 +253,8 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
 
     pod = stateful_set["template"]["spec"]
     pods = {f"shop-dynamo-{n}": Container(directory, binary) for n in range(stateful_set["replicas"])}
-    names = "".join(f"{node.address} {name}.{domain} {domain}\n" for name, node in pods.items())
+    addresses = {name: node.address if uses_tls else node.ipv6_address for name, node in pods.items()}
+    names = "".join(f"{address} {name}.{domain} {domain}\n" for name, address in addresses.items())
     for (name, node), zone in zip(pods.items(), ("east", "west", ""), strict=True):
         make_pod(node, name, zone, objects, pod)
         node.seal(node.volume, names)
@@ -261,6 +277,8 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     until_one_cluster(nodes, admin)
     until("the readiness probes", lambda: all(probe(node, "readinessProbe") == 200 for node in nodes))
     nodes[0].run(*admin, "SET", "saved", "value")
+    assert ("strong" in nodes[0].run(*admin, "POLICY", "LIST")) != uses_tls
+    assert json.loads(nodes[0].run(*admin, "--json", "status"))["partitions"] == (256 if uses_tls else 1)
     backup = "backup.enabled=true,backup.restoreOptions={--replace}"
     if uses_tls:
         nodes[0].run(*admin, "ACL", "SETUSER", "operator", "on", ">its-own", "~*", "+@all")

@@ -1,6 +1,7 @@
 """Builds the Debian package, installs it on a host, and runs the unit's command as systemd would."""
 
 import configparser
+import functools
 import os
 import shutil
 import socket
@@ -30,10 +31,15 @@ def check_backups(host: Host) -> None:
     assert kept == old[-1] and (new / "backup.dyn").exists()
 
 
-def check(directory: Path, binary: Path) -> None:
+@functools.cache
+def build(directory: Path, binary: Path) -> Path:
     # Compressing a debug build takes long.
     uncompressed = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none", "TMPDIR": str(directory)}
-    package = Path(run(DEPLOY / "debian" / "build", binary, directory, env=uncompressed).strip())
+    return Path(run(DEPLOY / "debian" / "build", binary, directory, env=uncompressed).strip())
+
+
+def check(directory: Path, binary: Path) -> None:
+    package = build(directory, binary)
     host = Host(directory)
     run("mount", "--bind", package, host.write("/dynamo.deb", ""))
     assert "systemctl enable" in host.run("dpkg", "--install", "/dynamo.deb")

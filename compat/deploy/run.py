@@ -12,6 +12,7 @@ from pathlib import Path
 import containers
 import monitoring
 import package
+import replace_redis
 import sandbox
 
 DEFAULT_DIR = Path(__file__).resolve().parents[2] / "target" / "compat"
@@ -20,7 +21,7 @@ DEFAULT_DIR = Path(__file__).resolve().parents[2] / "target" / "compat"
 def obstacle(tools: Path) -> str | None:
     """Why the tests cannot run here."""
     programs = ["unshare", "nsenter", "ip", "openssl", "dpkg-deb", "objdump", "strip"]
-    programs += [str(tools / name) for name in ("helm", "prometheus", "docker-compose", "haproxy")]
+    programs += [str(tools / name) for name in ("helm", "prometheus", "docker-compose", "haproxy", "weed")]
     if missing := [program for program in programs if shutil.which(program) is None]:
         return f"not installed: {' '.join(missing)}"
     if subprocess.run([*sandbox.UNSHARE, "true"], capture_output=True).returncode != 0:
@@ -35,6 +36,8 @@ def run_all(directory: Path, binary: Path, tools: Path) -> None:
         package.check(directory, binary)
         package.check_recipe(directory, binary)
         print("ok      deploy/package", flush=True)
+        replace_redis.check(directory, binary, tools)
+        print("ok      deploy/the recipe that replaces a Redis", flush=True)
         nodes = containers.compose(directory, binary, tools)
         print("ok      deploy/compose", flush=True)
         monitoring.check(directory, tools, nodes)

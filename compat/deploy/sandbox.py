@@ -31,7 +31,7 @@ def until(what: str, holds: Callable[[], object]) -> None:
         time.sleep(0.1)
 
 
-def get(url: str) -> tuple[int, str]:
+def get(url: str | urllib.request.Request) -> tuple[int, str]:
     """The status is 0 if there is no answer."""
     try:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30) as reply:
@@ -60,6 +60,7 @@ class Host:
         Host.everyone.append(self)
         number = len(Host.everyone)
         self.namespace, self.address = f"h{number}", f"10.78.0.{number}"
+        self.ipv6_address = f"fd78::{number}"
         self.root, upper, work = (directory / f"{self.namespace}-{name}" for name in ("root", "upper", "work"))
         self.log = directory / f"{self.namespace}.log"
         self.user, self.environment = "0:0", dict(BASE_ENVIRONMENT)
@@ -75,6 +76,7 @@ class Host:
             ip link add {self.namespace} type veth peer name eth0 netns {self.namespace}
             ip link set {self.namespace} master br0 up
             ip -n {self.namespace} addr add {self.address}/24 dev eth0
+            ip -n {self.namespace} addr add {self.ipv6_address}/64 dev eth0 nodad
             ip -n {self.namespace} link set eth0 up
             ip -n {self.namespace} link set lo up"""
         run("sh", "-ec", script)
@@ -93,6 +95,11 @@ class Host:
         file.unlink(missing_ok=True)
         file.write_bytes(content.encode() if isinstance(content, str) else content)
         return file
+
+    def share(self, folder: Path) -> None:
+        """Shows a folder of this machine at the same path."""
+        self.path(str(folder)).mkdir(parents=True, exist_ok=True)
+        run("mount", "--bind", folder, self.path(str(folder)))
 
     def inside(self, words: tuple[str, ...], user: str | None = None) -> list[str]:
         namespace = ["nsenter", f"--net=/run/netns/{self.namespace}"]

@@ -13,7 +13,7 @@ from pathlib import Path
 from drivers import TIMEOUT_S, Loops, eventually
 from harness import DIRECTORY, Skip, case, cases, equal, main
 from one_address_apps import Jobs, Processes, Synapse, fetch
-from recipe_page import Page, call
+from recipe_page import Preset, call
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
@@ -46,7 +46,7 @@ def until_all_ready() -> None:
 def follow_recipe(port: int) -> None:
     """Moves a queue with jobs from a real Redis to the cluster, and starts HAProxy on `port`."""
     first, old = cluster.nodes[0], Node(f"{DIRECTORY}/bin/redis-server")
-    for command in Page("replace-redis").commands("once"):
+    for command in Preset().commands():
         eventually(lambda command=command: call(first, *command))
     try:
         jobs.connect(old.start().port)
@@ -152,7 +152,7 @@ def no_waiting_job_is_lost() -> None:
 if __name__ == "__main__":
     cluster = Cluster(BINARY, 3)
     for member in cluster.nodes:
-        member.settings = Page("replace-redis").settings()
+        member.settings = Preset().settings()
     with (
         tempfile.TemporaryDirectory(prefix="dynamo-one-address-") as directory,
         cluster,

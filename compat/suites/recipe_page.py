@@ -42,6 +42,21 @@ def refused(attempt, *arguments) -> None:
     assert eventually(is_refused), "a node without a quorum has served the request"
 
 
+class Preset:
+    """The settings that `dynamo init --purpose replace-redis` writes, for a cluster that is started without it."""
+
+    def __init__(self) -> None:
+        self.tables = tomllib.loads((RECIPES.parents[1] / "deploy/helm/dynamo/files/replace-redis.toml").read_text())
+
+    def settings(self) -> dict[str, object]:
+        """Those that cannot change after the start."""
+        return {f"cluster.{name}": value for name, value in self.tables["cluster"].items()}
+
+    def commands(self) -> list[list[str]]:
+        policies = [["POLICY", "SET", prefix, it["conflict"]] for prefix, it in self.tables["policy"].items()]
+        return policies + [["CONFIG", "SET", f"client.{name}", value] for name, value in self.tables["client"].items()]
+
+
 class Page:
     def __init__(self, name: str, section: str | None = None) -> None:
         self.text = (RECIPES / f"{name}.md").read_text()

@@ -59,6 +59,12 @@ impl Passwords {
         known == Self::Any || known.hashes().iter().any(is_given)
     }
 
+    /// Whether this accepts every password that `other` does. Both must be [resolved](Self::resolved).
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        let has_hashes = other.hashes().iter().all(|it| self.hashes().contains(it));
+        *self == Self::Any || *other != Self::Any && has_hashes
+    }
+
     /// Applies `>password`, `<password`, `#hash` or `!hash`.
     pub(super) fn apply(
         &mut self,

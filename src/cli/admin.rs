@@ -12,6 +12,7 @@ mod functions;
 mod import;
 mod location;
 mod nodes;
+mod old_server;
 mod progress;
 mod restore;
 mod s3;
@@ -42,6 +43,7 @@ use crate::server::listener::reserve;
 use crate::tls::{Failure, PLAIN_TEXT_ERROR};
 pub(super) use archive::verify;
 pub(super) use doctor::Diagnosis;
+pub(super) use old_server::OldServer;
 
 /// The timeout for connecting and logging in. It is short, so that a dead machine or a hung process is found quickly.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -146,6 +148,21 @@ impl Access {
         })
     }
 
+    /// Creates the access to a server whose data or settings are copied.
+    fn for_source(url: &Url, mut tls: TlsArgs) -> anyhow::Result<Self> {
+        /// Keeps the password out of the list of processes.
+        const VARIABLE: &str = "SOURCE_REDISCLI_AUTH";
+        tls.tls |= url.is_tls;
+        Ok(Self {
+            user: url.user.clone(),
+            password: url
+                .password
+                .clone()
+                .or_else(|| std::env::var(VARIABLE).ok()),
+            tls: tls.connector()?,
+        })
+    }
+
     /// Connects and logs in. On a node that is full, it asks for a reserved connection.
     fn connect(&self, address: &str) -> anyhow::Result<Client> {
         let open = || Client::connect(address, self.tls.as_ref(), CONNECT_TIMEOUT);
@@ -164,13 +181,7 @@ impl Access {
     }
 
     fn log_in(&self, mut client: Client) -> anyhow::Result<Client> {
-        let auth = match (self.user.as_deref(), self.password.as_deref()) {
-            (Some(user), password) => vec!["AUTH", user, password.unwrap_or_default()],
-            (None, Some(password)) => vec!["AUTH", password],
-            (None, None) => Vec::new(),
-        };
-        if !auth.is_empty()
-            && let Value::Error(text) = client.call(&auth)?
+        if let Some(Value::Error(text)) = self.authenticate(&mut client)?
             // `REDISCLI_AUTH` may be meant for other nodes.
             && ErrorCode::of(&text) != ErrorCode::NoPasswordSet
         {
@@ -184,6 +195,27 @@ impl Access {
         }
         client.set_timeouts(COMMAND_TIMEOUT)?;
         Ok(client)
+    }
+
+    /// Sends AUTH if there are credentials, and returns the reply.
+    ///
+    /// A Secret that was made from a file ends with a line break. A node drops that from `client.password_file`, but
+    /// keeps it in a variable, so both forms are tried.
+    fn authenticate(&self, client: &mut Client) -> anyhow::Result<Option<Value>> {
+        if self.user.is_none() && self.password.is_none() {
+            return Ok(None);
+        }
+        let mut attempt = |password: &str| match self.user.as_deref() {
+            Some(user) => client.call(&["AUTH", user, password]),
+            None => client.call(&["AUTH", password]),
+        };
+        let given = self.password.as_deref().unwrap_or_default();
+        let trimmed = given.trim_end_matches(['\r', '\n']);
+        let reply = attempt(trimmed)?;
+        if trimmed != given && reply.code().is_some() {
+            return attempt(given).map(Some);
+        }
+        Ok(Some(reply))
     }
 
     /// The address of a node of RING STATUS. With TLS it is that of the TLS port, if the node has announced one.
@@ -249,6 +281,11 @@ pub(super) fn admin(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Err(error) if args.json && !args.streams_data() => fail_as_json(format!("{error:#}")),
         done => done,
     }
+}
+
+/// Checks the place of a backup as a backup would, but sends no request. Returns whether it is on S3.
+pub(super) fn check_location(place: &str) -> anyhow::Result<bool> {
+    Ok(location::Location::parse(place.as_ref())?.local().is_none())
 }
 
 /// Prints an error for `--json`.

@@ -51,7 +51,9 @@ pub(super) fn arrange(cli: &Command, words: impl IntoIterator<Item = OsString>) 
     rest.pop_front_if(|word| matches!(text(word), "redis-server" | "valkey-server"));
     let mut command = cli;
     while let Some(word) = rest.pop_front() {
-        if option(&[command], "--set").is_some() && arranged.directive(command, &word, &mut rest) {
+        if option(&[command], "--data-dir").is_some()
+            && arranged.directive(command, &word, &mut rest)
+        {
             continue;
         }
         if word == "--bind" && rest.front().is_some_and(is_address) {

@@ -5,6 +5,7 @@ mod arguments;
 mod check;
 mod client;
 mod demo;
+mod init;
 mod redis_flags;
 mod serve;
 mod show;
@@ -58,6 +59,8 @@ enum Verb {
     /// Run a node. This is the default command.
     #[command(after_help = SERVER_EXAMPLES)]
     Server(ServerArgs),
+    /// Write the files of a new cluster: each node's configuration, the balancer's, and the backup job's.
+    Init(init::InitArgs),
     /// Validate a configuration, a stopped node's data, or a backup. Converts a redis.conf to TOML.
     #[command(after_help = CHECK_EXAMPLES)]
     Check(CheckArgs),
@@ -202,6 +205,10 @@ pub fn run() -> anyhow::Result<ExitCode> {
             log::start(TOOL_LOG_LEVEL);
             files::create_privately();
             check::check(cli.server, &args)?;
+        }
+        Some(Verb::Init(args)) => {
+            files::create_privately();
+            init::init(&args)?;
         }
         Some(Verb::Demo(args)) => return demo::demo(&args),
         Some(Verb::Admin(args)) => {

@@ -10,7 +10,7 @@ use super::signals::{self, Signals};
 use crate::commands::acl;
 use crate::config::load::load_and_convert;
 use crate::config::{Config, Engine, Loaded, settings};
-use crate::env::{Clock, descriptors, files, huge_pages, log, task};
+use crate::env::{Clock, descriptors, files, huge_pages, log, net, task};
 use crate::http::{Connecting, Opening};
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
@@ -187,9 +187,11 @@ fn hint_at_dump(node: &Node) {
 
 /// Binds a port other than a client port. `config::rules` decides whether it may be exposed.
 fn listen(bind: &str, port: u16, what: &str) -> anyhow::Result<TcpListener> {
-    let host = if bind == "*" { "0.0.0.0" } else { bind };
-    TcpListener::bind((host, port))
-        .with_context(|| format!("cannot listen on {host}:{port} ({what})"))
+    let listener = match bind {
+        "*" => net::bind_all(port),
+        host => TcpListener::bind((host, port)),
+    };
+    listener.with_context(|| format!("cannot listen on {bind}:{port} ({what})"))
 }
 
 /// The startup banner: addresses, main settings and the node's current view of the cluster.
@@ -213,7 +215,10 @@ fn banner(config: &Config, http: Option<SocketAddr>, routing: &RoutingTable) -> 
         .collect();
     let http = http.map_or("off".to_owned(), |address| {
         let scheme = if config.http.tls { "https" } else { "http" };
-        let url = format!("{scheme}://{address}/");
+        let url = match config.http.bind.as_str() {
+            "*" => format!("{scheme}://0.0.0.0:{}/", address.port()),
+            _ => format!("{scheme}://{address}/"),
+        };
         let console = config.http.console.then(|| format!("\nconsole  {url}"));
         format!("{url}metrics{}", console.unwrap_or_default())
     });

@@ -205,21 +205,27 @@ fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     known_name(context.node, argv)?;
     let routing = context.node.routing();
     let sentinels = sentinels(context, &routing);
+    // StackExchange.Redis leaves Sentinel mode if a listed sentinel reports another mode.
+    let needs_sentinel_port = context.session.handle.is_on_sentinel_port;
     let others: Vec<_> = sentinels
         .all()
         .filter(|it| it.id != context.node.id && !sentinels.is_remote(it))
+        .filter_map(|known| match sentinels.address(known) {
+            (host, _) if needs_sentinel_port => Some((known, (host, known.sentinel_port?))),
+            address => Some((known, address)),
+        })
         .collect();
     context.reply.array(others.len());
     // Redisson drops sentinels that are down, and would keep only the one that is cut off.
     let is_cut_off = is_cut_off(&routing);
-    for known in others {
+    for (known, address) in others {
         let flags = if known.reachable || is_cut_off {
             "sentinel"
         } else {
             "s_down,sentinel,disconnected"
         };
         let fields = [("name", known.name.as_str()), ("flags", flags)];
-        describe(&mut context.reply, sentinels.address(known), known, &fields);
+        describe(&mut context.reply, address, known, &fields);
     }
     Ok(Flow::Done)
 }

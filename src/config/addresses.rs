@@ -113,7 +113,7 @@ impl Config {
         }
     }
 
-    /// Whether a client port uses TLS. The cluster port and the replica port do if there is a TLS port.
+    /// Whether a client port uses TLS. The cluster, replica and Sentinel ports do if there is a TLS port.
     pub(crate) fn is_tls_port(&self, port: u16) -> bool {
         self.client.tls_port != 0 && port != self.client.port
     }

@@ -16,6 +16,8 @@ pub struct ClientConfig {
     pub(crate) cluster_port: u16,
     /// The port on which the node reports the role of a replica; 0: closed.
     pub(crate) replica_port: u16,
+    /// The port on which the node reports the mode of a sentinel; 0: closed.
+    pub(crate) sentinel_port: u16,
     /// The path of the Unix socket; empty: none.
     pub(crate) unix_socket: String,
     /// Its mode; 0: what the umask gives.
@@ -37,7 +39,7 @@ pub struct ClientConfig {
     /// A blocking pop at another seat runs as a transaction.
     pub(crate) safe_pops: bool,
     pub(crate) safe_writes: SafeWrites,
-    /// HELLO names the server as Redis 7.4.
+    /// HELLO names the server as Redis.
     pub(crate) hello_as_redis: bool,
     /// Address that clients reach this node at; empty: see [`super::Config::client_address`].
     pub advertise: String,
@@ -107,6 +109,7 @@ impl Default for ClientConfig {
             tls_port: 0,
             cluster_port: 0,
             replica_port: 0,
+            sentinel_port: 0,
             unix_socket: String::new(),
             unix_socket_permissions: 0,
             notify_keyspace_events: EventClasses::default(),

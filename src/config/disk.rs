@@ -9,6 +9,11 @@ impl StorageConfig {
         Some(self.max_disk).filter(|it| (1..=100).contains(it))
     }
 
+    /// The limit under which the disk holds as much as `storage.max_memory`, in whole megabytes. Keys take 40 % of it.
+    pub(crate) fn max_disk_mb_like_max_memory(&self) -> u64 {
+        self.max_memory.div_ceil(1 << 20) * 5 / 2
+    }
+
     /// The limit, if it was given as a size.
     pub(crate) fn max_disk_size(&self) -> Option<u64> {
         Some(self.max_disk).filter(|it| *it > 0 && self.max_disk_percent().is_none())

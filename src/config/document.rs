@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::Config;
 use super::idle::IDLE;
-use super::rewrite::literal;
+use super::rewrite::{literal, quoted};
 use super::settings::{SETTINGS, Setting};
 
 /// How wide a comment may be.
@@ -154,14 +154,52 @@ pub fn shipped_file() -> String {
     out
 }
 
+const OTHERS_ARE_DEFAULT: &str = "# Settings that are not listed have their defaults.\n";
+
 /// A `dynamo.toml` with the settings that differ from their defaults.
 pub(super) fn equivalent_file(config: &Config) -> String {
+    let mut out = String::from(OTHERS_ARE_DEFAULT);
+    write_settings(&mut out, config, &[], |_, _| {});
+    out
+}
+
+/// Like [`equivalent_file`], with a comment for each setting, the number of partitions, and the policies' conflict
+/// modes.
+pub(crate) fn commented_file(config: &Config) -> String {
+    let mut out = String::from(OTHERS_ARE_DEFAULT);
+    write_settings(&mut out, config, &["cluster.partitions"], |out, setting| {
+        comment(out, &explained(setting));
+    });
+    for policy in &config.policies {
+        let (conflict, meaning) = match (policy.strong, policy.siblings) {
+            (true, _) => ("strong", "are linearizable, and are never evicted"),
+            (false, true) => ("siblings", "keep concurrent values"),
+            (false, false) => ("lww", "are ordinary keys, which can be evicted"),
+        };
+        // Writing to a string does not fail.
+        let _ = write!(out, "\n[policy.{}]\n", quoted(&policy.prefix));
+        let text = format!(
+            "Keys with this prefix {meaning}. The longest prefix wins. This applies when the cluster is created; \
+             afterwards, use POLICY SET."
+        );
+        comment(&mut out, &text);
+        let _ = writeln!(out, "conflict = \"{conflict}\"");
+    }
+    out
+}
+
+/// Writes the settings that differ from their defaults, and those named in `always`. `introduce` runs before each.
+fn write_settings(
+    out: &mut String,
+    config: &Config,
+    always: &[&str],
+    introduce: fn(&mut String, &Setting),
+) {
     let defaults = Config::default();
-    let mut out = String::from("# Settings that are not listed have their defaults.\n");
     let mut section = "";
     for setting in SETTINGS {
         let value = setting.get(config);
-        if value == setting.get(&defaults) {
+        if value == setting.get(&defaults) && !always.contains(&setting.name) {
             continue;
         }
         if setting.section() != section {
@@ -169,13 +207,13 @@ pub(super) fn equivalent_file(config: &Config) -> String {
             // Writing to a string does not fail.
             let _ = write!(out, "\n[{section}]\n");
         }
+        introduce(out, setting);
         let size = value.parse().ok().filter(|_| setting.unit == "bytes");
         let value = size
             .and_then(with_unit)
             .unwrap_or_else(|| literal(setting, &value));
         let _ = writeln!(out, "{} = {value}", setting.key());
     }
-    out
 }
 
 /// A size as a TOML string, if a unit divides it.

@@ -122,7 +122,7 @@ fn from_flags(config: &mut Config, flags: &[String]) -> Vec<String> {
 }
 
 /// Applies a TOML file. `shown` is its name in error messages.
-pub(super) fn from_text(config: &mut Config, shown: &str, text: &str, problems: &mut Vec<String>) {
+pub(crate) fn from_text(config: &mut Config, shown: &str, text: &str, problems: &mut Vec<String>) {
     let line = |at: usize| {
         let before = text.get(..at).unwrap_or(text);
         before.bytes().filter(|byte| *byte == b'\n').count() + 1

@@ -29,7 +29,7 @@ pub(crate) use memory::{
 };
 pub use policy::PolicyConfig;
 pub(crate) use policy::check_strong_count;
-pub(crate) use redis_conf::FlagValues;
+pub(crate) use redis_conf::{FlagValues, Inherited};
 pub use rewrite::{RewriteError, rewrite};
 pub use rules::{problems, quorum_problems, warnings};
 pub use tls::TlsConfig;

@@ -5,6 +5,7 @@
 
 mod access;
 mod flags;
+mod inherited;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -12,7 +13,9 @@ mod unsupported;
 
 use std::path::{Path, PathBuf};
 
+pub(super) use self::access::allows_password;
 pub(crate) use self::flags::FlagValues;
+pub(crate) use self::inherited::Inherited;
 use self::syntax::Directive;
 pub(super) use self::syntax::is_redis_conf;
 use super::encoding::{NOT_UTF8, has_escapes};

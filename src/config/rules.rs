@@ -1,5 +1,6 @@
 //! Checks across settings: contradictions, and values that this build cannot honour. No setting is silently ignored.
 
+use super::redis_conf::allows_password;
 use super::value::{is_any, is_loopback};
 use super::{ClientAuth, Config, Engine, PeerTls};
 
@@ -52,6 +53,7 @@ pub fn problems(config: &Config) -> Vec<String> {
     for (name, port) in [
         ("cluster_port", client.cluster_port),
         ("replica_port", client.replica_port),
+        ("sentinel_port", client.sentinel_port),
     ] {
         if port != 0 && taken.contains(&Some(port)) {
             found.push(format!(
@@ -140,7 +142,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     let mut users = config.client.users.lines();
     let default_user = users.find(|line| line.split_whitespace().nth(1) == Some("default"));
-    if default_user.is_some() && !config.client.password.is_empty() {
+    let password = &config.client.password;
+    if default_user.is_some_and(|line| !password.is_empty() && !allows_password(line, password)) {
         found.push("client.password (requirepass) does not apply, because a `user default` line replaces it".to_owned());
     }
     let has_nopass = |line: &str| line.split_whitespace().any(|rule| rule == "nopass");
@@ -170,8 +173,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
     };
     if storage.eviction != "noeviction" && bytes == 0 {
         let policy = &storage.eviction;
-        // Only the disk engine gets here with a memory limit. Its keys take 40 % of `storage.max_disk`.
-        let advice = match storage.max_memory.div_ceil(1 << 20) * 5 / 2 {
+        // Only the disk engine gets here with a memory limit.
+        let advice = match storage.max_disk_mb_like_max_memory() {
             0 => String::new(),
             megabytes => format!("; {megabytes}mb would hold as much as maxmemory"),
         };

@@ -365,6 +365,7 @@ pub(super) fn entry(config: &Config, id: NodeId) -> MemberEntry {
             &config.tls_address(),
             &config.cluster_address(),
             config.client.replica_port,
+            config.client.sentinel_port,
         ),
     }
 }

@@ -186,6 +186,7 @@ fn known(
         client_address: text(|entry| &entry.client_address),
         tls_address: entry.map(MemberEntry::tls_address).unwrap_or_default(),
         replica_port: entry.and_then(MemberEntry::replica_port),
+        sentinel_port: entry.and_then(MemberEntry::sentinel_port),
         cluster_address: entry.map(MemberEntry::cluster_address).unwrap_or_default(),
         version: entry.map(MemberEntry::version).unwrap_or_default(),
         member,

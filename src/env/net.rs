@@ -7,12 +7,12 @@ mod stream;
 pub(crate) mod tls;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
@@ -26,6 +26,32 @@ pub use tls::{HandedTls, TlsStream};
 /// The address reported for both ends of a Unix socket. Its clients count as local.
 pub(crate) const UNIX_ADDRESS: SocketAddr =
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
+
+/// Listens on all addresses of IPv4 and IPv6 with one socket, or on those of IPv4 if the system has no IPv6.
+pub(crate) fn bind_all(port: u16) -> io::Result<std::net::TcpListener> {
+    /// As in the standard library.
+    const BACKLOG: i32 = 128;
+    let both = || -> io::Result<Socket> {
+        let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.set_only_v6(false)?;
+        socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into())?;
+        socket.listen(BACKLOG)?;
+        Ok(socket)
+    };
+    match both() {
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+            std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
+        }
+        bound => bound.map(Into::into),
+    }
+}
+
+/// Undoes the mapping into IPv6 that a socket of [`bind_all`] applies to a caller's IPv4 address.
+pub(crate) fn unmapped(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
 
 /// Every address of `host:port`, each as `ip:port`.
 pub(crate) async fn resolve(address: &str) -> io::Result<Vec<String>> {

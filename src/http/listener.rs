@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 
 use super::Https;
 use crate::env::clock::sleep;
-use crate::env::net::Stream;
 use crate::env::net::tls::{self, Port};
+use crate::env::net::{Stream, unmapped};
 
 /// The connection limit: enough for a few scrapers, probes and browsers.
 const CONNECTIONS_MAX: usize = 64;
@@ -75,7 +75,7 @@ impl axum::serve::Listener for Bounded {
                     }
                     None => State::Open(stream.into()),
                 };
-                return (Visit { state, end }, from);
+                return (Visit { state, end }, unmapped(from));
             }
             sleep(Duration::from_millis(100)).await;
         }

@@ -231,7 +231,12 @@ impl Capabilities {
 
 impl MemberEntry {
     /// The extension bytes that a node of this release announces.
-    pub(crate) fn extension(tls_address: &str, cluster_address: &str, replica_port: u16) -> Bytes {
+    pub(crate) fn extension(
+        tls_address: &str,
+        cluster_address: &str,
+        replica_port: u16,
+        sentinel_port: u16,
+    ) -> Bytes {
         let mut bytes = Capabilities::all().encode().to_vec();
         for text in [tls_address, cluster_address, env!("CARGO_PKG_VERSION")] {
             let text = if text.len() > MAX_TEXT_BYTES {
@@ -241,8 +246,14 @@ impl MemberEntry {
             };
             put_bytes(&mut bytes, text.as_bytes());
         }
-        if replica_port != 0 {
-            put_bytes(&mut bytes, replica_port.to_string().as_bytes());
+        // A closed port is an empty text, and is left out at the end.
+        match (replica_port, sentinel_port) {
+            (0, 0) => {}
+            (0, _) => put_bytes(&mut bytes, b""),
+            (port, _) => put_bytes(&mut bytes, port.to_string().as_bytes()),
+        }
+        if sentinel_port != 0 {
+            put_bytes(&mut bytes, sentinel_port.to_string().as_bytes());
         }
         bytes.into()
     }
@@ -270,6 +281,11 @@ impl MemberEntry {
     /// The node's `client.replica_port`, if it has one.
     pub(crate) fn replica_port(&self) -> Option<u16> {
         self.announced_text(3).parse().ok()
+    }
+
+    /// The node's `client.sentinel_port`, if it has one.
+    pub(crate) fn sentinel_port(&self) -> Option<u16> {
+        self.announced_text(4).parse().ok()
     }
 
     fn announced_text(&self, position: usize) -> String {

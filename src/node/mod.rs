@@ -85,7 +85,7 @@ use tokio::sync::Notify;
 pub use crate::released_paths::node::*;
 
 /// The version of Redis whose behaviour we follow: clients switch on features by it.
-pub const REDIS_VERSION: &str = "7.2.4";
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// One node.
 #[derive(Debug)]

@@ -229,7 +229,10 @@ async fn hand_to_worker(
     if let Stream::Unix(_) = stream {
         handle.unix_socket = Some(node.config.load().client.unix_socket.as_str().into());
     } else {
-        handle.is_cluster_client = local.port() == node.config.load().client.cluster_port;
+        let config = node.config.load();
+        handle.is_cluster_client = local.port() == config.client.cluster_port;
+        handle.is_on_sentinel_port =
+            local.port() != 0 && local.port() == config.client.sentinel_port;
     }
     ClientLease(node).admit(&handle);
     let handle = Arc::new(handle);

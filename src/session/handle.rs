@@ -49,6 +49,8 @@ pub struct ClientHandle {
     pub created_ms: u64,
     /// It has connected to `client.cluster_port`.
     pub(crate) is_cluster_client: bool,
+    /// It has connected to `client.sentinel_port`.
+    pub(crate) is_on_sentinel_port: bool,
     /// It is an operator's connection beyond `client.max_clients`.
     pub(crate) is_reserved: bool,
     /// The path of the Unix socket to which it has connected.
@@ -118,6 +120,7 @@ impl ClientHandle {
             fd,
             created_ms,
             is_cluster_client: false,
+            is_on_sentinel_port: false,
             is_reserved: false,
             unix_socket: None,
             names: Mutex::default(),
@@ -200,6 +203,8 @@ impl ClientHandle {
     pub(crate) fn mode(&self) -> &'static str {
         if self.is_cluster_client {
             "cluster"
+        } else if self.is_on_sentinel_port {
+            "sentinel"
         } else {
             "standalone"
         }

@@ -6,6 +6,10 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# `replace-redis`: three nodes act as one Redis server for an unchanged application, as in files/replace-redis.toml.
+# `sharded`: capacity grows with the number of nodes. This cannot change after the install.
+purpose: sharded
+
 # The cluster forms when this many pods run. To scale down, first remove the last nodes with `dynamo admin stage leave`.
 replicas: 3
 

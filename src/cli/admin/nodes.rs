@@ -2,7 +2,7 @@
 //!
 //! Unlike RING OTHERS, this works for any command, and reaches a node that its peers cannot reach.
 
-use std::thread::scope;
+use std::thread::{ScopedJoinHandle, scope};
 
 use super::{Access, present};
 use crate::cli::client::Client;
@@ -10,7 +10,7 @@ use crate::commands::ring::report::{Replies, Unanswered};
 use crate::resp::Value;
 
 /// Runs `job` on the node behind `client` and on every node that it knows. The jobs run in parallel, so dead nodes
-/// cost one timeout in all.
+/// cost one timeout in all. They start after all logins, because a job can change the password.
 pub(super) fn on_each<T: Send>(
     client: &mut Client,
     access: &Access,
@@ -19,11 +19,16 @@ pub(super) fn on_each<T: Send>(
     let status = client.ask(&["RING", "STATUS"])?;
     let (nodes, job) = (present(&status)?, &job);
     let outcomes = scope(|threads| {
-        let mut others = Vec::new();
+        let mut logins = Vec::new();
         for node in nodes.iter().skip(1) {
-            others.push(
-                threads.spawn(move || job(&mut access.connect_to(node, &access.address_of(node))?)),
-            );
+            logins.push(threads.spawn(move || access.connect_to(node, &access.address_of(node))));
+        }
+        let logins = logins.into_iter().map(ScopedJoinHandle::join);
+        let logins: Vec<_> = logins.collect();
+        let mut others = Vec::new();
+        for login in logins {
+            let login = login.expect("a login does not panic");
+            others.push(threads.spawn(move || job(&mut login?)));
         }
         let mut outcomes = vec![job(client)];
         outcomes.extend(

@@ -43,19 +43,25 @@ pub(super) fn deluser(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(context.once_kept(ticket, Some(count)))
 }
 
-/// Handles CONFIG SET of `client.password`. If ACL rules have replaced that setting, this sets the password for the
-/// entire cluster.
+/// Handles CONFIG SET of `client.password`. It sets the default user's password, which belongs to the cluster. Only a
+/// single node that still uses the setting keeps it that way, so that a restart returns to its file, as in Redis.
 pub(in crate::commands) fn set_default_password(
     node: &Node,
     password: &str,
 ) -> Result<Option<u64>, String> {
     let edit = node.edit_users(catalog());
     let mut user = User::clone(&node.users.default.user());
-    if user.passwords == Passwords::Configured {
+    if user.passwords == Passwords::Configured && node.routing().alone {
         return Ok(None);
     }
     user.passwords = Passwords::of_setting(password);
     edit.commit([(DEFAULT.to_owned(), Some(user))].into())
+}
+
+/// The passwords that this node accepts for a user, if it exists.
+pub(crate) fn passwords_of(node: &Node, name: &[u8]) -> Option<Passwords> {
+    let user = node.users.account(name)?.user();
+    Some(user.passwords.resolved(&node.config.load().client.password))
 }
 
 pub(super) fn whoami(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {

@@ -20,6 +20,7 @@ pub(crate) use self::check::{may_run, recheck};
 pub(crate) use self::file::{check_file, load_at_start};
 pub(super) use self::login::{authenticate, log_out};
 pub(crate) use self::login::{channel_filter, key_filter, refresh, run_as};
+pub(crate) use self::manage::passwords_of;
 pub(super) use self::manage::set_default_password;
 pub(super) use self::table::COMMANDS;
 use super::server::categories;

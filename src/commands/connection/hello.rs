@@ -79,10 +79,10 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         .handle
         .resp
         .store(if protocol == Protocol::Resp3 { 3 } else { 2 }, Relaxed);
-    let (server, version) = if context.node.config.load().client.hello_as_redis {
-        ("redis", "7.4.0")
+    let server = if context.node.config.load().client.hello_as_redis {
+        "redis"
     } else {
-        ("dynamo", REDIS_VERSION)
+        "dynamo"
     };
     let role =
         reported_master(context.node, &context.session.handle).map_or("master", |_| "replica");
@@ -92,7 +92,7 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     reply.bulk(b"server");
     reply.bulk(server.as_bytes());
     reply.bulk(b"version");
-    reply.bulk(version.as_bytes());
+    reply.bulk(REDIS_VERSION.as_bytes());
     reply.bulk(b"proto");
     reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
     reply.bulk(b"id");

@@ -49,6 +49,10 @@ fn rows(context: &Context<'_>) -> Vec<(&'static str, String)> {
         if setting.name == "client.users" && !value.is_empty() {
             "(redacted)".clone_into(&mut value);
         }
+        // An empty value would suggest that no password is needed.
+        if setting.name == "client.password" && context.node.users.overrides_password(&value) {
+            "(overridden)".clone_into(&mut value);
+        }
         rows.extend(setting.aliases.iter().map(|alias| (*alias, value.clone())));
         rows.push((setting.name, value));
     }

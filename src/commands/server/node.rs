@@ -32,6 +32,17 @@ pub(super) fn time(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn role(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    if context.session.handle.is_on_sentinel_port {
+        let config = context.node.config.load();
+        let names = &config.client.sentinel_names;
+        context.reply.array(2);
+        context.reply.bulk(b"sentinel");
+        context.reply.array(names.len());
+        names
+            .iter()
+            .for_each(|it| context.reply.bulk(it.as_bytes()));
+        return Ok(Flow::Done);
+    }
     if let Some((host, port)) = reported_master(context.node, &context.session.handle) {
         context.reply.array(5);
         context.reply.bulk(b"slave");

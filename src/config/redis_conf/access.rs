@@ -7,8 +7,15 @@ use crate::config::ClientConfig;
 use crate::config::encoding::{NOT_UTF8, has_escapes};
 use crate::types::hex;
 
-fn hash(password: &str) -> String {
+pub(super) fn hash(password: &str) -> String {
     hex(&Sha256::digest(password))
+}
+
+/// Whether a line of `client.users` lists this password.
+pub(in crate::config) fn allows_password(line: &str, password: &str) -> bool {
+    let rules = [format!("#{}", hash(password)), format!(">{password}")];
+    line.split_whitespace()
+        .any(|word| rules.iter().any(|rule| rule == word))
 }
 
 /// Adds a line to `client.users`. Passwords become hashes, because a quoted password can contain spaces.

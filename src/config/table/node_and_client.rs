@@ -136,6 +136,16 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.sentinel_port",
+        default: "0",
+        allowed: PORT,
+        doc: "Port on which INFO, HELLO and ROLE report a sentinel, for libraries that check this. It uses TLS if \
+              client.tls_port is set. 0 closes it.",
+        get: |c| c.client.sentinel_port.to_string(),
+        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.client.sentinel_port = n),
+        ..PLAIN
+    },
+    Setting {
         name: "client.unix_socket",
         aliases: &["unixsocket"],
         default: "\"\"",
@@ -192,7 +202,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "client.hello_as_redis",
         default: "false",
         allowed: YES_NO,
-        doc: "HELLO names the server redis 7.4.0. redis-py turns on client-side caching only for such a server. The \
+        doc: "HELLO names the server redis. redis-py turns on client-side caching only for such a server. The \
               commands and INFO do not change.",
         mutable: true,
         shared: true,
@@ -325,7 +335,8 @@ pub(super) const ROWS: &[Setting] = &[
         name: "client.password",
         aliases: &["requirepass"],
         default: "\"\"",
-        doc: "Password for AUTH. If empty, none is required.",
+        doc: "Password for AUTH. If empty, none is required. On a cluster, CONFIG SET changes the default user's \
+              password on all nodes, and that overrides their files.",
         mutable: true,
         get: |c| unless_from_file(&c.client.password, &c.client.password_file),
         put: |c, text| {

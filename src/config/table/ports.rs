@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "peer.bind",
         default: "\"127.0.0.1\"",
         allowed: ADDRESS,
-        doc: "Address to listen on for other nodes.",
+        doc: "Address to listen on for other nodes. * means all addresses of IPv4 and IPv6.",
         get: |c| c.peer.bind.clone(),
         put: |c, text| address(text).map(|at| c.peer.bind = at),
         ..PLAIN
@@ -139,7 +139,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "http.bind",
         default: "\"127.0.0.1\"",
         allowed: ADDRESS,
-        doc: "Address to listen on for HTTP.",
+        doc: "Address to listen on for HTTP. * means all addresses of IPv4 and IPv6.",
         get: |c| c.http.bind.clone(),
         put: |c, text| address(text).map(|at| c.http.bind = at),
         ..PLAIN

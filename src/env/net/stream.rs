@@ -127,7 +127,7 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;
-                Ok((Stream::Tcp(stream), from))
+                Ok((Stream::Tcp(stream), super::unmapped(from)))
             }
             #[cfg(feature = "simulation")]
             Self::Simulated(port) => {
@@ -232,8 +232,8 @@ impl Stream {
     /// The other side's address.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
-            Self::Tcp(stream) => stream.peer_addr(),
-            Self::Tls(stream) => stream.socket().peer_addr(),
+            Self::Tcp(stream) => stream.peer_addr().map(super::unmapped),
+            Self::Tls(stream) => stream.socket().peer_addr().map(super::unmapped),
             Self::Unix(_) => Ok(super::UNIX_ADDRESS),
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => Ok(simulated::NOWHERE),

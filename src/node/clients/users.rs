@@ -117,6 +117,14 @@ impl Users {
         self.default.user().passwords == Passwords::Configured
     }
 
+    /// Whether ACL rules have taken the effect from this value of `client.password`: they refuse it, or need none.
+    pub(crate) fn overrides_password(&self, configured: &str) -> bool {
+        let user = self.default.user();
+        let applies = user.passwords != Passwords::Any
+            && user.passwords.accepts(configured.as_bytes(), configured);
+        user.is_enabled && !configured.is_empty() && !applies
+    }
+
     pub(crate) fn reset_stats(&self) {
         self.denials.reset();
         for account in self.accounts() {

@@ -46,6 +46,8 @@ pub struct NodeInfo {
     pub(crate) cluster_address: String,
     /// The port on which it reports the role of a replica.
     pub(crate) replica_port: Option<u16>,
+    /// The port on which it reports the mode of a sentinel.
+    pub(crate) sentinel_port: Option<u16>,
     /// The release that it ran at its last start; empty: unknown.
     pub(crate) version: String,
     /// It is in the layout that reads use.
@@ -223,6 +225,7 @@ impl RoutingTable {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 cluster_address: String::new(),
                 replica_port: None,
+                sentinel_port: None,
                 member: true,
                 linked: true,
                 gone: false,

@@ -368,6 +368,7 @@ impl World {
             version: String::new(),
             cluster_address: String::new(),
             replica_port: None,
+            sentinel_port: None,
             member: true,
             linked: true,
             drained: false,

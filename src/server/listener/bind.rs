@@ -49,6 +49,7 @@ impl Bound {
             config.tls_port,
             config.cluster_port,
             config.replica_port,
+            config.sentinel_port,
         ];
         let ports = ports.into_iter().filter(|port| *port != 0);
         for (port, name) in ports.flat_map(|port| config.bind.iter().map(move |name| (port, name)))

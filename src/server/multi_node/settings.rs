@@ -1,10 +1,13 @@
 //! Commands that change the cluster's settings, policies, users or functions.
 //!
-//! Gossip carries such a change to every member sooner or later. So a node that is cut off must refuse it.
+//! Gossip carries such a change to every member sooner or later. So a node that is cut off must refuse it. A
+//! change that withdraws a password is answered with OK only once every member has it.
 
 use std::time::Duration;
 
 use super::{Subrequests, With};
+use crate::commands::acl::passwords_of;
+use crate::commands::ring::name;
 use crate::commands::{Trait, resolve};
 use crate::config::settings::find;
 use crate::env::clock::sleep;
@@ -30,12 +33,41 @@ pub(super) async fn change(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8>
     {
         return sub.reply(|reply| reply.error(&error));
     }
-    apply(sub, argv).await
+    let node = &sub.worker.node;
+    let has_rules = resolve(argv).is_some_and(|it| it.is(Trait::CarriesRules));
+    let user = argv.get(2).filter(|_| has_rules);
+    let before = user.and_then(|user| passwords_of(node, user));
+    let (reply, lacking) = spread(sub, argv).await;
+    let node = &sub.worker.node;
+    let after = user.and_then(|user| passwords_of(node, user));
+    let withdraws_password = sets_password(argv)
+        || before
+            .zip(after)
+            .is_some_and(|(before, after)| !after.includes(&before));
+    let routing = node.shared_routing();
+    let lacking = lacking.iter().filter_map(|it| routing.node(*it));
+    let lacking: Vec<String> = lacking.filter(|it| !it.gone).map(name).collect();
+    if !withdraws_password || lacking.is_empty() {
+        return reply;
+    }
+    let error = format!(
+        "ERR the password is changed, but not yet everywhere: the old one can stay valid on {} until the change \
+         arrives there, which it does by itself",
+        lacking.join(", ")
+    );
+    sub.reply(|reply| reply.error(&error))
+}
+
+/// Whether this is a CONFIG SET of `client.password`, which is the password of the default user.
+fn sets_password(argv: Argv<'_>) -> bool {
+    let mut names = argv.iter().skip(2).step_by(2).map(String::from_utf8_lossy);
+    resolve(argv).is_some_and(|it| it.is(Trait::CarriesSettings))
+        && names.any(|word| find(&word).is_some_and(|it| it.name == "client.password"))
 }
 
 /// A CONFIG SET needs none for the quorums, or for the settings of this node alone.
 fn needs_quorum(node: &Node, argv: Argv<'_>) -> bool {
-    if !resolve(argv).is_some_and(|it| it.is(Trait::CarriesSettings)) {
+    if !resolve(argv).is_some_and(|it| it.is(Trait::CarriesSettings)) || sets_password(argv) {
         return true;
     }
     let current = node.config.load();
@@ -43,8 +75,7 @@ fn needs_quorum(node: &Node, argv: Argv<'_>) -> bool {
         let word = |at| String::from_utf8_lossy(argv.get(at).unwrap_or_default());
         find(&word(at)).is_some_and(|setting| {
             let is_shared = setting.shared && !QUORUM_SETTINGS.contains(&setting.name);
-            // The password is that of the default user.
-            is_shared && setting.get(&current) != word(at + 1) || setting.name == "client.password"
+            is_shared && setting.get(&current) != word(at + 1)
         })
     })
 }
@@ -77,19 +108,29 @@ pub(super) async fn require_quorum(sub: &mut Subrequests<'_>) -> Result<(), Stri
 /// Makes the change here, and waits until gossip has brought it to the reachable members. The others learn it when they
 /// reconnect.
 pub(super) async fn apply(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    spread(sub, argv).await.0
+}
+
+/// Does the work of [`apply`]. Returns the reply, and the members that have not confirmed a change that was made.
+async fn spread(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> (Vec<u8>, Vec<NodeIndex>) {
     let request = request_of(argv.iter());
     let reply = sub.with([With::Unrouted(true)]).run(request).await;
-    let mut others = sub.worker.plane.borrow().members().up;
-    others.retain(|to| *to != NodeIndex::ME);
+    if ErrorCode::of_reply(&reply).is_some() {
+        return (reply, Vec::new());
+    }
+    let mut members = sub.worker.plane.borrow().members();
+    members.up.retain(|to| *to != NodeIndex::ME);
     let deadline = sub.now() + GOSSIP_TIMEOUT;
-    while ErrorCode::of_reply(&reply).is_none() && sub.now() < deadline {
-        let calls = rpc::SettingsHash::call(&()).to_each(&others);
+    loop {
+        let calls = rpc::SettingsHash::call(&()).to_each(&members.up);
         let digests = sub.rpcs(&calls).await;
         let ours = sub.worker.node.facts.summary() as i64;
-        if digests.iter().flatten().all(|digest| *digest == ours) {
-            break;
+        if digests.iter().flatten().all(|digest| *digest == ours) || sub.now() >= deadline {
+            let answers = members.up.iter().zip(&digests);
+            let behind = answers.filter(|(_, digest)| !matches!(digest, Ok(it) if *it == ours));
+            let behind = behind.map(|(to, _)| *to);
+            return (reply, members.down.iter().copied().chain(behind).collect());
         }
         sleep(POLL_INTERVAL).await;
     }
-    reply
 }

@@ -36,6 +36,7 @@ mod nodes;
 mod one_server;
 pub(crate) mod operations;
 mod pairs;
+mod passwords;
 mod planted;
 mod pubsub;
 mod quorums;

@@ -3,10 +3,11 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use super::nodes::{Cluster, texts};
+use super::nodes::{Cluster, field, texts};
 use super::operations::admin;
-use crate::common::server::Launch;
-use crate::common::wire::{Reply, encode};
+use crate::common::server::{Launch, free_port};
+use crate::common::wire::{Reply, Wire, encode};
+use crate::common::writers::until;
 
 /// The SHA-1 of `return 1`.
 const SCRIPT: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -49,7 +50,8 @@ fn sentinel_without_a_password_shows_only_addresses() {
     const QUERY: &str = "SENTINEL get-master-addr-by-name mymaster";
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(directory.path(), 2, &["cluster.partitions=64"]);
-    let mut operator = cluster.wire(0);
+    let (mut operator, mut publisher) = (cluster.wire(0), cluster.wire(1));
+    publisher.ask("PING").unwrap();
     let mut operate = |command: &str| {
         let reply = operator.ask(command).unwrap();
         assert!(!reply.is_error(), "{command}: {reply:?}");
@@ -76,7 +78,7 @@ fn sentinel_without_a_password_shows_only_addresses() {
     client.ask("SUBSCRIBE news").unwrap();
     client.ask("PSUBSCRIBE *").unwrap();
     operate("PUBLISH news private");
-    cluster.wire(1).ask("PUBLISH news private").unwrap();
+    assert!(!publisher.ask("PUBLISH news private").unwrap().is_error());
     operate("ACL SETUSER other on >pw");
     operate("SET private 1");
     let is_first = port == cluster.address(0).1.to_string();
@@ -92,6 +94,50 @@ fn sentinel_without_a_password_shows_only_addresses() {
             break;
         }
     }
+}
+
+/// `StackExchange.Redis` needs the mode `sentinel` from every sentinel that it is told of, and from no master.
+#[test]
+fn the_sentinel_port_reports_a_sentinel_and_lists_only_such_ports() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(directory.path(), 3, &["cluster.partitions=1"]);
+    let ports = [free_port(), free_port()];
+    for (n, port) in ports.into_iter().enumerate() {
+        cluster.set_one(n, &format!("client.sentinel_port={port}"));
+        cluster.stop(n);
+        cluster.restart(n);
+    }
+    let info = |port: u16| {
+        let reply = Wire::connect(port).unwrap().ask("INFO server").unwrap();
+        String::from_utf8(reply.bytes().unwrap()).unwrap()
+    };
+    let listed = |wire: &mut Wire| -> Vec<u16> {
+        let Reply::Array(all) = wire.ask("SENTINEL sentinels mymaster").unwrap() else {
+            panic!("not a list");
+        };
+        let port = |one: &Reply| field(one, "port").unwrap().clone().bytes().unwrap();
+        let all = all.iter().map(|it| String::from_utf8(port(it)).unwrap());
+        all.map(|it| it.parse().unwrap()).collect()
+    };
+    cluster.until_whole();
+    let sentinel = &mut Wire::connect(ports[0]).unwrap();
+    until("the other port is known", || listed(sentinel) == [ports[1]]);
+    assert!(info(ports[1]).contains("redis_mode:sentinel\r\n"));
+    let bulk = |text: &str| Reply::Bulk(Some(text.into()));
+    let role = vec![bulk("sentinel"), Reply::Array(vec![bulk("mymaster")])];
+    assert_eq!(sentinel.ask("ROLE").unwrap(), Reply::Array(role));
+    let hello = sentinel.ask("HELLO 2").unwrap();
+    assert_eq!(field(&hello, "mode"), Some(&bulk("sentinel")));
+    let master = texts(
+        sentinel
+            .ask("SENTINEL get-master-addr-by-name mymaster")
+            .unwrap(),
+    );
+    let master = info(master[1].parse().unwrap());
+    assert!(master.contains("redis_mode:standalone") && master.contains("redis_version:7.4."));
+    let mut ordinary = listed(&mut cluster.wire(0));
+    ordinary.retain(|port| [1, 2].iter().any(|n| cluster.address(*n).1 == *port));
+    assert_eq!(ordinary.len(), 2);
 }
 
 /// Serves the keys `events` and `plain`. As in Kvrocks, DUMP fails for the stream. Without a payload, it always fails.

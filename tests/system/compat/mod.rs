@@ -296,11 +296,16 @@ fn keys_move_between_servers_and_databases_as_in_redis() {
     compare_on_one_and_three_nodes("moves.py", [&[], &[]]);
 }
 
-/// The package, the compose file, the chart, the dashboard and the alerts of `deploy/`.
+/// The package, the compose file, the chart, the dashboard and the alerts of `deploy/`, and `dynamo init`.
 #[test]
 #[ignore = "second tier: outside programs"]
 fn deployment_files_work() {
-    require!(Part("deploy"), Part("haproxy"));
+    require!(
+        Part("deploy"),
+        Part("haproxy"),
+        Part("debian"),
+        Part("seaweedfs")
+    );
     run_suites("deploy/run.py", "");
 }
 

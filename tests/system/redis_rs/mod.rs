@@ -332,7 +332,7 @@ async fn hello_and_info_name_the_server() {
         (text("proto").as_str(), text("role").as_str()),
         ("3", "master")
     );
-    assert!(text("version").starts_with("7.2."), "{}", text("version"));
+    assert!(text("version").starts_with("7.4."), "{}", text("version"));
     let info: redis::InfoDict = redis::cmd("INFO")
         .arg("server")
         .query_async(&mut connection)

@@ -1,13 +1,15 @@
 //! A redis.conf, redis-server's flags, and values as people type them.
 
 use std::fs;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
 use super::{directory, dynamo, reasons};
 use crate::common::needs::require;
-use crate::common::server::{Launch, binary};
+use crate::common::server::{Launch, binary, page};
 use crate::common::wire::{Reply, Wire};
+use crate::common::writers::until;
 
 fn setting(wire: &mut Wire, name: &str) -> String {
     let reply = wire.ask(&format!("CONFIG GET {name}")).unwrap();
@@ -207,4 +209,31 @@ fn a_bare_check_says_what_it_checked() {
     let printed = String::from_utf8(check.output().unwrap().stdout).unwrap();
     let wanted = "the default settings, DYNAMO_CLUSTER_N: good\nNo file or data was checked.";
     assert!(printed.starts_with(wanted), "{printed}");
+}
+
+/// A balancer prefers the IPv6 address of a name, and marked all nodes down.
+#[test]
+fn a_star_means_both_ip_versions_on_every_port() {
+    let data = directory();
+    let settings = [
+        "client.bind=*",
+        "http.bind=*",
+        "peer.bind=*",
+        "http.enabled=true",
+    ];
+    let launch = Launch::memory(data.path())
+        .set("peer.advertise=127.0.0.1")
+        .set("peer.secret=only-for-this-test");
+    let launch = settings.iter().fold(launch, |launch, it| launch.set(it));
+    let server = launch.start();
+    let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
+    for host in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("::1")) {
+        for port in [server.port, server.port + 2_000, server.port + 10_000] {
+            assert!(TcpStream::connect((host, port)).is_ok(), "{host} {port}");
+        }
+    }
+    // Protected mode must still know an IPv4 visitor as local.
+    until("the console answers", || {
+        page(server.port + 2_000, "/api/v1/overview").0 == 200
+    });
 }

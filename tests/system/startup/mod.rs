@@ -3,6 +3,7 @@
 mod admin;
 mod configuration;
 mod files;
+mod init;
 mod logging;
 mod unix_socket;
 

@@ -1,3 +1,10 @@
+{{- $purpose := .Values.purpose | default "sharded" }}
+{{- with (lookup "v1" "ConfigMap" .Release.Namespace (include "dynamo.name" .)).data }}
+{{- $installed := .purpose | default "sharded" }}
+{{- if ne $installed $purpose }}
+{{- fail (printf "this cluster was created with purpose=%s, which cannot change; see docs/sizing.md" $installed) }}
+{{- end }}
+{{- end }}
 # Not part of the pod template, so that a change of `replicas` restarts no pod.
 apiVersion: v1
 kind: ConfigMap
@@ -7,3 +14,7 @@ metadata:
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 data:
   bootstrap-expect: {{ .Values.replicas | quote }}
+  purpose: {{ $purpose }}
+  {{- if eq $purpose "replace-redis" }}
+  dynamo.toml: {{ .Files.Get "files/replace-redis.toml" | quote }}
+  {{- end }}

@@ -1,3 +1,4 @@
+{{- $replacesRedis := eq (.Values.purpose | default "sharded") "replace-redis" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -53,6 +54,9 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
+            {{- if $replacesRedis }}
+            - --config=/etc/dynamo/purpose/dynamo.toml
+            {{- end }}
             - --bootstrap-expect=$(BOOTSTRAP_EXPECT)
             - --seed={{ include "dynamo.nodes" . }}:16379
             {{- range $name, $value := .Values.settings }}
@@ -71,7 +75,7 @@ spec:
                 fieldRef: {fieldPath: {{ quote . }}}
             {{- end }}
             - {name: DYNAMO_PEER_ADVERTISE, value: "$(DYNAMO_NODE_NAME).{{ include "dynamo.nodes" . }}"}
-            - {name: DYNAMO_PEER_BIND, value: 0.0.0.0}
+            - {name: DYNAMO_PEER_BIND, value: "*"}
             # A Service keeps the open connections of a pod that is not ready, so the node must close them.
             - {name: DYNAMO_CLIENT_WHEN_CUT_OFF, value: close}
             - {name: DYNAMO_PEER_SECRET_FILE, value: /etc/dynamo/auth/peer-secret}
@@ -122,10 +126,17 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: auth, mountPath: /etc/dynamo/auth, readOnly: true}
+            {{- if $replacesRedis }}
+            - {name: purpose, mountPath: /etc/dynamo/purpose, readOnly: true}
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /etc/dynamo/tls, readOnly: true}
             {{- end }}
       volumes:
+        {{- if $replacesRedis }}
+        - name: purpose
+          configMap: {name: {{ include "dynamo.name" . }}}
+        {{- end }}
         - name: auth
           secret:
             secretName: {{ include "dynamo.secret" . }}

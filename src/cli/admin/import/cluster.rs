@@ -11,6 +11,7 @@ use super::batch::{Batch, describe};
 use super::deadlines::page;
 use super::load::SCRATCH_KEYS;
 use super::translate::Abilities;
+use crate::cli::admin::old_server::Profile;
 use crate::cli::admin::progress::note;
 use crate::cli::admin::{Access, present};
 use crate::cli::client::Client;
@@ -104,6 +105,7 @@ pub(super) struct Cluster<'a> {
     pub(super) why_full: Option<String>,
     pub(super) id: Option<Value>,
     pub(super) abilities: Abilities,
+    pub(super) profile: Profile,
 }
 
 impl<'a> Cluster<'a> {
@@ -143,6 +145,7 @@ impl<'a> Cluster<'a> {
             Value::Array(rows) if !rows.is_empty() => rows.iter().map(seat).collect(),
             _ => vec![0],
         };
+        let profile = Profile::read(&mut client)?;
         let guards_collections =
             has_scratch_keys && nodes.len() != 1 && may_run_transactions(client)?;
         Ok(Self {
@@ -155,6 +158,7 @@ impl<'a> Cluster<'a> {
             has_local_writes,
             why_full: (probed.code() == Some(ErrorCode::Oom)).then(|| probed.plain()),
             id: status.field("cluster").cloned(),
+            profile,
             abilities: Abilities {
                 commands,
                 databases: databases.unwrap_or(16),

@@ -9,13 +9,11 @@ use super::replica::{Refused, Replica, Start};
 use super::shards::{Shards, ensure_settled};
 use super::{ImportArgs, Report, scan};
 use crate::cli::admin::Access;
+use crate::cli::admin::old_server::Profile;
 use crate::cli::admin::progress::note;
 use crate::cli::admin::url::Url;
 use crate::cli::client::{Client, TlsArgs};
 use crate::resp::Value;
-
-/// Keeps the password out of the list of processes.
-const PASSWORD_VARIABLE: &str = "SOURCE_REDISCLI_AUTH";
 
 /// A Redis or Valkey server, or another cluster.
 pub(super) struct Source {
@@ -35,7 +33,6 @@ impl Source {
     pub(super) fn new(url: &str, args: &ImportArgs, target: &Cluster<'_>) -> anyhow::Result<Self> {
         let url = Url::parse(url)?;
         let tls = TlsArgs {
-            tls: url.is_tls,
             cacert: args.source_cacert.clone(),
             cert: args.source_cert.clone(),
             key: args.source_key.clone(),
@@ -43,11 +40,7 @@ impl Source {
             insecure: args.source_insecure,
             ..TlsArgs::default()
         };
-        let mut access = Access::over(tls.connector()?);
-        access.user = url.user;
-        access.password = url
-            .password
-            .or_else(|| std::env::var(PASSWORD_VARIABLE).ok());
+        let access = Access::for_source(&url, tls)?;
         let mut source = Self {
             address: url.address,
             access,
@@ -64,6 +57,11 @@ impl Source {
         );
         if url.database.is_some_and(|database| database != 0) {
             note("the database in the URL is ignored: all databases are copied");
+        }
+        for difference in Profile::read(&mut client)?.missing_from(&target.profile) {
+            note(&format!(
+                "an import copies no users or settings: {difference}"
+            ));
         }
         // Every user may send HELLO, but Redis has it only since 6.0.
         let hello = client.call(&["HELLO", "3"])?;

@@ -49,6 +49,9 @@ catalog! {
 
     CERTIFICATE_EXPIRING: Warning "certificate-expiring", "Replace the file on {} and send SIGHUP. No connection \
         is dropped.";
+    PASSWORD_OVERRIDDEN: Warning "password-overridden", "Run `dynamo admin --all config set requirepass PASSWORD` with \
+        the password that should apply, and save it with `dynamo admin --all config rewrite`. If {} has \
+        client.password_file, also change that file and send SIGHUP.";
     MEMORY_FULL: Warning "memory-full", "Raise storage.max_memory, set storage.eviction, or delete keys. Writes \
         are refused at the limit.";
     DISK_NEARLY_FULL: Warning "disk-nearly-full", "Free disk space on {} soon. Rewriting the LSM tree needs as \

@@ -1,7 +1,5 @@
 //! The doctor's checks of other nodes and of the layout.
 
-use std::cmp::Ordering;
-
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
@@ -275,18 +273,14 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// So few partitions that there is no replica left for another node.
+/// So few partitions that some members have no replica.
 pub(super) fn partitions(facts: &Facts, found: &mut Findings) {
     let (partitions, members) = (facts.ring.partitions, facts.replicas.members);
     let replicas = partitions * u64::from(facts.replicas.n);
-    if replicas == 0 {
+    if replicas == 0 || members <= replicas {
         return;
     }
-    let result = match members.cmp(&replicas) {
-        Ordering::Less => return,
-        Ordering::Equal => "a further node would get no data".to_owned(),
-        Ordering::Greater => format!("only {replicas} of its {members} members can hold data"),
-    };
+    let result = format!("only {replicas} of its {members} members can hold data");
     let (partitions, n) = (counted(partitions, "partition"), facts.replicas.n);
     let what = format!("The cluster has {partitions} and cluster.n is {n}, so {result}.");
     found.add(catalog::FEW_PARTITIONS, "cluster", what);

@@ -90,6 +90,8 @@ pub struct Facts {
     pub now_seconds: u64,
     /// When the loaded certificates expire.
     pub(crate) certificates: Vec<Expiry>,
+    /// The default user's rules have replaced this node's `client.password`.
+    pub(crate) is_password_overridden: bool,
 }
 
 /// The replication factor and the cluster's size.
@@ -257,6 +259,9 @@ impl Facts {
             machine: machine(node),
             now_seconds: now.0 / 1_000,
             certificates: node.certificate_expiries(),
+            is_password_overridden: node
+                .users
+                .overrides_password(&node.config.load().client.password),
         }
     }
 }

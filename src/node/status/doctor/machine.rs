@@ -1,4 +1,4 @@
-//! The doctor's checks of this machine: commit log, disk, memory, system limits and certificates.
+//! The doctor's checks of this machine: commit log, disk, memory, system limits and credentials.
 
 use super::words::{size, span};
 use super::{Facts, Findings, catalog};
@@ -141,6 +141,14 @@ pub(super) fn limits(facts: &Facts, found: &mut Findings) {
     if is_near(clients, most) {
         let what = format!("{clients} of {most} connections (client.max_clients) are in use.");
         found.add(catalog::CLIENTS, &facts.node, what);
+    }
+}
+
+pub(super) fn password(facts: &Facts, found: &mut Findings) {
+    if facts.is_password_overridden {
+        let what = "client.password has no effect here, because CONFIG SET or ACL rules have set the default user's \
+                    passwords for the cluster.";
+        found.add(catalog::PASSWORD_OVERRIDDEN, &facts.node, what.to_owned());
     }
 }
 

@@ -108,6 +108,7 @@ const CHECKS: &[Check] = &[
     machine::memory,
     machine::limits,
     machine::certificates,
+    machine::password,
     cluster::coverage,
     cluster::others,
     cluster::degraded,

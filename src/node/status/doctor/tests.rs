@@ -334,7 +334,13 @@ fn a_zone_needs_an_owner_of_every_partition_only_for_local_keys() {
 }
 
 #[test]
-fn few_partitions_are_reported_once_a_further_node_would_get_no_data() {
+fn an_overridden_password_is_reported() {
+    let found = after(|facts| facts.is_password_overridden = true);
+    assert_eq!(found, about("password-overridden", "a"));
+}
+
+#[test]
+fn few_partitions_are_reported_once_a_member_gets_no_data() {
     let with = |partitions, members| {
         let mut facts = healthy();
         (facts.ring.partitions, facts.replicas.members) = (partitions, members);
@@ -344,15 +350,12 @@ fn few_partitions_are_reported_once_a_further_node_would_get_no_data() {
         found.map(|it| it.what).collect::<Vec<_>>()
     };
     let start = "The cluster has 1 partition and cluster.n is 3, so";
-    assert_eq!(
-        with(1, 3),
-        [format!("{start} a further node would get no data.")]
-    );
+    assert_eq!(with(1, 3), Vec::<String>::new());
     assert_eq!(
         with(1, 4),
         [format!("{start} only 3 of its 4 members can hold data.")]
     );
-    assert_eq!((with(2, 5).len(), with(2, 6).len()), (0, 1));
+    assert_eq!((with(2, 6).len(), with(2, 7).len()), (0, 1));
 }
 
 #[test]

@@ -1,0 +1,203 @@
+//! `dynamo init`: writes the files of a new cluster from the addresses of its machines.
+//!
+//! - `address`: checks the machines' addresses.
+//! - `plan`: decides the settings that all nodes share, and what the old server contributes.
+//! - `balancer`, `jobs`: derive the files of the balancer, of the backup job and of the operator.
+//! - `output`: writes all files or none, and replaces no file.
+
+mod address;
+mod balancer;
+mod jobs;
+mod output;
+mod plan;
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{anyhow, bail, ensure};
+use clap::{Args, ValueEnum};
+
+use self::address::{Address, Machines};
+use self::jobs::BackupJob;
+use self::output::Output;
+use self::plan::Plan;
+use super::admin::OldServer;
+use super::client::TlsArgs;
+use crate::config::Inherited;
+use crate::config::document::commented_file;
+use crate::types::ShellWord;
+
+/// What a cluster is for. This cannot change later, because it decides the number of partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Purpose {
+    /// Three nodes act as one Redis server for an unchanged application.
+    ReplaceRedis,
+    /// The keys are spread over the nodes, and capacity grows with their number.
+    Sharded,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  dynamo init 10.0.0.1 10.0.0.2 10.0.0.3
+  dynamo init --purpose replace-redis --from /etc/redis/redis.conf db1 db2 db3
+  dynamo init --purpose replace-redis --from redis://:PASSWORD@old:6379 --cache cache: db1 db2 db3
+  dynamo init --purpose sharded --backup s3://my-bucket/shop db1 db2 db3 db4 db5
+
+docs/recipes/replace-redis.md says how to install the files.";
+
+/// Flags of `dynamo init`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct InitArgs {
+    /// The address at which the others reach each machine. The port is that for clients, by default 6379.
+    #[arg(value_name = "HOST[:PORT]", required = true)]
+    machines: Vec<String>,
+    /// What the cluster is for. This cannot change later. Without the flag, you are asked.
+    #[arg(long, value_enum)]
+    purpose: Option<Purpose>,
+    /// Carry over the password, users, databases, notifications, memory limit and eviction of this server: its
+    /// redis.conf, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in `SOURCE_REDISCLI_AUTH`.
+    #[arg(long, value_name = "FILE|URL")]
+    from: Option<String>,
+    /// Evict only the keys with this prefix, and keep all others strong. May be repeated.
+    #[arg(long, value_name = "PREFIX")]
+    cache: Vec<String>,
+    /// Where the backups go: `s3://BUCKET/PATH`, with the AWS variables of this environment, or a directory on the
+    /// machines.
+    #[arg(long, value_name = "LOCATION")]
+    backup: Option<String>,
+    /// The address of the balancer, which applications connect to.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6380")]
+    listen: String,
+    /// Give all nodes a further setting. May be repeated.
+    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+    set: Vec<String>,
+    /// The directory for the files. It must be new or empty.
+    #[arg(long, short, value_name = "DIR", default_value = "cluster")]
+    out: PathBuf,
+    #[command(flatten, next_help_heading = "TLS to the old server")]
+    tls: TlsArgs,
+}
+
+pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
+    let machines = Machines::parse(&args.machines)?;
+    let listen = Address::parse_listener(&args.listen)?;
+    let mut output = Output::new(&args.out)?;
+    let backup = BackupJob::new(args.backup.as_deref())?;
+    let purpose = args.purpose.map_or_else(ask_purpose, Ok)?;
+    let old = args.from.as_deref();
+    let old = old.map(|from| read_old_server(from, &args.tls, &machines));
+    let mut plan = Plan::new(args, purpose, machines.all().len(), old.transpose()?)?;
+    plan.notes.extend(machines.notes());
+    plan.notes.extend(backup.notes());
+
+    for (index, address) in machines.all().iter().enumerate() {
+        let folder = Path::new(&machines.folder(address)).to_owned();
+        let config = plan.node_config(&machines, index)?;
+        output.add(folder.join("dynamo.toml"), commented_file(&config));
+        let variables = backup.variables(address, &plan.administrator);
+        output.add(folder.join("backup.env"), variables);
+    }
+    let balancer = balancer::configuration(&listen, machines.all())?;
+    output.add("haproxy.cfg".into(), balancer);
+    let url = jobs::url(&listen, &plan.config.client.password);
+    output.add("url".into(), url);
+    let script = jobs::admin_script(machines.all(), &plan.administrator);
+    output.add_script("admin".into(), script);
+    output.write()?;
+    Ok(report(
+        &mut io::stdout().lock(),
+        &args.out,
+        &machines,
+        &plan,
+    )?)
+}
+
+fn ask_purpose() -> anyhow::Result<Purpose> {
+    const MISSING: &str = "say what the cluster is for, which cannot change later: --purpose replace-redis, or \
+                           --purpose sharded";
+    const QUESTION: &str = "What is the cluster for? This cannot change later.\n  \
+                            1) replace-redis: three nodes act as one Redis server for an unchanged application\n  \
+                            2) sharded: the keys are spread over the nodes, and capacity grows with their number\n";
+    ensure!(io::stdin().is_terminal(), MISSING);
+    io::stderr().write_all(QUESTION.as_bytes())?;
+    loop {
+        io::stderr().write_all(b"1 or 2: ")?;
+        let mut answer = String::new();
+        ensure!(io::stdin().read_line(&mut answer)? > 0, MISSING);
+        match answer.trim() {
+            "1" | "replace-redis" => return Ok(Purpose::ReplaceRedis),
+            "2" | "sharded" => return Ok(Purpose::Sharded),
+            _ => {}
+        }
+    }
+}
+
+fn read_old_server(from: &str, tls: &TlsArgs, machines: &Machines) -> anyhow::Result<Inherited> {
+    if !from.contains("://") {
+        // The text may be an address with a password, so the error does not quote it.
+        if !Path::new(from).exists() && from.contains([':', '@']) {
+            bail!("--from: no such file; write a server as redis://[[USER:]PASSWORD@]HOST[:PORT]");
+        }
+        return Ok(Inherited::from_file(Path::new(from))?);
+    }
+    let mut server = OldServer::read(from, tls.clone())?;
+    let is_taken = |it: &&Address| it.to_string().eq_ignore_ascii_case(&server.address);
+    if let Some(taken) = machines.all().iter().find(is_taken) {
+        return Err(anyhow!(
+            "the old server listens on {taken}, and must run until the import is done; give that node another port, \
+             as in {}",
+            taken.with_port(7379)
+        ));
+    }
+    let mut inherited = Inherited::from_server(&server.address, &server.directives)?;
+    inherited.left_out.append(&mut server.unread);
+    Ok(inherited)
+}
+
+/// Prints what was written and decided. It shows no secret.
+fn report(
+    out: &mut impl io::Write,
+    directory: &Path,
+    machines: &Machines,
+    plan: &Plan,
+) -> io::Result<()> {
+    let shown = directory.display().to_string();
+    writeln!(
+        out,
+        "Wrote {}, which only you can read:",
+        ShellWord::new(&shown)
+    )?;
+    let folders = machines.all().iter().map(|it| machines.folder(it));
+    let folders = folders.map(|it| {
+        (
+            it + "/",
+            "dynamo.toml and backup.env, for /etc/dynamo there",
+        )
+    });
+    let others = [
+        ("haproxy.cfg", "for each machine of the application"),
+        ("url", "the application's new address, with the password"),
+        ("admin", "runs `dynamo admin` on this cluster"),
+    ];
+    let files: Vec<(String, &str)> = folders
+        .chain(others.map(|(name, purpose)| (name.to_owned(), purpose)))
+        .collect();
+    let width = files.iter().map(|it| it.0.len()).max().unwrap_or(0);
+    for (name, purpose) in files {
+        writeln!(out, "  {name:width$}  {purpose}")?;
+    }
+    for (title, lines) in [
+        ("Carried over", &plan.carried),
+        ("Not carried over", &plan.left_out),
+        ("Note", &plan.notes),
+    ] {
+        if !lines.is_empty() {
+            writeln!(out, "\n{title}:\n  {}", lines.join("\n  "))?;
+        }
+    }
+    writeln!(
+        out,
+        "\nNext, install the files: see docs/recipes/replace-redis.md."
+    )
+}

@@ -1,0 +1,311 @@
+//! Decides the settings of a new cluster: the file of its purpose, then what the old server contributes, then `--set`.
+
+use anyhow::{Context as _, Error, bail, ensure};
+
+use super::address::Machines;
+use super::{InitArgs, Purpose};
+use crate::commands::acl::{check_disabled_commands, check_file};
+use crate::config::load::from_text;
+use crate::config::settings::{self, SETTINGS};
+use crate::config::{Config, Inherited, PolicyConfig, problems, quorum_problems};
+use crate::env::rng;
+use crate::types::hex;
+
+const REPLACE_REDIS: &str = include_str!("../../../deploy/helm/dynamo/files/replace-redis.toml");
+const SHARDED: &str = include_str!("../../../deploy/helm/dynamo/files/sharded.toml");
+
+/// The data directory of the systemd unit.
+const DATA_DIRECTORY: &str = "/var/lib/dynamo";
+
+/// The user of the backup job and the operator, if the default user has rules of its own.
+const ADMINISTRATOR: &str = "dynamo-admin";
+
+const NO_EVICTION: &str = "noeviction";
+
+/// The credentials of the backup job and the operator.
+#[derive(Debug)]
+pub(super) struct Login {
+    /// `None`: the default user.
+    pub(super) user: Option<&'static str>,
+    pub(super) password: String,
+}
+
+/// What all nodes have in common, and what the operator should know about it.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) config: Config,
+    pub(super) administrator: Login,
+    /// What comes from the old server.
+    pub(super) carried: Vec<String>,
+    /// What does not.
+    pub(super) left_out: Vec<String>,
+    pub(super) notes: Vec<String>,
+}
+
+/// 256 random bits.
+fn fresh_secret() -> String {
+    let halves = [rng::random_u128(), rng::random_u128()];
+    hex(halves.map(u128::to_le_bytes).as_flattened())
+}
+
+impl Plan {
+    pub(super) fn new(
+        args: &InitArgs,
+        purpose: Purpose,
+        machines: usize,
+        old: Option<Inherited>,
+    ) -> anyhow::Result<Self> {
+        let password = fresh_secret();
+        let mut plan = Self {
+            config: Config::default(),
+            administrator: Login {
+                user: None,
+                password: password.clone(),
+            },
+            carried: Vec::new(),
+            left_out: Vec::new(),
+            notes: Vec::new(),
+        };
+        match old {
+            Some(old) => plan.inherit(old, &password)?,
+            None => plan.config.client.password = password,
+        }
+        let preset = match purpose {
+            Purpose::ReplaceRedis => REPLACE_REDIS,
+            Purpose::Sharded => SHARDED,
+        };
+        let mut errors = Vec::new();
+        from_text(&mut plan.config, "the preset", preset, &mut errors);
+        assert!(
+            errors.is_empty(),
+            "the shipped presets are valid: {errors:?}"
+        );
+        plan.override_settings(&args.set)?;
+        plan.arrange_eviction(purpose, &args.cache)?;
+        let cluster = &mut plan.config.cluster;
+        let copies = usize::from(cluster.n) * usize::from(cluster.partitions);
+        ensure!(
+            machines <= copies,
+            "only {copies} of the {machines} machines would get data; give {copies} addresses, or use --purpose sharded"
+        );
+        cluster.bootstrap_expect = machines as u16;
+        plan.config.peer.secret = fresh_secret();
+        Ok(plan)
+    }
+
+    fn inherit(&mut self, mut old: Inherited, fresh_password: &str) -> anyhow::Result<()> {
+        self.left_out = std::mem::take(&mut old.left_out);
+        self.drop_unsupported_rules(&mut old.config)?;
+        let storage = &mut old.config.storage;
+        if storage.max_memory == 0 && storage.eviction != NO_EVICTION {
+            let policy = std::mem::replace(&mut storage.eviction, NO_EVICTION.to_owned());
+            self.left_out.push(format!(
+                "maxmemory-policy {policy}: it evicts nothing without maxmemory"
+            ));
+        }
+        let was_open = old.is_open();
+        self.carried = carried(&old.config);
+        old.require_password(fresh_password);
+        if old.config.client.password != fresh_password {
+            self.carried.insert(0, "the password".to_owned());
+        } else if was_open {
+            self.notes.push(
+                "No password of the old server is known, but the nodes listen on the network and need one. The \
+                 application must use the new one in the file `url`."
+                    .to_owned(),
+            );
+        }
+        self.administrator
+            .password
+            .clone_from(&old.config.client.password);
+        if old.has_default_user_rules() {
+            self.administrator = Login {
+                user: Some(ADMINISTRATOR),
+                password: fresh_secret(),
+            };
+            old.add_administrator(ADMINISTRATOR, &self.administrator.password);
+            self.notes.push(format!(
+                "The default user has rules of its own, so the backups and `admin` log in as the new user \
+                 {ADMINISTRATOR}. The application can keep its user and its password."
+            ));
+        }
+        self.config = old.config;
+        Ok(())
+    }
+
+    /// Leaves out the users and disabled commands with which a node would refuse to start.
+    fn drop_unsupported_rules(&mut self, config: &mut Config) -> anyhow::Result<()> {
+        let mut alone = config.clone();
+        let mut kept = Vec::new();
+        for line in config.client.users.lines() {
+            line.clone_into(&mut alone.client.users);
+            let name = line.split(' ').nth(1).unwrap_or_default();
+            let Err(error) = check_file(&alone) else {
+                kept.push(line);
+                continue;
+            };
+            let reason = error.trim_start_matches("client.users: `user` line 1: ");
+            // Without its line, the default user could do everything.
+            ensure!(
+                name != "default",
+                "the default user cannot be carried over: {reason}"
+            );
+            self.left_out.push(format!("the user {name}: {reason}"));
+        }
+        config.client.users = kept.join("\n");
+        config.client.disabled_commands.retain(|name| {
+            alone.client.disabled_commands = vec![name.clone()];
+            let problem = check_disabled_commands(&alone).err();
+            let is_known = problem.is_none();
+            self.left_out.extend(problem);
+            is_known
+        });
+        Ok(())
+    }
+
+    fn override_settings(&mut self, flags: &[String]) -> anyhow::Result<()> {
+        for flag in flags {
+            // What follows a wrong separator may be a secret, so the error does not quote it.
+            let (name, value) = flag
+                .split_once('=')
+                .context("--set: write section.key=value")?;
+            let name = name.trim();
+            if let Some(setting) = settings::find(name) {
+                // The balancer and the jobs depend on these.
+                let is_of_network = setting.name.contains("tls") || setting.name == "http.enabled";
+                ensure!(
+                    (setting.shared || setting.is_uniform()) && !is_of_network,
+                    "--set {name}: addresses, paths, secrets and TLS are set in each node's file, after it is written"
+                );
+            }
+            settings::set(&mut self.config, name, value)
+                .map_err(|reason| Error::msg(format!("--set {reason}")))?;
+        }
+        Ok(())
+    }
+
+    /// Makes the cluster evict what the old server did, or only the `caches`. Strong keys are never evicted.
+    fn arrange_eviction(&mut self, purpose: Purpose, caches: &[String]) -> anyhow::Result<()> {
+        let storage = &mut self.config.storage;
+        if !caches.is_empty() {
+            ensure!(
+                purpose == Purpose::ReplaceRedis,
+                "--cache needs --purpose replace-redis; for a sharded cluster, see docs/recipes/cache.md"
+            );
+            // All other keys are strong, so this evicts only the caches, and also their entries without a TTL.
+            let order = match storage.eviction.rsplit_once('-') {
+                Some((_, order @ ("lfu" | "random"))) => order,
+                _ => "lru",
+            };
+            storage.eviction = format!("allkeys-{order}");
+        }
+        if storage.eviction == NO_EVICTION {
+            if storage.max_memory != 0 && storage.max_disk == 0 {
+                self.notes.push(
+                    "maxmemory limits only the nodes' memory. The data is on disk, and can outgrow it."
+                        .to_owned(),
+                );
+            }
+            return Ok(());
+        }
+        if storage.max_disk == 0 {
+            ensure!(
+                storage.max_memory != 0,
+                "eviction needs a limit, and there is no maxmemory to derive it from; add --set storage.max_disk=10gb, \
+                 or another size"
+            );
+            let megabytes = storage.max_disk_mb_like_max_memory();
+            storage.max_disk = megabytes << 20;
+            self.notes.push(format!(
+                "The nodes evict at storage.max_disk = {megabytes}mb, which holds about as much as maxmemory. Leave \
+                 twice that free on each disk."
+            ));
+        }
+        let policies = &mut self.config.policies;
+        for prefix in caches {
+            ensure!(
+                !prefix.is_empty() && !prefix.ends_with('*'),
+                "--cache takes the first characters of the keys, such as cache:, and no pattern"
+            );
+            if policies.iter().all(|it| it.prefix != *prefix) {
+                policies.push(PolicyConfig {
+                    prefix: prefix.clone(),
+                    ..PolicyConfig::default()
+                });
+            }
+        }
+        if caches.is_empty() && purpose == Purpose::ReplaceRedis {
+            policies.clear();
+            self.notes.push(format!(
+                "The keys are not strong, because {} could not evict them. To evict only a cache, and make all other \
+                 keys strong, run this again with --cache PREFIX. To evict nothing, add --set \
+                 storage.eviction={NO_EVICTION}.",
+                storage.eviction
+            ));
+        }
+        Ok(())
+    }
+
+    /// The settings of one node. They pass the checks of a node that creates a cluster.
+    pub(super) fn node_config(&self, machines: &Machines, index: usize) -> anyhow::Result<Config> {
+        let address = machines.all().get(index).context("no such machine")?;
+        let mut config = self.config.clone();
+        config.node.name = format!("n{}", index + 1);
+        config.node.data_dir = if machines.is_shared(address) {
+            format!("{DATA_DIRECTORY}/{}", config.node.name)
+        } else {
+            DATA_DIRECTORY.to_owned()
+        };
+        // Behind NAT, the machine does not have the address at which the others reach it.
+        let bind = if address.is_loopback() {
+            address.host.as_str()
+        } else {
+            "*"
+        };
+        config.client.bind = vec![bind.to_owned()];
+        config.client.port = address.port();
+        bind.clone_into(&mut config.http.bind);
+        bind.clone_into(&mut config.peer.bind);
+        config.peer.advertise.clone_from(&address.host);
+        let seeds = machines.all().iter().map(|it| it.peer().to_string());
+        config.peer.seeds = seeds.collect();
+        let mut found = [
+            problems(&config),
+            quorum_problems(&config),
+            config.policy_problems(),
+        ]
+        .concat();
+        found.extend(check_file(&config).err());
+        if !found.is_empty() {
+            bail!("{}", found.join("\n"));
+        }
+        Ok(config)
+    }
+}
+
+/// Describes the inherited settings, except the password.
+fn carried(old: &Config) -> Vec<String> {
+    let defaults = Config::default();
+    let changed = SETTINGS
+        .iter()
+        .filter(|it| it.get(old) != it.get(&defaults));
+    let described = changed.filter_map(|setting| match setting.name {
+        "client.password" => None,
+        "client.users" => {
+            let names = old
+                .client
+                .users
+                .lines()
+                .filter_map(|it| it.split(' ').nth(1));
+            Some(format!(
+                "the users {}",
+                names.collect::<Vec<_>>().join(", ")
+            ))
+        }
+        name => {
+            let name = setting.aliases.first().copied().unwrap_or(name);
+            Some(format!("{name} {}", setting.get(old)))
+        }
+    });
+    described.collect()
+}
