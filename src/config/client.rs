@@ -18,6 +18,8 @@ pub struct ClientConfig {
     pub(crate) replica_port: u16,
     /// The port on which the node reports the mode of a sentinel; 0: closed.
     pub(crate) sentinel_port: u16,
+    /// `node.max_workers`. It is here because `NodeConfig` cannot gain a field.
+    pub(crate) max_workers: usize,
     /// The path of the Unix socket; empty: none.
     pub(crate) unix_socket: String,
     /// Its mode; 0: what the umask gives.
@@ -110,6 +112,7 @@ impl Default for ClientConfig {
             cluster_port: 0,
             replica_port: 0,
             sentinel_port: 0,
+            max_workers: 0,
             unix_socket: String::new(),
             unix_socket_permissions: 0,
             notify_keyspace_events: EventClasses::default(),

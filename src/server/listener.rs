@@ -65,11 +65,15 @@ pub struct Server {
 impl Server {
     /// Starts the workers.
     pub fn start(node: Arc<Node>, bound: Bound) -> Result<Self, ListenError> {
-        let wanted = node.config.load().node.workers;
-        let count = match wanted {
-            0 => std::thread::available_parallelism().map_or(2, usize::from),
-            some => some,
+        let config = node.config.load();
+        let cores = std::thread::available_parallelism().map_or(2, usize::from);
+        let wanted = config.node.workers;
+        let count = match (wanted, config.client.max_workers) {
+            (0, 0) => cores,
+            (0, most) => most.min(cores),
+            (fixed, _) => fixed,
         };
+        drop(config);
         let ways = (0..count).map(|_| mpsc::channel(HANDOVER));
         let (workers, receivers): (Vec<_>, Vec<_>) = ways.unzip();
         let (large, receiver) = mpsc::channel(HANDOVER);

@@ -72,13 +72,24 @@ pub(super) const ROWS: &[Setting] = &[
     },
     Setting {
         name: "node.workers",
+        default: "0",
+        allowed: "a whole number from 0 to 1024",
+        unit: "threads",
+        doc: "A fixed number of threads that serve clients. 0 uses as many as the load needs, which is faster for \
+              strong keys and for one partition.",
+        get: |c| c.node.workers.to_string(),
+        put: |c, text| number(text, 0..=1024).map(|n| c.node.workers = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "node.max_workers",
         aliases: &["io-threads"],
         default: "0",
         allowed: "a whole number from 0 to 1024",
         unit: "threads",
-        doc: "Threads that serve clients. 0 starts as many as the load needs, up to one per core.",
-        get: |c| c.node.workers.to_string(),
-        put: |c, text| number(text, 0..=1024).map(|n| c.node.workers = n),
+        doc: "The most threads that serve clients while node.workers is 0. 0 means one per core.",
+        get: |c| c.client.max_workers.to_string(),
+        put: |c, text| number(text, 0..=1024).map(|n| c.client.max_workers = n),
         ..PLAIN
     },
     Setting {

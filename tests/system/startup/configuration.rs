@@ -55,6 +55,20 @@ fn a_redis_conf_and_its_conversion_start_the_same_node() {
     assert_eq!(fs::read_to_string(&conf).unwrap(), text);
 }
 
+/// Regression: it fixed the number of workers, whose executors then competed for the locks of each strong key.
+#[test]
+fn io_threads_activates_no_worker_that_the_load_does_not_need() {
+    for (flag, is_spread) in [("io-threads=8", false), ("node.workers=8", true)] {
+        let root = directory();
+        let words = ["server", "--set", flag];
+        let server = launch_as(root.path(), &words).start();
+        let wire = &mut server.connect();
+        assert_eq!(setting(wire, flag.split_once('=').unwrap().0), "8");
+        let info = String::from_utf8(wire.ask("INFO server").unwrap().bytes().unwrap()).unwrap();
+        assert_eq!(info.contains("io_threads_active:1"), is_spread, "{flag}");
+    }
+}
+
 #[test]
 #[ignore = "second tier: outside programs"]
 fn the_stock_file_of_debian_starts_with_one_warning() {
