@@ -95,12 +95,14 @@ impl Policy {
 /// All policies, by prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policies {
-    by_prefix: BTreeMap<Vec<u8>, Policy>,
+    /// Sorted by prefix.
+    by_prefix: Vec<(Box<[u8]>, Policy)>,
     /// The names of merge functions, by prefix. Their policies have [`Conflict::Siblings`], which is all that the
     /// commit log and older releases store. Without the function, a read of siblings then fails instead of hiding one.
     functions: BTreeMap<Vec<u8>, Arc<str>>,
     has_strong: bool,
     has_local: bool,
+    has_dw: bool,
 }
 
 impl Policies {
@@ -144,22 +146,34 @@ impl Policies {
 
     /// Whether every key that starts with `prefix` is local.
     pub(crate) fn are_local(&self, prefix: &[u8], asked: Option<Writes>) -> bool {
-        let mut longer = self.by_prefix.keys().filter(|it| it.starts_with(prefix));
-        self.is_local(prefix, asked) && longer.all(|it| self.is_local(it, asked))
+        let mut longer = self.iter().filter(|(it, _)| it.starts_with(prefix));
+        self.is_local(prefix, asked) && longer.all(|(it, _)| self.is_local(it, asked))
+    }
+
+    /// Whether any prefix has a DW above 0.
+    #[inline]
+    pub(crate) fn has_dw(&self) -> bool {
+        self.has_dw
     }
 
     fn summarize(&mut self) {
-        let all = || self.by_prefix.values();
+        let all = || self.by_prefix.iter().map(|(_, policy)| policy);
         self.has_strong = all().any(|policy| policy.strong);
         self.has_local = all().any(|policy| policy.writes == Some(Writes::Local));
+        self.has_dw = all().any(|policy| policy.dw > Some(0));
+    }
+
+    /// The index of exactly this prefix, or the index at which to insert it.
+    fn position(&self, prefix: &[u8]) -> Result<usize, usize> {
+        self.by_prefix
+            .binary_search_by(|(it, _)| (**it).cmp(prefix))
     }
 
     /// The policy of a key, with its prefix.
     #[inline]
     pub(crate) fn longest_match(&self, key: &[u8]) -> Option<(&[u8], &Policy)> {
-        self.iter()
-            .filter(|(prefix, _)| key.starts_with(prefix))
-            .max_by_key(|(prefix, _)| prefix.len())
+        let (prefix, policy) = longest_prefix(&self.by_prefix, key, |(prefix, _)| prefix)?;
+        Some((prefix, policy))
     }
 
     /// The merge function of a key's policy.
@@ -198,7 +212,7 @@ impl Policies {
 
     /// The policy set for exactly this prefix.
     pub fn get(&self, prefix: &[u8]) -> Option<Policy> {
-        self.by_prefix.get(prefix).copied()
+        Some(self.by_prefix.get(self.position(prefix).ok()?)?.1)
     }
 
     /// Sets the policy of a prefix.
@@ -208,7 +222,10 @@ impl Policies {
 
     /// Sets the policy of a prefix and its merge function.
     pub(crate) fn set_with(&mut self, prefix: &[u8], policy: Policy, function: Option<&str>) {
-        self.by_prefix.insert(prefix.to_vec(), policy);
+        let replaced = self
+            .position(prefix)
+            .map_or_else(|at| at..at, |at| at..at + 1);
+        self.by_prefix.splice(replaced, [(prefix.into(), policy)]);
         match function {
             Some(function) => self.functions.insert(prefix.to_vec(), function.into()),
             None => self.functions.remove(prefix),
@@ -219,16 +236,41 @@ impl Policies {
     /// Removes the policy of a prefix. Returns whether there was one.
     pub fn remove(&mut self, prefix: &[u8]) -> bool {
         self.functions.remove(prefix);
-        let existed = self.by_prefix.remove(prefix).is_some();
+        let removed = self.position(prefix).map(|at| self.by_prefix.remove(at));
         self.summarize();
-        existed
+        removed.is_ok()
     }
 
     /// All prefixes with their policies, in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &Policy)> {
         self.by_prefix
             .iter()
-            .map(|(prefix, policy)| (prefix.as_slice(), policy))
+            .map(|(prefix, policy)| (&**prefix, policy))
+    }
+}
+
+/// The entry with the longest prefix of `key`, by binary search.
+///
+/// Every prefix of the key sorts at or before the last entry that does not follow the key. So if that entry is no
+/// prefix, the answer is a prefix of what it has in common with the key.
+#[inline]
+fn longest_prefix<'e, T>(
+    mut sorted: &'e [T],
+    mut key: &[u8],
+    prefix_of: impl Fn(&T) -> &[u8],
+) -> Option<&'e T> {
+    loop {
+        let end = match sorted {
+            [_] => 1,
+            _ => sorted.partition_point(|entry| prefix_of(entry) <= key),
+        };
+        let (last, earlier) = sorted.get(..end)?.split_last()?;
+        let prefix = prefix_of(last);
+        let common = prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
+        if common == prefix.len() {
+            return Some(last);
+        }
+        (sorted, key) = (earlier, key.get(..common)?);
     }
 }
 
@@ -293,6 +335,51 @@ mod tests {
             Policy::parse(text, Conflict::Lww).to_string(),
             "siblings w=1"
         );
+    }
+
+    #[test]
+    fn the_search_finds_what_a_scan_finds() {
+        // All words of up to three letters, in order.
+        let mut words = vec![Vec::new()];
+        for at in 0..7 {
+            let longer = [b'a', b'b'].map(|letter| [words[at].as_slice(), &[letter]].concat());
+            words.extend(longer);
+        }
+        words.sort();
+        for chosen in (0..1_u32 << words.len())
+            .step_by(7)
+            .chain((0..15).map(|it| 1 << it))
+        {
+            let is_chosen = |(at, _): &(usize, _)| chosen >> at & 1 == 1;
+            let prefixes = words.iter().enumerate().filter(is_chosen);
+            let prefixes: Vec<&Vec<u8>> = prefixes.map(|(_, word)| word).collect();
+            for key in &words {
+                let scanned = prefixes.iter().rfind(|it| key.starts_with(it));
+                assert_eq!(longest_prefix(&prefixes, key, |it| it), scanned);
+            }
+        }
+    }
+
+    /// Regression: each lookup compared the key with every prefix.
+    #[test]
+    fn a_lookup_among_a_thousand_prefixes_reads_few() {
+        let mut prefixes: Vec<String> = (0..1_000).map(|it| format!("tenant{it}:")).collect();
+        prefixes.push(String::new());
+        prefixes.sort();
+        for (key, prefix) in [
+            ("key", ""),
+            ("tenant57:k", "tenant57:"),
+            ("tenant57k", ""),
+            ("user", ""),
+        ] {
+            let reads = std::cell::Cell::new(0);
+            let found = longest_prefix(&prefixes, key.as_bytes(), |it| {
+                reads.set(reads.get() + 1);
+                it.as_bytes()
+            });
+            assert_eq!(found.unwrap(), prefix);
+            assert!(reads.get() < 64, "{key}: {reads:?}");
+        }
     }
 
     #[test]

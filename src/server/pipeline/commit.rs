@@ -96,10 +96,7 @@ impl Pipeline {
         let once = std::mem::take(&mut self.once_wants_disk);
         let wants_disk = {
             let routing = &self.worker.plane.borrow().view;
-            let by_policy = || {
-                let policies = self.worker.node.keyspace.policies.load();
-                policies.iter().any(|(_, policy)| policy.dw > Some(0))
-            };
+            let by_policy = || self.worker.node.keyspace.policies.load().has_dw();
             routing.alone && (once || session.quorum.dw.unwrap_or(routing.dw) > 0 || by_policy())
         };
         if !wants_disk {
