@@ -8,6 +8,7 @@ use mlua::{
 };
 
 use super::call::RESTARTING;
+use super::compiled::CompiledScripts;
 use super::watchdog::{in_time, in_time_at, spend, stopped};
 use super::{guards, json_settings, library, random};
 use crate::node::clients::functions::{Callable, FLAGS};
@@ -40,10 +41,10 @@ pub(super) const NESTING_MAX: usize = 1_000;
 /// Above this memory use, garbage is collected right after a script.
 const GC_THRESHOLD: usize = 32 << 20;
 
-/// The cache of compiled scripts is cleared when it reaches this size.
-const COMPILED_MAX: usize = 1_024;
+/// The limit of the compiled scripts. Near [`GC_THRESHOLD`], every script would be followed by a full collection.
+const COMPILED_BYTES_MAX: usize = GC_THRESHOLD / 2;
 
-/// Like `COMPILED_MAX`, for libraries. Replaced versions count too.
+/// The cache of libraries is cleared when it has this many. Replaced versions count too.
 const LIBRARIES_MAX: usize = 128;
 
 /// Instructions between two checks of the deadline. They are few because one of them can copy a 100 MB string.
@@ -72,7 +73,7 @@ pub(super) struct Engine {
     _chunk_names: [LuaString; 2],
     /// The registries of the libraries that have been called.
     libraries: BTreeMap<Name, Table>,
-    compiled: BTreeMap<Name, Function>,
+    compiled: CompiledScripts,
     flushes: u64,
     /// What each run resets. Looking these up in the interpreter would cost more than the reset.
     random: random::State,
@@ -180,7 +181,7 @@ impl Engine {
             lua,
             globals,
             run,
-            compiled: BTreeMap::new(),
+            compiled: CompiledScripts::new(COMPILED_BYTES_MAX.min(memory / 4)),
             flushes: 0,
             limit: memory,
         })
@@ -229,21 +230,23 @@ impl Engine {
         flushes: u64,
     ) -> mlua::Result<Function> {
         if flushes != self.flushes {
-            self.compiled.clear();
+            self.compiled.clear(&self.lua);
             self.flushes = flushes;
         }
         self.cached(name, text, SCRIPT_CHUNK)
     }
 
     fn cached(&mut self, name: &Name, text: &[u8], chunk: &str) -> mlua::Result<Function> {
-        if self.compiled.len() >= COMPILED_MAX {
-            self.compiled.clear();
+        if let Some(made) = self.compiled.get(&self.lua, name)? {
+            return Ok(made);
         }
-        if let Some(made) = self.compiled.get(name) {
-            return Ok(made.clone());
-        }
+        let before = self.lua.used_memory();
         let made = self.compile(text, chunk)?;
-        self.compiled.insert(*name, made.clone());
+        // The collector may have freed other objects meanwhile.
+        let bytes = text
+            .len()
+            .max(self.lua.used_memory().saturating_sub(before));
+        self.compiled.insert(&self.lua, *name, &made, bytes)?;
         Ok(made)
     }
 
@@ -353,4 +356,48 @@ pub(super) fn in_memory(length: usize) -> mlua::Result<()> {
         text: format!("ERR {OUT_OF_MEMORY}"),
         line: None,
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Calls the scripts in turn three times, and returns how many the last turn has compiled.
+    fn compilations(engine: &mut Engine, count: usize, padding_bytes: usize) -> usize {
+        let text = |number: usize| format!("return '{}', {number}", "x".repeat(padding_bytes));
+        let scripts: Vec<_> = (0..count)
+            .map(|it| (library::sha1hex(text(it).as_bytes()), text(it)))
+            .collect();
+        let mut turn = || {
+            let is_compiled = |(name, text): &&(Name, String)| {
+                let is_missing = engine.compiled.get(&engine.lua, name).unwrap().is_none();
+                engine.compiled(name, text.as_bytes(), 0).unwrap();
+                is_missing
+            };
+            scripts.iter().filter(is_compiled).count()
+        };
+        assert_eq!(turn(), count);
+        turn();
+        turn()
+    }
+
+    /// Regression: the cache was cleared at 1,024 scripts.
+    #[test]
+    fn many_small_scripts_are_compiled_once() {
+        assert_eq!(compilations(&mut Engine::new().unwrap(), 10_000, 10), 0);
+    }
+
+    #[test]
+    fn scripts_beyond_the_limit_evict_only_some_others() {
+        let mut engine = Engine::new().unwrap();
+        engine.compiled = CompiledScripts::new(1 << 20);
+        let compiled = compilations(&mut engine, 300, 4_000);
+        assert!((1..200).contains(&compiled), "{compiled}");
+        engine.lua.gc_collect().unwrap();
+        let full = engine.lua.used_memory();
+        engine.compiled.clear(&engine.lua);
+        engine.lua.gc_collect().unwrap();
+        let freed = full - engine.lua.used_memory();
+        assert!((1 << 19..9 << 17).contains(&freed), "{freed}");
+    }
 }

@@ -5,6 +5,7 @@
 mod arguments;
 mod cache;
 mod call;
+mod compiled;
 mod engine;
 mod functions;
 mod guards;
