@@ -8,6 +8,7 @@ use siphasher::sip::SipHasher13;
 use super::stream;
 use crate::node::{Change, Deadline, Locked, Node, Refusal};
 use crate::rdb::{self, PayloadError, Restored, Texts};
+use crate::record::collection::Value as ElementValue;
 use crate::record::{CodecError, Kind};
 use crate::types::WallMs;
 
@@ -140,16 +141,22 @@ pub(super) fn put(
     replace(keys, (key, kind), expiry, |change| match value {
         Restored::String(_) => {}
         Restored::List(elements) => change.fill_list(origin(elements.iter()), elements.iter()),
-        Restored::Set(members) => members.iter().for_each(|one| {
-            change.add(one);
-        }),
-        Restored::Hash(fields) => fields.pairs().for_each(|(field, value)| {
-            change.put_field(field, value);
-        }),
+        Restored::Set(members) => {
+            change.put_all(members.iter().map(|one| (one, ElementValue::none())))
+        }
+        Restored::Hash(fields) => {
+            change.put_all(
+                fields
+                    .pairs()
+                    .map(|(field, value)| (field, ElementValue::Bytes(value.into()))),
+            );
+        }
         Restored::SortedSet(members, scores) => {
-            for (member, score) in members.iter().zip(scores) {
-                change.put_score(member, *score);
-            }
+            change.put_all(
+                members
+                    .iter()
+                    .zip(scores.iter().map(|score| ElementValue::Score(*score))),
+            );
         }
     })
 }

@@ -49,8 +49,13 @@ impl<T: Clone> Ordered<T> {
     /// A copy that shares its inner nodes with this set. A later write copies only the nodes on its path, with their
     /// leaves.
     pub(crate) fn snapshot(&mut self) -> Self {
-        self.root.share();
+        self.share();
         self.clone()
+    }
+
+    /// Makes each clone a [snapshot](Self::snapshot), until the next write.
+    pub(crate) fn share(&mut self) {
+        self.root.share();
     }
 }
 

@@ -90,6 +90,8 @@ pub(crate) enum Capability {
     VolatileMarks = 48,
     /// Flushes that run as transactions.
     AtomicFlushes = 58,
+    /// Excerpts of streams that hold only the groups and consumers that a transaction names.
+    SparseExcerpts = 38,
 }
 
 impl Capability {
@@ -130,6 +132,7 @@ impl Capability {
         Self::OptimisticReads,
         Self::VolatileMarks,
         Self::AtomicFlushes,
+        Self::SparseExcerpts,
     ];
 
     /// The name that operators see.
@@ -170,6 +173,7 @@ impl Capability {
             Self::OptimisticReads => "optimistic-reads",
             Self::VolatileMarks => "volatile-marks",
             Self::AtomicFlushes => "atomic-flushes",
+            Self::SparseExcerpts => "sparse-excerpts",
         }
     }
 

@@ -4,7 +4,9 @@
 //! all nodes allocate and send. So it sees every copy, log entry and message, but no scan that allocates nothing.
 //! [`paths`] counts what one request costs on each path.
 
+mod idle_consumers;
 mod paths;
+mod whole_collections;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

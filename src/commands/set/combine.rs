@@ -12,6 +12,7 @@ use crate::commands::growth::check_elements;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::SetView;
 use crate::record::Kind;
+use crate::record::collection::{Brief, Value};
 use crate::resp::Argv;
 use crate::resp::number::parse_i64;
 
@@ -42,6 +43,17 @@ fn union<'v>(sets: &Sets<'v>) -> Vec<&'v [u8]> {
     }
     let members: BTreeSet<&[u8]> = members.collect();
     members.into_iter().collect()
+}
+
+/// The union in the order in which sets store their members, so that the sort only merges.
+fn union_by_place<'v>(sets: &Sets<'v>) -> Vec<&'v [u8]> {
+    let mut placed = Vec::new();
+    for set in sets.iter().flatten() {
+        placed.extend(set.iter().map(|member| (set.place_of(member), member)));
+    }
+    placed.sort();
+    placed.dedup();
+    placed.into_iter().map(|(_, member)| member).collect()
 }
 
 /// Uses the cheaper of two methods: probing the other sets for each member of the first, or iterating over all sets.
@@ -86,17 +98,15 @@ fn store(
     event: &'static str,
 ) -> Outcome {
     let destination = argv.get(1).unwrap_or_default();
-    let members: Vec<Box<[u8]>> = {
+    let members: Vec<Brief> = {
         let sets = context.keys.members_of_each(argv.from(2).iter())?;
         let members = operation(&sets);
         check_elements(context.node, members.iter().map(|member| member.len()))?;
-        members.into_iter().map(Box::from).collect()
+        members.into_iter().map(Brief::from).collect()
     };
     context.keys.delete(destination)?;
     let mut change = context.keys.change(destination, Kind::Set)?;
-    for member in &members {
-        change.add(member);
-    }
+    change.put_all(members.iter().map(|member| (&**member, Value::none())));
     drop(change);
     context.notify_if(!members.is_empty(), ('s', event), destination);
     context.reply.integer(members.len() as i64);
@@ -120,7 +130,7 @@ pub(super) fn sinterstore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
 }
 
 pub(super) fn sunionstore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    store(context, argv, union, "sunionstore")
+    store(context, argv, union_by_place, "sunionstore")
 }
 
 pub(super) fn sdiffstore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

@@ -118,10 +118,14 @@ pub(super) fn dependence_of_xadd(argv: Argv<'_>) -> Dependence {
 
 pub(super) fn reach_of_xadd(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let options = Options::parse(asking.argv, true)?;
-    reach(asking, |stream| match options.trim {
-        Some(trim) => trim.probe(stream, 1),
-        None if options.idempotent.is_some() => Producers::of(stream).map(drop),
-        None => stream.totals().map(drop),
+    reach(asking, |stream| {
+        if options.idempotent.is_some() {
+            Producers::of(stream)?;
+        }
+        match options.trim {
+            Some(trim) => trim.probe(stream, 1),
+            None => stream.totals().map(drop),
+        }
     })
 }
 
@@ -215,6 +219,7 @@ pub(super) fn xtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn reach_of_xsetid(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, |stream| {
+        stream.groups()?;
         stream.require_counts().and_then(|()| stream.end(true))
     })
 }

@@ -142,7 +142,7 @@ fn claimed_ids(argv: Argv<'_>) -> impl Iterator<Item = Id> {
 pub(super) fn reach_of_xclaim(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let group = Args::new(asking.argv, 2).bytes()?;
     reach(asking, |stream| {
-        stream.length()?;
+        stream.require_member(group, asking.argv.get(3))?;
         if has_word(asking.argv, 5, "lastid") {
             // LASTID can move the group, which resets its record of acknowledgements. `moved` must first find and
             // remove every stored pending entry that only this record hides.
@@ -234,12 +234,13 @@ pub(super) fn reach_of_xautoclaim(asking: Asking<'_>) -> Result<Reach, CommandEr
         Args::new(asking.argv, 2).bytes()?,
         parse_scan(asking.argv, 0)?,
     );
-    reach(asking, |stream| match stream.group(name)? {
-        Some(group) => {
-            stream.require_pending(name, scan.0, scan.1 * ATTEMPTS_FACTOR + 1)?;
-            candidates(stream, (name, &group), scan).map(drop)
-        }
-        None => Ok(()),
+    reach(asking, |stream| {
+        stream.require_member(name, asking.argv.get(3))?;
+        let Some(group) = stream.group(name)? else {
+            return Ok(());
+        };
+        stream.require_pending(name, scan.0, scan.1 * ATTEMPTS_FACTOR + 1)?;
+        candidates(stream, (name, &group), scan).map(drop)
     })
 }
 

@@ -203,11 +203,15 @@ pub(super) fn reach_of_listed<const HAS_GROUP: bool>(
     let (references, words) = parse(asking.argv, HAS_GROUP)?;
     let ids = ids::all(words).unwrap_or_default();
     reach(asking, |stream| {
-        for (group, _) in stream.groups()? {
-            if references != References::Keep || HAS_GROUP && asking.argv.get(2) == Some(group) {
-                ids.iter()
-                    .try_for_each(|id| stream.require_pending(group, *id, 1))?;
-            }
+        let groups = match references {
+            References::Keep => Vec::from_iter(asking.argv.get(2).filter(|_| HAS_GROUP)),
+            _ => stream.groups()?.into_iter().map(|(name, _)| name).collect(),
+        };
+        stream.header()?;
+        for group in groups {
+            stream.require_member(group, None)?;
+            ids.iter()
+                .try_for_each(|id| stream.require_pending(group, *id, 1))?;
         }
         ids.iter().try_for_each(|id| stream.with_id(*id).map(drop))
     })

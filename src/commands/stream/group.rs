@@ -1,7 +1,9 @@
 //! XGROUP: creates, moves and removes groups and consumers.
 
 use super::pending::OpenGroup;
-use super::{NEW_CONSUMER, change, check_capability, checked_name, ids, no_group, reach, touch};
+use super::{
+    NEW_CONSUMER, change, check_capability, checked_name, ids, no_group, reach, reach_of, touch,
+};
 use crate::commands::args::Args;
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
@@ -76,10 +78,11 @@ pub(super) fn moved(
     group.moved(start, entries_read)
 }
 
-/// The reach of a subcommand that reads all pending entries of its group.
+/// The reach of a subcommand that reads all consumers and pending entries of its group.
 pub(super) fn reach_of_group(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let [_, name, _] = names(asking.argv);
     reach(asking, |stream| {
+        stream.require_members()?;
         stream.require_matching((name, Id::ZERO), usize::MAX, |_, _| true)
     })
 }
@@ -91,10 +94,23 @@ pub(super) fn reach_of_consumer(asking: Asking<'_>) -> Result<Reach, CommandErro
 
 pub(super) fn reach_of_create(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let [_, name, _] = names(asking.argv);
-    if Stream(asking.collection).has_group(name) == Ok(true) {
-        return Ok(Reach::Head);
+    match Stream(asking.collection).has_group(name) {
+        Ok(false) => reach_of_group(asking),
+        read => Ok(reach_of(read)),
     }
-    reach_of_group(asking)
+}
+
+pub(super) fn reach_of_new_consumer(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let [_, name, consumer] = names(asking.argv);
+    reach(asking, |stream| stream.require_member(name, Some(consumer)))
+}
+
+pub(super) fn reach_of_setid(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let [_, name, _] = names(asking.argv);
+    reach(asking, |stream| {
+        stream.require_member(name, None)?;
+        stream.require_counts()
+    })
 }
 
 pub(super) fn create(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

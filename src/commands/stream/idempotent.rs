@@ -107,6 +107,10 @@ fn remove(change: &mut Change<'_, '_>, messages: &[(Message, Id)]) {
     }
 }
 
+pub(super) fn reach_of_xcfgset(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach(asking, Producers::of)
+}
+
 pub(super) fn reach_of_xidmprecord(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let id = ids::exact(asking.argv.get(4).unwrap_or_default())?;
     reach(asking, |stream| {

@@ -63,6 +63,13 @@ fn write_position(reply: &mut Reply<'_>, stream: Stream<'_>, group: &Group) -> R
     Ok(())
 }
 
+pub(super) fn reach_of_consumers(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach(asking, |stream| {
+        stream.require_members()?;
+        stream.require_counts()
+    })
+}
+
 pub(super) fn xinfo_consumers(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (mut args, now_ms) = (Args::new(argv, 2), context.keys.now.0);
     let (key, name) = (args.bytes()?, args.bytes()?);
@@ -94,6 +101,7 @@ pub(super) fn xinfo_consumers(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
 
 pub(super) fn reach_of_groups(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, |stream| {
+        stream.require_members()?;
         stream.require_counts().and_then(|()| stream.first_id())
     })
 }
@@ -135,7 +143,7 @@ fn parse_full(argv: Argv<'_>) -> Result<Option<usize>, CommandError> {
 pub(super) fn reach_of_stream(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let full = parse_full(asking.argv)?;
     reach(asking, |stream| {
-        stream.length()?;
+        stream.require_members()?;
         if full.is_some() {
             stream.require_all_pending()?;
         }

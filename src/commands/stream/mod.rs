@@ -66,14 +66,9 @@ fn reach_of_state(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, Stream::require_all_pending)
 }
 
-/// The reach of a command that needs only the length, the groups and the consumers.
+/// The reach of a command that needs only the length.
 fn reach_of_length(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, Stream::length)
-}
-
-/// The reach of a command that counts pending entries, or moves a group.
-fn reach_of_counts(asking: Asking<'_>) -> Result<Reach, CommandError> {
-    reach(asking, Stream::require_counts)
 }
 
 /// Refuses stream writes while the cluster has an older member, which cannot store them.

@@ -101,7 +101,7 @@ pub(super) fn reach_of_xack(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let group = Args::new(asking.argv, 2).bytes()?;
     let ids = ids::all(asking.argv.from(3)).unwrap_or_default();
     reach(asking, |stream| {
-        stream.length()?;
+        stream.require_member(group, None)?;
         ids.iter()
             .try_for_each(|id| stream.require_pending(group, *id, 1))
     })

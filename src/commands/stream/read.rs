@@ -221,6 +221,7 @@ impl<'a> Request<'a> {
         let Some((name, consumer)) = self.reader else {
             return behind(stream, position, count).map(drop);
         };
+        stream.require_member(name, Some(consumer))?;
         match (stream.group(name)?, position) {
             (Some(group), Some(Position::Undelivered)) => {
                 stream.first_id()?;

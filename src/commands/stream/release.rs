@@ -73,7 +73,7 @@ pub(super) fn reach_of_xnack(asking: Asking<'_>) -> Result<Reach, CommandError> 
     );
     let (ids, forces) = release.map(|it| (it.ids, it.forces)).unwrap_or_default();
     reach(asking, |stream| {
-        stream.length()?;
+        stream.require_member(group, None)?;
         for id in ids {
             stream.require_pending(group, id, 1)?;
             if forces {

@@ -116,7 +116,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "xcfgset",
         since: "8.6.0",
-        cells: Cells::Reach(super::reach_of_length),
+        cells: Cells::Reach(idempotent::reach_of_xcfgset),
         arity: -2,
         summary: "Sets how long a stream remembers the messages of idempotent producers.",
         complexity: "O(N) where N is the number of remembered messages.",

@@ -75,7 +75,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "createconsumer",
         since: "6.2.0",
-        cells: Cells::Reach(super::reach_of_length),
+        cells: Cells::Reach(group::reach_of_new_consumer),
         arity: 5,
         summary: "Adds a consumer to a group.",
         args: &[KEY, GROUP, CONSUMER],
@@ -108,7 +108,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "setid",
         arity: -5,
-        cells: Cells::Reach(super::reach_of_counts),
+        cells: Cells::Reach(group::reach_of_setid),
         complexity: "O(log(N)).",
         keys: KeySpec::one(2, &["RW", "update"]),
         summary: "Sets the last delivered ID of a group.",
@@ -128,7 +128,7 @@ const XINFO: &[CommandSpec] = &[
     CommandSpec {
         name: "consumers",
         arity: 4,
-        cells: Cells::Reach(super::reach_of_counts),
+        cells: Cells::Reach(info::reach_of_consumers),
         summary: "Lists the consumers of a group.",
         args: &[KEY, GROUP],
         tips: VARIES,

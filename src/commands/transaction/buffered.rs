@@ -15,6 +15,7 @@ mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 pub(in crate::commands) use self::call::{Interrupt, call};
@@ -322,6 +323,12 @@ impl Workspace {
             }
         }
         let (draft, effects) = Copies(&mut lock(&run.keyspace, now, &mut run.write_batch)).finish();
+        if let copies @ 1.. = draft.sources.whole_copies {
+            node.transactions
+                .stats
+                .whole_copies
+                .fetch_add(copies, Relaxed);
+        }
         let result = match stopped {
             Some(script) => Some(RunResult::Stopped(script)),
             // If one script creates a key and another deletes it, WATCH and blocked clients must see it in between.

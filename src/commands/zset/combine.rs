@@ -3,7 +3,6 @@
 //! An intersection iterates over its smallest source and probes the others. A difference iterates over its first
 //! source. Only a union reads every source in full.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::members::show;
@@ -13,6 +12,7 @@ use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Locked, Refusal};
 use crate::record::Kind;
+use crate::record::collection::place_of;
 use crate::resp::Argv;
 use crate::resp::number::parse_i64;
 
@@ -221,12 +221,12 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// Computes the result, sorted by score.
+    /// Computes the result, in no particular order.
     fn run(&self, keys: &mut Locked<'_>) -> Result<Vec<Scored>, Refusal> {
         let Some((first, others)) = self.sources.split_first() else {
             return Ok(Vec::new());
         };
-        let mut found = match self.operation {
+        Ok(match self.operation {
             Operation::Union => self.union(keys)?,
             Operation::Inter => {
                 let mut found = first.gather(keys, 0..first.len)?;
@@ -246,33 +246,44 @@ impl<'a> Query<'a> {
                 }
                 found
             }
-        };
-        // No score is NaN.
-        found.sort_unstable_by(|(a, x), (b, y)| {
-            let by_score = x.partial_cmp(y).unwrap_or(std::cmp::Ordering::Equal);
-            by_score.then_with(|| a.cmp(b))
-        });
-        Ok(found)
+        })
     }
 
     fn union(&self, keys: &mut Locked<'_>) -> Result<Vec<Scored>, Refusal> {
-        let mut found = BTreeMap::<Box<[u8]>, f64>::new();
+        let (key, mut all) = (keys.keyspace().element_key(), Vec::new());
         for source in &self.sources {
-            for (member, score) in source.gather(keys, 0..source.len)? {
-                found
-                    .entry(member)
-                    .and_modify(|so_far| *so_far = self.aggregate.of(*so_far, score))
-                    .or_insert(score);
-            }
+            let gathered = source.gather(keys, 0..source.len)?.into_iter();
+            all.extend(
+                gathered.map(|(member, score)| {
+                    ((place_of(Kind::SortedSet, &member, key), member), score)
+                }),
+            );
         }
-        Ok(found.into_iter().collect())
+        // Large sources are in this order, so the sort only merges. It keeps the order of each member's scores.
+        all.sort_by(|one, other| one.0.cmp(&other.0));
+        all.dedup_by(|(member, score), (first, so_far)| {
+            let is_same = member == first;
+            if is_same {
+                *so_far = self.aggregate.of(*so_far, *score);
+            }
+            is_same
+        });
+        Ok(all
+            .into_iter()
+            .map(|((_, member), score)| (member, score))
+            .collect())
     }
 }
 
 fn combine(context: &mut Context<'_>, argv: Argv<'_>, operation: Operation, name: &str) -> Outcome {
     let mut args = Args::new(argv, 1);
     let query = Query::read(context, &mut args, operation, name, false)?;
-    let found = query.run(&mut context.keys)?;
+    let mut found = query.run(&mut context.keys)?;
+    // No score is NaN.
+    found.sort_unstable_by(|(a, x), (b, y)| {
+        let by_score = x.partial_cmp(y).unwrap_or(std::cmp::Ordering::Equal);
+        by_score.then_with(|| a.cmp(b))
+    });
     let members = found.iter().map(|(member, score)| (&**member, *score));
     show(&mut context.reply, query.with_scores, members);
     Ok(Flow::Done)

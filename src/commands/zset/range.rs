@@ -11,7 +11,7 @@ use crate::commands::growth::check_elements;
 use crate::commands::{Asking, Cells, CommandError, Context, Flow, Outcome};
 use crate::node::{LexBound, ScoreBound, SortedSetView};
 use crate::record::Kind;
-use crate::record::collection::{Reach, Span};
+use crate::record::collection::{Reach, Span, Value};
 use crate::resp::Argv;
 
 /// The type of an interval's bounds.
@@ -306,9 +306,11 @@ pub(in crate::commands) fn store(
     check_elements(context.node, members.iter().map(|(member, _)| member.len()))?;
     context.keys.delete(destination)?;
     let mut change = context.keys.change(destination, Kind::SortedSet)?;
-    for (member, score) in members {
-        change.put_score(member, *score);
-    }
+    change.put_all(
+        members
+            .iter()
+            .map(|(member, score)| (&**member, Value::Score(*score))),
+    );
     drop(change);
     context.notify_if(!members.is_empty(), ('z', event), destination);
     context.reply.integer(members.len() as i64);

@@ -55,6 +55,32 @@ pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<
     Some(())
 }
 
+/// Like [`encode`], but lists all actors of the table. The record then needs no decoding and no new indexes.
+pub(in crate::node) fn encode_with_all_actors(
+    record: &[u8],
+    actors: &ActorTable,
+    out: &mut Vec<u8>,
+) {
+    out.push(VERSION);
+    put_varint(out, actors.len() as u64);
+    out.extend(actors.entries().iter().flat_map(|it| it.0.to_le_bytes()));
+    out.extend_from_slice(record);
+}
+
+/// The actors of a portable record, and the encoded record, which is not checked.
+pub(in crate::node) fn split(bytes: &[u8]) -> Result<(Vec<Actor>, &[u8]), NotPortable> {
+    let damaged = |_| NotPortable::Damaged;
+    let mut reader = Reader::new(bytes);
+    if reader.byte().map_err(damaged)? != VERSION {
+        return Err(NotPortable::Damaged);
+    }
+    let mut actors = Vec::new();
+    for _ in 0..reader.varint().map_err(damaged)? {
+        actors.push(Actor(reader.fixed_u64().map_err(damaged)?));
+    }
+    Ok((actors, reader.rest()))
+}
+
 /// Encodes a history without versions, which represents deleted versions or a floor.
 pub(in crate::node) fn encode_bare_history(past: History, actors: &ActorTable) -> Option<Vec<u8>> {
     let (mut bytes, mut out) = (Vec::new(), Vec::new());
@@ -78,16 +104,7 @@ pub(in crate::node) fn named(record: &Record) -> Vec<ActorIndex> {
 impl<'a> Portable<'a> {
     /// Parses and validates a portable record.
     pub(in crate::node) fn parse(bytes: &'a [u8]) -> Result<Self, NotPortable> {
-        let damaged = |_| NotPortable::Damaged;
-        let mut reader = Reader::new(bytes);
-        if reader.byte().map_err(damaged)? != VERSION {
-            return Err(NotPortable::Damaged);
-        }
-        let mut actors = Vec::new();
-        for _ in 0..reader.varint().map_err(damaged)? {
-            actors.push(Actor(reader.fixed_u64().map_err(damaged)?));
-        }
-        let record = reader.rest();
+        let (actors, record) = split(bytes)?;
         let decoded = record::decode(record).map_err(|_| NotPortable::Damaged)?;
         let known = |index: &ActorIndex| (index.0 as usize) < actors.len();
         if !named(&decoded).iter().all(known) {

@@ -3,6 +3,7 @@
 //! Each peer has a batch, which is sent with the worker's next group. Operations are encoded as log entries and
 //! numbered consecutively. They are queued under the partition's lock, so those of one key are sent in order.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,9 +11,11 @@ use smallvec::SmallVec;
 
 use super::routing_table::{NodeIndex, RoutingTable};
 use super::shared_entries::{LargeEntry, SharedEntries};
+use crate::node::AHEAD_BYTES;
 use crate::node::keyspace::Place;
 use crate::store::log::{
-    EntryKind, append_delta, append_opaque, append_opaque_head, append_record, append_record_head,
+    EntryKind, append_delta, append_delta_head, append_opaque, append_opaque_head, append_record,
+    append_record_head,
 };
 use crate::types::{Database, PartitionId, Token, Writes};
 
@@ -71,6 +74,19 @@ impl Batch {
             placeholder: from..self.ops.len(),
             head: head.into(),
             record: record.clone(),
+        });
+    }
+
+    /// Like [`Self::share`], for a delta.
+    fn share_delta(&mut self, flags: u8, named: Named<'_>, delta: &Bytes) {
+        let place = (named.partition, named.database, named.token);
+        let (from, mut head) = (self.ops.len(), Vec::new());
+        append_delta_head(&mut head, flags, place, named.key, delta.len());
+        append_delta(&mut self.ops, flags, place, named.key, &[]);
+        self.large.push(LargeEntry {
+            placeholder: from..self.ops.len(),
+            head: head.into(),
+            record: delta.clone(),
         });
     }
 
@@ -284,9 +300,21 @@ impl Fanout {
 
     /// Queues a delta for all targets of its partition.
     pub(in crate::node) fn delta(&mut self, named: Named<'_>, delta: &[u8]) {
+        if delta.len() > AHEAD_BYTES {
+            return self.large_delta(named, delta);
+        }
         let place = (named.partition, named.database, named.token);
         self.spread(named, delta.len(), |batch, flags, _| {
             append_delta(&mut batch.ops, flags, place, named.key, delta);
+        });
+    }
+
+    /// All targets and their frames share one copy.
+    #[cold]
+    fn large_delta(&mut self, named: Named<'_>, delta: &[u8]) {
+        let shared = LazyCell::new(|| Bytes::copy_from_slice(delta));
+        self.spread(named, delta.len(), |batch, flags, _| {
+            batch.share_delta(flags, named, &shared);
         });
     }
 
@@ -423,5 +451,24 @@ mod tests {
         let later = shared.select(from..shared.buffer.len());
         assert_eq!(later.into_joined(), copied.buffer[from..]);
         assert_eq!(shared.into_joined(), copied.buffer);
+    }
+
+    #[test]
+    fn a_shared_delta_encodes_like_a_copied_one() {
+        let delta = Bytes::from(vec![7; 300]);
+        let named = Named {
+            partition: PartitionId(1),
+            database: Database(0),
+            token: Token(2),
+            key: b"key",
+        };
+        let place = (named.partition, named.database, named.token);
+        let (mut batch, mut copied) = (Batch::default(), Vec::new());
+        batch.share_delta(EXACT, named, &delta);
+        append_delta(&mut copied, EXACT, place, named.key, &delta);
+        let shared = batch.take_shared().1;
+        let omitted: Vec<usize> = shared.placeholders().map(|(_, bytes)| bytes).collect();
+        assert_eq!(omitted, [300]);
+        assert_eq!(shared.into_joined(), copied);
     }
 }

@@ -1,4 +1,4 @@
-//! Encoded operations that hold their large records by reference.
+//! Encoded operations that hold their large records and deltas by reference.
 //!
 //! The buffer has a *placeholder* for each large operation: the same entry with an empty record. So the buffer
 //! always parses, and code that needs only keys and flags never touches a large record.

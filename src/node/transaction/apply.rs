@@ -77,8 +77,11 @@ pub(super) fn apply(
             }
         }
         Operation::Put { kind, elements } => {
-            put_with(keys, key, *kind, elements, |change, name, value| {
-                change.put(name, Value::from_bytes(*kind, value));
+            put_with(keys, key, *kind, elements, |change| {
+                let elements = elements.iter();
+                change.put_all(
+                    elements.map(|(name, value)| (&**name, Value::from_bytes(*kind, value))),
+                );
             })?;
         }
         Operation::Increment {
@@ -119,13 +122,13 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// Calls `put` with the name and value of each element. WATCH does not notice members that are only written again.
+/// Lets `put` write the elements. WATCH does not notice members that are only written again.
 pub(super) fn put_with(
     keys: &mut Locked<'_>,
     key: &[u8],
     kind: Kind,
     elements: &[(Text, Text)],
-    put: impl Fn(&mut Change<'_, '_>, &[u8], &[u8]),
+    put: impl FnOnce(&mut Change<'_, '_>),
 ) -> Result<(), Refusal> {
     let before = BeforeWrite::of(keys, key);
     let mut change = keys.change(key, kind)?;
@@ -134,9 +137,7 @@ pub(super) fn put_with(
         element.is_some_and(|it| *it.value() == Value::from_bytes(kind, value))
     };
     let is_same = matches!(kind, Kind::Set | Kind::SortedSet) && elements.iter().all(is_there);
-    for (name, value) in elements {
-        put(&mut change, name, value);
-    }
+    put(&mut change);
     drop(change);
     if is_same {
         before.changed_nothing(keys, key);

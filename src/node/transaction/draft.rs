@@ -46,6 +46,8 @@ pub(crate) type Query = (Database, Vec<Text>);
 #[derive(Debug, Default)]
 struct Marks {
     is_replaced: bool,
+    /// The replacement is a large collection, whose first elements `elements` does not list.
+    is_filled: bool,
     /// The touched elements. An element that was only incremented maps to its earlier value, and any other to `None`. A
     /// string counter is the element "" of [`Kind::String`].
     elements: BTreeMap<(Kind, Text), Option<Text>>,
@@ -131,6 +133,13 @@ impl Draft {
             is_replaced: true,
             ..Marks::default()
         };
+    }
+
+    /// A new collection with many elements has replaced the whole key.
+    #[cold]
+    pub(in crate::node) fn filled(&mut self, database: Database, name: &[u8]) {
+        self.replaced(database, name);
+        self.marks(database, name).is_filled = true;
     }
 
     /// Elements were put or removed.
@@ -237,7 +246,19 @@ impl Copies<'_, '_> {
 
     /// Adds what the last command lacked to the excerpt of a key. False: the seat must send it.
     pub(crate) fn extend(&mut self, key: &Key) -> bool {
-        self.unrecorded(|draft, keys| draft.sources.extend(keys, key).is_some())
+        self.unrecorded(|draft, keys| {
+            let name = select(keys, key);
+            let before = keys.fingerprint(name);
+            let is_extended = draft.sources.extend(keys, key).is_some();
+            // An excerpt that becomes complete gets the replica's clock, which is no write.
+            if let Some(tracked) = draft.keys.get_mut(key) {
+                let states = [&mut tracked.loaded, &mut tracked.base].into_iter();
+                for state in states.filter(|it| it.fingerprint == before) {
+                    state.fingerprint = keys.fingerprint(name);
+                }
+            }
+            is_extended
+        })
     }
 
     /// Changes the copies in a way that does not count as a write of the transaction.

@@ -28,6 +28,9 @@ use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, Token, WallMs}
 /// An intent lists an actor table up to this length whole, which is cheaper than finding the actors that it uses.
 const FEW_ACTORS: usize = 8;
 
+/// It also lists a longer one whole if its writes have this many bytes for each actor.
+const BYTES_PER_ACTOR: usize = 4_096;
+
 /// What a write batch collects during a dry run.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Captured {
@@ -232,7 +235,8 @@ pub(in crate::node) fn record_of(write: &Write) -> Option<Record> {
 /// The entries of this node's actor table that the writes may use. The whole table grows with every restart.
 fn actors_of(keys: &Locked<'_>, writes: &[Write]) -> Vec<(u64, Actor)> {
     let keyspace = keys.keyspace();
-    if keyspace.actors_met() <= FEW_ACTORS {
+    let bytes: usize = writes.iter().map(|it| it.bytes.len()).sum();
+    if keyspace.actors_met() <= FEW_ACTORS.max(bytes / BYTES_PER_ACTOR) {
         let table = keyspace.actors.read();
         return (0..).zip(table.entries().iter().copied()).collect();
     }

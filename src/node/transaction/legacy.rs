@@ -122,15 +122,15 @@ impl LegacyApplier {
                 }
                 Ok(())
             }
-            Operation::Put { kind, elements } => {
-                put_with(keys, key, *kind, elements, |change, name, value| {
+            Operation::Put { kind, elements } => put_with(keys, key, *kind, elements, |change| {
+                for (name, value) in elements {
                     if let Some(joined) = joined(change, name, value) {
                         change.put_encoded(name, joined);
                     } else if !self.is_newer(change.collection().element(*kind, name)) {
                         change.put(name, Value::from_bytes(*kind, value));
                     }
-                })
-            }
+                }
+            }),
             Operation::Increment {
                 kind: Kind::String,
                 from,

@@ -85,7 +85,7 @@ pub(crate) struct TransactionStats {
     /// Requests that waited for a lock at this seat, and for how long in all.
     pub(crate) lock_waits: AtomicU64,
     pub(crate) lock_wait_us: AtomicU64,
-    /// Keys that this seat has copied whole, because an excerpt was not enough.
+    /// Keys that this node has copied whole, for itself or as their seat, because an excerpt was not enough.
     pub(crate) whole_copies: AtomicU64,
     /// Intents that this seat has resolved without their executor.
     pub(crate) recovered: AtomicU64,

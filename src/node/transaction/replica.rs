@@ -19,7 +19,7 @@ use crate::node::replication::routing_table::RoutingTable;
 use crate::node::{Keyspace, Locked, Node, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot};
-use crate::record::collection::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, PendingEntries};
+use crate::record::collection::{LEAST_CELLS, Lack, StreamExcerpt};
 use crate::record::stream::Writer;
 use crate::record::{Collection, Kind, Record};
 use crate::types::{Hlc, WallMs};
@@ -140,7 +140,7 @@ impl Replica {
     pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<(Snapshot, LocalCopy)> {
         self.read(key, now, |keys| {
             let (name, place) = (&*key.name, keys.place(&key.name));
-            let mut snapshot = snapshot_of(keys, name, &self.parts()).ok()??;
+            let mut snapshot = snapshot_of(keys, name, &self.parts(), false).ok()??;
             if let Content::Digest {
                 writer: Some(writer),
                 ..
@@ -166,7 +166,7 @@ impl Replica {
     }
 
     /// Encodes the part `lack` of a collection, for an excerpt that has `copied` elements so far. `None`: the
-    /// collection no longer has this digest, or the seat should send all of it.
+    /// collection no longer has this digest.
     pub(super) fn items(
         &self,
         key: &Key,
@@ -186,22 +186,24 @@ impl Replica {
                     range.cells = least;
                 }
                 Lack::Scores(span) if span.most == LEAST_CELLS => span.most = least,
-                Lack::All if collection.len() > MOST_CELLS => return None,
-                Lack::All if collection.field_deadlines().is_some() => return None,
-                Lack::All => {
-                    lack = Lack::Stretch(Lacking {
-                        kind,
-                        place: 0,
-                        is_back: false,
-                        cells: usize::MAX,
-                    });
-                }
                 _ => {}
             }
             check_parts(collection, std::slice::from_ref(&lack)).ok()?;
             let mut items = Vec::new();
-            collection.put_items(kind, &[lack], PendingEntries::Split, &mut items);
+            collection.put_items(kind, &[lack], StreamExcerpt::LOCAL, &mut items);
             Some(items)
+        })
+    }
+
+    /// All of a collection, if it still has this digest. The copy shares its trees with the replica, so the partition
+    /// is locked only briefly.
+    pub(super) fn whole(&self, key: &Key, digest: u64, now: WallMs) -> Option<Collection> {
+        self.read(key, now, |keys| {
+            digest_of(keys, &key.name).filter(|current| *current == digest)?;
+            check_whole(keys, &key.name).ok()?;
+            keys.tree_mut(&key.name)?.share();
+            let copy = keys.shown_collection(&key.name).ok()??.copy();
+            (self.keyspace.actors.read().len() == self.actors.len()).then_some(copy)
         })
     }
 

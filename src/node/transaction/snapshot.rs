@@ -12,7 +12,7 @@ use crate::node::status::headroom::check_snapshot;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
-use crate::record::collection::{Lack, Lacking, PendingEntries, Reach};
+use crate::record::collection::{Lack, Lacking, Reach, StreamExcerpt};
 use crate::record::{CodecError, Collection, Kind, Record};
 use crate::types::{Actor, ActorIndex};
 
@@ -43,10 +43,15 @@ impl From<CodecError> for CopyError {
     }
 }
 
-/// Reads a key for an executor. `None`: the key must be loaded first.
-pub(crate) fn snapshot(keys: &mut Locked<'_>, want: &Want) -> Result<Option<Snapshot>, CopyError> {
+/// Reads a key for an executor. `None`: the key must be loaded first. `may_be_sparse`: all members have the
+/// capability `sparse-excerpts`.
+pub(crate) fn snapshot(
+    keys: &mut Locked<'_>,
+    want: &Want,
+    may_be_sparse: bool,
+) -> Result<Option<Snapshot>, CopyError> {
     let name = select(keys, &want.key);
-    snapshot_of(keys, name, &want.parts)
+    snapshot_of(keys, name, &want.parts, may_be_sparse)
 }
 
 /// Like [`snapshot`], for a key of the selected database.
@@ -54,6 +59,7 @@ pub(super) fn snapshot_of(
     keys: &mut Locked<'_>,
     name: &[u8],
     parts: &Parts,
+    may_be_sparse: bool,
 ) -> Result<Option<Snapshot>, CopyError> {
     if keys.lacks_cells(name, std::iter::empty()) {
         return Ok(None);
@@ -73,18 +79,19 @@ pub(super) fn snapshot_of(
         let lacks = Lack::decode(lacks)?;
         let collection = keys.shown_collection(name)?;
         let excerpt = collection.and_then(|collection| remote_excerpt(collection, lacks));
-        let pending = match parts {
-            Parts::Touched { .. } => PendingEntries::Split,
-            _ => PendingEntries::Together,
+        let form = match parts {
+            Parts::Touched { .. } if may_be_sparse => StreamExcerpt::REMOTE,
+            Parts::Touched { .. } => StreamExcerpt::Split,
+            _ => StreamExcerpt::Plain,
         };
-        content_of(keys, name, excerpt, pending)?
+        content_of(keys, name, excerpt, form)?
     } else if matches!(parts, Parts::Digest | Parts::Outline)
         && let Some(digest) = digest_of(keys, name)
     {
         let writer = keys.stream_writer(name);
         Some(Content::Digest { digest, writer })
     } else {
-        content_of(keys, name, None, PendingEntries::Together)?
+        content_of(keys, name, None, StreamExcerpt::Plain)?
     };
     Ok(content.map(|content| Snapshot {
         fingerprint,
@@ -140,7 +147,7 @@ pub(super) fn local_excerpt(
         keys,
         name,
         Some((kind, Vec::from_iter(front))),
-        PendingEntries::Split,
+        StreamExcerpt::LOCAL,
     )
 }
 
@@ -149,7 +156,7 @@ fn content_of(
     keys: &mut Locked<'_>,
     name: &[u8],
     excerpt: Option<(Kind, Vec<Lack>)>,
-    pending: PendingEntries,
+    form: StreamExcerpt,
 ) -> Result<Option<Content>, CopyError> {
     let reach = excerpt
         .as_ref()
@@ -165,7 +172,7 @@ fn content_of(
     let excerpt = excerpt.and_then(|(kind, lacks)| {
         Some(
             keys.visible(keys.tree_at(place, name)?)
-                .excerpt_with(kind, &lacks, pending)
+                .excerpt_with(kind, &lacks, form)
                 .into(),
         )
     });
@@ -246,7 +253,12 @@ fn record_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
     let mut bytes = Vec::with_capacity(record.len() + 32);
     if record.len() > QUICK_BYTES {
         let actors = actors.read().clone();
-        portable::encode(&record, &actors, &mut bytes)?;
+        if keys.tree_at(place, name).is_some() && size_of_val(actors.entries()) < record.len() / 16
+        {
+            portable::encode_with_all_actors(&record, &actors, &mut bytes);
+        } else {
+            portable::encode(&record, &actors, &mut bytes)?;
+        }
     } else {
         portable::encode(&record, &actors.read(), &mut bytes)?;
     }

@@ -16,15 +16,16 @@ use bytes::Bytes;
 
 use super::replica::{LocalCopy, Replica};
 use super::{StringExcerpt, select, snapshot};
+use crate::node::backup::portable;
 use crate::node::status::headroom::Meter;
 use crate::node::storage::wal::batch::Shape;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Snapshot};
 use crate::record::CodecError;
-use crate::record::collection::Lack;
+use crate::record::collection::{Filling, Lack};
 use crate::record::stream::Writer;
-use crate::types::Hlc;
+use crate::types::{ActorIndex, Hlc};
 
 /// A copy that came from the local replica.
 #[derive(Debug)]
@@ -51,6 +52,8 @@ pub(crate) struct Sources {
     pub(crate) versioned: BTreeSet<Key>,
     /// The copies of long strings.
     pub(crate) strings: BTreeMap<Key, StringExcerpt>,
+    /// How many excerpts the local replica has completed.
+    pub(crate) whole_copies: u64,
     /// The memory that the run has taken.
     meter: Meter,
     /// The error that ends the transaction, because a copy did not decode or does not fit.
@@ -168,6 +171,11 @@ impl Sources {
         }
         let copied = copies.partly(name)?.len_here();
         let replica = self.replica.as_ref()?;
+        if lack == Lack::All {
+            let whole = replica.whole(key, local.digest?, copies.now)?;
+            self.whole_copies += 1;
+            return copies.complete_excerpt(name, whole).ok();
+        }
         let items = replica.items(key, local.digest?, lack, copied, copies.now)?;
         copies.extend_excerpt(name, &items).ok()
     }
@@ -212,7 +220,23 @@ impl Sources {
 }
 
 fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), Refusal> {
-    let actors = &copies.keyspace().actors;
+    let keyspace = copies.keyspace();
+    let actors = &keyspace.actors;
+    let (named, record) = portable::split(bytes).map_err(|_| CodecError::Unknown)?;
+    if Filling::is_long(record) {
+        let local: Vec<ActorIndex> = named.iter().map(|it| actors.intern(*it)).collect();
+        let (rename, key) = (
+            |it: ActorIndex| local.get(it.0 as usize).copied(),
+            keyspace.element_key(),
+        );
+        if let Some(filling) = Filling::read_record(record, rename, key) {
+            let (last, generation) = (filling.history.last(), copies.stage.sampler.bits());
+            let collection = filling.into_collection(generation, *key, &actors.read());
+            let at = (copies.place(name), name, None);
+            copies.settle(at, Box::new(collection), (last, false), Shape::Delta(&[]));
+            return Ok(());
+        }
+    }
     let record = snapshot::decode(bytes, |actor| Some(actors.intern(actor)));
     let (record, place) = (record.ok_or(CodecError::Unknown)?, copies.place(name));
     copies.put(place, name, &record, record.last(), false);

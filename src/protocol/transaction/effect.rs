@@ -160,11 +160,12 @@ impl Effect {
         self.key.name.len() + each.sum::<usize>()
     }
 
-    /// The elements that it touches.
+    /// The elements of the stored key that it touches. Those that it puts after a `Delete` are not among them.
     pub(crate) fn elements(&self) -> Vec<(Kind, &[u8])> {
         let mut all = Vec::new();
         for operation in &self.operations {
             match operation {
+                Operation::Delete => break,
                 Operation::Remove { kind, names } => {
                     all.extend(names.iter().map(|name| (*kind, &**name)));
                 }

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::sync::puts::{PutElement, Puts};
-use super::{Collection, Element, Value, is_single};
-use crate::record::codec::{CodecError, general};
+use super::{Collection, Element, FILL_MIN, Value, is_single};
+use crate::record::codec::{self, CodecError, general};
 use crate::record::merge::{Side, merge_versions};
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::planted::{Wrong, is_planted};
@@ -31,6 +31,9 @@ pub const FORMAT: u8 = 1;
 
 /// The first byte of a delta with counter state.
 const COUNTING: u8 = 2;
+
+/// About what a cell takes beside its name and value, including a score.
+const CELL_BYTES: usize = 24;
 
 /// The changes that a write makes to a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -300,9 +303,6 @@ pub(crate) fn encode_written(
 
 /// Like [`encode_changed`] for a new collection. Encodes all cells of `kind`, which must have no counter state, and the
 /// singleton cells in `single`, which must be sorted.
-///
-/// A delta orders cells differently from a collection. This sorts the encoded cells, because looking up each of a
-/// million names would dominate the cost.
 pub fn encode_new(
     collection: &Collection,
     history: &History,
@@ -310,8 +310,36 @@ pub fn encode_new(
     single: &[Kind],
     out: &mut Vec<u8>,
 ) {
-    let elements = collection.elements(kind, 0..collection.count(kind));
-    head(false, history, elements.len() + single.len(), out);
+    head(false, history, collection.count(kind) + single.len(), out);
+    all_cells(collection, kind, single, out);
+}
+
+impl Collection {
+    /// Appends the encoding of [`Self::record`]. A record lists its cells as a delta does, so a large one is not built.
+    pub(crate) fn encode_record(&self, out: &mut Vec<u8>) {
+        let mut kinds = self.kinds();
+        let only = kinds.next().filter(|_| kinds.next().is_none());
+        let Some(kind) = only.filter(|kind| self.count(*kind) >= FILL_MIN) else {
+            return codec::encode(&self.record(), out);
+        };
+        let is_counted = self.single.iter().any(Cell::is_counted)
+            || self.elements(kind, 0..usize::MAX).any(Element::is_counted);
+        let format = if is_counted {
+            codec::COUNTING
+        } else {
+            codec::FORMAT
+        };
+        let mut single: Vec<Kind> = self.single.iter().map(|cell| cell.kind).collect();
+        single.sort_unstable();
+        out.extend_from_slice(&[format, 0]);
+        general::encode_history(&self.clock, out);
+        put_varint(out, (self.loaded_count(kind) + single.len()) as u64);
+        all_cells(self, kind, &single, out);
+    }
+}
+
+/// Appends all cells of `kind` by name, and the sorted singleton cells in their places.
+fn all_cells(collection: &Collection, kind: Kind, single: &[Kind], out: &mut Vec<u8>) {
     let (before, after) = single.split_at(single.partition_point(|one| *one < kind));
     let singles = |kinds: &[Kind], out: &mut Vec<u8>| {
         for one in kinds {
@@ -319,18 +347,41 @@ pub fn encode_new(
         }
     };
     singles(before, out);
-    let (mut cells, mut places) = (Vec::new(), Vec::with_capacity(elements.len()));
-    for element in elements {
-        let from = cells.len();
-        cell(kind, element, &mut cells);
-        places.push((element.shared().clone(), from..cells.len()));
-    }
-    places.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-    out.reserve(cells.len());
-    for (_, place) in places {
-        out.extend_from_slice(cells.get(place).unwrap_or_default());
+    // A large buffer that grows is copied.
+    let each = collection.elements(kind, 0..usize::MAX).map(Element::pair);
+    out.reserve(
+        each.map(|(name, value)| name.len() + value.len() + CELL_BYTES)
+            .sum(),
+    );
+    for element in by_name(collection, kind) {
+        cell(kind, element, out);
     }
     singles(after, out);
+}
+
+/// The elements in the order of their names. The sort compares the eight bytes behind what all names have in common,
+/// and so seldom reads an element.
+fn by_name(collection: &Collection, kind: Kind) -> impl Iterator<Item = &Element> {
+    let all = || collection.elements(kind, 0..usize::MAX);
+    let first = all().next().map(Element::element).unwrap_or_default();
+    let common = all().fold(first.len(), |common, element| {
+        let pairs = first.iter().zip(element.element()).take(common);
+        pairs.take_while(|(one, other)| one == other).count()
+    });
+    let sort_key = |element: &Element| {
+        let (rest, mut bytes) = (element.element().iter().skip(common), [0; 8]);
+        bytes
+            .iter_mut()
+            .zip(rest)
+            .for_each(|(to, from)| *to = *from);
+        u64::from_be_bytes(bytes)
+    };
+    let mut keyed: Vec<(u64, &Element)> = all().map(|it| (sort_key(it), it)).collect();
+    keyed.sort_unstable_by(|one, other| {
+        let by_name = || one.1.element().cmp(other.1.element());
+        one.0.cmp(&other.0).then_with(by_name)
+    });
+    keyed.into_iter().map(|(_, element)| element)
 }
 
 fn cell(kind: Kind, element: &Element, out: &mut Vec<u8>) {

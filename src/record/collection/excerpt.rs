@@ -15,14 +15,15 @@
 //!          | 6 | name | deadline | value |        a hash field with a TTL
 //!          | 7 | count | first | last |           all fields with a TTL; it is the first item
 //!          | 8 | count | assignments |            all pending entries; the first item of a split excerpt
+//!          | 9 | count |                          all groups and consumers; the second item of a sparse excerpt
 //! assignments: | may be stale | last turn | assignees | name | count | ... |
 //! ```
 //!
 //! Names and values are length-prefixed, and a requested name is also preceded by its kind. No DUMP payload starts
-//! with 255. `tests/fixtures/excerpt_v1.hex` freezes the format.
+//! with 255. `excerpt_v1.hex` and `excerpt_sparse_v1.hex` in `tests/fixtures` freeze the format.
 
 use super::expiry::field_index::{FieldIndex, Summary};
-use super::loading::pending::PendingEntries;
+use super::loading::pending::{Counted, StreamExcerpt};
 use super::loading::ranks::Landmarks;
 use super::loading::reach::{Lack, Lacking};
 use super::stored::{Head, encode_versions};
@@ -46,6 +47,7 @@ const SPAN: u8 = 5;
 const EXPIRING: u8 = 6;
 const DEADLINES: u8 = 7;
 const PENDING: u8 = 8;
+const MEMBERS: u8 = 9;
 
 /// Changed elements with their new values. `None` means a removal.
 pub type Changes<'b> = Vec<(&'b [u8], Option<Value>)>;
@@ -125,16 +127,11 @@ impl Collection {
 
     /// Encodes the excerpt that answers `lacks`. The requested cells must be loaded (`Reach::Lacked`).
     pub fn excerpt(&self, kind: Kind, lacks: &[Lack]) -> Vec<u8> {
-        self.excerpt_with(kind, lacks, PendingEntries::Together)
+        self.excerpt_with(kind, lacks, StreamExcerpt::Plain)
     }
 
     /// Like [`Self::excerpt`], with a choice for streams.
-    pub(crate) fn excerpt_with(
-        &self,
-        kind: Kind,
-        lacks: &[Lack],
-        pending: PendingEntries,
-    ) -> Vec<u8> {
+    pub(crate) fn excerpt_with(&self, kind: Kind, lacks: &[Lack], form: StreamExcerpt) -> Vec<u8> {
         let mut out = [&BEGINNING[..], &[kind as u8]].concat();
         put_varint(&mut out, self.count(kind) as u64);
         self.landmarks().encode(&mut out);
@@ -142,12 +139,17 @@ impl Collection {
             out.push(DEADLINES);
             summary.encode(&mut out);
         }
-        if let Some(count) = self.pending_to_split(pending) {
+        let counted = self.counted(form);
+        if let Some(count) = counted.pending {
             out.push(PENDING);
             put_varint(&mut out, count as u64);
             UnloadedAssignments::of(Stream(self)).encode(&mut out);
         }
-        self.put_items(kind, lacks, pending, &mut out);
+        if let Some(count) = counted.members {
+            out.push(MEMBERS);
+            put_varint(&mut out, count as u64);
+        }
+        self.put_items(kind, lacks, form, &mut out);
         out
     }
 
@@ -156,10 +158,10 @@ impl Collection {
         &self,
         kind: Kind,
         lacks: &[Lack],
-        pending: PendingEntries,
+        form: StreamExcerpt,
         out: &mut Vec<u8>,
     ) {
-        let is_split = self.pending_to_split(pending).is_some();
+        let counted = self.counted(form);
         // The key may have changed type since a request was made.
         for lack in lacks {
             match lack {
@@ -169,10 +171,10 @@ impl Collection {
                     }
                 }
                 Lack::Stretch(lacking) if lacking.kind == kind => {
-                    self.put_stretch(lacking, is_split, out);
+                    self.put_stretch(lacking, counted, out);
                 }
                 Lack::Scores(span) if kind == Kind::SortedSet => self.put_span(span, out),
-                Lack::Scores(span) if is_split => self.put_pending(span, out),
+                Lack::Scores(span) if counted.pending.is_some() => self.put_pending(span, out),
                 Lack::Scores(span) if kind != Kind::Stream && span.is_of_deadlines() => {
                     self.put_deadlines(span, out);
                 }
@@ -182,17 +184,13 @@ impl Collection {
     }
 
     /// Appends the elements of a requested range of places, and then the bounds within which they are complete.
-    fn put_stretch(&self, lacking: &Lacking, is_split: bool, out: &mut Vec<u8>) {
+    fn put_stretch(&self, lacking: &Lacking, counted: Counted, out: &mut Vec<u8>) {
         let kind = lacking.kind;
         let ranks = |places| self.ranks_between(kind, places);
         let last = last_of(ranks(lacking.places(None)), lacking.is_back, lacking.cells);
         let last = last.and_then(|rank| self.element_at(kind, rank));
         let places = lacking.places(last.map(Element::prefix));
-        let (from, to) = if is_split {
-            lacking.short_of_pending(places)
-        } else {
-            places
-        };
+        let (from, to) = counted.limit(lacking, places);
         for element in self.elements(kind, ranks((from, to))) {
             put_element(out, element.element(), Some(element));
         }
@@ -311,6 +309,10 @@ impl Collection {
                     rest.pending = Some(count);
                     rest.assignments = UnloadedAssignments::decode(reader)?;
                 }
+                MEMBERS if kind == Kind::Stream => {
+                    let count = (reader.varint()? as usize).min(self.unloaded_count(kind));
+                    self.rest.as_mut().ok_or(CodecError::Unknown)?.members = Some(count);
+                }
                 item @ (ELEMENT | EXPIRING) => {
                     let name = take_bytes(reader)?;
                     let expiry = (item == EXPIRING).then(|| reader.varint().map(WallMs));
@@ -332,6 +334,13 @@ impl Collection {
             }
         }
         Ok(())
+    }
+
+    /// Adds all elements that an excerpt lacks, from the collection that it was taken from. Its own changes stay.
+    /// Returns false if the numbers of elements disagree.
+    pub(crate) fn complete_excerpt(&mut self, whole: Self, actors: &ActorTable) -> bool {
+        self.clock.join(&whole.clock);
+        self.complete(whole, actors)
     }
 
     /// Takes and encodes the changes to a collection that was built from an excerpt.

@@ -36,12 +36,13 @@ pub(super) use expiry::deadline::FORMAT as DEADLINE_FORMAT;
 use expiry::field_index::FieldIndex;
 pub(crate) use expiry::field_index::{FIELD_DEADLINE_MAX, indexed_kind};
 use loading::partial::Unloaded;
-pub(crate) use loading::pending::PendingEntries;
+pub(crate) use loading::pending::StreamExcerpt;
 pub use loading::reach::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, Reach, STEP_BITS};
 use loading::scores::Index;
 pub use loading::scores::{Indexed, MARK_BYTES, Mark, Span, marked};
 use memory::digest::Digest;
 pub use memory::element::Element;
+pub(crate) use memory::element::prefix as place_of;
 use memory::form::Small;
 pub(crate) use memory::packed::record::{
     Summary, deadline as packed_deadline, digest as packed_digest,
@@ -51,6 +52,7 @@ use memory::part::Part;
 pub use memory::part::{Scored, score_prefix};
 pub use memory::singleton::is_single;
 pub use memory::value::Value;
+pub(crate) use sync::filling::Filling;
 pub use sync::merge::Arrival;
 pub(crate) use sync::puts::Puts;
 pub use sync::range::Places;
@@ -58,6 +60,7 @@ pub use write::change::Stood;
 pub(crate) use write::counter::RunRules;
 use write::dirty::Notes;
 pub use write::dirty::{Changed, Unkept};
+pub(crate) use write::fill::{FILL_MIN, Fill};
 
 /// The cluster-wide key of the hash function that orders elements.
 pub type ElementKey = [u8; 16];
@@ -168,6 +171,34 @@ impl Collection {
             small: self.small.clone(),
             rest: self.rest.clone(),
             single: self.single.clone(),
+            ..Self::new(self.clock.clone(), self.generation, self.element_key)
+        }
+    }
+
+    /// Makes [`Self::copy`] cheap until the next write: the copy shares the nodes of the trees.
+    pub(crate) fn share(&mut self) {
+        for part in &mut self.parts {
+            part.elements.share();
+            part.scores.share();
+        }
+    }
+
+    /// A copy of a fully loaded collection with its indexes, and without what tracks it in the keyspace or on disk.
+    pub(crate) fn copy(&self) -> Self {
+        let parts = self.parts.iter().map(|part| {
+            Box::new(Part {
+                elements: part.elements.clone(),
+                scores: part.scores.clone(),
+                ..Part::new(part.kind)
+            })
+        });
+        Self {
+            parts: parts.collect(),
+            small: self.small.clone(),
+            single: self.single.clone(),
+            digest: self.digest.clone(),
+            bytes: self.bytes,
+            field_index: self.field_index.clone(),
             ..Self::new(self.clock.clone(), self.generation, self.element_key)
         }
     }

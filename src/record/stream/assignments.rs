@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-use super::name::{self, CONSUMER, Name, PENDING};
+use super::name::{self, CONSUMER, GROUP, Name, PENDING};
 use super::{EntryKey, Group, Pending, Read, Stream};
 use crate::datatypes::stream::Id;
 use crate::record::collection::{Element, Lack, MARK_BYTES, Mark, Span};
@@ -14,7 +14,7 @@ use crate::record::{CodecError, Kind};
 use crate::version::wire::{Reader, put_varint};
 
 /// The place in a request for the pending entries of one consumer.
-pub(crate) const ASSIGNEE_PLACE: u64 = name::place_of_tag(CONSUMER);
+pub(crate) const ASSIGNEE_PLACE: u64 = name::CONSUMER_PLACE;
 
 /// The assignee and the value of an element, if it is a pending entry.
 fn assignee_of(element: &Element) -> Option<(Name, Pending)> {
@@ -106,14 +106,21 @@ impl UnloadedAssignments {
     /// Describes all pending entries of a stream that has them in memory.
     pub(in crate::record) fn of(stream: Stream<'_>) -> Self {
         let all = stream.assignments();
-        let is_clean = |(name, group): &(&[u8], Group)| stream.stale((name, group)).is_empty();
+        // Only a group with pending entries can have stale ones.
+        let groups = all.keys.keys().filter_map(|assignee| {
+            name::group_of(CONSUMER, assignee).or_else(|| assignee.strip_prefix(&[GROUP]))
+        });
+        let is_clean = |name: &[u8]| {
+            let group = stream.group(name);
+            group.is_ok_and(|it| it.is_none_or(|group| stream.stale((name, &group)).is_empty()))
+        };
         let counts = all.keys.iter();
         Self {
             counts: counts
                 .map(|(name, keys)| (name.clone(), keys.len()))
                 .collect(),
             last_turn: all.last_turn,
-            may_be_stale: !stream.groups().is_ok_and(|it| it.iter().all(is_clean)),
+            may_be_stale: !groups.collect::<BTreeSet<_>>().into_iter().all(is_clean),
         }
     }
 
@@ -181,7 +188,7 @@ impl<'c> Stream<'c> {
             .filter(|_| !self.has_all_pending())
     }
 
-    /// Requires the groups, the consumers and all stale entries. The other functions of this file need those.
+    /// Requires the numbers of pending entries, and all stale ones. The other functions of this file need those.
     pub(crate) fn require_counts(self) -> Read<()> {
         self.length()?;
         match self.unloaded_assignments() {
@@ -264,8 +271,9 @@ impl<'c> Stream<'c> {
             .collect()
     }
 
-    /// Requires the pending entries of a consumer, and what their acknowledgement needs.
+    /// Requires a consumer, its pending entries, and what their acknowledgement needs.
     pub(crate) fn require_assigned(self, group: &[u8], consumer: &[u8]) -> Read<()> {
+        self.require_member(group, Some(consumer))?;
         self.require_counts()?;
         let Some(unloaded) = self.unloaded_assignments() else {
             return Ok(());

@@ -22,7 +22,9 @@ pub(super) const CONSUMER: u8 = 3;
 pub(super) const PENDING: u8 = 4;
 pub(super) const ENTRY: u8 = 5;
 
-/// The place of all pending entries.
+/// The places of all groups, of all consumers and of all pending entries.
+pub(crate) const GROUP_PLACE: u64 = place_of_tag(GROUP);
+pub(crate) const CONSUMER_PLACE: u64 = place_of_tag(CONSUMER);
 pub(crate) const PENDING_PLACE: u64 = place_of_tag(PENDING);
 
 /// With five bytes, the name of an entry needs no allocation.

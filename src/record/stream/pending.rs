@@ -20,10 +20,10 @@ impl Stream<'_> {
         self.require(PENDING)
     }
 
-    /// Requires a group's pending entries with this ID, the one before them, and `more` behind them. An acknowledgement
-    /// needs one on each side.
+    /// Requires a group, its pending entries with this ID, the one before them, and `more` behind them. An
+    /// acknowledgement needs one on each side.
     pub(crate) fn require_pending(self, group: &[u8], id: Id, more: usize) -> Read<()> {
-        self.length()?;
+        self.require_member(group, None)?;
         if self.has_all_pending() {
             return Ok(());
         }
@@ -48,13 +48,13 @@ impl Stream<'_> {
         }
     }
 
-    /// Requires the pending entries of all groups between two IDs, and what their acknowledgement needs.
+    /// Requires all groups, their pending entries between two IDs, and what the acknowledgement of those needs.
     pub(crate) fn require_references(self, first: Id, last: Id) -> Read<()> {
-        self.length()?;
+        let groups = self.groups()?;
         if self.has_all_pending() {
             return Ok(());
         }
-        self.groups()?.iter().try_for_each(|(group, _)| {
+        groups.iter().try_for_each(|(group, _)| {
             self.require_matching((group, first), 1, |key, _| key.id > last)
         })
     }

@@ -56,9 +56,32 @@ impl<'c> Stream<'c> {
         }
     }
 
-    /// Checks that the groups and consumers are in memory, and that the number of pending entries is known.
-    fn require_groups(self) -> Read<()> {
-        self.require(self.0.unloaded_pending().map_or(PENDING, |_| CONSUMER))
+    /// Checks that the number of elements other than entries is known. Only a sparse excerpt can then lack a group or
+    /// a consumer.
+    fn require_others(self) -> Read<()> {
+        self.require(
+            match (self.0.unloaded_members(), self.0.unloaded_pending()) {
+                (Some(_), _) => RUN,
+                (None, Some(_)) => CONSUMER,
+                (None, None) => PENDING,
+            },
+        )
+    }
+
+    /// Checks that a group is in memory or known to be missing, and so is this consumer of it.
+    pub(crate) fn require_member(self, group: &[u8], consumer: Option<&[u8]>) -> Read<()> {
+        self.require_others()?;
+        if self.0.unloaded_members().is_none() {
+            return Ok(());
+        }
+        let consumer = consumer.map(|consumer| name::consumer(group, consumer));
+        self.require_names(std::iter::once(name::group(group)).chain(consumer))
+    }
+
+    /// Checks that all groups and consumers are in memory.
+    pub(crate) fn require_members(self) -> Read<()> {
+        self.require_others()?;
+        self.require(CONSUMER)
     }
 
     /// How many elements in memory have a smaller name.
@@ -125,10 +148,12 @@ impl<'c> Stream<'c> {
 
     /// The number of entries. The collection counts the other elements too, so their number must be known.
     pub(crate) fn length(self) -> Read<usize> {
-        self.require_groups()?;
+        self.require_others()?;
         let first = name::place_of_entry(Id::ZERO);
         let others = self.0.elements_before(KIND, |at, _| at < first);
-        Ok((self.0.count(KIND) - others).saturating_sub(self.0.unloaded_pending().unwrap_or(0)))
+        let unloaded =
+            self.0.unloaded_pending().unwrap_or(0) + self.0.unloaded_members().unwrap_or(0);
+        Ok((self.0.count(KIND) - others).saturating_sub(unloaded))
     }
 
     /// The ranks of the consecutive loaded entries between two IDs, starting at `first`, or at `last` if `is_back`.
@@ -231,22 +256,23 @@ impl<'c> Stream<'c> {
             .collect())
     }
 
-    /// Reads a group. Success guarantees that all consumers are in memory too. For its pending entries, see
+    /// Reads a group. For its consumers and pending entries, see [`Self::require_member`] and
     /// [`Self::require_pending`].
     pub(crate) fn group(self, group: &[u8]) -> Read<Option<Group>> {
-        self.require_groups()?;
+        self.require_member(group, None)?;
         Ok(self.value(&name::group(group)).map(Group::decode))
     }
 
     /// Whether a group exists. Requires the same elements as [`Self::group`].
     pub(crate) fn has_group(self, group: &[u8]) -> Read<bool> {
-        self.require_groups()?;
+        self.require_member(group, None)?;
         Ok(self.value(&name::group(group)).is_some())
     }
 
-    /// All groups, sorted by name. Requires the same elements as [`Self::group`].
+    /// All groups, sorted by name.
     pub(crate) fn groups(self) -> Read<Vec<(&'c [u8], Group)>> {
-        self.require_groups()?;
+        self.require_others()?;
+        self.require(GROUP)?;
         let named = |one: &'c Element| {
             (
                 one.element().split_at(1).1,
@@ -256,17 +282,25 @@ impl<'c> Stream<'c> {
         Ok(self.tagged(GROUP).map(named).collect())
     }
 
-    /// A consumer of a group that has been read.
+    /// A consumer, after [`Self::require_member`].
     pub(crate) fn consumer(self, group: &[u8], consumer: &[u8]) -> Option<Consumer> {
+        debug_assert!(
+            self.require_member(group, Some(consumer)).is_ok(),
+            "the reach of a command requires the consumer that it reads"
+        );
         self.value(&name::consumer(group, consumer))
             .map(Consumer::decode)
     }
 
-    /// The consumers of a group that has been read, by name.
+    /// The consumers of a group by name, after [`Self::require_members`].
     pub(crate) fn consumers(
         self,
         group: &[u8],
     ) -> impl Iterator<Item = (&'c [u8], Consumer)> + use<'c> {
+        debug_assert!(
+            self.require_members().is_ok(),
+            "the reach of a command requires the consumers that it lists"
+        );
         let first = name::within(CONSUMER, group);
         let shared = first.len();
         self.starting(first, shared).map(move |one| {

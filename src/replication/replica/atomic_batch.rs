@@ -107,6 +107,7 @@ fn first_cold<'a>(
     actors: &[ActorIndex],
 ) -> Option<(Named<'a>, Loaded)> {
     let mut left = Entries::new(entries.get(loaded.bytes..)?);
+    let mut replaced = None;
     loop {
         let (named, payload) = key_entry(&left.next()?.ok()?)?;
         locked.database = named.database;
@@ -119,6 +120,8 @@ fn first_cold<'a>(
         };
         let is_cold = loaded.times < LOADS
             && match payload {
+                // The record before it has loaded the whole key, or supersedes all of it.
+                Payload::Delta(_) if replaced == Some((named.database, key)) => false,
                 Payload::Delta(delta) => locked.lacks_for_delta(&incoming(delta)),
                 Payload::Record(record) => locked.lacks_for_record(&incoming(record)),
                 Payload::Patch(_) => locked.lacks_cells_at((place, key), std::iter::empty()),
@@ -126,6 +129,9 @@ fn first_cold<'a>(
         if is_cold {
             loaded.times += 1;
             return Some((named, loaded));
+        }
+        if matches!(payload, Payload::Record(_)) {
+            replaced = Some((named.database, key));
         }
         (loaded.bytes, loaded.times) = (entries.len() - left.left(), 0);
     }

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{ColdKeys, Participant, SEAT_MOVING, Tenure, Wait, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
+use crate::membership::Capability;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::headroom::Meter;
 use crate::node::status::stats::WorkerStats;
@@ -216,8 +217,9 @@ impl<'a> Seat<'a> {
         self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         let mut meter = Meter::default();
+        let may_be_sparse = self.routing.supports(Capability::SparseExcerpts);
         for want in wanted {
-            match snapshot(keys, want) {
+            match snapshot(keys, want, may_be_sparse) {
                 Ok(Some(snapshot)) => {
                     if let Err(error) = meter.add_copy(snapshot.content.bytes()) {
                         return Ok(Answer::Refused { error });
@@ -285,7 +287,7 @@ impl<'a> Seat<'a> {
             return Ok(false);
         }
         for (want, guess) in guesses {
-            match snapshot(keys, want) {
+            match snapshot(keys, want, false) {
                 Ok(Some(real)) if real.has_same_versions(guess) => {}
                 Ok(None) => {
                     return Err(Wait::Load(

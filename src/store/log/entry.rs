@@ -172,13 +172,26 @@ pub fn append_record_with(
 pub fn append_delta(
     out: &mut Vec<u8>,
     flags: u8,
-    (partition, database, token): (PartitionId, Database, Token),
+    place: (PartitionId, Database, Token),
     key: &[u8],
     delta: &[u8],
 ) {
+    out.reserve(key.len() + delta.len() + 24);
+    append_delta_head(out, flags, place, key, delta.len());
+    out.extend_from_slice(delta);
+}
+
+/// Like [`append_delta`], but stops before the delta. The caller adds it later.
+#[inline]
+pub(crate) fn append_delta_head(
+    out: &mut Vec<u8>,
+    flags: u8,
+    (partition, database, token): (PartitionId, Database, Token),
+    key: &[u8],
+    delta_len: usize,
+) {
     let key_length = varint(key.len() as u64);
-    let length = 11 + key_length.len() + key.len() + delta.len();
-    out.reserve(length + 8);
+    let length = 11 + key_length.len() + key.len() + delta_len;
     out.extend_from_slice(&[EntryKind::DELTA.0, flags]);
     append_varint(out, length as u64);
     out.extend_from_slice(&partition.0.to_le_bytes());
@@ -186,7 +199,6 @@ pub fn append_delta(
     out.extend_from_slice(&token.0.to_le_bytes());
     out.extend_from_slice(&key_length);
     out.extend_from_slice(key);
-    out.extend_from_slice(delta);
 }
 
 /// Appends an entry of any kind but a record.

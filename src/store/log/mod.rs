@@ -33,11 +33,11 @@ use std::io;
 use super::high_water::Mark;
 use crate::types::WallMs;
 
-pub(crate) use entry::append_opaque_head;
 pub use entry::{
     APPEARED, Body, DeltaRef, Entries, EntryKind, EntryRef, MalformedEntry, VANISHED, append_delta,
     append_opaque, append_record, append_record_head, append_record_parts, append_record_with,
 };
+pub(crate) use entry::{append_delta_head, append_opaque_head};
 pub use format::{MAX_GROUP_BYTES, VERSION};
 pub(crate) use pieces::pieces_of;
 pub use pieces::{Pieces, pieces};

@@ -61,6 +61,8 @@ pub(super) struct Workload {
     depth: u64,
     mixes_types: bool,
     dumps: Words,
+    /// The payload of a stream whose group `g` has many idle consumers.
+    many_consumers: Vec<u8>,
     values: u64,
     numbers: u64,
     ttls: u64,
@@ -72,6 +74,13 @@ impl Workload {
     pub(super) fn draw(features: Features, mut dice: Dice) -> Self {
         let mut sections = read_sections();
         let generic = sections.remove("any").unwrap();
+        // One command of the file cannot create enough consumers for a sparse excerpt.
+        sections.get_mut("consumer group").unwrap().push(Template {
+            mark: Some('+'),
+            text: "RESTORE @ 0 $consumers REPLACE".to_owned(),
+            comparison: Comparison::named(""),
+            keys: Vec::new(),
+        });
         // A kind with many commands gets more runs. So do counters, whose records depend most on their history.
         let weight = |name: &str, lines: usize| if name == "counter" { 10 } else { lines.isqrt() };
         let kinds = sections
@@ -104,6 +113,7 @@ impl Workload {
             depth: dice.pick(&[1, 3, 5]),
             mixes_types: dice.one_in(4),
             dumps: dumps(),
+            many_consumers: many_consumers(),
             values: 0,
             numbers: 0,
             ttls: 0,
@@ -191,6 +201,7 @@ impl Workload {
                         .unwrap_or_else(|| self.dice.pick(&template.keys));
                     all.push(self.features.key(key).into());
                 }
+                "$consumers" => all.push(self.many_consumers.clone()),
                 "$dump" => all.push(self.dice.pick(&self.dumps)),
                 _ => all.extend(words(&self.expand(word))),
             }
@@ -296,4 +307,16 @@ fn dumps() -> Words {
         "XADD key 1 f x",
     ];
     writes.map(dump).to_vec()
+}
+
+fn many_consumers() -> Vec<u8> {
+    let mut model = Model::new(Vec::new());
+    model.run(&words("XGROUP CREATE key g 0 MKSTREAM"));
+    for number in 0..MANY {
+        model.run(&words(&format!("XGROUP CREATECONSUMER key g {number}")));
+    }
+    match model.run(&words("DUMP key")) {
+        Value::Bulk(payload) => payload,
+        other => panic!("{other}"),
+    }
 }

@@ -55,3 +55,4 @@ mod tls_peers;
 mod tls_ports;
 mod users;
 mod waiting;
+mod whole_collections;

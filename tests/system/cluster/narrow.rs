@@ -91,7 +91,7 @@ fn only_the_required_part_of_a_large_set_is_copied() {
         }
         assert_eq!(whole_copies(&mut wires), 0, "{command}");
     }
-    // A command that needs every element is counted. Placement is random, and a node need not copy its own keys.
+    // A command that needs every element is counted. Placement is random, so its keys may share a partition.
     let is_counted = (0..wires.len()).any(|n| {
         beginnings[1..].iter().any(|begin| {
             outcome(&mut wires[n], "ZUNIONSTORE @to 3 @same @places @few", begin);

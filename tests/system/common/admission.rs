@@ -32,6 +32,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::growth::", TIMED),
     ("cluster::scenarios::", TIMED),
     ("cluster::tls_peers::a_cluster_under_load_", TIMED),
+    ("cluster::whole_collections::", TIMED),
     ("cluster::backups::moving_jobs_", BUSY),
     ("cluster::cold::", BUSY),
     ("cluster::commands::", BUSY),

@@ -56,7 +56,7 @@ fn read(bench: &mut Bench, wanted: Vec<Want>) -> BTreeMap<Key, Snapshot> {
     let read = |want: Want| {
         (
             want.key.clone(),
-            snapshot(&mut keys, &want).unwrap().unwrap(),
+            snapshot(&mut keys, &want, true).unwrap().unwrap(),
         )
     };
     wanted.into_iter().map(read).collect()

@@ -244,6 +244,11 @@ impl<'v> SetView<'v> {
         self.0.is_small()
     }
 
+    /// The number by which every large set orders this member.
+    pub(crate) fn place_of(self, member: &[u8]) -> u64 {
+        self.0.prefix(Kind::Set, member)
+    }
+
     /// Is it a member?
     pub fn contains(&self, member: &[u8]) -> bool {
         self.0.value(Kind::Set, member).is_some()

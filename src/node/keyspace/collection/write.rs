@@ -13,6 +13,7 @@ mod begin;
 mod deadline;
 mod delta;
 mod fields;
+mod fill;
 mod stream;
 
 use smallvec::SmallVec;
@@ -60,6 +61,8 @@ pub struct Change<'c, 'a> {
     written: SmallVec<[Written; WRITTEN_MAX]>,
     /// All changed elements are new.
     adds_only: bool,
+    /// This write has put all elements of a new collection, and `changed` does not list them.
+    is_filled: bool,
     /// The singleton cells that were changed or removed.
     single: SmallVec<[Kind; 1]>,
     /// Something was put or removed.
@@ -152,14 +155,6 @@ impl Change<'_, '_> {
     pub fn put(&mut self, element: &[u8], value: Value) -> bool {
         let mint = self.mint();
         self.put_minted(element, value, mint)
-    }
-
-    /// Like [`Self::put`], for filling a new collection in the element order of its source.
-    pub(in crate::node) fn push(&mut self, element: &[u8], value: Value) {
-        let mint = self.mint();
-        let kind = self.kind;
-        self.adds_only &= self.parts().0.push((kind, element), value, mint);
-        self.note(element);
     }
 
     fn put_minted(&mut self, element: &[u8], value: Value, mint: crate::version::Mint) -> bool {
@@ -317,6 +312,9 @@ impl Change<'_, '_> {
         }
         let keyspace = self.locked.keyspace;
         let bytes = if let Some(draft) = &mut self.locked.stage.draft {
+            if self.is_filled {
+                draft.filled(self.locked.database, self.key);
+            }
             let elements = self.changed.iter().map(|element| &**element);
             draft.written(self.locked.database, self.key, self.kind, elements);
             Vec::new()

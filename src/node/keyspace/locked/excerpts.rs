@@ -55,24 +55,36 @@ impl Locked<'_> {
         key: &[u8],
         items: &[u8],
     ) -> Result<(), CodecError> {
-        let (keyspace, place, database) = (self.keyspace, self.place(key), self.database);
-        let number = self.number_of(place, key).ok_or(CodecError::Unknown)?;
-        let space = self.partition_mut(place.partition).space_mut(database);
-        let excerpt = space
-            .collections
-            .get_mut(number)
-            .ok_or(CodecError::Unknown)?;
+        let keyspace = self.keyspace;
+        let excerpt = self.tree_mut(key).ok_or(CodecError::Unknown)?;
         let kind = excerpt.kinds().next().ok_or(CodecError::Unknown)?;
         let dot = Dot::new(keyspace.actor(), COPIED_AT);
         excerpt.learn_items(kind, items, (dot, &keyspace.actors.read()))
     }
 
-    /// Takes the encoded changes of a key's excerpt. Returns `None` if the key no longer holds the excerpt `serial`.
-    pub fn take_changes(&mut self, key: &[u8], serial: u64) -> Option<Vec<u8>> {
+    /// Gives the excerpt of a key all elements that it lacks, from the collection in the state of the excerpt.
+    pub(in crate::node) fn complete_excerpt(
+        &mut self,
+        key: &[u8],
+        whole: Collection,
+    ) -> Result<(), CodecError> {
+        let keyspace = self.keyspace;
+        let excerpt = self.tree_mut(key).ok_or(CodecError::Unknown)?;
+        let is_complete = excerpt.complete_excerpt(whole, &keyspace.actors.read());
+        is_complete.then_some(()).ok_or(CodecError::Unknown)
+    }
+
+    /// The collection of a key unless it is packed, for a change that is no write.
+    pub(in crate::node) fn tree_mut(&mut self, key: &[u8]) -> Option<&mut Collection> {
         let (place, database) = (self.place(key), self.database);
         let number = self.number_of(place, key)?;
         let space = self.partition_mut(place.partition).space_mut(database);
-        let collection = space.collections.get_mut(number)?;
+        space.collections.get_mut(number)
+    }
+
+    /// Takes the encoded changes of a key's excerpt. Returns `None` if the key no longer holds the excerpt `serial`.
+    pub fn take_changes(&mut self, key: &[u8], serial: u64) -> Option<Vec<u8>> {
+        let collection = self.tree_mut(key)?;
         (collection.serial() == Some(serial)).then(|| collection.take_changes())?
     }
 

@@ -9,21 +9,28 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::finish::Settled;
 use crate::node::keyspace::lazy_free::is_large;
 use crate::node::keyspace::locked::Locked;
+use crate::node::keyspace::partition::Known;
 use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Delta;
-use crate::record::collection::{Arrival, Puts};
+use crate::record::collection::{Arrival, Element, Fill, Filling, Puts};
 use crate::record::{self, Collection, Record};
 use crate::store::log::EntryKind;
 use crate::store::table::Entry;
 use crate::store::table::entry::{ABSENT, MINE};
 use crate::types::ActorIndex;
+use crate::types::planted::{Wrong, is_planted};
 use crate::version::{Floor, History};
 
 impl Locked<'_> {
     /// Merges another node's delta into the local copy. The key's partition must be locked.
     pub fn absorb_delta(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let of = (incoming.place, incoming.key);
+        if Filling::is_long(incoming.record)
+            && let Some(absorbed) = self.take_filling(incoming)
+        {
+            return absorbed;
+        }
         let name = |actor| translate(actor, incoming.actors).ok();
         if let Some(puts) = &Puts::read(incoming.record, name)
             && self.take_puts(of, puts)
@@ -35,11 +42,64 @@ impl Locked<'_> {
 
     /// Whether [`Self::absorb_delta`] would report the key as cold. Nothing is merged.
     pub fn lacks_for_delta(&mut self, incoming: &Incoming<'_>) -> bool {
+        let Incoming { place, key, .. } = *incoming;
+        let is_at_hand = |keys: &Self| {
+            let known = keys
+                .partition(place.partition)
+                .look(keys.database, place.token, key);
+            matches!(known, Known::Here(_) | Known::Absent)
+        };
         self.keyspace.may_be_cold.load(Relaxed)
+            && !is_at_hand(self)
             && Delta::decode(incoming.record).is_ok_and(|delta| {
                 let names = delta.cells.iter().map(|cell| (cell.kind, &*cell.element));
-                self.lacks_cells_at((incoming.place, incoming.key), names)
+                self.lacks_cells_at((place, key), names)
             })
+    }
+
+    /// Merges a delta with many new elements into a key that has none. Returns `None`, and changes nothing, if the
+    /// general merge is needed.
+    #[cold]
+    fn take_filling(&mut self, incoming: &Incoming<'_>) -> Option<Result<Absorbed, NotAbsorbed>> {
+        let Incoming { place, key, .. } = *incoming;
+        let ours = match self
+            .partition(place.partition)
+            .look(self.database, place.token, key)
+        {
+            _ if is_planted(Wrong::ClockComesAlone) => return None,
+            Known::Absent => Record::default(),
+            // The entry of a collection does not decode as a record.
+            Known::Here(found) => record::decode(found.record()).ok()?,
+            Known::Partly(_) | Known::Cold | Known::Loading => return None,
+        };
+        let (name, mut encoded) = (|actor| translate(actor, incoming.actors).ok(), Vec::new());
+        let Filling {
+            history,
+            elements,
+            others,
+        } = Filling::read_delta(
+            incoming.record,
+            name,
+            self.keyspace.element_key(),
+            &mut encoded,
+        )?;
+        let floor = self.floor_at(place.partition);
+        let are_new = self.keyspace.flushed_by(self.database, |marker| {
+            let mut dots = elements.iter().map(Element::dot);
+            !dots.any(|dot| ours.history().covers(dot) || floor.covers(dot) || marker.covers(dot))
+        });
+        let arrival = Delta {
+            history,
+            cells: others,
+        };
+        (are_new && !Collection::is_needed_for(&ours)).then(|| {
+            self.merge_arrival(
+                (place, key),
+                arrival.into(),
+                Some(elements),
+                Shape::Delta(&encoded),
+            )
+        })
     }
 
     /// Whether [`Self::absorb`] would report the key as cold. Nothing is merged.
@@ -186,7 +246,7 @@ impl Locked<'_> {
             encoded.reserve(256);
             delta.encode(&mut encoded);
         }
-        self.merge_arrival((place, key), delta.into(), Shape::Delta(&encoded))
+        self.merge_arrival((place, key), delta.into(), None, Shape::Delta(&encoded))
     }
 
     /// Merges a full record into a partly loaded collection. That needs a full load, unless the record supersedes every
@@ -215,14 +275,16 @@ impl Locked<'_> {
         let mut encoded = Vec::new();
         record::encode(&theirs, &mut encoded);
         let of = (incoming.place, incoming.key);
-        self.merge_arrival(of, theirs.into(), Shape::Record(&encoded))
+        self.merge_arrival(of, theirs.into(), None, Shape::Record(&encoded))
     }
 
     /// The general merge of a record or delta into a collection. `shape` is its encoded form, for the write batch.
+    /// `fill` has further elements of a delta, which are new to a key that has none.
     fn merge_arrival(
         &mut self,
         (place, key): (Place, &[u8]),
         mut arrival: Arrival,
+        fill: Option<Fill>,
         shape: Shape<'_>,
     ) -> Result<Absorbed, NotAbsorbed> {
         let flushed = self.keyspace.flushed.load();
@@ -273,7 +335,8 @@ impl Locked<'_> {
             collection.merge(&floor, arrival, Floor::NONE, &actors);
             true
         } else if !needs_sieve {
-            collection.merge(&floor, arrival, Floor::NONE, &actors)
+            let is_filled = fill.is_some_and(|fill| collection.fill(fill));
+            collection.merge(&floor, arrival, Floor::NONE, &actors) || is_filled
         } else if incremental_deletes.is_delete_scanned(
             (database, key),
             (&mut collection, &arrival),

@@ -46,7 +46,7 @@ impl Locked<'_> {
                 // The receiver would treat the unloaded elements as removed.
                 let whole = Some(collection).filter(|collection| !collection.is_partial());
                 let mut encoded = Vec::new();
-                record::encode(&whole?.record(), &mut encoded);
+                whole?.encode_record(&mut encoded);
                 Some(Cow::Owned(encoded))
             }
             Ok(Peek::Simple(_) | Peek::General) => Some(Cow::Borrowed(bytes)),

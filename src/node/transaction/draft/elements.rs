@@ -6,17 +6,28 @@ use super::{Marks, encoded};
 use crate::node::Locked;
 use crate::protocol::transaction::effect::{Operation, Text};
 use crate::record::collection::Element;
-use crate::record::{Kind, stream};
+use crate::record::{Collection, Kind, stream};
 
 /// Returns the operations for one key. `string` is its value if it is a string counter. Removals come first, because
 /// the key may have been emptied and recreated with another type.
 pub(super) fn element_operations(
     keys: &mut Locked<'_>,
     name: &[u8],
-    marks: Marks,
+    mut marks: Marks,
     string: Option<&[u8]>,
 ) -> Vec<Operation> {
     let collection = keys.shown_collection(name).ok().flatten();
+    if let Some(all) = collection.filter(|_| marks.is_filled)
+        && let Some(kind) = all.kinds().next()
+    {
+        if !all.keeps_order(kind) && all.field_deadlines().is_none() {
+            return vec![put_of_all(all, kind)];
+        }
+        let names = all.elements(kind, 0..usize::MAX).map(Element::element);
+        marks
+            .elements
+            .extend(names.map(|name| ((kind, name.into()), None)));
+    }
     let mut removed: BTreeMap<Kind, Vec<Text>> = BTreeMap::new();
     let mut writes: Vec<Operation> = Vec::new();
     let deadline = |field: &[u8]| collection.and_then(|all| all.field_deadline(field));
@@ -76,4 +87,19 @@ pub(super) fn element_operations(
         .into_iter()
         .map(|(kind, names)| Operation::Remove { kind, names });
     removed.chain(writes).chain(retimed).collect()
+}
+
+/// Puts all elements in the order of their tree, which spares the seat a sort. The summaries of a stream come last.
+fn put_of_all(collection: &Collection, kind: Kind) -> Operation {
+    let (mut elements, mut summaries) = (Vec::with_capacity(collection.count(kind)), Vec::new());
+    for element in collection.elements(kind, 0..usize::MAX) {
+        let put = (Text::from(element.element()), encoded(element.value()));
+        if kind == Kind::Stream && stream::name::is_summary(&put.0) {
+            summaries.push(put);
+        } else {
+            elements.push(put);
+        }
+    }
+    elements.append(&mut summaries);
+    Operation::Put { kind, elements }
 }

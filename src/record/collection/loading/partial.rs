@@ -18,7 +18,7 @@ use crate::record::collection::expiry::field_index::FieldIndex;
 use crate::record::collection::stored::{DIGESTED_CELLS, Head, decode_versions};
 use crate::record::collection::{Collection, Element, ElementKey, is_single, marked, score_prefix};
 use crate::record::stream::UnloadedAssignments;
-use crate::record::stream::name::PENDING_PLACE;
+use crate::record::stream::name::{GROUP_PLACE, PENDING_PLACE};
 use crate::version::{ActorTable, Floor, History};
 
 /// Tracks the unloaded part of a collection.
@@ -36,6 +36,8 @@ pub(in crate::record::collection) struct Unloaded {
     pub(in crate::record::collection) pending: Option<usize>,
     /// Their numbers by consumer.
     pub(in crate::record::collection) assignments: UnloadedAssignments,
+    /// The number of unloaded groups and consumers, in a sparse excerpt of a stream.
+    pub(in crate::record::collection) members: Option<usize>,
     /// The number of unloaded cells before each landmark.
     pub(in crate::record::collection) landmarks: Landmarks,
     /// The state of random sampling.
@@ -60,6 +62,7 @@ impl Unloaded {
             known: LoadedRanges::default(),
             scores: LoadedScores::default(),
             pending: None,
+            members: None,
             assignments: UnloadedAssignments::default(),
             landmarks,
             deck: Deck::new(serial),
@@ -255,6 +258,11 @@ impl Collection {
         if let Some(count) = rest.pending.as_mut().filter(|_| prefix == PENDING_PLACE) {
             *count = count.saturating_sub(1);
             rest.assignments.learn(&element);
+        }
+        if let Some(count) = &mut rest.members
+            && (GROUP_PLACE..PENDING_PLACE).contains(&prefix)
+        {
+            *count = count.saturating_sub(1);
         }
         rest.landmarks.note_loaded(match kind {
             Kind::SortedSet => (score_prefix(element.value().score()), marked(name)),

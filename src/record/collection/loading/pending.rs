@@ -3,51 +3,103 @@
 //! All pending entries share one place, so a range of places has all of them or none. A *split* excerpt instead knows
 //! how many it lacks, and asks for ranges of their names. A [`Mark`] then holds that place and a name. A mark
 //! at [`ASSIGNEE_PLACE`] asks for the entries of one consumer.
+//!
+//! The groups share one place too, and so do the consumers. A *sparse* excerpt is a split one that also knows how many
+//! of those it lacks. It asks for them by name.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::record::Kind;
 use crate::record::collection::{Collection, Lack, Lacking, Mark, Places, Span};
-use crate::record::stream::name::PENDING_PLACE;
+use crate::record::stream::name::{CONSUMER_PLACE, GROUP_PLACE, PENDING_PLACE};
 use crate::record::stream::{ASSIGNEE_PLACE, AssignmentIndex, Stream, UnloadedAssignments};
 
 /// An excerpt is split only if the stream has more pending entries than this. Fewer cost less than another request.
 const UNSPLIT_MAX: usize = 32;
 
-/// Whether the receiver of an excerpt understands a split one.
+/// The most partial form of a stream's excerpt that its receiver understands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PendingEntries {
-    Together,
+pub(crate) enum StreamExcerpt {
+    Plain,
     Split,
+    /// It is sparse only if the stream has more groups and consumers than this.
+    Sparse {
+        above: usize,
+    },
+}
+
+impl StreamExcerpt {
+    /// For an executor with a replica, whose requests cost as much as a few elements.
+    pub(crate) const LOCAL: Self = Self::Sparse { above: 16 };
+
+    /// For any other. Each of its requests costs a round trip and a run.
+    pub(crate) const REMOTE: Self = Self::Sparse { above: 128 };
+}
+
+/// What an excerpt of a stream counts instead of listing it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::record::collection) struct Counted {
+    /// The pending entries, if it is split.
+    pub(in crate::record::collection) pending: Option<usize>,
+    /// The groups and consumers, if it is sparse.
+    pub(in crate::record::collection) members: Option<usize>,
 }
 
 const FIRST: Mark = Mark::of_score(PENDING_PLACE);
 const END: Mark = Mark::of_score(PENDING_PLACE + 1);
 
-impl Lacking {
-    /// Ends a range of places before it runs into the pending entries, unless the request is for all elements.
-    pub(in crate::record::collection) fn short_of_pending(&self, (from, to): Places) -> Places {
-        match self.place.cmp(&PENDING_PLACE) {
-            std::cmp::Ordering::Less if self.cells != usize::MAX => {
-                (from, to.min(PENDING_PLACE - 1))
+impl Counted {
+    /// Ends the range of places that answers a request before it runs into elements that are only counted, unless the
+    /// request is for all elements.
+    pub(in crate::record::collection) fn limit(
+        self,
+        asked: &Lacking,
+        (from, to): Places,
+    ) -> Places {
+        if self.pending.is_none() {
+            return (from, to);
+        }
+        match asked.place.cmp(&PENDING_PLACE) {
+            Ordering::Less if asked.cells == usize::MAX => (from, to),
+            Ordering::Less if self.members.is_some() && !asked.is_back => {
+                let mut shared = [GROUP_PLACE, CONSUMER_PLACE].into_iter();
+                (
+                    from,
+                    shared.find(|it| *it > asked.place).unwrap_or(PENDING_PLACE) - 1,
+                )
             }
-            std::cmp::Ordering::Greater => (from.max(PENDING_PLACE + 1), to),
-            _ => (from, to),
+            Ordering::Less => (from, to.min(PENDING_PLACE - 1)),
+            Ordering::Greater => (from.max(PENDING_PLACE + 1), to),
+            Ordering::Equal => (from, to),
         }
     }
 }
 
 impl Collection {
-    /// The number of pending entries, if an excerpt of this collection is to be split.
-    pub(in crate::record::collection) fn pending_to_split(
-        &self,
-        form: PendingEntries,
-    ) -> Option<usize> {
-        if form == PendingEntries::Together || self.count(Kind::Stream) == 0 {
-            return None;
+    /// What an excerpt of this collection is to count.
+    pub(in crate::record::collection) fn counted(&self, form: StreamExcerpt) -> Counted {
+        if form == StreamExcerpt::Plain || self.count(Kind::Stream) == 0 {
+            return Counted::default();
         }
-        self.known_around(Kind::Stream, PENDING_PLACE)?;
-        Some(self.pending_between(&FIRST, &END).len()).filter(|count| *count > UNSPLIT_MAX)
+        let Some((loaded_from, _)) = self.known_around(Kind::Stream, PENDING_PLACE) else {
+            return Counted::default();
+        };
+        let members = self
+            .pending_between(&Mark::of_score(GROUP_PLACE), &FIRST)
+            .len();
+        let is_sparse =
+            loaded_from == 0 && matches!(form, StreamExcerpt::Sparse { above } if members > above);
+        let pending = self.pending_between(&FIRST, &END).len();
+        Counted {
+            pending: (is_sparse || pending > UNSPLIT_MAX).then_some(pending),
+            members: is_sparse.then_some(members),
+        }
+    }
+
+    /// How many groups and consumers a sparse excerpt lacks. `None`: this is no sparse excerpt.
+    pub(crate) fn unloaded_members(&self) -> Option<usize> {
+        self.rest.as_ref()?.members
     }
 
     /// The ranks of the loaded pending entries between two marks.

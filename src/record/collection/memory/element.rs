@@ -81,7 +81,7 @@ impl Item for Element {
 /// The place of an element. It derives from the position in a list, the name in a stream, and otherwise the name's
 /// hash.
 #[inline]
-pub(in crate::record::collection) fn prefix(kind: Kind, name: &[u8], key: &ElementKey) -> u64 {
+pub(crate) fn prefix(kind: Kind, name: &[u8], key: &ElementKey) -> u64 {
     if kind == Kind::Stream {
         return stream::name::place(name);
     }

@@ -112,6 +112,24 @@ impl Part {
         old
     }
 
+    /// Builds the index by score of all elements.
+    pub(in crate::record::collection) fn index_scores(&mut self) {
+        debug_assert!(self.scores.is_empty());
+        let mut scores = Vec::with_capacity(self.elements.len());
+        scores.extend(self.elements.iter().map(|element| Scored {
+            prefix: score_prefix(element.value().score()),
+            member: element.shared_name(),
+            score: element.value().score(),
+        }));
+        scores.sort_unstable_by(|one, other| {
+            let by_member = || one.member.cmp(&other.member);
+            one.prefix.cmp(&other.prefix).then_with(by_member)
+        });
+        for scored in scores {
+            self.scores.push_beyond(scored, true);
+        }
+    }
+
     /// Moves a member in the score index from `before` to `score`.
     pub(in crate::record::collection) fn score(
         &mut self,

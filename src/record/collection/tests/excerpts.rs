@@ -101,3 +101,20 @@ fn version_1_of_excerpts_is_still_read_and_written() {
     let made = vec![(&b"m"[..], None), (&b"no"[..], Some(Value::Score(1.0)))];
     assert_eq!(decode_changes(changes), Ok((kind, made)));
 }
+
+#[test]
+fn the_format_of_a_sparse_excerpt_is_frozen() {
+    use crate::record::stream::name;
+    let frozen = fixture(include_str!("../../../../tests/fixtures/excerpt_sparse_v1.hex").trim());
+    let mut stream = Collection::new(History::default(), 1, KEY);
+    for (hlc, name) in (1..).zip([
+        name::header(),
+        name::group(b"g"),
+        name::consumer(b"g", b"c"),
+    ]) {
+        add(&mut stream, (Kind::Stream, &name), Value::none(), hlc);
+    }
+    let form = StreamExcerpt::Sparse { above: 1 };
+    assert_eq!(stream.excerpt_with(Kind::Stream, &[], form), frozen);
+    assert_eq!(of_excerpt(&frozen).unloaded_members(), Some(2));
+}

@@ -139,6 +139,23 @@ fn an_excerpt_that_was_read_whole_can_be_moved_or_emptied() {
 }
 
 #[test]
+fn a_key_that_was_only_read_whole_has_no_effect() {
+    let mut seat = Bench::new();
+    filling(200).iter().for_each(|line| drop(seat.run(line)));
+    let jobs = [job(&seat, &split(&["COPY z copy", "ZINCRBY copy 1 e1"]))];
+    let replica = Replica::of(&seat.node);
+    let (complete, runs) = draft_with(&mut seat, replica, &jobs);
+    let written: Vec<&[u8]> = complete.effects.iter().map(|it| &*it.key.name).collect();
+    assert_eq!((written, runs), (vec![&b"copy"[..]], 1));
+    apply(&mut seat, &complete.effects, |_| Direct);
+    seat.check(&[
+        ("ZCARD copy", ":200"),
+        ("ZRANGE copy 1 2", "[e1, e2]"),
+        ("ZSCORE copy e1", "2"),
+    ]);
+}
+
+#[test]
 fn a_stale_replica_costs_another_run_and_changes_no_result() {
     let script = "return {redis.call('get', 'n'), redis.call('hget', 'h', 'f'), redis.call('lrange', 'l', 0, -1), \
         redis.call('ttl', 'l'), redis.call('exists', 'new')}";

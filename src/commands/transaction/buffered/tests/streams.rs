@@ -73,6 +73,43 @@ fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
     }
 }
 
+/// Like [`ON_PENDING`], with `#` also as the number of an idle consumer or group.
+const ON_MEMBERS: &str = "XREADGROUP GROUP g idle# COUNT 2 STREAMS x >|XREADGROUP GROUP g# new COUNT 1 STREAMS x >|\
+    XREADGROUP GROUP g idle% STREAMS x 0|XGROUP CREATECONSUMER x g idle#|XGROUP CREATECONSUMER x g# c|\
+    XGROUP DELCONSUMER x g idle%|XGROUP CREATE x g# $|XGROUP DESTROY x g%|XGROUP SETID x g# 0|XINFO CONSUMERS x g%|\
+    XCLAIM x g idle% 0 #-1 FORCE|XAUTOCLAIM x g# idle# 0 0|XACK x g# #-1|XACKDEL x g IDS 1 %-1|XPENDING x g#|XLEN x|\
+    XNACK x g# FAIL IDS 1 #-1 FORCE|XADD x IDMP p # MAXLEN 900 * f v|XTRIM x MINID 9 DELREF|XSETID x 9#000000000000";
+
+#[test]
+#[ignore = "second tier: slow"]
+fn commands_on_sparse_excerpts_do_what_they_do_in_place() {
+    for is_current in [true, false] {
+        let (mut pair, mut rng) = ([filled(1_500), filled(1_500)], Sampler::seeded(3));
+        for (bench, number) in (0..2).flat_map(|bench| (0..100).map(move |it| (bench, it))) {
+            pair[bench].run(&format!("XGROUP CREATECONSUMER x g idle{number}"));
+            pair[bench].run(&format!("XGROUP CREATE x g{number} 0"));
+        }
+        let [seat, model] = &mut pair;
+        let node = if is_current {
+            Arc::clone(&seat.node)
+        } else {
+            Arc::clone(&Bench::new().node)
+        };
+        for _ in 0..120 {
+            let lines = [
+                from_templates(ON_MEMBERS, 120, &mut rng),
+                from_templates(ON_MEMBERS, 120, &mut rng),
+                random_command(1_500, &mut rng),
+            ];
+            let lines = lines.each_ref().map(String::as_str);
+            let (replies, _) = replica::run(seat, Some(&*node), &split(&lines));
+            assert_eq!(replies, lines.map(|line| model.run(line)), "{lines:?}");
+        }
+        let all = "XINFO STREAM x FULL COUNT 0";
+        assert_eq!(seat.run(all), model.run(all));
+    }
+}
+
 /// Of 99 pending entries, one is stale: it was claimed on one node and acknowledged on the other.
 #[test]
 #[ignore = "second tier: slow"]

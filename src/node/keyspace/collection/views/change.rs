@@ -69,12 +69,15 @@ impl Change<'_, '_> {
     /// Fills an empty list. The positions end in `origin` instead of a dot, so lists that were filled concurrently with
     /// the same origin merge into one.
     pub(crate) fn fill_list<'v>(&mut self, origin: u64, values: impl Iterator<Item = &'v [u8]>) {
-        let mut last: Option<position::Position> = None;
+        let mut all: Vec<(position::Position, &[u8])> = Vec::new();
         for value in values {
-            let next = position::after(last.as_deref(), (0, origin));
-            self.push(&next, Value::Bytes(value.into()));
-            last = Some(next);
+            let last = all.last().map(|(position, _)| &**position);
+            all.push((position::after(last, (0, origin)), value));
         }
+        self.put_all(
+            all.iter()
+                .map(|(position, value)| (&**position, Value::Bytes((*value).into()))),
+        );
     }
 
     /// LPUSH: puts an element before the first.

@@ -68,9 +68,8 @@ impl Locked<'_> {
         }
         self.delete(key)?;
         let mut change = self.change(key, whole.kind)?;
-        for (element, value) in whole.elements {
-            change.push(&element, value);
-        }
+        let elements = whole.elements.iter();
+        change.put_all(elements.map(|(name, value)| (&**name, value.clone())));
         change.set_deadline(whole.expiry);
         Ok(())
     }

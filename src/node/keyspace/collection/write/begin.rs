@@ -122,6 +122,7 @@ impl<'c, 'a> Change<'c, 'a> {
             changed: SmallVec::new(),
             written: SmallVec::new(),
             adds_only: true,
+            is_filled: false,
             single: SmallVec::new(),
             touched: false,
             begun: false,

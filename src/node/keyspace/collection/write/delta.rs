@@ -16,7 +16,7 @@ impl Change<'_, '_> {
             return Vec::new();
         }
         let mut bytes = Vec::with_capacity(128 + 64 * self.changed.len().min(FEW));
-        if self.encode_written(collection, &mut bytes) {
+        if !self.is_filled && self.encode_written(collection, &mut bytes) {
             debug_assert_eq!(bytes, self.looked_up(collection, Vec::new()));
             return bytes;
         }
@@ -45,7 +45,7 @@ impl Change<'_, '_> {
     fn looked_up(&mut self, collection: &Collection, mut bytes: Vec<u8>) -> Vec<u8> {
         let is_new =
             self.begun && self.adds_only && self.changed.len() == collection.count(self.kind);
-        if is_new && self.changed.len() > FEW {
+        if self.is_filled || is_new && self.changed.len() > FEW {
             self.single.sort_unstable();
             self.single.dedup();
             let (history, single) = (&self.history, &self.single);

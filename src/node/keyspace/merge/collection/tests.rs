@@ -8,6 +8,7 @@ use crate::node::keyspace::eviction::{drop_overdue, evict_until};
 use crate::node::keyspace::expiry::{Ended, reap_due};
 use crate::node::keyspace::fixture::Fixture;
 use crate::record::Kind;
+use crate::record::collection::Value;
 use crate::record::collection::stored::Head;
 use crate::store::log::{Body, DeltaRef, Entries};
 use crate::types::planted::{Wrong, plant};
@@ -471,4 +472,94 @@ fn a_replica_reaps_a_string_that_replaced_a_set() {
     let later = WallMs(a.now.0 + 200);
     reap_due(&b.keyspace, &mut b.write_batch, later, 10, &mut Vec::new());
     assert_eq!(b.count(), 0);
+}
+
+/// Writes `count` elements of a kind to the missing key `s` in one call, one of them twice, and gives the key a TTL.
+fn put_all(fixture: &mut Fixture, kind: Kind, count: u64) {
+    let name = |number: u64| match kind {
+        Kind::Stream => [&[5][..], &u128::from(number).to_be_bytes(), &[0; 5]].concat(),
+        _ => format!("a long common beginning {}", number * 7_919 % count).into_bytes(),
+    };
+    let elements: Vec<_> = (0..count)
+        .chain([3])
+        .map(|it| (name(it), (it % 9) as f64))
+        .collect();
+    let value = |number: f64| match kind {
+        Kind::Set => Value::none(),
+        _ => Value::from_bytes(kind, &number.to_le_bytes()),
+    };
+    fixture.run(|l| {
+        let mut change = l.change(b"s", kind).expect("a missing key");
+        change.put_all(
+            elements
+                .iter()
+                .map(|(name, number)| (&**name, value(*number))),
+        );
+        change.set_deadline(Some(WallMs(u64::MAX >> 8)));
+    });
+}
+
+/// The record of `s`, its members by score, its size and its digest. Also checks the direct encoding of the record.
+fn state(fixture: &mut Fixture) -> (Record, Vec<Vec<u8>>, usize, Option<u64>) {
+    let (place, actors) = (
+        fixture.keyspace.place(b"s"),
+        fixture.keyspace.actors.read().clone(),
+    );
+    fixture.run(|l| {
+        let all = l.collection_at(place, b"s").expect("a collection");
+        let (record, mut encoded) = (all.record(), Vec::new());
+        record::encode(&record, &mut encoded);
+        assert_eq!(l.encoded_at(place, b"s").as_deref(), Some(&*encoded));
+        let scored = all.scored(0..all.count(Kind::SortedSet));
+        let scored = scored.map(|it| it.member().to_vec()).collect();
+        (record, scored, all.bytes(), all.digest(actors.entries()))
+    })
+}
+
+#[test]
+fn a_fill_merges_and_is_logged_as_its_decoded_delta() {
+    for kind in [Kind::Hash, Kind::Set, Kind::SortedSet, Kind::Stream] {
+        for count in [70, 600] {
+            let [mut writer, mut filled, mut decoded] = [(); 3].map(|()| Fixture::new(4, true));
+            put_all(&mut writer, kind, count);
+            let log = writer.write_batch.log.clone();
+            let Some(Ok(Body::Opaque(entry))) =
+                Entries::new(&log).next().map(|it| it.map(|it| it.body))
+            else {
+                panic!("no delta");
+            };
+            let bytes = DeltaRef::parse(entry).expect("a delta").delta;
+            assert!(Filling::is_long(bytes));
+            assert_eq!(
+                deliver(&mut writer, &mut filled),
+                [Absorbed::Changed { hidden: false }]
+            );
+            let (index, _) = decoded.keyspace.actors.lock().intern(Actor(8));
+            let (place, delta) = (
+                decoded.keyspace.place(b"s"),
+                translated_delta(bytes, &[index]),
+            );
+            decoded.run(|l| {
+                l.take_delta((place, b"s"), delta.expect("a delta"))
+                    .expect("merges")
+            });
+            assert_eq!(filled.write_batch.log, decoded.write_batch.log, "{kind:?}");
+            let expected = state(&mut decoded);
+            assert_eq!(expected.0.cells().len() as u64, count + 1);
+            assert_eq!(state(&mut filled), expected, "{kind:?}, {count}");
+            assert_eq!(state(&mut writer).1, expected.1);
+        }
+    }
+}
+
+#[test]
+fn a_fill_that_arrives_again_after_a_delete_revives_nothing() {
+    let (mut writer, mut replica) = (Fixture::new(4, true), Fixture::new(4, true));
+    put_all(&mut writer, Kind::Set, 200);
+    let log = writer.write_batch.log.clone();
+    deliver(&mut writer, &mut replica);
+    assert!(replica.delete("s"));
+    writer.write_batch.log = log;
+    assert_eq!(deliver(&mut writer, &mut replica), [Absorbed::Known]);
+    assert_eq!(members(&mut replica), [""; 0]);
 }

@@ -1,0 +1,35 @@
+//! Writes many elements in one call. A new collection takes them as a fill (`record/collection/write/fill.rs`).
+
+use super::Change;
+use crate::record::collection::{FILL_MIN, Fill, Value};
+
+impl Change<'_, '_> {
+    /// Like [`Self::put`] for each element. Each gets its own dot, in this order. Only the TTL may change afterwards.
+    pub(crate) fn put_all<'n>(
+        &mut self,
+        elements: impl ExactSizeIterator<Item = (&'n [u8], Value)>,
+    ) {
+        let fills = elements.len() >= FILL_MIN
+            && self.begun
+            && !self.touched
+            && self.locked.backdated.is_none()
+            && self.collection().can_fill();
+        if !fills {
+            for (name, value) in elements {
+                self.put(name, value);
+            }
+            return;
+        }
+        let (kind, mut fill) = (self.kind, Fill::new(self.kind, elements.len()));
+        // A dry run keeps only the delta.
+        if self.locked.stage.captured.is_some() {
+            fill.omit_scores();
+        }
+        for (name, value) in elements {
+            let mint = self.mint();
+            fill.push(self.parts().0.mint_element((kind, name), value, mint));
+        }
+        self.parts().0.fill(fill);
+        self.is_filled = true;
+    }
+}
