@@ -122,6 +122,7 @@ pub(in crate::node) fn committed(id: TransactionId, key: &Key) {
 #[inline]
 pub(in crate::node) fn changing(locked: &Locked<'_>, place: Place, key: &[u8]) {
     if is_observing() && locked.stage.is_writing() {
+        note_unloaded(locked, place, key);
         tell_change(locked, key, Change::Writing(copy_at(locked, place, key)));
     }
 }
@@ -167,7 +168,9 @@ pub(in crate::node) fn prepared(
     }
     for (key, record) in joined {
         locked.database = key.database;
-        let held = copy_at(locked, locked.keyspace.place(&key.name), &key.name).live;
+        let place = locked.keyspace.place(&key.name);
+        note_unloaded(locked, place, &key.name);
+        let held = copy_at(locked, place, &key.name).live;
         let write = PreparedWrite {
             held: held.into_iter().map(|(name, _)| name).collect(),
             began,
@@ -178,6 +181,14 @@ pub(in crate::node) fn prepared(
             &key.name,
             Change::Prepared((id.actor, id.number), write),
         );
+    }
+}
+
+/// The values of a partly loaded collection cannot be listed. So its clock stands for what the next write has seen.
+fn note_unloaded(locked: &Locked<'_>, place: Place, key: &[u8]) {
+    let partition = locked.partition(place.partition);
+    if let Known::Partly(collection) = partition.look(locked.database, place.token, key) {
+        has_seen(locked, key, collection.clock());
     }
 }
 
