@@ -352,7 +352,11 @@ impl PendingReplies {
                     .map(|it| self.order.kept_read(read.partitions(), it)),
                 Waits::Majority(write) => write.advance(plane, last),
                 Waits::Votes(votes) => votes
-                    .advance(plane, last)
+                    .advance(
+                        plane,
+                        last,
+                        later.iter_mut().filter_map(|it| it.waits.votes_mut()),
+                    )
                     .map(|it| self.order.kept_read(std::iter::once(votes.partition), it)),
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
                 Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, last),

@@ -89,6 +89,7 @@ impl Waiting {
         // Only reads hedge.
         let hedges_from_us = match open {
             Some(Waits::Read(read)) => read.next_hedge_us(plane),
+            Some(Waits::Votes(votes)) => votes.next_hedge_us(plane),
             _ => plane.hedges_from_us(witness.into_iter()),
         };
         Self {

@@ -63,6 +63,13 @@ impl Waits {
         })
     }
 
+    pub(super) fn votes_mut(&mut self) -> Option<&mut Votes> {
+        match self {
+            Self::Votes(votes) => Some(votes),
+            _ => None,
+        }
+    }
+
     /// Abandons the requests that this reply waits for.
     pub(super) fn forget(&mut self, plane: &mut DataPlane) {
         match self {

@@ -2,9 +2,15 @@
 //!
 //! A seat asks the other owners for their promises. Another owner instead asks the seat whether its copy is current,
 //! and adds its own vote to the seat's. Both kinds of request travel as digest reads.
+//!
+//! For a read in place, a seat asks only one owner if the two are a majority. It asks the others if that one fails or
+//! is late.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
+use super::read::best_owner;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::is_fenced;
 use crate::node::{Locked, Place, WriteBatch};
@@ -25,6 +31,8 @@ pub(crate) struct Votes {
     /// Open requests: the owner, and the number on its link.
     pub(in crate::replication) open: SmallVec<[(NodeIndex, u64); 2]>,
     granted: SmallVec<[NodeIndex; 4]>,
+    /// The one owner that this seat has asked, while it can still ask the others.
+    first_choice: Option<NodeIndex>,
 }
 
 impl Votes {
@@ -34,6 +42,7 @@ impl Votes {
             epoch,
             open: SmallVec::new(),
             granted: SmallVec::new(),
+            first_choice: None,
         }
     }
 
@@ -50,9 +59,39 @@ impl Votes {
         epoch: Epoch,
     ) -> Self {
         let mut votes = Self::new(partition, Some(epoch));
-        // A request for a promise names only the partition. The token, database, key and digest are placeholders.
+        votes.ask_other_owners(plane);
+        votes
+    }
+
+    /// Like [`Self::for_epoch`], but asks only one owner at first if its vote is enough.
+    fn for_read_at_seat(plane: &mut DataPlane, partition: PartitionId, epoch: Epoch) -> Self {
+        let routing = &plane.view;
+        let is_enough =
+            |to: &NodeIndex| routing.is_majority(partition, [NodeIndex::ME, *to].into_iter());
+        let Some(to) = best_owner(plane, routing.route(partition), &[]).filter(is_enough) else {
+            return Self::for_epoch(plane, partition, epoch);
+        };
+        let mut votes = Self::new(partition, Some(epoch));
+        votes.ask_for_promise(plane, to);
+        votes.first_choice = Some(to);
+        votes
+    }
+
+    /// Asks all owners that have not been asked for their promises.
+    fn ask_other_owners(&mut self, plane: &mut DataPlane) {
+        let asked = self.first_choice.take();
+        // During a layout change, the keepers include the owners of every live layout.
+        let keepers = plane.view.route(self.partition).keepers();
+        let others: SmallVec<[NodeIndex; 8]> = keepers.filter(|to| Some(*to) != asked).collect();
+        for to in others {
+            self.ask_for_promise(plane, to);
+        }
+    }
+
+    fn ask_for_promise(&mut self, plane: &mut DataPlane, to: NodeIndex) {
+        // The request names only the partition. The token, database, key and digest are placeholders.
         let place = Place {
-            partition,
+            partition: self.partition,
             token: Token(0),
         };
         let item = ReadItem {
@@ -62,12 +101,7 @@ impl Votes {
             key: &[],
             digest: 0,
         };
-        // During a layout change, the keepers include the owners of every live layout.
-        let keepers: SmallVec<[NodeIndex; 8]> = plane.view.route(partition).keepers().collect();
-        for to in keepers {
-            votes.ask(plane, to, &item);
-        }
-        votes
+        self.ask(plane, to, &item);
     }
 
     /// Asks for the votes that show this node's copy of a key to be current. `keys` still holds the read's lock.
@@ -78,7 +112,7 @@ impl Votes {
     ) -> Self {
         let place = keys.place(key);
         if let Some(epoch) = epoch_if_unlocked(plane, keys, place) {
-            return Self::for_epoch(plane, place.partition, epoch);
+            return Self::for_read_at_seat(plane, place.partition, epoch);
         }
         let mut votes = Self::new(place.partition, None);
         if let Some(seat) = plane.seat(place.partition)
@@ -97,10 +131,12 @@ impl Votes {
     }
 
     /// Counts the answers so far. Without a majority the read must run again. `is_last_try` means that the time is up.
-    pub(in crate::replication) fn advance(
+    /// `later` has the votes of the pipeline's later reads.
+    pub(in crate::replication) fn advance<'v>(
         &mut self,
         plane: &mut DataPlane,
         is_last_try: bool,
+        later: impl Iterator<Item = &'v mut Self>,
     ) -> Option<Settled> {
         for (to, number) in std::mem::take(&mut self.open) {
             match plane.take_compared(to, number, is_last_try) {
@@ -113,11 +149,44 @@ impl Votes {
             plane.forget_reads(&mut self.open);
             return Some(Settled::Stands);
         }
+        if !is_last_try && self.first_choice.is_some() {
+            self.hedge(plane, later);
+        }
         self.open.is_empty().then_some(Settled::Again)
     }
 
-    fn count(&mut self, plane: &DataPlane, from: NodeIndex, promised: Option<Epoch>) {
+    /// Asks the other owners if the first has failed or is late. So do the later reads that wait for the same owner, or
+    /// each would take a round trip of its own.
+    fn hedge<'v>(&mut self, plane: &mut DataPlane, later: impl Iterator<Item = &'v mut Self>) {
+        if let Some(&(to, number)) = self.open.first() {
+            if !plane.is_kept_waiting(to, number) {
+                return;
+            }
+            // Later reads ask it last, until it answers.
+            plane.link(to).lags = true;
+            plane.node.stats.hedged_reads.fetch_add(1, Relaxed);
+        }
+        let failed = self.first_choice;
+        self.ask_other_owners(plane);
+        for votes in later.filter(|it| it.first_choice == failed) {
+            votes.ask_other_owners(plane);
+        }
+        plane.is_asking = true;
+    }
+
+    /// When to check next whether to hedge, in microseconds.
+    pub(in crate::replication) fn next_hedge_us(&self, plane: &DataPlane) -> Option<u64> {
+        self.first_choice
+            .and_then(|_| plane.hedges_from_us(self.open.iter().copied()))
+    }
+
+    fn count(&mut self, plane: &mut DataPlane, from: NodeIndex, promised: Option<Epoch>) {
         let Some(promised) = promised.filter(|it| *it != Epoch::NONE) else {
+            if self.first_choice.is_some() {
+                // It has lost its data, so the next reads ask another owner.
+                let now_us = plane.node.mono_us();
+                plane.link(from).lacks(now_us);
+            }
             return;
         };
         // An owner that is not the seat has asked only the seat, and learns the epoch from this answer.
