@@ -2,12 +2,14 @@
 //!
 //! A key's queue lives in its partition, under the lock that every write of the key already holds.
 //!
-//! Invariant: clients are woken (*invited*) one at a time, oldest first. The next is woken when the previous one leaves
-//! the queue, if elements remain. A wake-up reserves nothing, and a client that finds no element keeps its position.
+//! Invariant: clients are woken (*invited*) oldest first, one at a time or as a [`Cohort`]. The next is woken when an
+//! earlier one leaves the queue, if elements remain. A wake-up reserves nothing, and a client that finds no element
+//! keeps its position.
 //!
 //! An entry of a stream is for every XREAD and every consumer group. So it wakes all plain readers, and the first
-//! consumer of each group.
+//! consumers of each group.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -23,6 +25,9 @@ const WAKE_TIMEOUT_MS: u64 = 1_000;
 
 /// Clients of other nodes renew their position every few seconds. They are removed after this long without a renewal.
 const SILENT_MS: u64 = 30_000;
+
+/// Most clients that are woken together. An executor's batch has no more transactions.
+const COHORT_MAX: usize = 256;
 
 /// The types whose elements go to one client each.
 const AWAITED: [Kind; 2] = [Kind::List, Kind::SortedSet];
@@ -53,6 +58,37 @@ struct Standing {
     invited: Option<WallMs>,
     /// Its last renewal. `None` for a local client, which always removes itself.
     heard: Option<WallMs>,
+    /// It can wake the next client only after a round trip or a commit, so it is woken in a cohort.
+    is_slow_to_leave: bool,
+}
+
+/// Consecutive clients of one node that are woken together, with an element for each. Their node's executor then runs
+/// their commands in this order, and commits them once.
+struct Cohort {
+    node: NodeId,
+    /// How many more clients may join.
+    room: usize,
+}
+
+impl Cohort {
+    fn led_by(first: &Standing, elements: impl FnOnce() -> usize) -> Self {
+        let size = if first.is_slow_to_leave {
+            elements()
+        } else {
+            1
+        };
+        Self {
+            node: first.waiter.node,
+            room: size.clamp(1, COHORT_MAX) - 1,
+        }
+    }
+
+    /// Whether the next client of the queue joins. After one that does not, none does.
+    fn admits(&mut self, next: &Standing) -> bool {
+        let joins = self.room > 0 && next.is_slow_to_leave && next.waiter.node == self.node;
+        self.room = if joins { self.room - 1 } else { 0 };
+        joins
+    }
 }
 
 /// The wait queue of one key. It may hold tens of thousands of clients, so entering, renewing and leaving use an index.
@@ -80,14 +116,15 @@ impl Line {
             group: None,
             invited: None,
             heard,
+            is_slow_to_leave: false,
         };
         self.has_readers |= kind == Kind::Stream;
         self.places.entry(number).insert_entry(standing).into_mut()
     }
 
-    /// Wakes the plain readers of a stream, and the first consumer of each group.
-    fn wake_readers(&mut self, now: WallMs, invited: &mut Vec<Waiter>) {
-        let (mut served, mut stalled) = (BTreeSet::new(), BTreeSet::new());
+    /// Wakes the plain readers of a stream, and the first cohort of each group. `None`: the stream is gone.
+    fn wake_readers(&mut self, stream: Option<Stream<'_>>, now: WallMs, invited: &mut Vec<Waiter>) {
+        let (mut cohorts, mut stalled) = (BTreeMap::<_, Cohort>::new(), BTreeSet::new());
         for one in self
             .places
             .values_mut()
@@ -98,7 +135,15 @@ impl Line {
                 if one.invited.is_some_and(|at| is_void(at, now)) {
                     stalled.insert(group);
                 }
-                if !served.insert(group) && !stalled.contains(group) {
+                let is_due = match cohorts.entry(group) {
+                    Entry::Occupied(mut cohort) => cohort.get_mut().admits(one),
+                    Entry::Vacant(first) => {
+                        let entries = || stream.map_or(0, |it| it.undelivered(group));
+                        first.insert(Cohort::led_by(one, entries));
+                        true
+                    }
+                };
+                if !is_due && !stalled.contains(group) {
                     continue;
                 }
             }
@@ -144,30 +189,31 @@ impl Waiting {
             return;
         }
         for kind in AWAITED {
-            if collection.count(kind) > 0 {
-                invited.extend(self.invite(key, (kind, None), now));
+            let elements = collection.count(kind);
+            if elements > 0 {
+                self.invite(key, (kind, None), elements, now, invited);
             }
         }
-        self.stream_changed(key, || Stream(collection).signal(), now, invited);
+        self.stream_changed(key, Some(Stream(collection)), now, invited);
     }
 
     /// Wakes the readers of a stream if its signal has changed. The signal is a number that changes whenever a blocked
     /// reader may get a reply. It is 0 for a deleted stream.
-    pub(in crate::node) fn stream_changed(
+    fn stream_changed(
         &mut self,
         key: &[u8],
-        signal: impl FnOnce() -> u64,
+        stream: Option<Stream<'_>>,
         now: WallMs,
         invited: &mut Vec<Waiter>,
     ) {
         let Some(line) = self.0.get_mut(key).filter(|line| line.has_readers) else {
             return;
         };
-        let signal = Some(signal());
+        let signal = Some(stream.map_or(0, Stream::signal));
         if std::mem::replace(&mut line.signal, signal) == signal {
             return;
         }
-        line.wake_readers(now, invited);
+        line.wake_readers(stream, now, invited);
     }
 
     /// Whether a client is blocked on this key.
@@ -176,9 +222,9 @@ impl Waiting {
         self.0.contains_key(key)
     }
 
-    /// Wakes the readers of a key that has expired or been evicted.
+    /// Wakes the readers of a key that has been replaced, has expired or was evicted.
     pub(in crate::node) fn removed(&mut self, key: &[u8], now: WallMs, invited: &mut Vec<Waiter>) {
-        self.stream_changed(key, || 0, now, invited);
+        self.stream_changed(key, None, now, invited);
     }
 
     fn enter(
@@ -203,24 +249,36 @@ impl Waiting {
         Some(left)
     }
 
-    /// Wakes the first client of this type and consumer group, unless it has been woken already.
+    /// Wakes the first cohort of this type and consumer group, except those who have been woken already.
     fn invite(
         &mut self,
         key: &[u8],
         (kind, group): (Kind, Option<&[u8]>),
+        elements: usize,
         now: WallMs,
-    ) -> Option<Waiter> {
-        let line = self.0.get_mut(key)?;
-        let first = line
-            .places
-            .values_mut()
+        invited: &mut Vec<Waiter>,
+    ) {
+        let places = self
+            .0
+            .get_mut(key)
+            .into_iter()
+            .flat_map(|line| line.places.values_mut());
+        let mut candidates = places
             .filter(|one| one.kind == kind && one.group.as_deref() == group)
-            .find(|one| !one.invited.is_some_and(|at| is_void(at, now)))?;
-        if first.invited.is_some() {
-            return None;
+            .filter(|one| !one.invited.is_some_and(|at| is_void(at, now)));
+        let Some(first) = candidates.next() else {
+            return;
+        };
+        let mut cohort = Cohort::led_by(first, || elements);
+        let others = candidates
+            .take(cohort.room)
+            .take_while(|one| cohort.admits(one));
+        for one in std::iter::once(first).chain(others) {
+            if one.invited.is_none() {
+                one.invited = Some(now);
+                invited.push(one.waiter);
+            }
         }
-        first.invited = Some(now);
-        Some(first.waiter)
     }
 
     /// Removes the clients that have not renewed their places, and those of the nodes that are down.
@@ -256,7 +314,7 @@ impl Locked<'_> {
     /// `renews` means that the client renews periodically, and is removed if it stops.
     pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
         let mut queue = WaitQueue::of(self, key);
-        queue.join(kind, None, waiter, renews);
+        queue.join(kind, None, waiter, renews, false);
         queue.has_elements(kind)
     }
 
@@ -277,11 +335,20 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         Self { locked, key }
     }
 
-    /// Like [`Locked::enter_line`], but does not read the key, which may be cold.
-    pub(crate) fn join(&mut self, kind: Kind, group: Option<Bytes>, waiter: Waiter, renews: bool) {
+    /// Like [`Locked::enter_line`], but does not read the key, which may be cold. With `is_slow_to_leave`, the client
+    /// is woken together with its neighbours.
+    pub(crate) fn join(
+        &mut self,
+        kind: Kind,
+        group: Option<Bytes>,
+        waiter: Waiter,
+        renews: bool,
+        is_slow_to_leave: bool,
+    ) {
         let key = self.key;
         let heard = renews.then_some(self.locked.now);
-        self.waiting().enter(key, kind, waiter, heard).group = group;
+        let standing = self.waiting().enter(key, kind, waiter, heard);
+        (standing.group, standing.is_slow_to_leave) = (group, is_slow_to_leave);
     }
 
     /// Whether the clients ahead of `waiter` in the queue will take all elements of the key.
@@ -326,15 +393,19 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         let Some(Standing { kind, group, .. }) = left.filter(takes_turns) else {
             return;
         };
+        let collection = self.locked.collection(key, kind).ok().flatten();
+        let elements = collection.map(|it| match &group {
+            Some(group) => Stream(it).undelivered(group),
+            None => it.count(kind),
+        });
         // An evicted key may have elements, and the woken client will load it. Only a consumer's own read can tell
         // whether its group has more entries, or has been destroyed.
-        if group.is_some()
-            || self.has_elements(kind)
-            || self.locked.lacks_cells(key, std::iter::empty())
+        if group.is_some() || elements.is_some() || self.locked.lacks_cells(key, std::iter::empty())
         {
-            let now = self.locked.now;
-            let next = self.waiting().invite(key, (kind, group.as_deref()), now);
-            self.locked.stage.invited.extend(next);
+            let (now, elements, mut next) = (self.locked.now, elements.unwrap_or(0), Vec::new());
+            self.waiting()
+                .invite(key, (kind, group.as_deref()), elements, now, &mut next);
+            self.locked.stage.invited.append(&mut next);
         }
     }
 
@@ -355,7 +426,7 @@ pub(in crate::node) fn wake_flushed(locked: &mut Locked<'_>, database: Database)
         let spaces = partition.spaces_mut().filter(|(it, _)| *it == database);
         for line in spaces.flat_map(|(_, space)| space.waiting.0.values_mut()) {
             line.signal = None;
-            line.wake_readers(now, &mut invited);
+            line.wake_readers(None, now, &mut invited);
         }
     });
     locked.stage.invited.append(&mut invited);
@@ -420,6 +491,26 @@ mod tests {
         assert_eq!(invited(&mut fixture), [3]);
         leave(&mut fixture, 3);
         fixture.run(|l| assert!(WaitQueue::of(l, KEY).waiting().0.is_empty()));
+    }
+
+    #[test]
+    fn a_cohort_ends_with_the_elements_or_at_another_node() {
+        let mut fixture = Fixture::new(4, true);
+        for (client, node) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 1)] {
+            let node = NodeId(node);
+            let waiter = Waiter { node, client };
+            fixture.run(|l| WaitQueue::of(l, KEY).join(Kind::List, None, waiter, true, true));
+        }
+        push(&mut fixture, 2);
+        assert_eq!(invited(&mut fixture), [1, 2]);
+        push(&mut fixture, 3);
+        assert_eq!(invited(&mut fixture), [3]);
+        for who in 1..=3 {
+            assert!(invited(&mut fixture).is_empty());
+            pop(&mut fixture);
+            leave(&mut fixture, who);
+        }
+        assert_eq!(invited(&mut fixture), [4]);
     }
 
     #[test]
@@ -534,10 +625,9 @@ mod tests {
             waiting.enter(KEY, Kind::List, client(who), Some(now));
         }
         for who in 0..MANY {
-            assert_eq!(
-                waiting.invite(KEY, (Kind::List, None), now),
-                Some(client(who))
-            );
+            let mut invited = Vec::new();
+            waiting.invite(KEY, (Kind::List, None), 1, now, &mut invited);
+            assert_eq!(invited, [client(who)]);
             let is_last = who == MANY - 1;
             assert_eq!(waiting.leave(KEY, client(who)).is_none(), is_last);
         }

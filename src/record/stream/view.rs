@@ -263,6 +263,13 @@ impl<'c> Stream<'c> {
         Ok(self.value(&name::group(group)).map(Group::decode))
     }
 
+    /// How many entries follow the last that a group has delivered. It stops counting at one that is not in memory.
+    pub(crate) fn undelivered(self, group: &[u8]) -> usize {
+        let group = self.group(group).ok().flatten();
+        let first = group.and_then(|it| it.last_delivered.next());
+        first.map_or(0, |first| self.loaded((first, Id::MAX), false).0.len())
+    }
+
     /// Whether a group exists. Requires the same elements as [`Self::group`].
     pub(crate) fn has_group(self, group: &[u8]) -> Read<bool> {
         self.require_member(group, None)?;

@@ -72,6 +72,12 @@ pub(crate) const PROMISED: i64 = -1;
 /// An answer to ENTER: none of the keys exists, and an earlier client waits for one of them.
 pub(crate) const QUEUED: i64 = -2;
 
+/// Whether even the seat's own clients write this key in transactions.
+fn writes_in_transactions(node: &Node, key: &[u8]) -> bool {
+    !node.routing().alone && node.keyspace.policies.load().is_strong(key)
+        || node.has_only_safe_writes()
+}
+
 impl WaitRequest {
     /// Joins the queues. Returns the number of keys that have something for the client, or one of the values above. The
     /// error is a key that must be loaded first.
@@ -81,8 +87,15 @@ impl WaitRequest {
         // Join all queues before any key is loaded, because requests that wait for a load resume in any order.
         for key in &self.keys {
             locked.lock_one(key);
-            let renews = waiter.node != node.id;
-            WaitQueue::of(locked, key).join(kind, self.group.clone(), waiter, renews);
+            let is_remote = waiter.node != node.id;
+            let is_slow_to_leave = is_remote || writes_in_transactions(node, key);
+            WaitQueue::of(locked, key).join(
+                kind,
+                self.group.clone(),
+                waiter,
+                is_remote,
+                is_slow_to_leave,
+            );
         }
         for key in &self.keys {
             locked.lock_one(key);

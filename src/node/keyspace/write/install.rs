@@ -123,12 +123,9 @@ impl Write<'_> {
                     &mut space.hashes,
                 );
                 drop_collection(beside, &mut space.stale, (found, token), write_batch);
-                space.waiting.stream_changed(
-                    self.key,
-                    || 0,
-                    self.hlc.wall(),
-                    &mut write_batch.invited,
-                );
+                space
+                    .waiting
+                    .removed(self.key, self.hlc.wall(), &mut write_batch.invited);
             } else {
                 space.hashes.toggle_known(token, found.record(), old_digest);
             }

@@ -1,7 +1,7 @@
 //! XREAD and XREADGROUP with BLOCK.
 //!
 //! Only the command can tell whether a stream has something for this client. So the connection joins the wait queues,
-//! runs the command, and then waits. The consumers of a group are woken one at a time, in the order of their arrival.
+//! runs the command, and then waits. The consumers of a group are woken in the order of their arrival.
 
 use std::time::Instant;
 
