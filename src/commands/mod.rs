@@ -48,8 +48,8 @@ mod zset;
 pub(crate) use causal::{Exported, export_key};
 pub use context::{Context, Flow, Outcome, Wait};
 pub(crate) use dispatch::{
-    admit_to_batch, end_caching, may_batch, report_calls, report_end, report_start, show,
-    track_request,
+    BatchRequest, admit_to_batch, end_caching, find_followers, report_calls, report_end,
+    report_start, show, track_request,
 };
 pub use elsewhere::is_to_write;
 pub use error::CommandError;

@@ -141,13 +141,18 @@ impl Pipeline {
 
     /// Copies the next request, if it is complete. Adding the returned length to `executed` consumes it.
     pub(super) fn peek(&self) -> Option<(OwnedArgv, usize)> {
-        self.peek_within(usize::MAX)
+        self.upcoming(usize::MAX).next()
     }
 
-    /// Like [`Self::peek`], if the request has at most this many bytes.
-    pub(super) fn peek_within(&self, bytes: usize) -> Option<(OwnedArgv, usize)> {
-        let rest = self.input.get(self.executed..)?;
-        first_request(rest.get(..bytes).unwrap_or(rest))
+    /// Like [`Self::peek`], for each complete request within this many bytes.
+    pub(super) fn upcoming(&self, bytes: usize) -> impl Iterator<Item = (OwnedArgv, usize)> {
+        let rest = self.input.get(self.executed..).unwrap_or_default();
+        let mut rest = rest.get(..bytes).unwrap_or(rest);
+        std::iter::from_fn(move || {
+            let (request, length) = first_request(rest)?;
+            rest = rest.get(length..)?;
+            Some((request, length))
+        })
     }
 
     /// Runs the complete requests of the input, until one must wait or the replies must be sent.

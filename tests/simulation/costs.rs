@@ -2,10 +2,11 @@
 //!
 //! The sweep runs each line of `costs.txt` on small keys, and on keys a thousand times larger. It counts the bytes that
 //! all nodes allocate and send. So it sees every copy, log entry and message, but no scan that allocates nothing.
-//! [`paths`] counts what one request costs on each path.
+//! [`paths`] counts what one request costs on each path, and [`rounds`] what requests cost that arrive together.
 
 mod idle_consumers;
 mod paths;
+mod rounds;
 mod whole_collections;
 
 use std::collections::BTreeSet;

@@ -11,6 +11,7 @@
 
 mod abandoned_requests;
 mod activation;
+mod batches;
 mod commit_shortcuts;
 #[cfg(feature = "jemalloc")]
 mod costs;

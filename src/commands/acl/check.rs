@@ -176,12 +176,19 @@ pub(in crate::commands) fn allows(
 }
 
 /// Whether the user's current rules allow a call. It logs no denial.
-pub(in crate::commands) fn permits(
+fn permits(node: &Node, session: &mut Session, (command, argv): (&Command, Argv<'_>)) -> bool {
+    restricted(node, session).is_none_or(|user| denial(user, command, argv).is_none())
+}
+
+/// Whether [`check`] would accept a call under the user's current rules. It logs no denial.
+pub(in crate::commands) fn would_pass(
     node: &Node,
     session: &mut Session,
     (command, argv): (&Command, Argv<'_>),
 ) -> bool {
-    restricted(node, session).is_none_or(|user| denial(user, command, argv).is_none())
+    restricted(node, session).is_none_or(|user| {
+        denial(user, command, argv).is_none() && check_sort(user, command, argv).is_ok()
+    })
 }
 
 /// Checks a call against the session's cached rules, and logs a denial.

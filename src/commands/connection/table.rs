@@ -110,6 +110,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Trait::WhileSubscribed,
             Trait::ChecksHealth,
             Trait::ForSentinel,
+            Trait::Stateless,
         ],
         run: basic::ping,
         ..CommandSpec::new(Group::Connection, "1.0.0")
@@ -120,6 +121,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Loading, Flag::Stale, Flag::Fast],
         summary: "Returns the given message.",
         args: &[Arg::string("message")],
+        traits: &[Trait::Stateless],
         run: basic::echo,
         ..CommandSpec::new(Group::Connection, "1.0.0")
     },

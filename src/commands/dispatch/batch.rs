@@ -1,93 +1,321 @@
-//! Decides which pipelined scripts, safe writes and commands on strong keys share the previous request's transaction.
+//! Decides which requests of a pipeline form a *batch*, which has one commit and one round for its messages.
 //!
-//! Such a request skips dispatch. So it joins only if dispatch would accept it, and it can run as a transaction.
-//! Any other request ends the batch, and dispatch handles it as usual.
+//! A request is a command, or a complete MULTI block. It can join if it does not block, does not use the session, and
+//! has the same kind of keys as the others. It skips dispatch, so it joins only if dispatch would accept it. Any other
+//! request ends the batch, and dispatch handles it as usual.
 
 use super::{guard, lookup};
+use crate::commands::blocking::may_block;
 use crate::commands::{
-    Command, Group, Placement, Plan, Trait, is_script, placement, resolve, ring, scripting,
+    Command, Flag, Group, Placement, Plan, Trait, check_stream_capability, is_script, placement,
+    resolve, ring, scripting, transaction,
 };
+use crate::membership::Capability;
 use crate::node::Node;
-use crate::resp::Argv;
+use crate::resp::{Argv, OwnedArgv};
 use crate::session::{Quorum, ReplyMode, Session};
 
-/// Whether other scripts may join this request, which dispatch has routed as a multi-node command.
-pub(crate) fn may_batch(node: &Node, session: &Session, argv: Argv<'_>) -> bool {
-    // These states apply to one command, or need work around each command.
-    let is_plain = session.quorum_once.is_none()
+/// Most requests with keys in a batch. A conflict repeats all of them.
+const KEYED_REQUESTS_MAX: usize = 64;
+
+/// Most commands after the first request. It bounds the time for which a batch keeps its worker busy.
+const COMMANDS_MAX: usize = 1_024;
+
+/// More consecutive requests that can run in place end a batch. They share a round anyway, at a lower cost.
+const IN_PLACE_MAX: usize = 4;
+
+/// Requests that can run in place get a transaction of their own only if that saves this many waits for messages. With
+/// fewer, the commit would take longer than the waits.
+const SAVED_WAITS_MIN: usize = 3;
+
+/// A request of a batch.
+#[derive(Debug)]
+pub(crate) struct BatchRequest {
+    /// Its MULTI, unless dispatch has answered that and has queued the commands.
+    pub(crate) multi: Option<OwnedArgv>,
+    /// One command, or those of an EXEC.
+    pub(crate) commands: Vec<OwnedArgv>,
+    pub(crate) exec: Option<OwnedArgv>,
+    /// The length of its unread input.
+    pub(crate) bytes: usize,
+}
+
+/// The kind of a request's keys. A commit gives all its requests the guarantee of the strictest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Keys {
+    Ordinary,
+    /// Those of scripts that declare none. They need the cluster's quorums, and not those of another request's keys.
+    Undeclared,
+    /// At least one is strong. A request on ordinary keys must not come to depend on a majority.
+    Strong,
+    /// A strong key into which a backup's record is merged. That changes no copy, so other commands would not see it.
+    Merged,
+}
+
+/// What a request waits for outside a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    Nothing,
+    /// The answers to its messages.
+    Peers,
+    /// A quorum, because it runs in place. Its neighbours share that round.
+    Quorum,
+    Commit,
+}
+
+/// Returns the requests at the start of `input` that join `first`, which is a transaction or publishes. The caller must
+/// pass each to [`admit_to_batch`].
+pub(crate) fn find_followers(
+    node: &Node,
+    session: &Session,
+    first: Argv<'_>,
+    input: impl Iterator<Item = (OwnedArgv, usize)>,
+) -> Vec<BatchRequest> {
+    let (mut input, mut followers) = (input.take(COMMANDS_MAX).peekable(), Vec::new());
+    if input.peek().is_none() || !may_batch(node, session) {
+        return followers;
+    }
+    let leader: Vec<Argv<'_>> = match &session.queue {
+        Some(queue) => queue.commands.iter().map(OwnedArgv::argv).collect(),
+        None => vec![first],
+    };
+    let rule = Rule {
+        node,
+        session,
+        leader: &leader,
+    };
+    let Some((mut kind, _)) = rule.classify(&leader, session.queue.is_some()) else {
+        return followers;
+    };
+    let (mut keyed_requests, mut waits) = (usize::from(kind.is_some()), Vec::new());
+    let (has_commit, mut in_place) = (kind.is_some(), 0);
+    while let Some(request) = next_request(session, &mut input) {
+        let commands: Vec<_> = request.commands.iter().map(OwnedArgv::argv).collect();
+        let Some((keys, mut wait)) = rule.classify(&commands, request.exec.is_some()) else {
+            break;
+        };
+        // A strong read would wait for the commit, and the next write would wait for the read.
+        if has_commit && keys == Some(Keys::Strong) {
+            wait = Wait::Commit;
+        }
+        keyed_requests += usize::from(keys.is_some());
+        in_place = match wait {
+            Wait::Nothing => in_place,
+            Wait::Quorum => in_place + 1,
+            Wait::Peers | Wait::Commit => 0,
+        };
+        // Quorums that a client has chosen may be meant to spare it the seats.
+        let must_stay_in_place = wait == Wait::Quorum && session.quorum != Quorum::default();
+        if keys.is_some_and(|keys| *kind.get_or_insert(keys) != keys)
+            || keyed_requests > KEYED_REQUESTS_MAX
+            || in_place > IN_PLACE_MAX
+            || must_stay_in_place
+        {
+            break;
+        }
+        waits.push(wait);
+        followers.push(request);
+    }
+    followers.truncate(count_gaining(&waits, has_commit));
+    followers
+}
+
+/// How many of the first followers gain from the batch. `has_commit`: the first request is a transaction.
+fn count_gaining(waits: &[Wait], has_commit: bool) -> usize {
+    let pairs = waits.iter().zip(waits.iter().skip(1));
+    let saved_waits = pairs.filter(|(one, next)| **one == Wait::Quorum && **next != Wait::Quorum);
+    let may_commit =
+        has_commit || waits.contains(&Wait::Commit) || saved_waits.count() >= SAVED_WAITS_MIN;
+    let joined = waits
+        .iter()
+        .take_while(|wait| may_commit || **wait != Wait::Quorum);
+    // Whatever follows the last transaction or message runs faster in place.
+    let gaining = (1..)
+        .zip(joined)
+        .filter(|(_, wait)| matches!(wait, Wait::Peers | Wait::Commit));
+    gaining.last().map_or(0, |(count, _)| count)
+}
+
+/// Whether the user may run a follower now. If so, it counts against the user's rate, and for the next WAIT.
+pub(crate) fn admit_to_batch(node: &Node, session: &mut Session, request: &BatchRequest) -> bool {
+    let words = request.multi.iter().chain(&request.commands);
+    let words = words.chain(&request.exec).map(OwnedArgv::argv);
+    let calls: Vec<_> = words
+        .filter_map(|argv| Some((resolve(argv)?, argv)))
+        .collect();
+    if node.users.need_checks() && !guard::try_admit(node, session, &calls) {
+        return false;
+    }
+    if calls.iter().any(|(command, _)| command.write) {
+        session.write_window.note_write(node.clock.now());
+    }
+    true
+}
+
+/// False in the states that apply to one command, or need work around each command.
+fn may_batch(node: &Node, session: &Session) -> bool {
+    session.quorum_once.is_none()
         && session.reply_mode == ReplyMode::On
         && !session.is_tracking
         && !session.is_reported
-        && !session.handle.is_cluster_client;
-    is_plain
-        && resolve(argv).is_some_and(|command| {
-            if is_strong(node, command, argv) {
-                return !node.holds_strong_writes();
-            }
-            (is_script(command) || is_safe_write(node, session, command, argv))
-                && !node.holds(true, true)
-        })
+        && !session.handle.is_cluster_client
+        && (session.queue.is_none() || session.watched.is_empty())
+        && !node.isolation.disconnects(&session.handle)
         && node.routing().has_transactions()
 }
 
-/// Whether a request joins the batch that `first` began. If so, it counts against its user's rate.
-pub(crate) fn admit_to_batch(
-    node: &Node,
-    session: &mut Session,
-    argv: Argv<'_>,
-    first: Argv<'_>,
-) -> bool {
-    let (Some(command), Some(leader)) = (resolve(argv), resolve(first)) else {
-        return false;
+/// Reads a command or a MULTI block. `None`: it is incomplete or invalid, or it is an EXEC with watched keys.
+fn next_request(
+    session: &Session,
+    input: &mut impl Iterator<Item = (OwnedArgv, usize)>,
+) -> Option<BatchRequest> {
+    let mut bytes = 0;
+    let mut next = || {
+        let (words, length) = input.next()?;
+        let command = resolve(words.argv())?;
+        lookup::check(session, command, words.argv()).ok()?;
+        bytes += length;
+        Some((command, words))
     };
-    if lookup::check(session, command, argv).is_err()
-        || !scripting::missing_scripts(&node.scripts, command, argv).is_empty()
-    {
-        return false;
+    let (command, first) = next()?;
+    if !command.is(Trait::BeginsTransaction) {
+        return Some(BatchRequest {
+            multi: None,
+            commands: vec![first],
+            exec: None,
+            bytes,
+        });
     }
-    let policies = node.keyspace.policies.load();
-    let names_strong = |command: &Command, argv: Argv<'_>| {
-        policies.has_strong() && command.keys(argv).any(|key| policies.is_strong(key))
-    };
-    // An ordinary key must not come to depend on a majority.
-    let fits = if names_strong(leader, first) {
-        // The merge of a backup's record changes no copy, so another command would not see it.
-        is_strong(node, command, argv)
-            && ring::merged_key(command, argv).is_some()
-                == ring::merged_key(leader, first).is_some()
-    } else if is_safe_write(node, session, leader, first) {
-        is_safe_write(node, session, command, argv)
-    } else {
-        is_script(command)
-            && is_script(leader)
-            && !names_strong(command, argv)
-            && is_like(node, (command, argv), first)
-    };
-    // Dispatch has chosen this worker for the first request. Another script may need a script worker.
-    fits && (!is_script(command)
-        || argv.get(1) == first.get(1)
-        || scripting::is_quick(node, command, argv))
-        && !command.keys(argv).any(|key| {
-            node.routing()
-                .is_local(&node.keyspace, key, session.writes())
-        })
-        && (!node.users.need_checks() || guard::try_admit(node, session, (command, argv)))
+    let mut commands = Vec::new();
+    loop {
+        let (command, words) = next()?;
+        if transaction::is_exec(command) && session.watched.is_empty() {
+            return Some(BatchRequest {
+                multi: Some(first),
+                commands,
+                exec: Some(words),
+                bytes,
+            });
+        }
+        if command.is(Trait::NotQueued) || command.has(Flag::NoMulti) {
+            return None;
+        }
+        commands.push(words);
+    }
 }
 
-/// Whether a script runs as a transaction, and with quorums like those of the script `first`.
-fn is_like(node: &Node, (command, argv): (&Command, Argv<'_>), first: Argv<'_>) -> bool {
-    // A batch takes the strictest quorums of its declared keys. A script without keys needs the cluster's defaults.
-    let has_keys = |argv: Argv<'_>| command.keys(argv).next().is_some();
-    if has_keys(argv) != has_keys(first) {
-        return false;
+/// What may share a commit.
+struct Rule<'a> {
+    node: &'a Node,
+    session: &'a Session,
+    /// The commands of the batch's first request.
+    leader: &'a [Argv<'a>],
+}
+
+impl Rule<'_> {
+    /// The kind of a request's keys, if it uses any, and its wait. `None`: it cannot join a batch.
+    fn classify(&self, commands: &[Argv<'_>], is_exec: bool) -> Option<(Option<Keys>, Wait)> {
+        let (mut keyed, mut publishes) = (Vec::new(), false);
+        for &argv in commands {
+            let command = resolve(argv)?;
+            publishes |= command.publishes;
+            if !command.publishes && !command.is(Trait::Stateless) {
+                keyed.push(
+                    self.may_share(command, argv, is_exec)
+                        .then_some((command, argv))?,
+                );
+            }
+        }
+        if keyed.is_empty() {
+            let wait = if publishes {
+                Wait::Peers
+            } else {
+                Wait::Nothing
+            };
+            return Some((None, wait));
+        }
+        let keys = self.kind_of_keys(&keyed, is_exec)?;
+        let wait = if publishes || self.needs_commit(&keyed, keys, is_exec) {
+            Wait::Commit
+        } else {
+            Wait::Quorum
+        };
+        Some((Some(keys), wait))
     }
-    let mut partitions = command
-        .keys(argv)
-        .map(|key| node.keyspace.partition_of(key));
-    let is_spread = partitions
-        .next()
-        .is_some_and(|one| partitions.any(|other| other != one));
-    is_spread || placement(node, command, argv) == Placement::Buffered
+
+    /// Whether a command that uses keys can run beside other requests in a transaction of this worker.
+    fn may_share(&self, command: &Command, argv: Argv<'_>, is_exec: bool) -> bool {
+        let node = self.node;
+        // Dispatch has chosen this worker for the first request. Another script may need a script worker.
+        let is_runnable_script = || {
+            scripting::missing_scripts(&node.scripts, command, argv).is_empty()
+                && (self.leader.iter().any(|it| it.get(1) == argv.get(1))
+                    || scripting::is_quick(node, command, argv))
+        };
+        matches!(command.spec.plan, Plan::Keyed | Plan::PerKey(_))
+            && (is_exec || !may_block(command, argv))
+            // The copies lack the versions of what earlier requests have written.
+            && (command.spec.group != Group::Dynamo || command.is(Trait::Restores) && !is_exec)
+            && (!command.is(Trait::NeedsRedis8) || node.routing().supports(Capability::Redis8Commands))
+            && (command.spec.group != Group::Stream || check_stream_capability(node).is_ok())
+            && if is_script(command) {
+                is_runnable_script()
+            } else {
+                command.keys(argv).next().is_some()
+            }
+    }
+
+    /// `None`: the request is no single transaction, or this node holds it back.
+    fn kind_of_keys(&self, calls: &[(&Command, Argv<'_>)], is_exec: bool) -> Option<Keys> {
+        let (node, keyspace) = (self.node, &self.node.keyspace);
+        let (routing, policies) = (node.routing(), keyspace.policies.load());
+        let (mut has_strong, mut has_ordinary) = (false, false);
+        for key in calls.iter().flat_map(|(command, argv)| command.keys(*argv)) {
+            if routing.is_local(keyspace, key, self.session.writes()) {
+                return None;
+            }
+            let is_strong = policies.has_strong() && policies.is_strong(key);
+            has_strong |= is_strong;
+            has_ordinary |= !is_strong;
+        }
+        let &(command, argv) = calls.first()?;
+        if !has_strong {
+            let keys = if has_ordinary {
+                Keys::Ordinary
+            } else {
+                Keys::Undeclared
+            };
+            return (!node.holds(true, true) && !command.is(Trait::Restores)).then_some(keys);
+        }
+        let is_split = has_ordinary && !is_exec && matches!(command.spec.plan, Plan::PerKey(_));
+        let keys = ring::merged_key(command, argv).map_or(Keys::Strong, |_| Keys::Merged);
+        (!is_split && !node.holds_strong_writes()).then_some(keys)
+    }
+
+    /// Whether the router would run the request as a transaction. A wrong answer costs only time.
+    fn needs_commit(&self, calls: &[(&Command, Argv<'_>)], keys: Keys, is_exec: bool) -> bool {
+        let node = self.node;
+        let names = || calls.iter().flat_map(|(command, argv)| command.keys(*argv));
+        let writes = calls.iter().any(|(command, _)| command.write);
+        let mut scripts = calls.iter().filter(|(command, _)| is_script(command));
+        if matches!(keys, Keys::Strong | Keys::Merged) {
+            return is_exec || writes || scripts.next().is_some() || names().nth(1).is_some();
+        }
+        let is_buffered = scripts.any(|(command, argv)| match placement(node, command, *argv) {
+            Placement::Declared => false,
+            Placement::Partition => is_exec,
+            Placement::Buffered => true,
+        });
+        let is_atomic = is_exec || calls.iter().all(|(it, _)| it.spec.plan == Plan::Keyed);
+        let mut partitions = names().map(|key| node.keyspace.partition_of(key));
+        let first = partitions.next();
+        is_buffered
+            || is_atomic && partitions.any(|other| Some(other) != first)
+            || writes
+                && keys == Keys::Ordinary
+                && self.session.quorum == Quorum::default()
+                && node.has_only_safe_writes()
+    }
 }
 
 /// Whether a command names keys, and all of them are strong.
@@ -98,25 +326,18 @@ pub(crate) fn has_only_strong_keys(node: &Node, command: &Command, argv: Argv<'_
         && command.keys(argv).all(|key| policies.is_strong(key))
 }
 
-/// Whether a command on strong keys can share a commit. It must neither block nor show versions.
-fn is_strong(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
-    matches!(command.spec.plan, Plan::Keyed | Plan::PerKey(_))
-        && !command.waits
-        && (command.spec.group != Group::Dynamo || command.is(Trait::Restores))
-        && has_only_strong_keys(node, command, argv)
-}
+#[cfg(test)]
+mod tests {
+    use super::Wait::{Commit, Nothing, Peers, Quorum};
+    use super::count_gaining;
 
-/// Whether `client.safe_writes = "all"` makes a write of ordinary keys a transaction that can share a commit.
-fn is_safe_write(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
-    let policies = node.keyspace.policies.load();
-    command.write
-        && node.has_only_safe_writes()
-        && matches!(command.spec.plan, Plan::Keyed | Plan::PerKey(_))
-        && !command.waits
-        && command.spec.group != Group::Dynamo
-        && session.quorum == Quorum::default()
-        && command.keys(argv).next().is_some()
-        && !command
-            .keys(argv)
-            .any(|key| policies.is_strong(key) || policies.is_local(key, None))
+    #[test]
+    fn a_request_that_can_run_in_place_joins_only_to_save_waits() {
+        assert_eq!(count_gaining(&[Quorum, Commit, Quorum, Nothing], true), 2);
+        assert_eq!(count_gaining(&[Quorum, Nothing], true), 0);
+        assert_eq!(count_gaining(&[Quorum, Commit], false), 2);
+        let pairs = [Peers, Quorum, Peers, Quorum, Peers, Quorum, Peers];
+        assert_eq!(count_gaining(&pairs, false), 7);
+        assert_eq!(count_gaining(&pairs[..5], false), 1);
+    }
 }

@@ -64,21 +64,28 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
-/// Whether the user may run a pipelined script now. If so, counts it against the user's rate. A refusal is not
-/// recorded, because dispatch repeats the check.
-pub(super) fn try_admit(node: &Node, session: &mut Session, call: (&Command, Argv<'_>)) -> bool {
-    if node.users.is_disabled(call.1)
-        || !acl::permits(node, session, call)
-        || session.handle.killed.load(Acquire)
-    {
+/// Whether the user may run all calls of a batched request now. If so, counts them against the user's rate. A refusal is
+/// not recorded, because dispatch repeats the check.
+pub(super) fn try_admit(
+    node: &Node,
+    session: &mut Session,
+    calls: &[(&Command, Argv<'_>)],
+) -> bool {
+    let is_permitted = |call: &(&Command, Argv<'_>)| {
+        !node.users.is_disabled(call.1) && acl::would_pass(node, session, *call)
+    };
+    if !calls.iter().all(is_permitted) || session.handle.killed.load(Acquire) {
         return false;
     }
     let login = &session.login;
     login.account.as_ref().is_none_or(|account| {
+        // A MULTI block could run out of tokens halfway, and dispatch would then charge for it again.
         let is_within_rate = login
             .max_rate
-            .is_none_or(|rate| account.take_token(rate, node.clock.now()));
-        account.commands.fetch_add(is_within_rate.into(), Relaxed);
+            .is_none_or(|rate| calls.len() == 1 && account.take_token(rate, node.clock.now()));
+        if is_within_rate {
+            account.commands.fetch_add(calls.len() as u64, Relaxed);
+        }
         is_within_rate
     })
 }

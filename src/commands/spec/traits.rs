@@ -98,4 +98,8 @@ pub enum Trait {
     CarriesSettings,
     /// An argument holds the code of libraries, which the audit log leaves out.
     CarriesCode,
+    /// Opens the queue of an EXEC.
+    BeginsTransaction,
+    /// Has no effect, and its reply depends only on its arguments. So it does not end a batch of pipelined requests.
+    Stateless,
 }

@@ -14,6 +14,7 @@ mod optimistic;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -38,18 +39,19 @@ use crate::session::{ClientHandle, Session, Watched};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, WallMs};
 
-/// A run takes no further command of a divisible job after this long, because it blocks its worker.
+/// A run takes no further request of a divisible job after this long, because it blocks its worker.
 const RUN_BUDGET: Duration = Duration::from_millis(50);
 
 /// A run also ends a divisible job once its replies exceed this size.
 const REPLY_BUDGET_BYTES: usize = 1 << 20;
 
-/// One client's command, EXEC, or pipelined scripts.
+/// One client's command, EXEC, or batch of pipelined requests.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) commands: Vec<OwnedArgv>,
-    /// The commands are separate requests. The run may stop after any of them, and the result then has fewer entries.
-    pub(crate) is_divisible: bool,
+    /// For a batch, the index in `commands` at which each request ends. Such a job is *divisible*: the run may stop
+    /// after any request, and the result then has fewer entries. Empty for a single request.
+    pub(crate) request_ends: Vec<usize>,
     /// The job's writes enter no record before they are decided, even if it has only one partition.
     pub(crate) wants_intents: bool,
     pub(crate) watched: Vec<Watched>,
@@ -63,6 +65,25 @@ pub(crate) struct Job {
 }
 
 impl Job {
+    /// The commands of each request.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = Range<usize>> {
+        let only_end = self.request_ends.is_empty().then_some(self.commands.len());
+        let ends = self.request_ends.iter().copied().chain(only_end);
+        ends.scan(0, |start, end| Some(std::mem::replace(start, end)..end))
+    }
+
+    /// The number of requests that these results answer.
+    pub(crate) fn requests_in(&self, executed: &[Executed]) -> usize {
+        self.request_ends
+            .partition_point(|end| *end <= executed.len())
+            .max(1)
+    }
+
+    /// Whether a run may stop after the command at this position.
+    fn may_stop_after(&self, position: usize) -> bool {
+        self.request_ends.binary_search(&(position + 1)).is_ok()
+    }
+
     fn planned(&self) -> Vec<(&'static Command, Argv<'_>)> {
         let commands = self.commands.iter().map(OwnedArgv::argv);
         commands
@@ -208,7 +229,7 @@ pub(crate) struct Workspace {
     ranges: BTreeMap<Key, LackedRanges>,
     /// Commands that the current run has begun.
     commands_begun: u64,
-    /// A divisible job runs only its first command.
+    /// A divisible job runs only its first request.
     must_divide: bool,
 }
 
@@ -300,7 +321,7 @@ impl Workspace {
             lacking: BTreeSet::new(),
             is_whole: true,
         };
-        let (mut results, mut stopped, mut has_joined_scripts) = (Vec::new(), None, false);
+        let (mut results, mut stopped, mut has_joined_requests) = (Vec::new(), None, false);
         self.commands_begun = 0;
         for (index, job) in jobs.enumerate() {
             let has_failed =
@@ -312,7 +333,7 @@ impl Workspace {
             }
             match self.run_job(&mut run, index, job) {
                 Ok(executed) => {
-                    has_joined_scripts |= job.is_divisible && executed.len() > 1;
+                    has_joined_requests |= job.requests_in(&executed) > 1;
                     results.push(Some(executed));
                 }
                 Err(EarlyEnd::Asks(query)) => return Ok(Trial::Asks(index, query)),
@@ -331,8 +352,8 @@ impl Workspace {
         }
         let result = match stopped {
             Some(script) => Some(RunResult::Stopped(script)),
-            // If one script creates a key and another deletes it, WATCH and blocked clients must see it in between.
-            None if has_joined_scripts && draft.has_transient_key => {
+            // If one request creates a key and another deletes it, WATCH and blocked clients must see it in between.
+            None if has_joined_requests && draft.has_transient_key => {
                 self.must_divide = true;
                 None
             }
@@ -355,11 +376,13 @@ impl Workspace {
         run.write_batch.draft().answers = Arc::clone(&job.answers);
         let (mut session, mut growth) = (job.session(), Growth::default());
         let (mut all, mut replies) = (Vec::with_capacity(job.commands.len()), Gathered::default());
+        let mut is_spent = self.must_divide;
         for (position, (command, argv)) in job.planned().into_iter().enumerate() {
             if let Some(stopped) = job.stopped.get(&position) {
                 all.push(stopped.clone());
-                if job.is_divisible {
-                    // The script has used up the budget in an earlier run.
+                // The script has used up the budget in an earlier run.
+                is_spent = true;
+                if job.may_stop_after(position) {
                     break;
                 }
                 continue;
@@ -404,8 +427,8 @@ impl Workspace {
                     run.is_whole = false;
                 }
             }
-            let is_full = self.must_divide || replies.bytes() > REPLY_BUDGET_BYTES;
-            if job.is_divisible && (is_full || run.node.clock.now() > run.budget_end) {
+            let is_full = is_spent || replies.bytes() > REPLY_BUDGET_BYTES;
+            if job.may_stop_after(position) && (is_full || run.node.clock.now() > run.budget_end) {
                 break;
             }
         }

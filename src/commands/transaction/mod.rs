@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         arity: 1,
         flags: SESSION_FLAGS,
         summary: "Begins a transaction: the commands that follow are queued.",
-        traits: &[Trait::NotQueued],
+        traits: &[Trait::NotQueued, Trait::BeginsTransaction],
         run: multi,
         ..CommandSpec::new(Group::Transactions, "1.2.0")
     },

@@ -2,6 +2,7 @@
 //!
 //! Each is a function over [`Subrequests`]. The router's [`Split`] selects it, and then the command's [`Plan`].
 
+mod batch;
 mod blocking;
 mod broadcast;
 mod flush;
@@ -15,10 +16,10 @@ mod policy;
 mod publish;
 mod scan;
 pub(super) mod script_search;
-mod scripts;
 mod settings;
 pub(super) mod snapshot;
 mod sort;
+mod statement;
 mod transaction;
 pub(super) mod wait_command;
 mod watch;
@@ -43,10 +44,9 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, split: Split, is_new: bo
         return;
     };
     sub.parent.executed += length;
-    let mut batch = scripts::take_followers(sub, request.argv());
-    if !batch.is_empty() {
-        batch.push_front(request);
-        return scripts::run(sub, batch).await;
+    let followers = batch::take_followers(sub, request.argv(), split);
+    if !followers.is_empty() {
+        return Box::pin(batch::run(sub, request, followers)).await;
     }
     let (worker, argv, began) = (Rc::clone(&sub.worker), request.argv(), sub.now());
     let (node, stats) = (&worker.node, &worker.stats);

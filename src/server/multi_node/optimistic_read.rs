@@ -41,8 +41,7 @@ pub(super) async fn try_run(sub: &Subrequests<'_>, job: &Job) -> Option<Vec<Exec
         }
     };
     confirm(worker, &read_set).await?;
-    let (stats, requests) = (&node.transactions.stats, executed.len() as u64);
-    let requests = if job.is_divisible { requests } else { 1 };
+    let (stats, requests) = (&node.transactions.stats, job.requests_in(&executed) as u64);
     stats.committed.fetch_add(requests, Relaxed);
     stats.optimistic_reads.fetch_add(requests, Relaxed);
     Some(executed)

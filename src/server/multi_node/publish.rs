@@ -41,26 +41,37 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv
         .handle
         .last_command
         .store(command.number, Relaxed);
-    // After a stall, the client may have moved to another node, and published later messages there.
-    let fault = closing_fault(&sub.worker.node, &sub.session.handle);
     // The message of an EXEC belongs to writes that have committed.
-    if fault == Some(Fault::Own) && !sub.session.in_exec && has_ended(&sub.socket.stream) {
+    if !sub.session.in_exec && has_moved(sub) {
         sub.socket.is_gone = true;
         return 0;
     }
+    await_room(sub).await;
+    send(sub, [argv], Writes::Global).await.into_iter().sum()
+}
+
+/// Whether the client has left during a stall of this node. It may have published later messages through another.
+pub(super) fn has_moved(sub: &Subrequests<'_>) -> bool {
+    closing_fault(&sub.worker.node, &sub.session.handle) == Some(Fault::Own)
+        && has_ended(&sub.socket.stream)
+}
+
+/// Waits while a message would skip a peer.
+pub(super) async fn await_room(sub: &Subrequests<'_>) {
     let deadline = sub.deadline();
     while sub.worker.refreshed().has_congested_peer() && sub.now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
-    send(sub, [argv], Writes::Global).await
 }
 
-async fn send<'a>(
+/// Publishes messages in one round, and returns the number of receivers of each.
+pub(super) async fn send<'a>(
     sub: &mut Subrequests<'_>,
     commands: impl IntoIterator<Item = Argv<'a>>,
     writes: Writes,
-) -> i64 {
-    let (mut pending, mut receivers) = (PendingReplies::default(), 0);
+) -> Vec<i64> {
+    // For each message, its receivers on this node and the number of peers that will answer.
+    let (mut pending, mut sent) = (PendingReplies::default(), Vec::new());
     for argv in commands {
         let is_sharded = resolve(argv).is_some_and(|command| command.is(Trait::Sharded));
         let Some(published) = Bus(&sub.worker.node).publish(argv, is_sharded) else {
@@ -68,18 +79,22 @@ async fn send<'a>(
             sub.socket.is_gone = true;
             break;
         };
-        receivers += published.receivers as i64;
+        let asked_before = pending.len();
         if let Some(push) = published.push {
             sub.worker
                 .refreshed()
                 .push_and_count(&push, writes, &mut pending);
             sub.worker.want_fan_out();
         }
+        sent.push((published.receivers as i64, pending.len() - asked_before));
     }
     sub.worker.settle(&mut pending, sub.deadline()).await;
-    let answers = pending.take_answers().into_iter().flatten();
-    receivers
-        + answers
+    let mut answers = pending.take_answers().into_iter();
+    let receivers = |(own, peers): (i64, usize)| {
+        let answers = answers.by_ref().take(peers).flatten();
+        own + answers
             .filter_map(|it| decode_reply::<i64>(&it).ok())
             .sum::<i64>()
+    };
+    sent.into_iter().map(receivers).collect()
 }

@@ -1,7 +1,4 @@
 //! A client's command, script or EXEC that runs as a transaction across partitions.
-//!
-//! The worker's executor runs the commands that touch keys. The connection runs the rest of an EXEC after the commit.
-//! So a published message never comes before the writes, and a retry of the transaction repeats no side effect.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,17 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::statement::{self, Role, Statement};
 use super::{Subrequests, With, optimistic_read, publish};
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
-use crate::commands::{
-    Command, Executed, Job, KeySpec, Plan, Semantics, Trait, is_script, preload_script,
-    report_calls, resolve, show,
-};
+use crate::commands::{Executed, Job, preload_script, report_calls, resolve};
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
-use crate::node::clients::message_bus::Bus;
 use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, Gathered, OwnedArgv, Protocol, append_reply, request_of};
@@ -39,33 +33,18 @@ const QUERY_TIMEOUTS_MAX: u32 = 30;
 /// A longer pipeline shares the messages of one commit among so many requests that gathered seats only slow it down.
 const GATHERING_PIPELINE_MAX: usize = 12;
 
-/// What runs a command of an EXEC.
+/// Whether a job waits for a refusal to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
-    Executor,
-    /// The connection, after the commit.
-    Connection,
-    /// Both run SELECT: the executor for the commands that follow it, and the connection for its session.
-    Both,
-    /// FLUSHDB or FLUSHALL is a transaction of its own. So are the commands before it, and those after it.
-    Flush,
-}
-
-fn role(command: &Command) -> Role {
-    match command.spec.keys {
-        KeySpec::All if command.write && command.spec.plan != Plan::SwapDb => Role::Flush,
-        _ if command.spec.semantics == Semantics::Coverage || is_script(command) => Role::Executor,
-        KeySpec::None if command.is(Trait::SelectsDatabase) => Role::Both,
-        KeySpec::None | KeySpec::All => Role::Connection,
-        _ if command.is(Trait::RingAdmin) => Role::Connection,
-        _ => Role::Executor,
-    }
+pub(super) enum Patience {
+    Full,
+    /// Its batch has waited in vain already.
+    Spent,
 }
 
 /// One command or script.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     let job = job(sub, vec![argv.into()]);
-    match run_job(sub, job).await {
+    match run_job(sub, job, Patience::Full).await {
         Ok(executed) => match executed.and_then(|mut all| all.pop()) {
             Some(executed) => conclude(sub, executed).await,
             None => Vec::new(),
@@ -78,91 +57,63 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
 pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
     let commands = sub.session.queue.take().unwrap_or_default().commands;
     let mut watched = std::mem::take(&mut sub.session.watched);
-    let roles = commands
-        .into_iter()
-        .filter_map(|words| Some((role(resolve(words.argv())?), words)));
-    let commands: Vec<(Role, OwnedArgv)> = roles.collect();
-    let mut out = sub.reply(|reply| reply.array(commands.len()));
+    let mut statements = Statement::list(commands, true);
+    let mut out = sub.reply(|reply| reply.array(statements.len()));
     let mut has_run = false;
-    let parts = commands.split_inclusive(|(role, _)| *role == Role::Flush);
     // An empty EXEC still has to check the watched keys.
-    for part in parts.chain(commands.is_empty().then_some(&[][..])) {
+    let empty = statements.is_empty().then(<&mut [Statement]>::default);
+    let parts = statements.split_inclusive_mut(|it| it.role == Role::Flush);
+    for part in parts.chain(empty) {
         part.iter()
-            .for_each(|(_, words)| preload_script(&sub.worker.node, words.argv()));
-        let buffered = part
-            .iter()
-            .filter(|(role, _)| matches!(role, Role::Executor | Role::Both));
-        let buffered = buffered.map(|(_, words)| words.clone()).collect();
+            .for_each(|it| preload_script(&sub.worker.node, it.words.argv()));
         let job = Job {
             watched: std::mem::take(&mut watched),
-            ..job(sub, buffered)
+            ..job(sub, statement::for_executor(part).collect())
         };
-        let result = run_job(sub, job).await;
+        let result = run_job(sub, job, Patience::Full).await;
         if result.as_ref().is_err_and(|error| is_in_doubt(error)) {
-            drop_messages(&sub.worker.node, part);
+            statement::drop_messages(&sub.worker.node, part);
         }
         match result {
             Ok(Some(executed)) => conclude_all(sub, part, executed, &mut out).await,
             Ok(None) => return sub.reply(|reply| Nothing::NullArray.write(reply)),
             Err(error) if has_run => part.iter().for_each(|_| out.extend(refusal(sub, &error))),
-            Err(error) if matches!(ErrorCode::of(&error), ErrorCode::Oom | ErrorCode::Misconf) => {
-                return refusal(
-                    sub,
-                    &format!("EXECABORT Transaction discarded because of: {error}"),
-                );
-            }
-            Err(error) => return refusal(sub, &error),
+            Err(error) => return exec_refusal(sub, &error),
         }
         has_run = true;
     }
     out
 }
 
+/// The reply to an EXEC that has failed as a whole.
+pub(super) fn exec_refusal(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
+    if matches!(ErrorCode::of(error), ErrorCode::Oom | ErrorCode::Misconf) {
+        refusal(
+            sub,
+            &format!("EXECABORT Transaction discarded because of: {error}"),
+        )
+    } else {
+        refusal(sub, error)
+    }
+}
+
 pub(super) fn is_in_doubt(error: &str) -> bool {
     ErrorCode::of(error) == ErrorCode::NoWriteQuorum
 }
 
-/// Whether this is a PUBLISH that the connection runs after the commit.
-fn is_message(role: Role, words: &OwnedArgv) -> bool {
-    role == Role::Connection && resolve(words.argv()).is_some_and(|command| command.publishes)
-}
-
-/// Gives up those messages, because the outcome of their EXEC is unknown. The executor has done so for all others.
-fn drop_messages(node: &Node, commands: &[(Role, OwnedArgv)]) {
-    if commands
-        .iter()
-        .any(|(role, words)| is_message(*role, words))
-    {
-        let commands = commands.iter().map(|(_, words)| words.argv());
-        let keys = commands.filter_map(|argv| Some(resolve(argv)?.keys(argv)));
-        Bus(node).report_doubt(keys.flatten());
-    }
-}
-
-/// Appends the replies of committed EXEC commands in order, and runs those that were left to the connection.
+/// Appends the replies of a committed EXEC in order, and runs the commands that were left to the connection.
 async fn conclude_all(
     sub: &mut Subrequests<'_>,
-    commands: &[(Role, OwnedArgv)],
+    statements: &mut [Statement],
     executed: Vec<Executed>,
     out: &mut Vec<u8>,
 ) {
-    let mut executed = executed.into_iter();
-    for (role, words) in commands {
-        if let Some(command) = resolve(words.argv()) {
-            show(&sub.worker.node, sub.session, command, words.argv());
+    statement::record_commit(statements, &mut executed.into_iter());
+    for group in statements.split_inclusive_mut(Statement::is_for_connection) {
+        statement::publish_messages(sub, group.iter_mut().collect()).await;
+        for statement in group {
+            append_reply(out, &statement.conclude(sub).await);
         }
-        let buffered = matches!(role, Role::Executor | Role::Both).then(|| executed.next());
-        if let (Role::Executor, Some(executed)) = (role, buffered.flatten()) {
-            append_reply(out, &conclude(sub, executed).await);
-            continue;
-        }
-        let request = request_of(words.argv().iter());
-        let reply = sub.with([With::InExec(true)]).run(request).await;
-        // No request runs for a client that has gone, but its writes are visible.
-        if reply.is_empty() && sub.socket.is_gone && is_message(*role, words) {
-            publish::committed(sub, std::slice::from_ref(words), false).await;
-        }
-        append_reply(out, &reply);
     }
 }
 
@@ -171,7 +122,7 @@ pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
     let safe_writes = sub.worker.node.config.load().client.safe_writes;
     Job {
         commands,
-        is_divisible: false,
+        request_ends: Vec::new(),
         wants_intents: safe_writes.covers(sub.session.consumer_writes > 0),
         watched: Vec::new(),
         database: sub.session.database,
@@ -187,6 +138,7 @@ pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
 pub(super) async fn run_job(
     sub: &mut Subrequests<'_>,
     mut job: Job,
+    patience: Patience,
 ) -> Result<Option<Vec<Executed>>, String> {
     if job.commands.is_empty() && job.watched.is_empty() {
         return Ok(Some(Vec::new()));
@@ -198,9 +150,7 @@ pub(super) async fn run_job(
     }
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
     let deadline = worker.node.clock.now() + QUERY_TIMEOUTS_MAX * sub.parent.timeout(sub.session);
-    // A divisible job of one command was split from a batch of pipelined scripts. That batch has already waited for a
-    // refusal to end, so this job does not wait again.
-    let has_waited = job.is_divisible && job.commands.len() == 1;
+    let has_waited = patience == Patience::Spent;
     let retry_until = sub.deadline();
     let retries_read = |last| worker.plane.borrow_mut().retries_read(last);
     let (mut quorum, mut answers) = (sub.session.quorum, Gathered::default());
@@ -260,11 +210,15 @@ pub(super) async fn run_job(
 /// Counts the job's transactions across partitions, for the decision to gather the seats. Each request of a pipeline is
 /// a transaction of its own.
 fn count_wide(node: &Node, job: &Job, executed: &[Executed]) {
-    if job.is_divisible && job.commands.len() > GATHERING_PIPELINE_MAX {
+    if job.request_ends.len() > GATHERING_PIPELINE_MAX {
         return;
     }
-    let length = if job.is_divisible { 1 } else { usize::MAX };
-    for (commands, executed) in job.commands.chunks(length).zip(executed.chunks(length)) {
+    for request in job.requests() {
+        let Some((commands, executed)) =
+            job.commands.get(request.clone()).zip(executed.get(request))
+        else {
+            return;
+        };
         let commands = commands.iter().map(OwnedArgv::argv);
         let keys = commands.filter_map(|argv| Some(resolve(argv)?.keys(argv)));
         let mut partitions = keys.flatten().map(|key| node.keyspace.partition_of(key));
@@ -288,7 +242,7 @@ fn is_transient_refusal(error: &str) -> bool {
 }
 
 /// Reports a command that has committed, and publishes its messages. Returns its reply.
-pub(super) async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
+async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
     let worker = Rc::clone(&sub.worker);
     report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
     publish::committed(sub, &executed.published, false).await;

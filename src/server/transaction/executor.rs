@@ -110,10 +110,12 @@ async fn count_result(
     let (job, finish) = finished.await.ok()?;
     let stats = &node.transactions.stats;
     match finish {
-        Finish::Committed(Some(ref scripts)) if job.is_divisible => {
-            stats.committed.fetch_add(scripts.len() as u64, Relaxed);
+        Finish::Committed(Some(ref executed)) => {
+            stats
+                .committed
+                .fetch_add(job.requests_in(executed) as u64, Relaxed);
         }
-        Finish::Committed(_) => drop(stats.committed.fetch_add(1, Relaxed)),
+        Finish::Committed(None) => drop(stats.committed.fetch_add(1, Relaxed)),
         Finish::Failed(_) => drop(stats.failed.fetch_add(1, Relaxed)),
         Finish::Asks(_) => {}
     }

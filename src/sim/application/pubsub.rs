@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::task::spawn_local;
 
 use self::check::{Form, History, Listening, Sent};
-use super::{Run, Variant, eval};
+use super::{Run, Variant};
 use crate::config::Durability;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Delay, Host};
@@ -133,7 +133,10 @@ impl Clients {
         run.eventually("a healed cluster reconnects", is_connected)
             .await;
         cluster.wait_ms(check::DEADLINE_MS).await;
-        // A node in doubt closes the subscribers once more after the last seat has moved back.
+        // A node in doubt closes the subscribers once more, seconds after the last seat has moved back.
+        if !self.history.borrow().in_doubt.is_empty() {
+            cluster.wait_ms(check::DEADLINE_MS).await;
+        }
         let until_ms = simulated_ms() + check::DEADLINE_MS;
         while self.history.borrow().is_reconnecting(run) && simulated_ms() < until_ms {
             cluster.wait_ms(100).await;
@@ -201,41 +204,38 @@ impl Clients {
 
     async fn send(&self, node: Host) {
         let run = &self.run;
-        let (form, text) = (*run.pick(&Form::ALL), format!("m{}", run.next_id()));
-        let (publish, call) = (
-            format!("PUBLISH news {text}"),
-            "redis.call('publish','news',KEYS[1])",
-        );
-        let key = format!("1 {text}");
-        let commands = match form {
-            Form::Plain => vec![publish],
-            Form::Sharded => vec![format!("SPUBLISH shard {text}")],
-            Form::Exec => vec![
-                "MULTI".into(),
-                format!("SADD {text} m"),
-                publish,
-                "EXEC".into(),
-            ],
-            Form::Script => vec![eval(
-                &format!("redis.call('sadd',KEYS[1],'m') return {call}"),
-                &key,
-            )],
-            Form::Notification => vec![format!("INCR {text}")],
-        };
-        let sent_ms = simulated_ms();
-        let response = run.last_response(node, &commands).await;
-        if response.text().starts_with("-NOQUORUM W=") {
-            self.history.borrow_mut().in_doubt.insert(node);
+        let count = *run.pick(&[1, 1, 1, 3, 8]);
+        let (mut commands, mut messages) = (Vec::new(), Vec::new());
+        // A pipeline's messages keep their order only if the client's own node publishes them.
+        let forms = Form::ALL
+            .into_iter()
+            .filter(|it| count == 1 || it.is_direct());
+        let forms: Vec<_> = forms.collect();
+        for _ in 0..count {
+            let (form, text) = (*run.pick(&forms), format!("m{}", run.next_id()));
+            if count > 1 && run.below(2) == 0 {
+                commands.push(format!("SADD {text} n"));
+            }
+            commands.extend(form.commands(&text));
+            messages.push((form, text, commands.len() - 1));
         }
-        if response.is_ok() {
-            let acknowledged_ms = simulated_ms();
-            self.history.borrow_mut().sent.push(Sent {
-                node,
-                form,
-                text,
-                sent_ms,
-                acknowledged_ms,
-            });
+        let sent_ms = simulated_ms();
+        let responses = run.pipeline(node, &commands).await;
+        let mut history = self.history.borrow_mut();
+        for (form, text, position) in messages {
+            let response = responses.get(position).expect("each command has one");
+            if response.text().starts_with("-NOQUORUM W=") {
+                history.in_doubt.insert(node);
+            }
+            if response.is_ok() {
+                history.sent.push(Sent {
+                    node,
+                    form,
+                    text,
+                    sent_ms,
+                    acknowledged_ms: simulated_ms(),
+                });
+            }
         }
     }
 

@@ -93,8 +93,16 @@ impl Workload {
             key_count += dice.pick(&[2, 2, 3]);
             let kind = dice.pick(&kinds);
             templates.extend(subset(kind, first..key_count, &features, &mut dice));
+            // Clients are woken together only if several wait for one key.
+            if dice.one_in(2) {
+                templates.extend(matching(kind, first..first + 1, &["0.3", "BLOCK"]));
+            }
         }
         templates.extend(subset(&generic, 0..key_count, &features, &mut dice));
+        // These share the commits of their pipelines.
+        if dice.one_in(3) {
+            templates.extend(matching(&generic, 0..key_count, &["PUBLISH", "PING"]));
+        }
         let scripts = [
             Script::Declared,
             Script::Undeclared,
@@ -281,6 +289,16 @@ fn subset(
         mark => mark.is_some(),
     });
     chosen.extend((0..dice.pick(&[1, 2, 3, 5])).map(|_| dice.pick(&others)));
+    for template in &mut chosen {
+        template.keys = keys.clone().collect();
+    }
+    chosen
+}
+
+/// The lines that contain one of these texts.
+fn matching(section: &[Template], keys: Range<usize>, texts: &[&str]) -> Vec<Template> {
+    let mut chosen = section.to_vec();
+    chosen.retain(|it| texts.iter().any(|text| it.text.contains(text)));
     for template in &mut chosen {
         template.keys = keys.clone().collect();
     }

@@ -38,7 +38,7 @@ fn only_reads(command: &Command) -> bool {
 }
 
 impl Job {
-    /// Whether the job does nothing but read several keys in one command, or is likely to read many.
+    /// Whether the job does nothing but read several keys in one command or one batch, or is likely to read many.
     pub(crate) fn reads_many(&self, node: &Node) -> bool {
         let keys = self.commands.iter().try_fold(0, |keys, words| {
             let (command, argv) = (super::resolve(words.argv())?, words.argv());
@@ -47,7 +47,7 @@ impl Job {
             }
             only_reads(command).then(|| keys + command.keys(argv).count())
         });
-        let keys_min = if self.commands.len() == 1 {
+        let keys_min = if self.commands.len() == 1 || !self.request_ends.is_empty() {
             2
         } else {
             KEYS_MIN
@@ -83,7 +83,7 @@ impl Job {
         write_batch.draft().read_set = Some(ReadSet::default());
         let mut executed = Vec::with_capacity(self.commands.len());
         let (budget_end, mut replies) = (node.clock.now() + RUN_BUDGET, Gathered::default());
-        for (command, argv) in self.planned() {
+        for (position, (command, argv)) in self.planned().into_iter().enumerate() {
             let mut reply = Vec::new();
             let mut context = Context {
                 keys: Locked::new(&node.keyspace, session.database, now, &mut write_batch),
@@ -121,7 +121,7 @@ impl Job {
                 one.forget_script();
             }
             executed.push(one);
-            if self.is_divisible
+            if self.may_stop_after(position)
                 && (replies.bytes() > REPLY_BUDGET_BYTES || node.clock.now() > budget_end)
             {
                 break;

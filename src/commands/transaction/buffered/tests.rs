@@ -20,7 +20,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     let words = |words: &Vec<&str>| OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
     Job {
         commands: commands.iter().map(words).collect(),
-        is_divisible: false,
+        request_ends: Vec::new(),
         wants_intents: false,
         watched: Vec::new(),
         database: Database(0),

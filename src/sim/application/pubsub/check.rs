@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::{Incident, Run};
 use crate::env::net::simulated::Host;
+use crate::sim::application::eval;
 use crate::sim::plan::Fault;
 
 /// The documented time within which a subscriber hears a message or is closed.
@@ -39,6 +40,24 @@ impl Form {
         "PSUBSCRIBE __keyevent*",
     ];
 
+    /// The commands that publish a message. The last reply acknowledges it.
+    pub(super) fn commands(self, text: &str) -> Vec<String> {
+        let publish = format!("PUBLISH news {text}");
+        let script = "redis.call('sadd',KEYS[1],'m') return redis.call('publish','news',KEYS[1])";
+        match self {
+            Self::Plain => vec![publish],
+            Self::Sharded => vec![format!("SPUBLISH shard {text}")],
+            Self::Exec => vec![
+                "MULTI".into(),
+                format!("SADD {text} m"),
+                publish,
+                "EXEC".into(),
+            ],
+            Self::Script => vec![eval(script, &format!("1 {text}"))],
+            Self::Notification => vec![format!("INCR {text}")],
+        }
+    }
+
     fn subscription(self) -> &'static str {
         let [channel, shard, pattern] = Self::SUBSCRIPTIONS;
         match self {
@@ -49,7 +68,7 @@ impl Form {
     }
 
     /// Whether the client's own node publishes it. Otherwise the key's seat may.
-    fn is_direct(self) -> bool {
+    pub(super) fn is_direct(self) -> bool {
         !matches!(self, Self::Script | Self::Notification)
     }
 }

@@ -1,0 +1,429 @@
+//! Runs a batch of pipelined requests (`commands/dispatch/batch.rs`) as one transaction, and then publishes their
+//! messages in one round. If safe writes need no order between their partitions, each partition has a transaction of its
+//! own, which commits in one round.
+//!
+//! Redis too may run a pipeline without another client's command in between. But here, blocked clients are served only
+//! after the commit.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use super::statement::{self, Role, Statement};
+use super::transaction::{Patience, STOPPING, exec_refusal, is_in_doubt, job, refusal, run_job};
+use super::{Subrequests, publish};
+use crate::commands::sort::names_others;
+use crate::commands::{
+    BatchRequest, Executed, Group, Job, admit_to_batch, find_followers, is_script, report_end,
+    report_start, resolve, show,
+};
+use crate::membership::Capability;
+use crate::node::Node;
+use crate::node::clients::lease::ClientLease;
+use crate::node::clients::message_bus::Bus;
+use crate::protocol::transaction::message::UNANSWERED;
+use crate::replication::Split;
+use crate::replication::transaction::are_concurrent;
+use crate::resp::{Argv, OwnedArgv, append_reply, move_reply};
+use crate::server::socket::Replies;
+use crate::server::transaction::execute;
+use crate::server::withheld::CLOSE_DELAY;
+use crate::types::PartitionId;
+use crate::worker::transactions::Finish;
+
+/// The limit on the total size of the requests after the first. It ensures that none of their arguments exceeds
+/// `client.max_bulk_bytes`.
+const BYTES_MAX: usize = 1 << 20;
+
+/// After this many timeouts, the remaining safe writes of a batch are refused. Each could wait for its own otherwise,
+/// whereas the plain writes of a pipeline share one.
+const TIMEOUTS_MAX: u32 = 3;
+
+/// Consumes the pipeline's next requests for as long as they can join `first`, which dispatch has split.
+pub(super) fn take_followers(
+    sub: &mut Subrequests<'_>,
+    first: Argv<'_>,
+    split: Split,
+) -> Vec<BatchRequest> {
+    if split != Split::Transaction && !resolve(first).is_some_and(|it| it.publishes) {
+        return Vec::new();
+    }
+    let node = &sub.worker.node;
+    let mut followers = find_followers(node, sub.session, first, sub.parent.upcoming(BYTES_MAX));
+    let admitted = followers
+        .iter()
+        .take_while(|it| admit_to_batch(node, sub.session, it))
+        .count();
+    followers.truncate(admitted);
+    sub.parent.executed += followers.iter().map(|it| it.bytes).sum::<usize>();
+    followers
+}
+
+enum State {
+    /// It needs no commit, and runs once the earlier requests have their results.
+    Keyless,
+    /// It has not taken effect.
+    Open,
+    Committed,
+    Failed(String),
+}
+
+/// A request of the batch that has no reply yet.
+struct Request {
+    /// See [`BatchRequest`].
+    multi: Option<OwnedArgv>,
+    exec: Option<OwnedArgv>,
+    statements: Vec<Statement>,
+    state: State,
+    /// Its share of the time of its commit and its messages.
+    nanos: u64,
+}
+
+impl Request {
+    fn new(request: BatchRequest) -> Self {
+        let statements = Statement::list(request.commands, request.exec.is_some());
+        let has_keys = statements.iter().any(Statement::is_for_executor);
+        Self {
+            multi: request.multi,
+            exec: request.exec,
+            statements,
+            state: if has_keys {
+                State::Open
+            } else {
+                State::Keyless
+            },
+            nanos: 0,
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self.state, State::Open)
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        matches!(&self.state, State::Failed(error) if is_in_doubt(error))
+    }
+
+    /// Takes its results. False: the run has stopped before this request.
+    fn commit(&mut self, executed: &mut impl ExactSizeIterator<Item = Executed>) -> bool {
+        if executed.len() == 0 {
+            return false;
+        }
+        statement::record_commit(&mut self.statements, executed);
+        self.state = State::Committed;
+        true
+    }
+
+    fn fail(&mut self, node: &Node, error: &str) {
+        if is_in_doubt(error) {
+            statement::drop_messages(node, &self.statements);
+        }
+        self.state = State::Failed(error.to_owned());
+    }
+
+    /// Reports a request that has its result and has sent its messages, and appends its replies.
+    async fn reply(mut self, sub: &mut Subrequests<'_>) {
+        let worker = Rc::clone(&sub.worker);
+        let (node, stats) = (&*worker.node, &*worker.stats);
+        self.reply_to_multi(sub);
+        let reply = match (&self.state, self.statements.as_mut_slice()) {
+            (State::Failed(error), _) if self.exec.is_some() => exec_refusal(sub, error),
+            (State::Failed(error), _) => refusal(sub, error),
+            (_, [only]) if self.exec.is_none() => only.conclude(sub).await,
+            (_, all) => {
+                let mut out = sub.reply(|reply| reply.array(all.len()));
+                for statement in all {
+                    append_reply(&mut out, &statement.conclude(sub).await);
+                }
+                out
+            }
+        };
+        let first = self.statements.first().map(|it| &it.words);
+        if let Some(argv) = self.exec.as_ref().or(first).map(OwnedArgv::argv)
+            && let Some(command) = resolve(argv)
+        {
+            // MONITOR has shown the statements that have run.
+            if self.exec.is_some() || matches!(self.state, State::Failed(_)) {
+                show(node, sub.session, command, argv);
+            }
+            let mut timing = report_start(stats, sub.session, command);
+            if self.exec.is_some() {
+                timing.queued = self.statements.iter().map(|it| it.command.number).collect();
+            }
+            timing.nanos = self.nanos;
+            timing.replied(&reply);
+            report_end((node, stats), sub.session, &timing, || Some(argv));
+        }
+        move_reply(&mut sub.parent.output, reply);
+    }
+
+    /// Reports MULTI, and appends the replies that precede that of EXEC.
+    fn reply_to_multi(&self, sub: &mut Subrequests<'_>) {
+        let (node, stats) = (&*sub.worker.node, &*sub.worker.stats);
+        if let Some(argv) = self.multi.as_ref().map(OwnedArgv::argv)
+            && let Some(command) = resolve(argv)
+        {
+            show(node, sub.session, command, argv);
+            let timing = report_start(stats, sub.session, command);
+            report_end((node, stats), sub.session, &timing, || Some(argv));
+            let replies = sub.reply(|reply| {
+                reply.ok();
+                self.statements.iter().for_each(|_| reply.simple("QUEUED"));
+            });
+            sub.parent.output.extend_from_slice(&replies);
+        }
+    }
+}
+
+/// Runs `first` and its followers in order, reports them and appends their replies.
+pub(super) async fn run(sub: &mut Subrequests<'_>, first: OwnedArgv, followers: Vec<BatchRequest>) {
+    let worker = Rc::clone(&sub.worker);
+    let (commands, exec) = match sub.session.queue.take() {
+        Some(queue) => (queue.commands, Some(first)),
+        None => (vec![first], None),
+    };
+    let first = BatchRequest {
+        multi: None,
+        commands,
+        exec,
+        bytes: 0,
+    };
+    let requests = std::iter::once(first).chain(followers);
+    let mut requests: VecDeque<Request> = requests.map(Request::new).collect();
+    let (mut most, mut timeouts, mut patience) = (requests.len(), 0, Patience::Full);
+    let mut partitions = separate(&worker.node, &requests);
+    while reply_to_finished(sub, &mut requests).await && !requests.is_empty() {
+        // Replies of an earlier commit may be large.
+        let output = &mut sub.parent.output;
+        let sent = sub
+            .socket
+            .reply(sub.session, output, Replies::AWAITED)
+            .await;
+        if !matches!(sent, Ok(true)) {
+            sub.socket.is_gone |= sent.is_err();
+            break;
+        }
+        let began = sub.now();
+        let has_failed = if let Some(partitions) = partitions.take() {
+            run_apart(sub, &mut requests, partitions).await
+        } else {
+            let is_hopeless = timeouts >= TIMEOUTS_MAX && worker.node.has_only_safe_writes();
+            let has_failed =
+                run_together(sub, &mut requests, &mut most, patience, is_hopeless).await;
+            if has_failed {
+                patience = Patience::Spent;
+            }
+            has_failed
+        };
+        timeouts += u32::from(has_failed && sub.now() >= began + sub.parent.timeout(sub.session));
+    }
+    abandon(sub, requests).await;
+}
+
+/// Answers the requests before the first open one. False: the connection ends, so no further request may run.
+async fn reply_to_finished(sub: &mut Subrequests<'_>, requests: &mut VecDeque<Request>) -> bool {
+    loop {
+        let may_begin =
+            ClientLease(&sub.worker.node).covers(&sub.session.handle) && !publish::has_moved(sub);
+        let is_ready = |it: &&Request| match it.state {
+            State::Committed => true,
+            State::Keyless => may_begin,
+            State::Open | State::Failed(_) => false,
+        };
+        let (count, began) = (requests.iter().take_while(is_ready).count(), sub.now());
+        let ready = requests.iter_mut().take(count);
+        statement::publish_messages(sub, ready.flat_map(|it| &mut it.statements).collect()).await;
+        let nanos = (sub.now() - began).as_nanos() as u64 / count.max(1) as u64;
+        for mut request in requests.drain(..count) {
+            request.nanos += nanos;
+            request.reply(sub).await;
+        }
+        if sub.socket.is_gone {
+            return false;
+        }
+        let Some(failed) = requests.pop_front_if(|it| matches!(it.state, State::Failed(_))) else {
+            if requests.front().is_some_and(|it| !it.is_open()) {
+                sub.socket.closes_after = Some(CLOSE_DELAY);
+            }
+            return sub.socket.closes_after.is_none();
+        };
+        failed.reply(sub).await;
+        sub.socket
+            .withhold(sub.session, &mut sub.parent.output, true);
+        if sub.socket.closes_after.is_some() {
+            return false;
+        }
+    }
+}
+
+/// Ends the requests that get no reply. A subscriber hears the messages up to the last visible write, or is closed.
+async fn abandon(sub: &mut Subrequests<'_>, mut requests: VecDeque<Request>) {
+    let is_committed = |it: &Request| matches!(it.state, State::Committed);
+    let Some(last) = requests
+        .iter()
+        .rposition(|it| is_committed(it) || it.is_in_doubt())
+    else {
+        return;
+    };
+    // The client may have published later messages through another node, so these must not be sent now.
+    let keyless = requests
+        .iter()
+        .take(last)
+        .filter(|it| matches!(it.state, State::Keyless));
+    if keyless
+        .flat_map(|it| &it.statements)
+        .any(|it| it.role == Role::Message)
+    {
+        let bus = Bus(&sub.worker.node);
+        if requests.iter().any(Request::is_in_doubt) {
+            bus.report_doubt(
+                requests
+                    .iter()
+                    .flat_map(|it| statement::declared_keys(&it.statements)),
+            );
+        } else {
+            bus.report_loss();
+        }
+    }
+    requests.retain(is_committed);
+    let statements = requests.iter_mut().flat_map(|it| &mut it.statements);
+    statement::publish_messages(sub, statements.collect()).await;
+    // This only reports them.
+    let statements = requests.iter_mut().flat_map(|it| &mut it.statements);
+    for statement in statements.filter(|it| !it.is_for_connection()) {
+        statement.conclude(sub).await;
+    }
+}
+
+/// The positions of the requests by partition, if several partitions may commit apart, each in one round. The rules are
+/// those of plain commands. Strong keys always keep the order of their pipeline, as in Redis.
+fn separate(
+    node: &Node,
+    requests: &VecDeque<Request>,
+) -> Option<BTreeMap<PartitionId, Vec<usize>>> {
+    let policies = node.keyspace.policies.load();
+    let (mut positions, mut calls) = (BTreeMap::<_, Vec<usize>>::new(), Vec::new());
+    for (position, request) in requests.iter().enumerate() {
+        let statement = request
+            .statements
+            .first()
+            .filter(|_| request.exec.is_none())?;
+        let (command, argv) = (statement.command, statement.words.argv());
+        // The first two may use keys that they do not name.
+        if is_script(command)
+            || names_others(command, argv)
+            || command.spec.group == Group::Dynamo
+            || command.keys(argv).any(|key| policies.is_strong(key))
+        {
+            return None;
+        }
+        let mut partitions = command
+            .keys(argv)
+            .map(|key| node.keyspace.partition_of(key));
+        let only = partitions
+            .next()
+            .filter(|first| partitions.all(|it| it == *first))?;
+        positions.entry(only).or_default().push(position);
+        calls.push((command, argv, only));
+    }
+    let may_part = positions.len() > 1
+        && node.routing().supports(Capability::OneRound)
+        && are_concurrent(node, calls.into_iter());
+    may_part.then_some(positions)
+}
+
+/// Runs the requests of each partition as one transaction, all at once. Returns whether one has failed.
+async fn run_apart(
+    sub: &mut Subrequests<'_>,
+    requests: &mut VecDeque<Request>,
+    partitions: BTreeMap<PartitionId, Vec<usize>>,
+) -> bool {
+    let (worker, began, mut has_failed) = (Rc::clone(&sub.worker), sub.now(), false);
+    let start = |positions: Vec<usize>| {
+        let job = divisible_job(sub, positions.iter().filter_map(|it| requests.get(*it)));
+        (execute(&worker, job, sub.session.quorum), positions)
+    };
+    let running: Vec<_> = partitions.into_values().map(start).collect();
+    for (finished, positions) in running {
+        let result = match finished.await.map(|(_, finish)| finish) {
+            Some(Finish::Committed(executed)) => Ok(executed.unwrap_or_default()),
+            Some(Finish::Failed(error)) if is_in_doubt(&error) => Err(error),
+            None => Err(STOPPING.to_owned()),
+            // Nothing was written. `run_together` knows which refusals to wait out.
+            Some(Finish::Failed(_) | Finish::Asks(_)) => Ok(Vec::new()),
+        };
+        has_failed |= !result.as_ref().is_ok_and(|it| !it.is_empty());
+        let all = requests.iter_mut().enumerate();
+        let own = all.filter_map(|(position, it)| positions.contains(&position).then_some(it));
+        record(&worker.node, own, result);
+    }
+    let nanos = (sub.now() - began).as_nanos() as u64 / requests.len() as u64;
+    requests.iter_mut().for_each(|it| it.nanos = nanos);
+    has_failed
+}
+
+/// Runs up to `most` of the open requests as one transaction, and updates that number. Returns whether the transaction
+/// has failed.
+async fn run_together(
+    sub: &mut Subrequests<'_>,
+    requests: &mut VecDeque<Request>,
+    most: &mut usize,
+    patience: Patience,
+    is_hopeless: bool,
+) -> bool {
+    let open = requests.iter_mut().filter(|it| it.is_open());
+    let mut open: Vec<&mut Request> = open.take(*most).collect();
+    let (began, job) = (sub.now(), divisible_job(sub, open.iter().map(|it| &**it)));
+    let result = if is_hopeless {
+        Err(UNANSWERED.to_owned())
+    } else {
+        run_job(sub, job, patience).await
+    };
+    let has_failed = result.is_err();
+    let result = match result {
+        Ok(executed) => Ok(executed.unwrap_or_default()),
+        // Nothing was written, and the cause may concern only one of the requests.
+        Err(error) if open.len() > 1 && !is_in_doubt(&error) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    };
+    // If the run stopped before the last request, the next run is likely to stop as early.
+    let finished = record(
+        &sub.worker.node,
+        open.iter_mut().map(|it| &mut **it),
+        result,
+    );
+    *most = finished.max(1);
+    let nanos = (sub.now() - began).as_nanos() as u64 / *most as u64;
+    open.into_iter()
+        .take(finished)
+        .for_each(|it| it.nanos = nanos);
+    has_failed
+}
+
+/// Gives the requests of a transaction their results, and returns how many have got one.
+fn record<'r>(
+    node: &Node,
+    requests: impl Iterator<Item = &'r mut Request>,
+    result: Result<Vec<Executed>, String>,
+) -> usize {
+    let (mut result, mut count) = (result.map(Vec::into_iter), 0);
+    for request in requests {
+        match &mut result {
+            Ok(executed) => count += usize::from(request.commit(executed)),
+            Err(error) => {
+                request.fail(node, error);
+                count += 1;
+            }
+        }
+    }
+    count
+}
+
+fn divisible_job<'r>(sub: &Subrequests<'_>, requests: impl Iterator<Item = &'r Request>) -> Job {
+    let mut job = job(sub, Vec::new());
+    for request in requests {
+        job.commands
+            .extend(statement::for_executor(&request.statements));
+        job.request_ends.push(job.commands.len());
+    }
+    job
+}

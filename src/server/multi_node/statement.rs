@@ -1,0 +1,165 @@
+//! The commands of an EXEC or a batch, and what the connection does for them after the commit.
+//!
+//! The worker's executor runs the commands that touch keys, and the connection runs the others afterwards. So a message
+//! never comes before the writes, and a retry of the transaction repeats no side effect.
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{Subrequests, With, publish};
+use crate::commands::{
+    Command, Executed, KeySpec, Plan, Semantics, Trait, is_script, report_calls, resolve, show,
+};
+use crate::node::Node;
+use crate::node::clients::message_bus::Bus;
+use crate::resp::{OwnedArgv, request_of};
+use crate::types::Writes;
+
+/// What runs a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Executor,
+    /// It is PUBLISH or SPUBLISH. The connection sends it together with the other messages of the commit.
+    Message,
+    /// The connection, after the commit.
+    Connection,
+    /// Both run SELECT: the executor for the commands that follow it, and the connection for its session.
+    Both,
+    /// FLUSHDB or FLUSHALL is a transaction of its own. So are the commands before it, and those after it.
+    Flush,
+}
+
+impl Role {
+    fn for_command(command: &Command, is_queued: bool) -> Self {
+        match command.spec.keys {
+            KeySpec::All if command.write && command.spec.plan != Plan::SwapDb => Self::Flush,
+            _ if command.spec.semantics == Semantics::Coverage || is_script(command) => {
+                Self::Executor
+            }
+            _ if command.publishes => Self::Message,
+            KeySpec::None if command.is(Trait::SelectsDatabase) => Self::Both,
+            KeySpec::None | KeySpec::All => Self::Connection,
+            _ if command.is(Trait::RingAdmin) && is_queued => Self::Connection,
+            _ => Self::Executor,
+        }
+    }
+}
+
+/// One command.
+pub(super) struct Statement {
+    pub(super) command: &'static Command,
+    pub(super) words: OwnedArgv,
+    pub(super) role: Role,
+    /// What the executor has committed.
+    executed: Option<Executed>,
+    /// The subscribers that have got its messages.
+    receivers: i64,
+}
+
+impl Statement {
+    /// `is_queued`: the commands are those of an EXEC.
+    pub(super) fn list(commands: Vec<OwnedArgv>, is_queued: bool) -> Vec<Self> {
+        let statement = |words: OwnedArgv| {
+            let command = resolve(words.argv())?;
+            Some(Self {
+                command,
+                words,
+                role: Role::for_command(command, is_queued),
+                executed: None,
+                receivers: 0,
+            })
+        };
+        commands.into_iter().filter_map(statement).collect()
+    }
+
+    pub(super) fn is_for_executor(&self) -> bool {
+        matches!(self.role, Role::Executor | Role::Both)
+    }
+
+    /// Whether the connection runs it as a request, which may depend on the messages before it or affect later ones.
+    pub(super) fn is_for_connection(&self) -> bool {
+        !matches!(self.role, Role::Executor | Role::Message)
+    }
+
+    fn messages(&self) -> &[OwnedArgv] {
+        match &self.executed {
+            Some(executed) => &executed.published,
+            None if self.role == Role::Message => std::slice::from_ref(&self.words),
+            None => &[],
+        }
+    }
+
+    /// Reports the statement and returns its reply. Call [`publish_messages`] first.
+    pub(super) async fn conclude(&mut self, sub: &mut Subrequests<'_>) -> Vec<u8> {
+        let worker = Rc::clone(&sub.worker);
+        show(&worker.node, sub.session, self.command, self.words.argv());
+        match (self.role, self.executed.take()) {
+            (Role::Executor, Some(executed)) => {
+                report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
+                executed.reply
+            }
+            (Role::Message, _) => {
+                let handle = &sub.session.handle;
+                handle.last_command.store(self.command.number, Relaxed);
+                sub.reply(|reply| reply.integer(self.receivers))
+            }
+            _ => {
+                let request = request_of(self.words.argv().iter());
+                let overrides = [With::InExec(true), With::Reported(true)];
+                sub.with(overrides).run(request).await
+            }
+        }
+    }
+}
+
+/// The commands that the executor runs.
+pub(super) fn for_executor(statements: &[Statement]) -> impl Iterator<Item = OwnedArgv> {
+    let buffered = statements.iter().filter(|it| it.is_for_executor());
+    buffered.map(|it| it.words.clone())
+}
+
+/// Gives each of those commands the next result.
+pub(super) fn record_commit(
+    statements: &mut [Statement],
+    executed: &mut impl Iterator<Item = Executed>,
+) {
+    for statement in statements.iter_mut().filter(|it| it.is_for_executor()) {
+        statement.executed = executed.next();
+    }
+}
+
+/// Publishes the messages of committed statements in one round, even if the client has gone.
+pub(super) async fn publish_messages(
+    sub: &mut Subrequests<'_>,
+    mut statements: Vec<&mut Statement>,
+) {
+    statements.retain(|it| !it.messages().is_empty());
+    if statements.is_empty() {
+        return;
+    }
+    if statements.iter().any(|it| it.role == Role::Message) {
+        publish::await_room(sub).await;
+    }
+    let messages = statements.iter().flat_map(|it| it.messages());
+    let messages: Vec<_> = messages.map(OwnedArgv::argv).collect();
+    let mut receivers = publish::send(sub, messages, Writes::Global)
+        .await
+        .into_iter();
+    for statement in statements {
+        statement.receivers = receivers.by_ref().take(statement.messages().len()).sum();
+    }
+}
+
+/// The keys that the statements declare.
+pub(super) fn declared_keys(statements: &[Statement]) -> impl Iterator<Item = &[u8]> {
+    statements
+        .iter()
+        .flat_map(|it| it.command.keys(it.words.argv()))
+}
+
+/// Gives up the PUBLISH commands of an EXEC whose outcome is unknown. The executor has done so for all other messages.
+pub(super) fn drop_messages(node: &Node, statements: &[Statement]) {
+    if statements.iter().any(|it| it.role == Role::Message) {
+        Bus(node).report_doubt(declared_keys(statements));
+    }
+}
