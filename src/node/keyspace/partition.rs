@@ -44,7 +44,7 @@ pub struct Space {
     pub(super) missing_watches: Option<Box<MissingWatches>>,
     /// The backups that need the old content of a key before it changes.
     pub(in crate::node) snapshots: Snapshots,
-    /// Deadlines of hot keys, soonest first.
+    /// Deadlines of hot keys.
     pub expiring: Deadlines,
     /// The tree-form collections that entries refer to.
     pub collections: Collections,

@@ -12,9 +12,6 @@ use crate::types::Token;
 /// when little is left to evict.
 const SAMPLES: usize = 16;
 
-/// The samples are spread over this many of the soonest deadlines. Walking them takes about a microsecond.
-const WALKED: usize = 512;
-
 /// The bytes of the keys without a TTL. `None` if a script holds a partition.
 pub(crate) fn unevictable_bytes(keyspace: &Keyspace) -> Option<u64> {
     let mut evictable = keyspace.sums.dead.load(Relaxed) * DEAD_BYTES;
@@ -28,10 +25,8 @@ pub(crate) fn unevictable_bytes(keyspace: &Keyspace) -> Option<u64> {
 }
 
 fn expiring_bytes(space: &Space) -> u64 {
-    let walked = space.expiring.tokens().take(WALKED);
-    let step = walked.len().div_ceil(SAMPLES).max(1);
-    let samples = walked.step_by(step);
-    let count = samples.len().max(1) as u64;
+    let samples = space.expiring.tokens().take(SAMPLES);
+    let count = space.expiring.len().clamp(1, SAMPLES) as u64;
     let bytes: u64 = samples.map(|token| bytes_of(space, token)).sum();
     bytes * space.expiring.len() as u64 / count
 }

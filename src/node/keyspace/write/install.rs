@@ -103,7 +103,7 @@ impl Write<'_> {
         let mine = if self.mine { entry::MINE } else { 0 };
         let set = state | mine | if write_batch.logged { entry::DIRTY } else { 0 } | counted;
         let mut change = i8::from(self.live);
-        // A search of the expiry index misses the CPU cache at each level, so an unchanged deadline avoids it.
+        // A search of the expiry index misses the CPU cache, so an unchanged deadline avoids it.
         let mut keeps_expiry = false;
         if let Some(found) = space.table.get_mut(token, self.key, write_batch.logged) {
             let before = found.bytes();
