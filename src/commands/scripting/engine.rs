@@ -7,6 +7,7 @@ use mlua::{
     Either, Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState,
 };
 
+use super::bulk::create_from;
 use super::call::RESTARTING;
 use super::compiled::CompiledScripts;
 use super::watchdog::{in_time, in_time_at, spend, stopped};
@@ -50,8 +51,8 @@ const LIBRARIES_MAX: usize = 128;
 /// Instructions between two checks of the deadline. They are few because one of them can copy a 100 MB string.
 const INSTRUCTIONS: u32 = 1_000;
 
-/// Arguments of up to this many bytes are handed to Lua without its memory limit.
-const UNMETERED_BYTES: usize = 16 << 10;
+/// Arguments of up to this many bytes are handed to Lua without a check of the deadline.
+const SHORT_ARGUMENTS_BYTES: usize = 16 << 10;
 
 /// The collector runs whenever the heap has doubled, and marks all libraries each time. A larger heap makes that rare.
 const BALLAST_BYTES: usize = 256 << 10;
@@ -78,8 +79,6 @@ pub(super) struct Engine {
     /// What each run resets. Looking these up in the interpreter would cost more than the reset.
     random: random::State,
     json: json_settings::Shared,
-    /// The memory limit of the running script.
-    limit: usize,
     /// See [`BALLAST_BYTES`].
     _ballast: LuaString,
 }
@@ -100,8 +99,8 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Engine) -> mlua::Result<T>) -> mlua
             Some(engine) => engine,
             None => slot.insert(Engine::new()?),
         };
-        engine.limit = MEMORY.min(engine.lua.used_memory() + allowance());
-        engine.lua.set_memory_limit(engine.limit)?;
+        let limit = MEMORY.min(engine.lua.used_memory() + allowance());
+        engine.lua.set_memory_limit(limit)?;
         let done = work(engine);
         let used = engine.lua.used_memory();
         if used > MEMORY / 2 {
@@ -183,7 +182,6 @@ impl Engine {
             run,
             compiled: CompiledScripts::new(COMPILED_BYTES_MAX.min(memory / 4)),
             flushes: 0,
-            limit: memory,
         })
     }
 
@@ -211,14 +209,12 @@ impl Engine {
                 table(words.from(keys)).transpose()?,
             ))
         };
-        if words.span() + words.len() > UNMETERED_BYTES {
+        // A word takes at least six bytes of a request.
+        let bytes = words.span() + 6 * words.len();
+        if bytes > SHORT_ARGUMENTS_BYTES {
             return both(long_table);
         }
-        // Under a limit, mlua wraps each allocation in a protected call. These arguments are far below any limit.
-        self.lua.set_memory_limit(0)?;
-        let both = both(short_table);
-        self.lua.set_memory_limit(self.limit)?;
-        both
+        create_from(&self.lua, bytes, || both(short_table))
     }
 
     /// Compiles a script or takes it from the cache. `flushes` counts SCRIPT FLUSH calls, and a change clears the

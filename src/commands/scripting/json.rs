@@ -6,18 +6,22 @@ mod decode;
 use mlua::{Lua, Table, Value};
 
 pub(super) use self::decode::decode;
+use super::bulk::for_each_pair;
 use super::engine::{NESTING_MAX, in_memory};
 use super::json_settings::Settings;
 use super::library::raised;
 use super::watchdog::in_time;
 use crate::resp::number::general;
 
+/// Most documents are shorter, so their buffer need not grow.
+const USUAL_BYTES: usize = 512;
+
 /// What encoding needs at every level.
 type Encoder<'a> = (&'a Lua, &'a Settings);
 
 /// Encodes a value as JSON. Nested tables may be shared, so a small value can yield enormous output.
 pub(super) fn encode(lua: &Lua, value: &Value, settings: Settings) -> mlua::Result<Vec<u8>> {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(USUAL_BYTES);
     put((lua, &settings), &mut out, value, 0)?;
     Ok(out)
 }
@@ -33,6 +37,9 @@ fn put(
         Value::Nil | Value::LightUserData(_) => out.extend_from_slice(b"null"),
         Value::Boolean(true) => out.extend_from_slice(b"true"),
         Value::Boolean(false) => out.extend_from_slice(b"false"),
+        Value::Integer(number) if number.unsigned_abs() < 10_u64.pow(settings.precision as u32) => {
+            out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes());
+        }
         Value::Integer(number) => put_number(encoder, out, *number as f64)?,
         Value::Number(number) => put_number(encoder, out, *number)?,
         Value::String(text) => put_text(out, &text.as_bytes())?,
@@ -63,53 +70,57 @@ fn put_number((lua, settings): Encoder<'_>, out: &mut Vec<u8>, number: f64) -> m
     Ok(())
 }
 
-fn put_text(out: &mut Vec<u8>, text: &[u8]) -> mlua::Result<()> {
+fn put_text(out: &mut Vec<u8>, mut text: &[u8]) -> mlua::Result<()> {
+    /// The letter after the backslash for each byte, or 0 if the byte needs no escape.
+    const ESCAPES: [u8; 256] = {
+        let mut escapes = [0; 256];
+        escapes
+            .split_at_mut(32)
+            .0
+            .copy_from_slice(b"uuuuuuuubtnufruuuuuuuuuuuuuuuuuu");
+        (escapes[0x22], escapes[0x2F], escapes[0x5C], escapes[0x7F]) = (b'"', b'/', b'\\', b'u');
+        escapes
+    };
+    let escape = |byte: u8| ESCAPES.get(usize::from(byte)).copied().unwrap_or(0);
     out.push(b'"');
-    for byte in text {
-        let short = match byte {
-            b'"' | b'\\' | b'/' => *byte,
-            8 => b'b',
-            9 => b't',
-            10 => b'n',
-            12 => b'f',
-            13 => b'r',
-            0..32 | 127 => {
-                in_memory(out.len())?;
-                out.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
-                continue;
-            }
-            _ => {
-                out.push(*byte);
-                continue;
-            }
+    loop {
+        let length = text.iter().position(|byte| escape(*byte) != 0);
+        let (plain, rest) = text.split_at(length.unwrap_or(text.len()));
+        out.extend_from_slice(plain);
+        let Some((byte, rest)) = rest.split_first() else {
+            out.push(b'"');
+            return Ok(());
         };
-        out.extend_from_slice(&[b'\\', short]);
+        out.extend_from_slice(&[b'\\', escape(*byte)]);
+        if escape(*byte) == b'u' {
+            in_memory(out.len())?;
+            out.extend_from_slice(format!("{byte:04x}").as_bytes());
+        }
+        text = rest;
     }
-    out.push(b'"');
-    Ok(())
 }
 
-/// The highest index of a table that is encoded as an array, or `None` for an object.
-fn last_index((lua, settings): Encoder<'_>, table: &Table) -> mlua::Result<Option<usize>> {
-    let (mut last, mut count) = (0, 0);
-    for pair in table.pairs::<Value, Value>() {
-        let (key, _) = pair?;
-        let Some(index) = index_of(&key) else {
-            return Ok(None);
-        };
-        (last, count) = (last.max(index), count + 1);
-    }
-    if settings.sparse_ratio > 0
+/// What the keys of a table have shown so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    /// All are array indices. This is their number, and the highest.
+    Indices { count: usize, last: usize },
+    /// The first is no index, so the pairs are written as they come.
+    Names,
+    /// A later one is no index.
+    Mixed,
+}
+
+/// Whether a table with so many indices is encoded as an array, and not as an object.
+fn is_array((lua, settings): Encoder<'_>, count: usize, last: usize) -> mlua::Result<bool> {
+    let is_sparse = settings.sparse_ratio > 0
         && last > settings.sparse_safe
-        && last > count * settings.sparse_ratio
-    {
-        if settings.sparse_convert == 1 {
-            return Ok(None);
-        }
+        && last > count * settings.sparse_ratio;
+    if is_sparse && settings.sparse_convert != 1 {
         let text = "Cannot serialise table: excessively sparse array";
         return Err(raised(lua, text));
     }
-    Ok(Some(last))
+    Ok(count > 0 && !is_sparse)
 }
 
 /// Converts a table key to an array index, if it is a positive integer.
@@ -129,35 +140,61 @@ fn put_table(
     depth: usize,
 ) -> mlua::Result<()> {
     in_time(lua)?;
-    if let Some(last) = last_index(encoder, table)?.filter(|last| *last > 0) {
-        for index in 1..=last {
-            out.push(if index == 1 { b'[' } else { b',' });
-            put(encoder, out, &table.raw_get(index)?, depth)?;
+    let (start, mut keys) = (out.len(), Keys::Indices { count: 0, last: 0 });
+    let put_pair = |out: &mut Vec<u8>, key: &Value, value: &Value| {
+        out.push(if out.len() == start { b'{' } else { b',' });
+        put_key(encoder, out, key)?;
+        put(encoder, out, value, depth)
+    };
+    for_each_pair(table, depth, |key, value| {
+        if let Keys::Indices { count, last } = keys {
+            keys = match index_of(&key) {
+                Some(index) => Keys::Indices {
+                    count: count + 1,
+                    last: last.max(index),
+                },
+                None if count == 0 => Keys::Names,
+                None => Keys::Mixed,
+            };
         }
-        out.push(b']');
-        return Ok(());
-    }
-    out.push(b'{');
-    for (place, pair) in table.pairs::<Value, Value>().enumerate() {
-        let (key, value) = pair?;
-        if place > 0 {
-            out.push(b',');
+        if keys == Keys::Names {
+            put_pair(out, &key, &value)?;
         }
-        match &key {
-            Value::String(text) => put_text(out, &text.as_bytes())?,
-            Value::Integer(_) | Value::Number(_) => {
-                out.push(b'"');
-                put(encoder, out, &key, depth)?;
-                out.push(b'"');
+        Ok(())
+    })?;
+    match keys {
+        Keys::Indices { count, last } if is_array(encoder, count, last)? => {
+            for index in 1..=last {
+                out.push(if index == 1 { b'[' } else { b',' });
+                put(encoder, out, &table.raw_get(index)?, depth)?;
             }
-            _ => {
-                let text = "Cannot serialise table: table key must be a number or string";
-                return Err(raised(lua, text));
-            }
+            out.push(b']');
+            return Ok(());
         }
-        out.push(b':');
-        put(encoder, out, &value, depth)?;
+        Keys::Indices { count: 0, .. } => out.push(b'{'),
+        Keys::Names => {}
+        Keys::Indices { .. } | Keys::Mixed => {
+            for_each_pair(table, depth, |key, value| put_pair(out, &key, &value))?;
+        }
     }
     out.push(b'}');
+    Ok(())
+}
+
+/// Writes the key of an object's member, and the colon.
+fn put_key(encoder @ (lua, _): Encoder<'_>, out: &mut Vec<u8>, key: &Value) -> mlua::Result<()> {
+    match key {
+        Value::String(text) => put_text(out, &text.as_bytes())?,
+        Value::Integer(_) | Value::Number(_) => {
+            out.push(b'"');
+            put(encoder, out, key, 0)?;
+            out.push(b'"');
+        }
+        _ => {
+            let text = "Cannot serialise table: table key must be a number or string";
+            return Err(raised(lua, text));
+        }
+    }
+    out.push(b':');
     Ok(())
 }

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::arguments::{bad, int};
+use super::bulk::create_from;
 use super::engine::NESTING_MAX;
 use super::json;
-use super::library::raised;
 use super::watchdog::in_time;
 
 /// A switch is 0 for off, 1 for on, or 2 for `null`.
@@ -114,14 +114,15 @@ fn instance(lua: &Lua, settings: &Shared) -> mlua::Result<Table> {
     let own = Rc::clone(settings);
     let encode = move |lua: &Lua, values: Variadic<Value>| {
         let value = only_one(lua, "encode", &values)?;
-        lua.create_string(json::encode(lua, value, own.get())?)
+        let text = json::encode(lua, value, own.get())?;
+        create_from(lua, text.len(), || lua.create_string(&text))
     };
     table.set("encode", lua.create_function(encode)?)?;
     let own = Rc::clone(settings);
     let decode = move |lua: &Lua, texts: Variadic<LuaString>| {
         in_time(lua)?;
-        let text = only_one(lua, "decode", &texts)?;
-        json::decode(lua, &text.as_bytes(), own.get())?.map_err(|text| raised(lua, &text))
+        let text = only_one(lua, "decode", &texts)?.as_bytes();
+        create_from(lua, text.len(), || json::decode(lua, &text, own.get()))
     };
     table.set("decode", lua.create_function(decode)?)?;
     for function in FUNCTIONS {

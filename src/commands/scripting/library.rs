@@ -16,6 +16,7 @@
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 use sha1::{Digest, Sha1};
 
+use super::bulk::create_from;
 use super::engine::{FUNCTION_CHUNK, Failure, OUT_OF_MEMORY, SCRIPT_CHUNK, in_memory};
 use super::watchdog::in_time;
 use super::{call, guards, json_settings, msgpack, random, structs};
@@ -226,7 +227,7 @@ fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<LuaString> {
     for value in &values {
         msgpack::pack(lua, &mut packed, value)?;
     }
-    lua.create_string(packed)
+    create_from(lua, packed.len(), || lua.create_string(&packed))
 }
 
 /// Unpacks all concatenated values.

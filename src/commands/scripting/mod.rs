@@ -3,6 +3,7 @@
 //! (`docs/internals/decisions/0026-scripts.md`).
 
 mod arguments;
+mod bulk;
 mod cache;
 mod call;
 mod compiled;

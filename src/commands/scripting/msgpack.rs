@@ -3,9 +3,10 @@
 
 use std::io::ErrorKind;
 
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Either, IntoLua as _, Lua, MultiValue, Table, Value};
 use rmpv::Value as Plain;
 
+use super::bulk::{self, Pushed, create_from, for_each_pair};
 use super::engine::{NESTING_MAX, in_memory};
 use super::json::index_of;
 use super::library::raised;
@@ -74,11 +75,11 @@ fn put_length(out: &mut Vec<u8>, length: usize, marks: [u8; 2]) {
 fn put_table(lua: &Lua, out: &mut Vec<u8>, table: &Table, depth: usize) -> mlua::Result<()> {
     in_time(lua)?;
     let (mut last, mut count) = (Some(0), 0);
-    for pair in table.pairs::<Value, Value>() {
-        let index = index_of(&pair?.0);
-        last = last.and_then(|last| Some(index?.max(last)));
+    for_each_pair(table, DEPTH - depth, |key, _| {
+        last = last.and_then(|last| Some(index_of(&key)?.max(last)));
         count += 1;
-    }
+        Ok(())
+    })?;
     if last == Some(count) {
         match count {
             0..16 => out.push(0x90 | count as u8),
@@ -93,29 +94,37 @@ fn put_table(lua: &Lua, out: &mut Vec<u8>, table: &Table, depth: usize) -> mlua:
         0..16 => out.push(0x80 | count as u8),
         _ => put_length(out, count, [0xDE, 0xDF]),
     }
-    for pair in table.pairs::<Value, Value>() {
-        let (key, value) = pair?;
+    for_each_pair(table, DEPTH - depth, |key, value| {
         put(lua, out, &key, depth)?;
-        put(lua, out, &value, depth)?;
-    }
-    Ok(())
+        put(lua, out, &value, depth)
+    })
 }
 
 /// Decodes up to `limit` consecutive values.
 pub(super) fn unpack(lua: &Lua, left: &mut &[u8], limit: usize) -> mlua::Result<MultiValue> {
-    let mut values = MultiValue::new();
-    while !left.is_empty() && values.len() < limit {
-        if values.len() >= RESULTS_MAX {
-            return Err(raised(lua, "too many results to unpack"));
+    let (mut values, mut slots) = (MultiValue::new(), left.len());
+    create_from(lua, left.len(), || {
+        while !left.is_empty() && values.len() < limit {
+            if values.len() >= RESULTS_MAX {
+                return Err(raised(lua, "too many results to unpack"));
+            }
+            values.push_back(take(lua, left, &mut slots, NESTING_MAX)?.into_lua(lua)?);
         }
-        values.push_back(take(lua, left, NESTING_MAX)?);
-    }
-    Ok(values)
+        Ok(values)
+    })
 }
 
 /// Decodes one value. Arrays and maps are built directly in Lua, where the memory limit applies: as `rmpv` values
 /// they would take 40 bytes for each byte of input.
-fn take(lua: &Lua, left: &mut &[u8], depth: usize) -> mlua::Result<Value> {
+///
+/// `slots` is the number of elements that may still be allocated. Valid input has a byte for each, but the headers of
+/// truncated input can announce many more.
+fn take<'t>(
+    lua: &Lua,
+    left: &mut &'t [u8],
+    slots: &mut usize,
+    depth: usize,
+) -> mlua::Result<Pushed<'t>> {
     let (is_map, length, rest) = match *left {
         [mark @ 0x80..=0x9F, rest @ ..] => (*mark < 0x90, usize::from(mark & 15), rest),
         [mark @ (0xDC | 0xDE), a, b, rest @ ..] => {
@@ -125,11 +134,16 @@ fn take(lua: &Lua, left: &mut &[u8], depth: usize) -> mlua::Result<Value> {
             let length = u32::from_be_bytes([*a, *b, *c, *d]);
             (*mark == 0xDF, length as usize, rest)
         }
-        _ => return take_scalar(lua, left),
+        [mark @ 0xA0..=0xBF, rest @ ..] => {
+            let split = rest.split_at_checked(usize::from(mark & 31));
+            let (text, rest) = split.ok_or_else(|| raised(lua, TRUNCATED))?;
+            *left = rest;
+            return bulk::string(lua, text);
+        }
+        _ => return take_scalar(lua, left).map(Either::Right),
     };
-    if length > rest.len() {
-        return Err(raised(lua, TRUNCATED));
-    }
+    let unused = slots.checked_sub(length).filter(|_| length <= rest.len());
+    *slots = unused.ok_or_else(|| raised(lua, TRUNCATED))?;
     let depth = depth.checked_sub(1).ok_or_else(|| raised(lua, MALFORMED))?;
     *left = rest;
     let (array, hash) = if is_map { (0, length) } else { (length, 0) };
@@ -137,17 +151,17 @@ fn take(lua: &Lua, left: &mut &[u8], depth: usize) -> mlua::Result<Value> {
     let table = lua.create_table_with_capacity(array, hash)?;
     for index in 1..=length {
         in_time_at(lua, index)?;
-        let key = if is_map {
-            take(lua, left, depth)?
-        } else {
-            Value::Number(index as f64)
-        };
-        let value = take(lua, left, depth)?;
-        if !key.is_nil() {
-            table.raw_set(key, value)?;
+        let first = take(lua, left, slots, depth)?;
+        if !is_map {
+            table.raw_seti(index, first)?;
+            continue;
+        }
+        let value = take(lua, left, slots, depth)?;
+        if !matches!(first, Either::Right(Value::Nil)) {
+            table.raw_set(first, value)?;
         }
     }
-    Ok(Value::Table(table))
+    Ok(Either::Right(Value::Table(table)))
 }
 
 fn take_scalar(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {

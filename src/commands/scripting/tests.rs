@@ -352,6 +352,25 @@ fn script_serialization_round_trips() {
             "return bit.tohex(cmsgpack.pack('\\200'):byte(1)) .. #cmsgpack.pack({}, 0.5)",
             "000000a16",
         ),
+        (
+            "return cjson.encode({{}, {1, x = 2}, {[1.5] = 3}, {[2] = 4}, 99999999999999, '\\0\\8\\31\\127'})",
+            r#"[{},{"1":1,"x":2},{"1.5":3},[null,4],99999999999999,"\u0000\b\u001f\u007f"]"#,
+        ),
+        (
+            "cjson.encode_number_precision(2) cjson.encode_sparse_array(true) \
+             return cjson.encode({-99, 100, {[20] = 1}})",
+            r#"[-99,1e+02,{"20":1}]"#,
+        ),
+        (
+            "local text = ('{\"a\":'):rep(250) .. '1' .. ('}'):rep(250) \
+             return cjson.encode(cjson.decode(text)) == text",
+            ":1",
+        ),
+        (
+            "local t = cjson.decode(' { \"\\200\" : [ ] , \"\\\\n\" : \"\\\\\"a\\\\/\\201\" } ') \
+             return #t['\\200'] == 0 and t['\\n'] == '\"a/\\201'",
+            ":1",
+        ),
         ("return {double = 2}", "2"),
         ("return redis.error_reply('NOCODE')", "-ERR NOCODE"),
         ("#!lua flags=no-writes\nreturn 1", ":1"),

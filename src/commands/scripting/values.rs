@@ -2,6 +2,7 @@
 
 use mlua::{Lua, Table, Value};
 
+use super::bulk::create_from;
 use super::engine::NESTING_MAX;
 use super::watchdog::{in_time, in_time_at};
 use crate::resp::{Protocol, Reply, line_number, split_line};
@@ -11,7 +12,12 @@ type Script<'a> = (&'a Lua, Protocol);
 
 /// A reply that is no error, as a script sees it.
 pub(super) fn read(lua: &Lua, reply: &[u8]) -> mlua::Result<Value> {
-    read_one(lua, &mut &*reply)
+    let read = || read_one(lua, &mut &*reply);
+    // An integer allocates nothing.
+    if reply.first() == Some(&b':') {
+        return read();
+    }
+    create_from(lua, reply.len(), read)
 }
 
 fn read_one(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {

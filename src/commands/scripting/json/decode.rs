@@ -1,9 +1,13 @@
 //! `cjson.decode`, with the errors of Redis's library.
 
-use mlua::{Lua, Value};
+use std::borrow::Cow;
 
+use mlua::{Either, IntoLua as _, Lua, Value};
+
+use crate::commands::scripting::bulk::{self, Pushed};
 use crate::commands::scripting::engine::NESTING_MAX;
 use crate::commands::scripting::json_settings::Settings;
+use crate::commands::scripting::library::raised;
 use crate::commands::scripting::watchdog::in_time_at;
 
 /// Decodes JSON. `null` becomes a sentinel value, not nil.
@@ -11,7 +15,7 @@ pub(in crate::commands::scripting) fn decode(
     lua: &Lua,
     text: &[u8],
     settings: Settings,
-) -> mlua::Result<Result<Value, String>> {
+) -> mlua::Result<Value> {
     let mut reader = Reader {
         text,
         at: 0,
@@ -20,20 +24,17 @@ pub(in crate::commands::scripting) fn decode(
         is_strict: settings.decode_invalid == 0,
     };
     let first = reader.next();
-    let value = match reader.value(lua, first, reader.depth_max)? {
-        Ok(value) => value,
-        Err(text) => return Ok(Err(text)),
-    };
-    let end = reader.next();
-    Ok(match end.0 {
-        Token::End => Ok(value),
-        _ => Err(expected("the end", &end)),
-    })
+    let value = reader.value(lua, first, reader.depth_max)?;
+    match reader.next() {
+        (Token::End, _) => value.into_lua(lua),
+        other => Err(expected(lua, "the end", &other)),
+    }
 }
 
-#[derive(Debug, PartialEq)]
-enum Token {
-    Text(Vec<u8>),
+#[derive(Debug)]
+enum Token<'t> {
+    /// It is borrowed from the input unless it has an escape.
+    Text(Cow<'t, [u8]>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -44,9 +45,10 @@ enum Token {
 }
 
 /// A token and where it begins.
-type Found = (Token, usize);
+type Found<'t> = (Token<'t>, usize);
 
-fn expected(what: &str, (found, at): &Found) -> String {
+#[cold]
+fn expected(lua: &Lua, what: &str, (found, at): &Found<'_>) -> mlua::Error {
     let found = match found {
         Token::Text(_) => "T_STRING",
         Token::Number(_) => "T_NUMBER",
@@ -61,7 +63,16 @@ fn expected(what: &str, (found, at): &Found) -> String {
         Token::End => "T_END",
         Token::Wrong(why) => why,
     };
-    format!("Expected {what} but found {found} at character {}", at + 1)
+    let text = format!("Expected {what} but found {found} at character {}", at + 1);
+    raised(lua, &text)
+}
+
+#[inline]
+fn string<'t>(lua: &Lua, text: Cow<'t, [u8]>) -> mlua::Result<Pushed<'t>> {
+    match text {
+        Cow::Borrowed(text) => bulk::string(lua, text),
+        Cow::Owned(text) => Ok(Either::Right(Value::String(lua.create_string(text)?))),
+    }
 }
 
 struct Reader<'t> {
@@ -74,11 +85,25 @@ struct Reader<'t> {
     is_strict: bool,
 }
 
-impl Reader<'_> {
-    fn next(&mut self) -> Found {
-        let rest = self.text.get(self.at..).unwrap_or_default();
-        let blanks = rest.iter().take_while(|byte| b" \t\r\n".contains(byte));
-        self.at += blanks.count();
+impl<'t> Reader<'t> {
+    /// Consumes this mark, if it is the next token.
+    #[inline]
+    fn take(&mut self, mark: u8) -> bool {
+        self.skip_blanks();
+        let is_next = self.text.get(self.at) == Some(&mark);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    #[inline]
+    fn skip_blanks(&mut self) {
+        while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\r' | b'\n')) {
+            self.at += 1;
+        }
+    }
+
+    fn next(&mut self) -> Found<'t> {
+        self.skip_blanks();
         let begins = self.at;
         let rest = self.text.get(begins..).unwrap_or_default();
         let word = |word: &[u8]| rest.starts_with(word);
@@ -102,22 +127,26 @@ impl Reader<'_> {
     }
 
     /// Reads a quoted string.
-    fn string(&mut self) -> Token {
-        let mut text = Vec::new();
+    fn string(&mut self) -> Token<'t> {
+        let mut unescaped = Vec::new();
         self.at += 1;
         loop {
-            let Some(byte) = self.text.get(self.at) else {
+            let rest = self.text.get(self.at..).unwrap_or_default();
+            let Some(length) = memchr::memchr2(b'"', b'\\', rest) else {
                 return Token::Wrong("unexpected end of string");
             };
-            self.at += 1;
-            match byte {
-                b'"' => return Token::Text(text),
-                b'\\' => {
-                    if !self.escaped(&mut text) {
-                        return Token::Wrong("invalid escape code");
-                    }
-                }
-                byte => text.push(*byte),
+            self.at += length + 1;
+            let (plain, rest) = rest.split_at(length);
+            let is_last = rest.first() == Some(&b'"');
+            if is_last && unescaped.is_empty() {
+                return Token::Text(Cow::Borrowed(plain));
+            }
+            unescaped.extend_from_slice(plain);
+            if is_last {
+                return Token::Text(Cow::Owned(unescaped));
+            }
+            if !self.escaped(&mut unescaped) {
+                return Token::Wrong("invalid escape code");
             }
         }
     }
@@ -170,79 +199,63 @@ impl Reader<'_> {
         u32::from_str_radix(text, 16).ok().filter(|_| is_hex)
     }
 
-    fn value(
-        &mut self,
-        lua: &Lua,
-        found: Found,
-        depth: usize,
-    ) -> mlua::Result<Result<Value, String>> {
+    #[inline]
+    fn value(&mut self, lua: &Lua, found: Found<'t>, depth: usize) -> mlua::Result<Pushed<'t>> {
         self.values += 1;
         in_time_at(lua, self.values)?;
-        Ok(Ok(match found.0 {
-            Token::Text(text) => Value::String(lua.create_string(text)?),
+        Ok(Either::Right(match found.0 {
+            Token::Text(text) => return string(lua, text),
             Token::Number(number) => Value::Number(number),
             Token::Boolean(value) => Value::Boolean(value),
             Token::Null => Value::NULL,
             Token::Mark(b'{' | b'[') if depth == 0 => {
-                let at = found.1 + 1;
-                return Ok(Err(format!(
-                    "Found too many nested data structures ({}) at character {at}",
-                    self.depth_max + 1
-                )));
+                let (levels, at) = (self.depth_max + 1, found.1 + 1);
+                let text =
+                    format!("Found too many nested data structures ({levels}) at character {at}");
+                return Err(raised(lua, &text));
             }
-            Token::Mark(b'[') => return self.array(lua, depth - 1),
-            Token::Mark(b'{') => return self.object(lua, depth - 1),
-            _ => return Ok(Err(expected("value", &found))),
+            Token::Mark(b'[') => self.array(lua, depth - 1)?,
+            Token::Mark(b'{') => self.object(lua, depth - 1)?,
+            _ => return Err(expected(lua, "value", &found)),
         }))
     }
 
-    fn array(&mut self, lua: &Lua, depth: usize) -> mlua::Result<Result<Value, String>> {
+    fn array(&mut self, lua: &Lua, depth: usize) -> mlua::Result<Value> {
         let table = lua.create_table()?;
-        let mut next = self.next();
-        if next.0 == Token::Mark(b']') {
-            return Ok(Ok(Value::Table(table)));
-        }
-        for index in 1.. {
-            match self.value(lua, next, depth)? {
-                Ok(value) => table.raw_set(index, value)?,
-                Err(text) => return Ok(Err(text)),
-            }
-            let mark = self.next();
-            match mark.0 {
-                Token::Mark(b']') => break,
-                Token::Mark(b',') => next = self.next(),
-                _ => return Ok(Err(expected("comma or array end", &mark))),
+        let (mut length, mut is_open) = (0, !self.take(b']'));
+        while is_open {
+            let found = self.next();
+            length += 1;
+            table.raw_seti(length, self.value(lua, found, depth)?)?;
+            is_open = self.take(b',');
+            if !is_open && !self.take(b']') {
+                return Err(expected(lua, "comma or array end", &self.next()));
             }
         }
-        Ok(Ok(Value::Table(table)))
+        Ok(Value::Table(table))
     }
 
-    fn object(&mut self, lua: &Lua, depth: usize) -> mlua::Result<Result<Value, String>> {
+    /// The table grows as in Redis, so that `pairs` has the same order.
+    fn object(&mut self, lua: &Lua, depth: usize) -> mlua::Result<Value> {
         let table = lua.create_table()?;
-        let mut next = self.next();
-        if next.0 == Token::Mark(b'}') {
-            return Ok(Ok(Value::Table(table)));
-        }
-        loop {
-            let Token::Text(key) = next.0 else {
-                return Ok(Err(expected("object key string", &next)));
+        let mut is_open = !self.take(b'}');
+        while is_open {
+            let key = match self.next() {
+                (Token::Text(key), _) => key,
+                other => return Err(expected(lua, "object key string", &other)),
             };
-            let colon = self.next();
-            if colon.0 != Token::Mark(b':') {
-                return Ok(Err(expected("colon", &colon)));
+            if !self.take(b':') {
+                return Err(expected(lua, "colon", &self.next()));
             }
             let found = self.next();
-            match self.value(lua, found, depth)? {
-                Ok(value) => table.raw_set(lua.create_string(key)?, value)?,
-                Err(text) => return Ok(Err(text)),
-            }
-            let mark = self.next();
-            match mark.0 {
-                Token::Mark(b'}') => return Ok(Ok(Value::Table(table))),
-                Token::Mark(b',') => next = self.next(),
-                _ => return Ok(Err(expected("comma or object end", &mark))),
+            let value = self.value(lua, found, depth)?;
+            table.raw_set(string(lua, key)?, value)?;
+            is_open = self.take(b',');
+            if !is_open && !self.take(b'}') {
+                return Err(expected(lua, "comma or object end", &self.next()));
             }
         }
+        Ok(Value::Table(table))
     }
 }
 
@@ -262,10 +275,11 @@ fn word_length(text: &[u8]) -> Option<usize> {
     Some(word.len())
 }
 
-fn number(text: &[u8]) -> (Token, usize) {
-    let of_number = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
+fn number(text: &[u8]) -> (Token<'static>, usize) {
+    let of_number = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E');
     let unsigned = text.strip_prefix(b"-").unwrap_or(text);
-    let length = match word_length(unsigned) {
+    let is_word = unsigned.first().is_some_and(u8::is_ascii_alphabetic);
+    let length = match is_word.then(|| word_length(unsigned)).flatten() {
         Some(length) => text.len() - unsigned.len() + length,
         None => text.iter().take_while(of_number).count(),
     };

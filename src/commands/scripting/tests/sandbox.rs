@@ -212,6 +212,17 @@ fn a_script_out_of_memory_says_so() {
             "return cmsgpack.unpack('\\221\\1\\0\\0\\0' .. ('\\1'):rep(2^24))",
             full,
         ),
+        // These loops allocate only where the limit may be lifted.
+        (
+            "local s, t = '[' .. ('{},'):rep(2000) .. '1]' \
+             while true do local new = cjson.decode(s) new[1], t = t, new end",
+            full,
+        ),
+        (
+            "local s, t = '\\220\\8\\0' .. ('\\128'):rep(2048) \
+             while true do local new = cmsgpack.unpack(s) new[1], t = t, new end",
+            full,
+        ),
         // CVE-2025-46819.
         (
             "return loadstring('return [' .. ('='):rep(2^30) .. '[')",
@@ -242,6 +253,11 @@ fn libraries_and_replies_survive_extreme_values() {
         ),
         (
             "cmsgpack.unpack('\\219\\255\\255\\255\\255')",
+            "-ERR user_script:1: Missing",
+        ),
+        // Each of the nested maps announces 20,000 entries, or 1.3 MB.
+        (
+            "cmsgpack.unpack(('\\222\\78\\32'):rep(900) .. ('\\193'):rep(20000))",
             "-ERR user_script:1: Missing",
         ),
         (
