@@ -23,6 +23,8 @@
 //! | name | generation 8 | 0x80 | score 8 | its first bytes | hash 16 |   a long member; it is the value
 //! ```
 
+use std::cmp::Ordering;
+
 use siphasher::sip128::SipHasher24;
 
 use crate::types::{Database, PartitionId, Token};
@@ -91,6 +93,14 @@ fn append_name(out: &mut Vec<u8>, key: &[u8], hash_key: &[u8; 16]) {
         out.extend_from_slice(&HASHED.to_be_bytes());
         out.extend_from_slice(&hash_of(key, hash_key));
     }
+}
+
+/// The order of two keys or elements in names that are otherwise equal.
+pub(crate) fn compare_names(one: &[u8], other: &[u8], hash_key: &[u8; 16]) -> Ordering {
+    if one.len().min(other.len()) > MAX_INLINE_KEY_BYTES {
+        return hash_of(one, hash_key).cmp(&hash_of(other, hash_key));
+    }
+    (one.len(), one).cmp(&(other.len(), other))
 }
 
 fn take_name(bytes: &[u8]) -> Option<(KeyName<'_>, &[u8])> {

@@ -11,8 +11,8 @@ use crate::record::collection::stored::{Head, Stored};
 use crate::record::collection::{Changed, Indexed, marked};
 use crate::record::{self, CodecError, Collection, Kind};
 use crate::store::key::{
-    KeyName, append_cell_name, append_record_value, cells_range, parse_cell_name, parse_record_key,
-    parse_record_value, score_entry,
+    KeyName, MAX_INLINE_KEY_BYTES, append_cell_name, append_record_value, cells_range,
+    compare_names, parse_cell_name, parse_record_key, parse_record_value, score_entry,
 };
 use crate::store::tree::{Change, Tree, TreeError};
 use crate::types::Database;
@@ -44,11 +44,24 @@ pub(super) fn cell_change(
     let place = (generation, kind as u8, prefix);
     append_cell_name(&mut cell_name, place, element, name_key);
     let value = bytes.map(|bytes| {
+        if element.len() <= MAX_INLINE_KEY_BYTES {
+            return bytes;
+        }
         let mut value = Vec::with_capacity(bytes.len());
         append_record_value(&mut value, element, &bytes);
         value
     });
     (cell_name, value)
+}
+
+/// Sorts the changed cells of one collection as the tree sorts their entries.
+pub(super) fn sort_cells(cells: &mut [Changed], name_key: &[u8; 16]) {
+    cells.sort_unstable_by(|one, other| {
+        let ((kind, place, name), (other_kind, other_place, other_name)) =
+            (one.position(), other.position());
+        let by_place = (kind as u8, place).cmp(&(other_kind as u8, other_place));
+        by_place.then_with(|| compare_names(name, other_name, name_key))
+    });
 }
 
 /// The tree entry for a change to a collection's score index.

@@ -23,10 +23,11 @@ use smallvec::SmallVec;
 use super::expiry::field_index::Summary;
 use super::loading::ranks::Landmarks;
 use super::memory::digest::Digest;
+use super::memory::order::encode_created;
 use super::memory::packed::Packed;
 use super::memory::packed::record::Opened;
 use super::memory::singleton::{decode_single, encode_single};
-use super::{Collection, ElementKey, Index, Unkept};
+use super::{Collection, Element, ElementKey, Index, Unkept};
 use crate::record::codec::{CodecError, PACKED, general};
 use crate::record::{Cell, Kind, Version};
 use crate::types::Actor;
@@ -361,7 +362,7 @@ impl Collection {
         let parts = self.trees().iter().flat_map(|part| part.elements.iter());
         let single = self.single.iter().flat_map(|cell| &cell.versions);
         parts
-            .flat_map(super::memory::element::Element::dots)
+            .flat_map(Element::dots)
             .chain(single.map(|version| version.dot))
     }
 
@@ -369,6 +370,23 @@ impl Collection {
     pub fn is_kept(&self) -> bool {
         matches!(self.notes.unkept, Unkept::Some(_))
     }
+}
+
+/// Encodes the versions of an element, without building them if it has a single plain one.
+pub(super) fn encode_element(element: &Element) -> Vec<u8> {
+    /// Enough for everything but the value.
+    const HEAD_BYTES: usize = 40;
+    if !element.is_plain() {
+        return encode_versions(&element.versions());
+    }
+    let (dot, created) = (element.dot(), element.created());
+    element.value().with_bytes(|value| {
+        let mut out = Vec::with_capacity(HEAD_BYTES + value.len());
+        out.extend_from_slice(&[CELL_FORMAT, 1]);
+        general::encode_put_version(dot, encode_created(created, dot.hlc), value, &mut out);
+        debug_assert_eq!(out, encode_versions(&element.versions()));
+        out
+    })
 }
 
 pub(super) fn encode_versions(versions: &[Version]) -> Vec<u8> {

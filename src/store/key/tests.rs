@@ -120,3 +120,30 @@ fn score_index_entries_follow_the_cells_and_do_not_parse_as_cells() {
         );
     }
 }
+
+#[test]
+fn elements_compare_as_their_names_do() {
+    let lengths = [
+        0,
+        1,
+        2,
+        MAX_INLINE_KEY_BYTES,
+        MAX_INLINE_KEY_BYTES + 1,
+        9_000,
+    ];
+    let elements = lengths.map(|length| (0..3).map(move |byte| vec![byte; length]));
+    let elements: Vec<Vec<u8>> = elements.into_iter().flatten().collect();
+    let name = |element: &[u8]| {
+        let mut name = Vec::new();
+        append_cell_name(&mut name, (1, 2, 3), element, &[7; 16]);
+        name
+    };
+    for one in &elements {
+        for other in &elements {
+            assert_eq!(
+                compare_names(one, other, &[7; 16]),
+                name(one).cmp(&name(other))
+            );
+        }
+    }
+}

@@ -14,14 +14,14 @@ use parking_lot::MutexGuard;
 use super::agenda::{Agenda, Event};
 use super::flusher::Absent;
 use crate::node::keyspace::partition::Space;
-use crate::node::storage::cells::{cell_change, head_change, index_change};
+use crate::node::storage::cells::{cell_change, head_change, index_change, sort_cells};
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES};
 use crate::record::collection::{Changed, Indexed};
 use crate::record::{self, Peek};
 use crate::store::key::{append_record_value, record_key};
 use crate::store::table::{Content, entry};
 use crate::store::tree::{Change, Value, ValueChange};
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{ColdSort as _, Database, PartitionId, Token};
 
 /// The pause between two checks of whether a large record is still in use.
 const UNSHARED_PAUSE: Duration = Duration::from_millis(10);
@@ -143,16 +143,17 @@ impl DiskEngine {
             .into_iter()
             .map(|(name, large)| (name, self.share(id, large, &mut collected.wait_left)));
         let mut shared: BTreeMap<Vec<u8>, Value> = shared.collect();
-        let mut changes = taken.into_changes(&self.name_key);
+        let (mut changes, mut cells) = taken.into_changes(self.name_key);
+        if cursor.given_up.is_some() {
+            changes.extend(&mut cells);
+        }
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.delete_released(id, cursor.given_up, &mut changes);
-        changes
-            .into_iter()
-            .map(move |change| match shared.remove(&change.0) {
-                Some(value) => (change.0, Some(value)),
-                None => Value::wrap(change),
-            })
+        merged(changes.into_iter(), cells).map(move |change| match shared.remove(&change.0) {
+            Some(value) => (change.0, Some(value)),
+            None => Value::wrap(change),
+        })
     }
 
     /// Copies a large record into a value for the tree. The memtable then gives up its own copy for that one, unless the
@@ -295,17 +296,42 @@ impl DiskEngine {
 }
 
 impl Taken {
-    /// Encodes everything as tree entries, unsorted.
-    pub(in crate::node::storage) fn into_changes(self, name_key: &[u8; 16]) -> Vec<Change> {
+    /// Encodes everything as tree entries. The cells come apart from the rest, and sorted. Each is encoded only when
+    /// it is needed, because a collection can have millions.
+    pub(in crate::node::storage) fn into_changes(
+        self,
+        name_key: [u8; 16],
+    ) -> (Vec<Change>, impl Iterator<Item = Change>) {
         let Self {
-            mut changes, cells, ..
+            mut changes,
+            mut cells,
+            ..
         } = self;
-        for taken in cells {
+        cells.cold_sort_by(|one, other| one.name.cmp(&other.name));
+        for taken in &mut cells {
             let of = (&*taken.name, taken.generation);
-            let (changed, indexed) = (taken.changed.into_iter(), taken.indexed.into_iter());
-            changes.extend(changed.map(|cell| cell_change(of, &cell, name_key)));
-            changes.extend(indexed.map(|entry| index_change(of, &entry, name_key)));
+            let indexed = std::mem::take(&mut taken.indexed).into_iter();
+            changes.extend(indexed.map(|entry| index_change(of, &entry, &name_key)));
         }
-        changes
+        let cells = cells.into_iter().flat_map(move |mut taken| {
+            sort_cells(&mut taken.changed, &name_key);
+            let (name, generation) = (taken.name, taken.generation);
+            let changed = taken.changed.into_iter();
+            changed.map(move |cell| cell_change((&name, generation), &cell, &name_key))
+        });
+        (changes, cells)
     }
+}
+
+/// Merges two sorted sequences.
+fn merged(
+    one: impl Iterator<Item = Change>,
+    other: impl Iterator<Item = Change>,
+) -> impl Iterator<Item = Change> {
+    let (mut one, mut other) = (one.peekable(), other.peekable());
+    std::iter::from_fn(move || match (one.peek(), other.peek()) {
+        (Some(first), Some(second)) if second.0 < first.0 => other.next(),
+        (Some(_), _) => one.next(),
+        (None, _) => other.next(),
+    })
 }

@@ -390,9 +390,9 @@ fn cells_are_encoded_without_the_partition_lock() {
     let taken = durable.take_dirty(&mut flush.collected, cursor);
     assert_eq!(taken.changes.len(), 1, "the head alone");
     let locked = store.keyspace.lock(id);
-    let changes = taken.into_changes(&durable.name_key);
+    let (changes, cells) = taken.into_changes(durable.name_key);
+    assert_eq!((changes.len(), cells.count()), (1, MEMBERS as usize));
     drop(locked);
-    assert_eq!(changes.len(), 1 + MEMBERS as usize);
     store.stop();
 }
 

@@ -4,7 +4,7 @@ use super::incremental_delete::IncrementalDelete;
 use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
-use crate::record::collection::stored::{Stored, encode_versions};
+use crate::record::collection::stored::{Stored, encode_element};
 use crate::record::collection::{Collection, Element};
 
 /// The cells that have not been flushed to the LSM tree.
@@ -47,21 +47,27 @@ pub enum Changed {
 }
 
 impl Changed {
+    /// The cell's kind, place and name.
+    #[inline]
+    pub(crate) fn position(&self) -> (Kind, u64, &[u8]) {
+        match self {
+            Self::Here(kind, element) => (*kind, element.prefix(), element.element()),
+            Self::Gone(kind, prefix, name) => (*kind, *prefix, &**name),
+        }
+    }
+
     /// Encodes the cell for the LSM tree.
     pub fn stored(&self) -> Stored<'_> {
-        match self {
-            Self::Here(kind, element) => Stored {
-                kind: *kind,
-                prefix: element.prefix(),
-                element: element.element(),
-                bytes: Some(encode_versions(&element.versions())),
-            },
-            Self::Gone(kind, prefix, name) => Stored {
-                kind: *kind,
-                prefix: *prefix,
-                element: name,
-                bytes: None,
-            },
+        let (kind, prefix, element) = self.position();
+        let bytes = match self {
+            Self::Here(_, element) => Some(encode_element(element)),
+            Self::Gone(..) => None,
+        };
+        Stored {
+            kind,
+            prefix,
+            element,
+            bytes,
         }
     }
 }
