@@ -209,13 +209,15 @@ const HTTP_METHODS: [&[u8]; 9] = [
 ///
 /// Like Redis, it matches the names `POST` and `Host:`. It also matches an inline line with an HTTP method, a target
 /// and `HTTP/1.x`.
+#[inline]
 pub fn looks_like_http(argv: Argv<'_>) -> bool {
-    let Some(name) = argv.get(0) else {
-        return false;
-    };
-    if !argv.inline && !matches!(name, [b'P' | b'p' | b'H' | b'h', ..]) {
-        return false;
-    }
+    argv.get(0).is_some_and(|name| {
+        let may_match = argv.inline || matches!(name, [b'P' | b'p' | b'H' | b'h', b'O' | b'o', ..]);
+        may_match && is_http(name, argv)
+    })
+}
+
+fn is_http(name: &[u8], argv: Argv<'_>) -> bool {
     if name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:") {
         return true;
     }

@@ -19,8 +19,10 @@ impl Head {
         let four = |bytes: &[u8; 4]| u64::from(u32::from_le_bytes(*bytes));
         let head = name.get(..BYTES).unwrap_or(name);
         // The two halves overlap if the name is shorter than 8 bytes.
-        let bytes = match (head.first_chunk(), head.last_chunk()) {
-            (Some(first), Some(last)) => four(first) | four(last) << 32,
+        let bytes = match (head, head.first_chunk(), head.last_chunk()) {
+            (_, Some(first), Some(last)) => four(first) | four(last) << 32,
+            // GET and SET need no loop.
+            (&[a, b, c], ..) => four(&[a, b, c, 0]),
             _ => head.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)),
         };
         Self {

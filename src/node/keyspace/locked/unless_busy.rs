@@ -13,7 +13,10 @@ impl Locked<'_> {
     pub(crate) fn try_lock_one(&mut self, key: &[u8], place: Option<Place>) -> Result<(), Busy> {
         let place = place.unwrap_or_else(|| self.keyspace.place(key));
         self.remember_place(key, place);
-        self.guards.clear();
+        // A command begins without locks, and this test is cheaper than clearing none.
+        if !self.guards.is_empty() {
+            self.guards.clear();
+        }
         let guard = self.keyspace.lock_unless_busy(place.partition)?;
         self.guards.push((place.partition, guard));
         Ok(())
