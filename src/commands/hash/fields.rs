@@ -5,6 +5,7 @@ use crate::commands::args::Args;
 use crate::commands::collection::looked_up;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::record::Kind;
+use crate::record::collection::PutEffect;
 use crate::resp::Argv;
 
 /// Sets the field-value pairs after the key, and returns the number of new fields.
@@ -18,13 +19,17 @@ fn put_pairs(
     }
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
-    let mut change = context.keys.change(key, Kind::Hash)?;
-    let mut new = 0;
-    while !args.is_done() {
-        let (field, value) = (args.bytes()?, args.bytes()?);
-        new += i64::from(change.put_field(field, value));
+    let only = argv.get(2).zip(argv.get(3)).filter(|_| argv.len() == 4);
+    let keys = &mut context.keys;
+    let effect = only.and_then(|(field, value)| keys.put_element(key, (Kind::Hash, field), value));
+    let mut new = i64::from(effect == Some(PutEffect::Added));
+    if effect.is_none() {
+        let mut change = keys.change(key, Kind::Hash)?;
+        while !args.is_done() {
+            let (field, value) = (args.bytes()?, args.bytes()?);
+            new += i64::from(change.put_field(field, value));
+        }
     }
-    drop(change);
     context.notify(('h', "hset"), key);
     Ok(new)
 }

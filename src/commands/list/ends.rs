@@ -65,12 +65,17 @@ pub(super) fn take(change: &mut Change<'_, '_>, side: Side) -> Option<Brief> {
 fn push(context: &mut Context<'_>, argv: Argv<'_>, side: Side) -> Outcome {
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
-    let mut change = context.keys.change(key, Kind::List)?;
-    while !args.is_done() {
-        put(&mut change, side, args.bytes()?);
-    }
-    let len = change.len();
-    drop(change);
+    let only = argv.get(2).filter(|_| argv.len() == 3);
+    let pushed = only.and_then(|it| context.keys.push_element(key, it, side == Side::Right));
+    let len = if let Some(len) = pushed {
+        len
+    } else {
+        let mut change = context.keys.change(key, Kind::List)?;
+        while !args.is_done() {
+            put(&mut change, side, args.bytes()?);
+        }
+        change.len()
+    };
     context.notify(side.pushed(), key);
     context.reply.integer(len as i64);
     Ok(Flow::Done)

@@ -5,6 +5,7 @@ use crate::commands::collection::{ScanOptions, cursor, looked_up};
 use crate::commands::{Context, Flow, Outcome};
 use crate::node::{BeforeWrite, SetView};
 use crate::record::Kind;
+use crate::record::collection::PutEffect;
 use crate::resp::Argv;
 use crate::resp::number::parse_i64;
 
@@ -12,12 +13,15 @@ pub(super) fn sadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
     let before = BeforeWrite::of(&mut context.keys, key);
-    let mut change = context.keys.change(key, Kind::Set)?;
-    let mut new = 0;
-    while !args.is_done() {
-        new += i64::from(change.add(args.bytes()?));
+    let only = argv.get(2).filter(|_| argv.len() == 3);
+    let effect = only.and_then(|it| context.keys.put_element(key, (Kind::Set, it), b""));
+    let mut new = i64::from(effect == Some(PutEffect::Added));
+    if effect.is_none() {
+        let mut change = context.keys.change(key, Kind::Set)?;
+        while !args.is_done() {
+            new += i64::from(change.add(args.bytes()?));
+        }
     }
-    drop(change);
     if new == 0 {
         before.changed_nothing(&mut context.keys, key);
     }

@@ -4,8 +4,9 @@ use smallvec::SmallVec;
 
 use crate::commands::args::{Args, double};
 use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::node::{BeforeWrite, Change};
+use crate::node::{BeforeWrite, Change, Locked};
 use crate::record::Kind;
+use crate::record::collection::PutEffect;
 use crate::resp::Argv;
 
 /// ZADD's options.
@@ -89,6 +90,24 @@ impl Options {
         }
     }
 
+    /// The fast path, for one member without conditions. `None`: nothing was written.
+    fn put_single(self, keys: &mut Locked<'_>, key: &[u8], pairs: &[(f64, &[u8])]) -> Option<Put> {
+        let [(score, member)] = *pairs else {
+            return None;
+        };
+        let has_condition = self.new_only || self.old_only || self.greater || self.lesser;
+        // A negative zero equals a stored zero, although its bytes differ.
+        if has_condition || self.increment || score.to_bits() == (-0.0_f64).to_bits() {
+            return None;
+        }
+        let effect = keys.put_element(key, (Kind::SortedSet, member), &score.to_le_bytes())?;
+        Some(match effect {
+            PutEffect::Added => Put::New(score),
+            PutEffect::Changed => Put::Changed(score),
+            PutEffect::Same => Put::Same(score),
+        })
+    }
+
     /// Writes one member if the options allow it. An unchanged score is written too, so that the add wins over a
     /// concurrent removal.
     fn put(
@@ -162,19 +181,25 @@ pub(in crate::commands) fn put_all(
     pairs: &[(f64, &[u8])],
 ) -> Outcome {
     let before = BeforeWrite::of(&mut context.keys, key);
-    let mut change = context.keys.change(key, Kind::SortedSet)?;
     let (mut counted, mut last, mut is_changed, mut has_same) = (0, Put::Held, false, false);
-    for (score, member) in pairs {
-        last = options.put(&mut change, member, *score)?;
-        is_changed |= matches!(last, Put::New(_) | Put::Changed(_));
-        has_same |= matches!(last, Put::Same(_));
-        counted += match last {
+    let mut count = |put: Put| {
+        last = put;
+        is_changed |= matches!(put, Put::New(_) | Put::Changed(_));
+        has_same |= matches!(put, Put::Same(_));
+        counted += match put {
             Put::New(_) => 1,
             Put::Changed(_) => i64::from(options.changed),
             Put::Same(_) | Put::Held => 0,
         };
+    };
+    if let Some(put) = options.put_single(&mut context.keys, key, pairs) {
+        count(put);
+    } else {
+        let mut change = context.keys.change(key, Kind::SortedSet)?;
+        for (score, member) in pairs {
+            count(options.put(&mut change, member, *score)?);
+        }
     }
-    drop(change);
     let event = if options.increment { "zincr" } else { "zadd" };
     context.notify_if(is_changed, ('z', event), key);
     // Without an existing member, the write may have deleted an expired key.

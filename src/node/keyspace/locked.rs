@@ -132,10 +132,7 @@ impl<'a> Locked<'a> {
     /// The timestamp of the next write.
     #[inline]
     pub(crate) fn tick(&mut self) -> Hlc {
-        let next = self.keyspace.tick(self.now);
-        self.pinned
-            .as_mut()
-            .map_or(next, |pinned| pinned.bound(next))
+        tick(self.keyspace, self.now, self.pinned.as_mut())
     }
 
     /// The underlying keyspace.
@@ -331,6 +328,19 @@ impl<'a> Locked<'a> {
         (&mut self.guards[index].1, self.stage)
     }
 
+    /// Like [`Self::partition_and_write_batch`], with a function for [`Self::tick`].
+    #[inline]
+    pub(super) fn partition_batch_and_clock(
+        &mut self,
+        id: PartitionId,
+    ) -> (&mut Partition, &mut WriteBatch, impl FnOnce() -> Hlc) {
+        let index = self.guard_index(id);
+        let (keyspace, now, pinned) = (self.keyspace, self.now, self.pinned.as_mut());
+        let clock = move || tick(keyspace, now, pinned);
+        #[allow(clippy::indexing_slicing, reason = "found just above")]
+        (&mut self.guards[index].1, self.stage, clock)
+    }
+
     /// Runs `visit` on every partition. The guard must hold all locks or none. With none, it locks each in turn.
     pub fn for_each_partition(&mut self, mut visit: impl FnMut(PartitionId, &mut Partition)) {
         for id in self.keyspace.partition_ids() {
@@ -365,6 +375,12 @@ impl<'a> Locked<'a> {
         }
         Some(found.record())
     }
+}
+
+#[inline]
+fn tick(keyspace: &Keyspace, now: WallMs, pinned: Option<&mut Pinned>) -> Hlc {
+    let next = keyspace.tick(now);
+    pinned.map_or(next, |pinned| pinned.bound(next))
 }
 
 fn wait_for(keyspace: &Keyspace, id: PartitionId) -> Result<MutexGuard<'_, Partition>, Infallible> {

@@ -44,6 +44,7 @@ use memory::digest::Digest;
 pub use memory::element::Element;
 pub(crate) use memory::element::prefix as place_of;
 use memory::form::Small;
+pub(crate) use memory::packed::local_put::{LocalPut, PutEffect};
 pub(crate) use memory::packed::record::{
     Summary, deadline as packed_deadline, digest as packed_digest,
     has_leftover as packed_has_leftover, summary as packed_summary,
@@ -54,7 +55,7 @@ pub use memory::singleton::is_single;
 pub use memory::value::Value;
 pub(crate) use sync::filling::Filling;
 pub use sync::merge::Arrival;
-pub(crate) use sync::puts::Puts;
+pub(crate) use sync::puts::{PutElement, Puts};
 pub use sync::range::Places;
 pub use write::change::Stood;
 pub(crate) use write::counter::RunRules;

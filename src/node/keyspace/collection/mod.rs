@@ -3,11 +3,13 @@
 //! - `slab`: in-memory storage.
 //! - `views`: typed views for commands.
 //! - `write`, `finish`: the write path.
+//! - `single_element`: fast paths for writes of one element.
 //! - `incremental_delete`: deletes in chunks.
 //! - `trim`: keeps clocks short.
 
 pub(super) mod finish;
 pub(super) mod incremental_delete;
+mod single_element;
 pub(crate) mod slab;
 mod trim;
 pub mod views;

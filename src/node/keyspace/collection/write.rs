@@ -337,6 +337,7 @@ impl Change<'_, '_> {
         };
         let (partition, write_batch) = self.locked.partition_and_write_batch(self.place.partition);
         settled.settle(partition, write_batch, collection, Shape::Delta(&bytes));
+        write_batch.keep_delta_buffer(bytes);
         observer::changed(self.locked, self.place, self.key);
     }
 }

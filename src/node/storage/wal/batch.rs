@@ -97,6 +97,8 @@ pub struct WriteBatch {
     pub(crate) has_stopped_script: bool,
     /// A buffer in which packed collections are encoded.
     pub(in crate::node) packed: Vec<u8>,
+    /// A buffer in which deltas are encoded.
+    delta: Vec<u8>,
     /// Caches the index and ID of the actor that assigned the last dot.
     pub(in crate::node) minted_by: Option<(ActorIndex, u64)>,
     /// The writes to replicate. `None` on a single node.
@@ -139,6 +141,7 @@ impl WriteBatch {
             is_in_script: false,
             has_stopped_script: false,
             packed: Vec::new(),
+            delta: Vec::new(),
             minted_by: None,
             fanout: None,
             draft: None,
@@ -149,6 +152,22 @@ impl WriteBatch {
     /// The draft of a batch that belongs to a transaction's copies.
     pub(crate) fn draft(&mut self) -> &mut Draft {
         self.draft.get_or_insert_default()
+    }
+
+    /// An empty buffer for a delta.
+    #[inline]
+    pub(in crate::node) fn take_delta_buffer(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.delta)
+    }
+
+    /// Keeps a buffer for the next delta, unless it is large.
+    #[inline]
+    pub(in crate::node) fn keep_delta_buffer(&mut self, mut buffer: Vec<u8>) {
+        const KEPT_BYTES: usize = 16 << 10;
+        if (1..=KEPT_BYTES).contains(&buffer.capacity()) {
+            buffer.clear();
+            self.delta = buffer;
+        }
     }
 
     /// Enables logging, with this group counter.

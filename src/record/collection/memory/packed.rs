@@ -7,6 +7,7 @@
 //! member, a sorted set by score and a list by position.
 
 mod item;
+pub(in crate::record::collection) mod local_put;
 mod overwrite;
 pub(crate) mod record;
 
@@ -164,7 +165,7 @@ impl Packed {
         if self.len == 0 {
             return self.append(new);
         }
-        let at = self.offset_for(new, key);
+        let at = offset_for(&self.base, &self.bytes, new, key);
         self.splice(at..at, new);
         self.len += 1;
     }
@@ -189,38 +190,7 @@ impl Packed {
         &self,
         before: impl Fn(&Item<'_>) -> bool,
     ) -> (usize, usize) {
-        let offsets: SmallVec<[u32; 128]> = self.iter().map(|item| item.start as u32).collect();
-        let rank = offsets.partition_point(|offset| {
-            let item = Items::new(&self.base, &self.bytes, *offset as usize).next();
-            item.is_some_and(|item| before(&item))
-        });
-        let offset = offsets.get(rank).map_or(self.size(), |at| *at as usize);
-        (rank, offset)
-    }
-
-    /// The byte offset at which a new element belongs in the stored order.
-    fn offset_for(&self, new: New<'_>, key: &ElementKey) -> usize {
-        let (_, offset) = match self.kind() {
-            Kind::List => self.partition_point(|item| *item.full_name() < *new.name),
-            Kind::Hash => {
-                let place = (new.stamps.created, new.name);
-                let before = |item: &Item<'_>| (item.stamps().created, item.name) < place;
-                // A new field is nearly always the youngest.
-                if self.iter().last().is_some_and(|last| before(&last)) {
-                    return self.size();
-                }
-                self.partition_point(before)
-            }
-            Kind::SortedSet => {
-                let place = (score_prefix(item::score_of(new.value)), new.name);
-                self.partition_point(|item| (score_prefix(item.score()), item.name) < place)
-            }
-            kind => {
-                let place = (prefix(kind, new.name, key), new.name);
-                self.partition_point(|item| (prefix(kind, item.name, key), item.name) < place)
-            }
-        };
-        offset
+        partition_point(&self.base, &self.bytes, before)
     }
 
     fn append(&mut self, new: New<'_>) {
@@ -245,4 +215,52 @@ impl Packed {
             self.bytes.drain(at.start..end);
         }
     }
+}
+
+fn partition_point(
+    base: &Base,
+    bytes: &[u8],
+    before: impl Fn(&Item<'_>) -> bool,
+) -> (usize, usize) {
+    let offsets: SmallVec<[u32; 128]> = Items::new(base, bytes, 0)
+        .map(|item| item.start as u32)
+        .collect();
+    let rank = offsets.partition_point(|offset| {
+        let item = Items::new(base, bytes, *offset as usize).next();
+        item.is_some_and(|item| before(&item))
+    });
+    let offset = offsets.get(rank).map_or(bytes.len(), |at| *at as usize);
+    (rank, offset)
+}
+
+/// The byte offset at which a new element belongs in the stored order.
+fn offset_for(base: &Base, bytes: &[u8], new: New<'_>, key: &ElementKey) -> usize {
+    let (_, offset) = match base.kind {
+        Kind::List => partition_point(base, bytes, |item| *item.full_name() < *new.name),
+        Kind::Hash => {
+            let place = (new.stamps.created, new.name);
+            let before = |item: &Item<'_>| (item.stamps().created, item.name) < place;
+            // A new field is nearly always the youngest.
+            if Items::new(base, bytes, 0)
+                .last()
+                .is_some_and(|last| before(&last))
+            {
+                return bytes.len();
+            }
+            partition_point(base, bytes, before)
+        }
+        Kind::SortedSet => {
+            let place = (score_prefix(item::score_of(new.value)), new.name);
+            partition_point(base, bytes, |item| {
+                (score_prefix(item.score()), item.name) < place
+            })
+        }
+        kind => {
+            let place = (prefix(kind, new.name, key), new.name);
+            partition_point(base, bytes, |item| {
+                (prefix(kind, item.name, key), item.name) < place
+            })
+        }
+    };
+    offset
 }

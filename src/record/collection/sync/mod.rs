@@ -4,4 +4,4 @@ pub(super) mod filling;
 pub(super) mod merge;
 pub(super) mod puts;
 pub(super) mod range;
-mod trim;
+pub(super) mod trim;

@@ -10,8 +10,8 @@ use crate::record::collection::memory::order::{self, Created};
 use crate::record::collection::{Collection, Value, is_single};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, Hlc};
-use crate::version::wire::Reader;
-use crate::version::{Dot, History};
+use crate::version::wire::{Reader, put_intervals, put_varint};
+use crate::version::{Dot, History, Interval};
 
 /// A delta that only puts elements. The history covers every dot.
 #[derive(Clone, Debug)]
@@ -79,7 +79,44 @@ impl<'a> Puts<'a> {
     }
 }
 
-impl PutElement<'_> {
+impl<'a> PutElement<'a> {
+    /// The first version of an element.
+    #[inline]
+    pub(crate) fn new(name: &'a [u8], dot: Dot, value: &'a [u8]) -> Self {
+        Self {
+            name,
+            dot,
+            created: dot.hlc,
+            value,
+        }
+    }
+
+    /// Appends a delta of this put alone. Its history is `interval`, and an earlier version of the same actor if the put
+    /// has `replaced` one.
+    #[inline]
+    pub(crate) fn encode_delta(
+        &self,
+        kind: Kind,
+        mut interval: Interval,
+        replaced: Option<Hlc>,
+        out: &mut Vec<u8>,
+    ) {
+        let apart = replaced.filter(|hlc| hlc.0 + 1 < interval.from.0);
+        if let (Some(adjacent), None) = (replaced, apart) {
+            interval.from = adjacent;
+        }
+        // No flags, and one actor.
+        out.extend_from_slice(&[FORMAT, 0, 1]);
+        put_varint(out, u64::from(self.dot.actor.0));
+        match apart {
+            Some(hlc) => put_intervals(out, [Interval::only(hlc), interval].into_iter()),
+            None => put_intervals(out, std::iter::once(interval)),
+        }
+        // One cell.
+        out.push(1);
+        self.encode(kind, out);
+    }
+
     /// Appends it as a cell of a delta.
     #[inline]
     pub(in crate::record::collection) fn encode(&self, kind: Kind, out: &mut Vec<u8>) {

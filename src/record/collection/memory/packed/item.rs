@@ -222,6 +222,15 @@ impl<'a> Item<'a> {
         score_of(self.value)
     }
 
+    /// Whether it shows this value, which is given as a version stores it.
+    #[inline]
+    pub(super) fn has_value(&self, value: &[u8]) -> bool {
+        match self.base.kind {
+            Kind::SortedSet => self.score().to_le_bytes() == value,
+            _ => self.value == value,
+        }
+    }
+
     /// Its field, member or whole position.
     pub(in crate::record::collection) fn full_name(&self) -> Position {
         let mut name = Position::from_slice(self.name);
@@ -478,7 +487,7 @@ pub(super) fn add(base: Hlc, difference: u64) -> Hlc {
 }
 
 #[inline]
-fn varint_len(value: u64) -> usize {
+pub(super) fn varint_len(value: u64) -> usize {
     // Equal to `log / 7 + 1` for every logarithm up to 63.
     ((value | 1).ilog2() as usize * 9 + 73) / 64
 }

@@ -22,10 +22,10 @@ use crate::version::wire::{Reader, put_varint};
 
 const DEADLINE: u8 = 1;
 const CELLS: u8 = 2;
-const DIGEST: u8 = 4;
+pub(super) const DIGEST: u8 = 4;
 
 /// A record with up to this many elements stores no digest, and readers compute it. That saves 20 bytes per key.
-const UNDIGESTED_MAX: usize = 8;
+pub(super) const UNDIGESTED_MAX: usize = 8;
 
 /// The fields of a packed record other than its elements.
 #[derive(Clone, Copy, Debug)]
