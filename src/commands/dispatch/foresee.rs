@@ -3,9 +3,9 @@
 
 use smallvec::SmallVec;
 
-use crate::commands::is_script;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::KeySpec;
+use crate::commands::{Group, is_script};
 use crate::node::{Keyspace, Place, TOGETHER};
 use crate::record::{Collection, Kind};
 use crate::resp::Argv;
@@ -44,12 +44,14 @@ pub fn foresee<'a>(
     // in its first command. `following` has the consecutive commands on that key.
     let (mut named, mut following) = (None, SmallVec::<[Argv<'_>; TOGETHER]>::new());
     let (mut last_name, mut command): (&[u8], Option<&Command>) = (&[], None);
+    let mut may_move_deadlines = false;
     for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {
         let (Some(name), Some(key)) = (argv.get(0), argv.get(1)) else {
             continue;
         };
         if name != last_name {
             (last_name, command) = (name, Registry::get().find(name));
+            may_move_deadlines |= command.is_some_and(may_move_deadline);
         }
         let Some(command) = command.filter(|it| begins_with_key(it)) else {
             if let Some(script) = command.filter(|it| is_script(it) && argv.len() > 3)
@@ -89,7 +91,9 @@ pub fn foresee<'a>(
             elements(collection, named, &following);
         });
     }
-    if keys.len() > 1 {
+    if keys.len() > 1 && may_move_deadlines {
+        keyspace.glance_with_deadlines(keys.into_iter());
+    } else if keys.len() > 1 {
         keyspace.glance(keys.into_iter());
     }
     foreseen
@@ -108,6 +112,11 @@ fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_
         names,
         scored.filter_map(|call| parse_f64(call.get(call.len() - 2)?)),
     );
+}
+
+/// Whether it is a command such as SET, EXPIRE or DEL. The writes of collections keep their TTLs.
+fn may_move_deadline(command: &Command) -> bool {
+    command.write && matches!(command.spec.group, Group::String | Group::Generic)
 }
 
 fn begins_with_key(command: &Command) -> bool {

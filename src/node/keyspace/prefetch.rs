@@ -24,6 +24,8 @@ type Few<T> = SmallVec<[T; TOGETHER]>;
 enum Target {
     /// Its memtable entry and its Merkle leaf.
     Entries,
+    /// The same, and its part of the expiry index.
+    EntriesAndDeadlines,
     Leaves,
 }
 
@@ -31,6 +33,11 @@ impl Keyspace {
     /// Prefetches up to [`TOGETHER`] keys. Invalid locations are ignored.
     pub fn glance(&self, keys: impl Iterator<Item = (Database, Place)>) {
         self.glance_at(Target::Entries, keys);
+    }
+
+    /// Like [`Self::glance`], for writes that may move the deadlines of their keys.
+    pub(crate) fn glance_with_deadlines(&self, keys: impl Iterator<Item = (Database, Place)>) {
+        self.glance_at(Target::EntriesAndDeadlines, keys);
     }
 
     /// Like [`Self::glance`], for the Merkle leaves of the keys.
@@ -65,6 +72,19 @@ impl Keyspace {
         });
         match target {
             Target::Entries => glance(keys),
+            Target::EntriesAndDeadlines => {
+                let mut indexes = Few::new();
+                glance(keys.inspect(|&(partition, database, token)| {
+                    let index = partition.space(database).map(|space| &space.expiring);
+                    if let Some(index) = index.filter(|index| !index.is_empty()) {
+                        index.fetch_bucket(token);
+                        indexes.push((index, token));
+                    }
+                }));
+                for (index, token) in &indexes {
+                    index.fetch_entries(*token);
+                }
+            }
             Target::Leaves => {
                 for (partition, database, token) in keys {
                     if let Some(space) = partition.space(database) {
@@ -114,7 +134,7 @@ mod tests {
     #[test]
     fn prefetch_skips_locked_and_invalid_partitions() {
         let mut fixture = Fixture::new(4, false);
-        fixture.set("k", "v", None);
+        fixture.set("k", "v", Some(1_000));
         let place = fixture.keyspace.place(b"k");
         let nowhere = Place {
             partition: PartitionId(4),
@@ -129,6 +149,7 @@ mod tests {
         fixture.keyspace.glance(keys.into_iter());
         drop(held);
         fixture.keyspace.glance(keys.into_iter().cycle());
+        fixture.keyspace.glance_with_deadlines(keys.into_iter());
         assert!(fixture.exists("k"));
     }
 

@@ -8,7 +8,7 @@
 //! bucket at a time (linear hashing). The buckets also form a binary tree, laid out as a heap is, in which each knows
 //! the earliest time in its subtree. That leads to the soonest entry in logarithmic time.
 
-use crate::types::{Token, WallMs};
+use crate::types::{Token, WallMs, fetch_all};
 
 /// The table grows when a bucket has this many entries on average, and shrinks at a third of that.
 const BUCKET_ENTRIES: usize = 12;
@@ -131,6 +131,21 @@ impl Deadlines {
     /// The sum of the deadlines, in milliseconds.
     pub fn sum(&self) -> u128 {
         self.sum
+    }
+
+    /// Prefetches the bucket of a token, without its entries.
+    #[inline]
+    pub(in crate::node::keyspace) fn fetch_bucket(&self, token: Token) {
+        let number = self.bucket_of(token);
+        fetch_all(self.buckets.get(number..=number).unwrap_or_default());
+    }
+
+    /// Prefetches the entries of that bucket.
+    #[inline]
+    pub(in crate::node::keyspace) fn fetch_entries(&self, token: Token) {
+        if let Some(bucket) = self.buckets.get(self.bucket_of(token)) {
+            fetch_all(bucket.entries.as_slice());
+        }
     }
 
     fn entries(&self) -> impl Iterator<Item = (WallMs, Token)> {
