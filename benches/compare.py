@@ -56,6 +56,11 @@ if tonumber(redis.call('GET', KEYS[1])) < 1 then return 0 end
 redis.call('DECR', KEYS[1])
 return redis.call('INCR', KEYS[2])
 """
+EDIT_JSON = "local job = cjson.decode(ARGV[1]) job.attempts = job.attempts + 1 return #cjson.encode(job)"
+JOB = (
+    '{"id":12345,"name":"send-mail","attempts":3,"delay":0,"priority":2,"backoff":{"type":"exponential","delay":1000},'
+    '"tags":["a","bb","ccc"],"removeOnComplete":true,"to":"someone@example.com","score":1.5}'
+)
 DURABLE_PEER = "Valkey, AOF, 2 replicas"
 FSYNCED_PEER = "Valkey, AOF always, 2 replicas"
 RATE, MEMORY, CPU, CPU_PER_OPERATION, LATENCY = "ops/s", "B/key", "CPU s", "CPU µs/op", "ms"
@@ -175,6 +180,41 @@ def logged(lab: Lab) -> Iterator[Result]:
     yield from rates("SET, default engine", "Valkey, AOF", benchmark(lab, systems, ["SET", KEY, VALUE]), 1.9)
     bytes_per_key(lab, systems, ["SET", VALUE])
     yield from rates("GET, default engine", "Valkey, AOF", benchmark(lab, systems, ["GET", KEY]), 1.0)
+
+
+def unpersisted(lab: Lab) -> list[System]:
+    """Both servers as a new user starts them: dynamo has its default engine, and Valkey no persistence."""
+    baseline = [lab.dynamo(DEFAULT_ENGINE, binary=lab.options.baseline)] if lab.options.baseline else []
+    return [lab.dynamo(DEFAULT_ENGINE), lab.valkey(), *baseline]
+
+
+def plain(lab: Lab, depth: int) -> Iterator[Result]:
+    """Every test of redis-benchmark, in its order, with its own keys, values and connections."""
+    systems = unpersisted(lab)
+    titles = (row["test"] for row in lab.run_benchmark(systems[1], "-n", 100))
+    for test in dict.fromkeys(title.split()[0] for title in titles):
+        # A reply of LRANGE has hundreds of elements.
+        requests = int(lab.options.seconds * (4000 if test.startswith("LRANGE") else 25_000 * min(depth, 12)))
+
+        def run(system: System, _: int, test: str = test, requests: int = requests) -> Sample:
+            before = system.cpu_seconds()
+            row = lab.run_benchmark(system, "-t", test.lower(), "-P", depth, "-n", requests)[-1]
+            return system.sample(float(row["rps"]), requests, before)._replace(p99_ms=float(row["p99_latency_ms"]))
+
+        how = ", no pipeline" if depth == 1 else ""
+        yield from rates(f"redis-benchmark's {test}{how}", "Valkey", take_turns(lab, systems, run), 0.9)
+
+
+def expiring(lab: Lab) -> Iterator[Result]:
+    systems, arguments = unpersisted(lab), [VALUE, "EX", "3600"]
+    bytes_per_key(lab, systems, ["SET", *arguments])
+    yield from rates("SET with EX, default engine", "Valkey", benchmark(lab, systems, ["SET", KEY, *arguments]), 0.9)
+
+
+def cjson(lab: Lab) -> Iterator[Result]:
+    ours, theirs, *_ = benchmark(lab, unpersisted(lab), ["EVAL", EDIT_JSON, "0", JOB])
+    pairs = [(a.cpu_us, b.cpu_us) for a, b in zip(ours, theirs, strict=True)]
+    yield Result("EVAL that decodes and encodes JSON", "Valkey", CPU_PER_OPERATION, pairs, 1.5)
 
 
 def fsynced(lab: Lab) -> Iterator[Result]:
@@ -451,6 +491,10 @@ def rebuild(lab: Lab) -> Iterator[Result]:
 ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "strings": strings,
     "logged": logged,
+    "plain": partial(plain, depth=1),
+    "plain-pipelined": partial(plain, depth=16),
+    "expiring": expiring,
+    "cjson": cjson,
     "fsynced": fsynced,
     "tls": tls,
     "collections": collections,

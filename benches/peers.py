@@ -257,14 +257,21 @@ class Lab(contextlib.ExitStack):
         with self.requests(commands) as send:
             return send(system)
 
-    def rate(self, system: System, command: Sequence[str], keys: int, depth: int, requests: int) -> tuple[float, float]:
-        """Commands per second and the p99 in ms, by redis-benchmark, which fails at the first error reply."""
-        flags = {"-c": CONNECTIONS, "-P": depth, "-n": requests, "-r": keys}
-        words = [*system.benchmark_flags, *(str(word) for flag in flags.items() for word in flag)]
-        done = subprocess.run([self.options.benchmark, *words, "--csv", *command], capture_output=True, text=True)
+    def run_benchmark(self, system: System, *words: object) -> list[dict[str, str]]:
+        """A row for each test of redis-benchmark, which fails at the first error reply."""
+        command = [self.options.benchmark, *system.benchmark_flags, "--csv", *map(str, words)]
+        done = subprocess.run(command, capture_output=True, text=True)
         if done.returncode != 0:
             raise RuntimeError(f"redis-benchmark failed: {done.stderr.strip()}")
-        row = list(csv.DictReader(io.StringIO(done.stdout)))[-1]
+        # The title of a row repeats the command, and does not escape its quotes.
+        table = done.stdout
+        for word in map(str, words):
+            table = table.replace(word, word.replace('"', '""'))
+        return list(csv.DictReader(io.StringIO(table)))
+
+    def rate(self, system: System, command: Sequence[str], keys: int, depth: int, requests: int) -> tuple[float, float]:
+        """Commands per second and the p99 in ms."""
+        row = self.run_benchmark(system, "-c", CONNECTIONS, "-P", depth, "-n", requests, "-r", keys, *command)[-1]
         return float(row["rps"]), float(row["p99_latency_ms"])
 
 

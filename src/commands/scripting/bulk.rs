@@ -11,7 +11,7 @@ const EXPANSION_MAX: usize = 256;
 /// Each nested `Table::for_each` takes one of the 200 C calls that Lua can nest. Deeper tables use an iterator.
 const NESTED_CALLS_MAX: usize = 8;
 
-/// A value on its way into a table. mlua pushes a `&str` straight onto the stack, and other bytes by way of a reference.
+/// A value on its way into a table. mlua pushes a `&str` straight onto the stack, and other bytes through a reference.
 pub(super) type Pushed<'t> = Either<&'t str, Value>;
 
 /// Runs `create`, which makes Lua values from so many bytes and runs no Lua code.

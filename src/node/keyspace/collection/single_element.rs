@@ -1,5 +1,5 @@
-//! Fast paths for the most common writes of one element: a put into a short packed collection, and a push onto a list in
-//! tree form.
+//! Fast paths for the most common writes of one element: a put into a short packed collection, and a push onto a
+//! list in tree form.
 //!
 //! Each assigns the same dot and emits the same delta as a [`Change`](super::write::Change) would. It applies only to a
 //! key without a TTL that this node has written before. Otherwise it changes nothing, and the command opens a `Change`.

@@ -91,8 +91,8 @@ impl<'a> PutElement<'a> {
         }
     }
 
-    /// Appends a delta of this put alone. Its history is `interval`, and an earlier version of the same actor if the put
-    /// has `replaced` one.
+    /// Appends a delta of this put alone. Its history is `interval`, and an earlier version of the same actor if the
+    /// put has `replaced` one.
     #[inline]
     pub(crate) fn encode_delta(
         &self,
