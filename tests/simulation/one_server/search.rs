@@ -25,7 +25,7 @@ pub(super) struct Step {
     pub(super) keys: KeySet,
     /// The outcome is unknown. It cannot take effect after a step on its keys that began after its end.
     pub(super) is_optional: bool,
-    /// It may compare the deadlines that it sets with the time of its start.
+    /// Its clock may be behind that of an earlier step. What has expired by then stays gone.
     pub(super) may_read_clock_early: bool,
     pub(super) from_ms: u64,
     pub(super) to_ms: u64,
@@ -114,11 +114,6 @@ struct Position {
 #[derive(Clone, Copy)]
 enum Move {
     Run {
-        step: usize,
-        time_ms: u64,
-    },
-    /// The step sees the keys as they are at `time_ms`, but its clock shows the time of its start.
-    RunWithEarlyClock {
         step: usize,
         time_ms: u64,
     },
@@ -263,7 +258,10 @@ impl<'a> Search<'a> {
         }
         let mut moves = Vec::new();
         for &step in &ready {
-            let earliest_ms = self.time_at(steps[step].from_ms).max(state.time_ms);
+            let mut earliest_ms = self.time_at(steps[step].from_ms);
+            if !steps[step].may_read_clock_early {
+                earliest_ms = earliest_ms.max(state.time_ms);
+            }
             let mut earlier = self.advance(*state, earliest_ms);
             moves.push(Move::Run {
                 step,
@@ -284,16 +282,6 @@ impl<'a> Search<'a> {
                     moves.push(Move::Run { step, time_ms });
                 }
                 earlier = later;
-            }
-            let Step {
-                request, from_ms, ..
-            } = &steps[step];
-            let mut passed = self.times_ms.range(*from_ms..=earliest_ms.max(*from_ms));
-            if steps[step].may_read_clock_early && passed.any(|it| request.names_deadline(*it)) {
-                moves.push(Move::RunWithEarlyClock {
-                    step,
-                    time_ms: earliest_ms,
-                });
             }
         }
         for database in 0..super::model::DATABASES {
@@ -328,9 +316,7 @@ impl<'a> Search<'a> {
     fn take(&mut self, position: &Position, next: Move) -> Vec<Position> {
         let mut after = position.clone();
         let (index, time_ms) = match next {
-            Move::Run { step, time_ms } | Move::RunWithEarlyClock { step, time_ms } => {
-                (step, time_ms)
-            }
+            Move::Run { step, time_ms } => (step, time_ms),
             Move::Evict { database, key } => {
                 let delete = Call::exact(&format!("DEL {}", self.keys[key])).into();
                 after.progress.state = self
@@ -359,13 +345,7 @@ impl<'a> Search<'a> {
         {
             after.optional.remove(optional);
         }
-        let mut results = if let Move::RunWithEarlyClock { .. } = next {
-            let early = self.advance(state, self.time_at(step.from_ms));
-            let results = self.results(index, early).into_iter();
-            results.map(|it| self.advance(it, time_ms)).collect()
-        } else {
-            self.results(index, state)
-        };
+        let mut results = self.results(index, state);
         results.retain(|it| !step.is_optional || *it != state);
         let each = results.into_iter();
         each.filter_map(|next| self.change(after.clone(), step.keys, state, next))
