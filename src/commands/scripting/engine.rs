@@ -360,7 +360,7 @@ mod tests {
 
     /// Calls the scripts in turn three times, and returns how many the last turn has compiled.
     fn compilations(engine: &mut Engine, count: usize, padding_bytes: usize) -> usize {
-        let text = |number: usize| format!("return '{}', {number}", "x".repeat(padding_bytes));
+        let text = |number: usize| format!("return '{}{number}'", "x".repeat(padding_bytes));
         let scripts: Vec<_> = (0..count)
             .map(|it| (library::sha1hex(text(it).as_bytes()), text(it)))
             .collect();
