@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""How soon errors end for the clients of deploy/haproxy.cfg, when one of three nodes fails.
+"""How soon errors end for the clients of deploy/haproxy.cfg, when the seat or another of three nodes fails.
 
 The cluster follows docs/recipes/replace-redis.md. Each client keeps a connection until it breaks, and never repeats a
-request. Each fault gets a new cluster, because a node that has failed repeatedly keeps no seats.
+request. Each fault gets a new cluster. The script fails if a request fails later than 3 s after a fault of the seat, or
+at all after that of another node.
 """
 
 import argparse
@@ -11,6 +12,7 @@ import os
 import random
 import signal
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -23,9 +25,10 @@ from servers import Client, Server, free_port, tool
 
 HAPROXY_FILE = Path(__file__).resolve().parents[1] / "deploy/haproxy.cfg"
 OUTAGE_SECONDS = {"kill": 5, "stall": 3, "cut": 20, "restart": 5}
-# Long enough for the node to return to HAProxy, and to take its seats back.
+# Long enough for the node to return to HAProxy.
 RETURN_SECONDS = 10
 CLIENTS = 9
+FAILOVER_SECONDS = 3
 
 
 def call(node: Server, *words: str) -> object:
@@ -43,7 +46,7 @@ def balanced_cluster(binary: str, mode: str, port: int) -> Iterator[list[Server]
     if not (haproxy := tool("haproxy")):
         raise RuntimeError("haproxy is missing: run compat/setup.py")
     nodes: list[Server] = []
-    variables = {"LISTEN": f"127.0.0.1:{port}"}
+    variables = {"LISTEN": f"127.0.0.1:{port}", "RUN_AS": ""}
     with contextlib.ExitStack() as stack:
         for number in 1, 2, 3:
             command = [binary, "server", "--port", "{port}", "--data-dir", "{dir}/data", "--allow-faults"]
@@ -64,8 +67,12 @@ def balanced_cluster(binary: str, mode: str, port: int) -> Iterator[list[Server]
         yield nodes
 
 
-def inflict(nodes: Sequence[Server], fault: str) -> None:
-    node, *others = nodes
+def inflict(nodes: Sequence[Server], fault: str, victim: str) -> None:
+    def is_seat(node: Server) -> bool:
+        return "partitions_seated:1" in str(call(node, "INFO", "dynamo"))
+
+    node = next(one for one in nodes if is_seat(one) == (victim == "seat"))
+    others = [other for other in nodes if other is not node]
     assert node.process is not None
     if fault == "cut":
         call(node, "RING", "CUT", *(other.name for other in others))
@@ -92,7 +99,8 @@ def work(clients: Clients, port: int, seed: int) -> None:
                 clients.work(client, chance, clients.record)
 
 
-def measure(binary: str, mode: str, fault: str, pause: float) -> str:
+def measure(binary: str, mode: str, fault: str, victim: str, pause: float) -> bool:
+    """Prints a row, and returns whether the errors have ended in time."""
     clients, port = Clients(write_and_read, pause), free_port()
     with balanced_cluster(binary, mode, port) as nodes, contextlib.ExitStack() as stack:
         for seed in range(CLIENTS):
@@ -103,27 +111,32 @@ def measure(binary: str, mode: str, fault: str, pause: float) -> str:
         # The random part varies the time until HAProxy's next check.
         time.sleep(3 + random.random())
         began = time.monotonic()
-        inflict(nodes, fault)
+        inflict(nodes, fault, victim)
         time.sleep(RETURN_SECONDS)
     outcomes = [one for one in clients.outcomes if one.ended >= began]
     failed = [one for one in outcomes if one.error]
     closed = sum(one.error == "disconnected" for one in failed)
     last = max((one.ended - began for one in failed), default=0)
     slowest = max(one.ended - one.began for one in outcomes)
-    return f"| {fault} | {len(outcomes):,} | {closed} | {len(failed) - closed} | {last:.1f} s | {slowest:.1f} s |"
+    counts = f"{len(outcomes):,} | {closed} | {len(failed) - closed}"
+    print(f"| {victim} | {fault} | {counts} | {last:.1f} s | {slowest:.2f} s |", flush=True)
+    return last <= FAILOVER_SECONDS if victim == "seat" else not failed
 
 
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("--binary", required=True, help="the dynamo binary")
     arguments.add_argument("--fault", action="append", choices=list(OUTAGE_SECONDS), help="only this fault")
+    arguments.add_argument("--node", action="append", choices=["seat", "other"], help="only the faults of this node")
     arguments.add_argument("--mode", choices=["close", "error"], default="close", help="error: the default settings")
     arguments.add_argument("--pause", type=float, default=0.05, help="seconds between a client's writes")
     given = arguments.parse_args()
-    print("| Fault | Requests | Closed connections | Error replies | Last failure | Slowest request |")
-    print("|---|---|---|---|---|---|")
-    for fault in given.fault or OUTAGE_SECONDS:
-        print(measure(os.path.abspath(given.binary), given.mode, fault, given.pause), flush=True)
+    print("| Node | Fault | Requests | Closed connections | Error replies | Last failure | Slowest request |")
+    print("|---|---|---|---|---|---|---|")
+    runs = [(fault, victim) for victim in given.node or ("seat", "other") for fault in given.fault or OUTAGE_SECONDS]
+    in_time = [measure(os.path.abspath(given.binary), given.mode, *run, given.pause) for run in runs]
+    if given.mode == "close" and not all(in_time):
+        sys.exit("errors have lasted too long")
 
 
 if __name__ == "__main__":

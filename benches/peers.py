@@ -90,7 +90,9 @@ def wait_until_complete(nodes: Sequence[Server]) -> None:
 
 def is_seated(node: Server) -> bool:
     with contextlib.closing(node.client()) as client:
-        return all(row["seat"] == row["owners"][0] for row in map(fields, client.call("RING", "MAP")))
+        rows = [fields(row) for row in client.call("RING", "MAP")]
+    # The seat of the only partition stays where it is.
+    return all(row["seat"] in (row["owners"] if len(rows) == 1 else row["owners"][:1]) for row in rows)
 
 
 def wait_until_seated(nodes: Sequence[Server]) -> None:

@@ -50,13 +50,16 @@ class Member(Node):
 
     def is_settled(self, size):
         """True if this node reaches all members, the layout is final, and each first owner is the seat. Under
-        transactions across partitions, the node on which the seats have gathered is the seat instead."""
+        transactions across partitions, the node on which the seats have gathered is the seat instead. With one
+        partition, any owner is."""
         status = fields(self.call("RING", "STATUS"))
         if not int(status["members"].text) == int(status["reachable"].text) == size:
             return False
         if status["change"].text != b"none":
             return False
         rows = [fields(row) for row in self.call("RING", "MAP").items]
+        if len(rows) == 1:
+            return rows[0]["seat"].text in [owner.text for owner in rows[0]["owners"].items]
         first_owners = {row["owners"].items[0].text for row in rows}
         gathered = re.search(rb"^seats_gathered_on:(\S+)", self.call("INFO", "dynamo").text, re.MULTILINE)
         seats = [gathered[1] if gathered else row["owners"].items[0].text for row in rows]

@@ -54,7 +54,7 @@ services:
     cap_drop: [ALL]
     ulimits:
       nofile: 65536
-    environment: {LISTEN: ":6379"}
+    environment: {LISTEN: ":6379", FOLLOW_DNS: "yes", RUN_AS: ""}
     depends_on: [n1, n2, n3]
     ports: ["127.0.0.1:7000:6379"]
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]

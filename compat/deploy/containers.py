@@ -103,14 +103,35 @@ def compose(directory: Path, binary: Path, tools: Path) -> list[Container]:
 def check_balancer(host: Host, service: dict, tools: Path, names: str, client: Container) -> None:
     """Runs Debian's HAProxy with the file and the environment of the Compose service."""
     (volume,), (port,) = service["volumes"], service["ports"]
-    host.write(volume["target"], Path(volume["source"]).read_text())
+    host.environment |= service["environment"]
+    start_haproxy(host, tools, volume["target"], Path(volume["source"]).read_text(), names)
+    admin = ["dynamo", "admin", "--addr", f"{host.address}:{port['target']}"]
+    until("a read through HAProxy", lambda: "written" in client.attempt(*admin, "get", "key").stdout)
+    host.stop()
+
+
+def start_haproxy(host: Host, tools: Path, path: str, text: str, names: str) -> None:
+    host.write(path, text)
     host.write("/etc/hosts", names)
     host.write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
     host.path(str(tools.parent)).mkdir(parents=True, exist_ok=True)
     run("mount", "--bind", tools.parent, host.path(str(tools.parent)))
-    host.environment |= service["environment"]
-    host.start(str(tools / "haproxy"), "-f", volume["target"])
-    admin = ["dynamo", "admin", "--addr", f"{host.address}:{port['target']}"]
+    host.start(str(tools / "haproxy"), "-f", path)
+
+
+def check_chart_balancer(directory: Path, tools: Path, names: str, client: Container) -> None:
+    """Runs Debian's HAProxy with the file and the environment of the chart's DaemonSet."""
+    objects, host = render(directory, tools, ["--set", "haproxy.enabled=true"]), Host(directory)
+    template = objects["DaemonSet", "shop-dynamo-haproxy"]["spec"]["template"]
+    service, labels = objects["Service", "shop-dynamo"]["spec"], template["metadata"]["labels"]
+    assert service["internalTrafficPolicy"] == "Local" and service["selector"] == labels
+    assert not objects["Service", "shop-dynamo-nodes"]["spec"]["selector"].items() <= labels.items()
+    (container,), (volume,) = template["spec"]["containers"], template["spec"]["volumes"]
+    for variable in container["env"]:
+        host.environment[variable["name"]] = variable.get("value", "").replace("$(POD_IP)", host.address)
+    ((name, text),) = objects["ConfigMap", volume["configMap"]["name"]]["data"].items()
+    start_haproxy(host, tools, f"{container['volumeMounts'][0]['mountPath']}/{name}", text, names)
+    admin = ["dynamo", "admin", "--addr", f"{host.address}:6379"]
     until("a read through HAProxy", lambda: "written" in client.attempt(*admin, "get", "key").stdout)
     host.stop()
 
@@ -276,6 +297,8 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     admin = ["dynamo", "admin", *(address if uses_tls else [])]
     until_one_cluster(nodes, admin)
     until("the readiness probes", lambda: all(probe(node, "readinessProbe") == 200 for node in nodes))
+    if not uses_tls:
+        check_chart_balancer(directory, tools, names, nodes[0])
     nodes[0].run(*admin, "SET", "saved", "value")
     assert ("strong" in nodes[0].run(*admin, "POLICY", "LIST")) != uses_tls
     assert json.loads(nodes[0].run(*admin, "--json", "status"))["partitions"] == (256 if uses_tls else 1)

@@ -56,7 +56,7 @@ def follow_recipe(port: int) -> None:
         subprocess.run([BINARY, "admin", "--addr", f"127.0.0.1:{first.port}", "import", source], check=True)
     finally:
         old.stop()
-    variables = {"LISTEN": f"127.0.0.1:{port}"}
+    variables = {"LISTEN": f"127.0.0.1:{port}", "RUN_AS": ""}
     for number, node in enumerate(cluster.nodes, 1):
         variables[f"NODE{number}"] = f"127.0.0.1:{node.port}"
         variables[f"NODE{number}_HTTP_PORT"] = str(node.port + HTTP_OFFSET)
@@ -123,13 +123,22 @@ INFLICT = {
 unfinished: list[str] = []
 
 
-# A fault visits all nodes before the next one begins, so it hits every lasting connection at least once.
-@cases(*((fault, number) for fault in FAULTS for number in (1, 2, 3)))
-def no_process_exits_and_every_logout_takes_effect(fault: str, number: int) -> None:
+def node_with(role: str) -> Member:
+    """The seat, its successor or the third node, as HAProxy's checks tell them apart."""
+    answers = {"seat": (200, 200), "successor": (503, 200), "third": (503, 404)}[role]
+
+    def has_role(node: Member) -> bool:
+        return answers == tuple(fetch(node.port + HTTP_OFFSET, f"/readyz?{it}")[0] for it in ("seat", "candidate"))
+
+    return eventually(lambda: next(filter(has_role, cluster.nodes)))
+
+
+@cases(*((fault, role) for fault in FAULTS for role in ("seat", "successor", "third")))
+def no_process_exits_and_every_logout_takes_effect(fault: str, role: str) -> None:
     if unfinished:
         raise Skip(f"the applications did not recover from the {unfinished[0]}")
     unfinished.append(fault)
-    INFLICT[fault](cluster.nodes[number - 1])
+    INFLICT[fault](node_with(role))
     with busy():
         until_all_ready()
         time.sleep(RISE_S)

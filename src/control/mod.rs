@@ -10,7 +10,7 @@
 //! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `probes`, `relay`: slow and broken links.
-//! - `seat`, `warming`, `read_only`, `health`, `gathering`: seats.
+//! - `seat`, `warming`, `read_only`, `health`, `gathering`, `incumbent`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
 //! - `routing_table`, `publish`: the routing table.
 
@@ -22,6 +22,7 @@ mod effects;
 mod gathering;
 mod health;
 mod inbound;
+mod incumbent;
 mod join;
 mod links;
 mod policy_checks;
@@ -53,6 +54,7 @@ pub(crate) use join::{JoinError, Joined, check_identity, enter};
 pub(crate) use links::{accepted, local_of};
 pub(crate) use state_file::Memory;
 
+use self::incumbent::Tenure;
 use self::links::{BLOCKED_MAX_US, Outgoing};
 use crate::control::routing_table::Indexes;
 use crate::control::seat::effects::Seating;
@@ -106,6 +108,8 @@ pub(crate) struct Control {
     gathering: Gathering,
     /// The member that ranks first for all seats.
     gathered_on: Option<NodeId>,
+    /// As in the last ranking of the owners.
+    tenure: Tenure,
     layouts: Layouts,
     /// Whether `refresh_layouts` must run, because the layouts or the members' rebalance progress may have changed.
     look: bool,
@@ -209,6 +213,7 @@ impl Control {
             impaired: BTreeMap::new(),
             gathering: gathering::start(node.id),
             gathered_on: None,
+            tenure: Tenure::ByRank,
             layouts: Layouts::new(node.id),
             look: true,
             refused_at: None,
@@ -344,6 +349,7 @@ impl Control {
         self.check_warming();
         self.check_health();
         self.check_gathering();
+        self.check_incumbent();
         self.refresh_layouts();
         self.leave_when_done();
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use super::incumbent::Tenure;
 use super::{Control, Event};
 use crate::control::seat::effects::{Act, Seating};
 use crate::control::seat::zone::ZoneSeating;
@@ -112,6 +113,8 @@ impl Control {
             seating.received(now, hlc, (from, body), &mut acts);
         }
         self.act(scope, acts);
+        // The next frame may be a pre-vote, which needs the new ranking.
+        self.check_incumbent();
     }
 
     /// Handles the end of a handover: the workers have sent all writes made under the old seat.
@@ -176,13 +179,19 @@ impl Control {
     /// Handles a change of the live layouts, of W or of the owners' ranking.
     pub(super) fn layouts_changed(&mut self) {
         self.quorum_of_seats = self.write_quorum();
+        self.tenure = self.current_tenure();
+        self.seating.set_sticky(self.tenure != Tenure::ByRank);
+        let host = match self.tenure {
+            Tenure::ByRank => self.gathered_on,
+            Tenure::Sticky(incumbent) => incumbent,
+        };
         self.mark_removed_down();
         if self.layouts.live().is_empty() {
             return self.publish();
         }
         // The seats of local keys never gather.
         let in_zone = self.step_zone(&self.ranking(None));
-        self.step_cluster(self.ranking(self.gathered_on), in_zone);
+        self.step_cluster(self.ranking(host), in_zone);
         self.report_rebuild_state();
         self.publish();
     }

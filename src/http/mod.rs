@@ -18,6 +18,7 @@ use rustls::ServerConfig;
 pub(crate) use self::console::Connecting;
 use crate::env::task;
 use crate::node::Node;
+use crate::node::clients::one_address;
 use crate::node::status::freshness;
 use crate::tls::Credentials;
 
@@ -96,10 +97,16 @@ async fn ready(State(opening): State<Opening>, uri: Uri) -> axum::response::Resp
         };
     };
     let verdict = match uri.query() {
-        Some("fresh") => freshness::check(node),
+        Some("fresh" | "candidate") => freshness::check(node),
+        Some("seat") => one_address::check_seat(node),
         _ => node.readiness(),
     };
     match verdict {
+        Ok(()) if uri.query() == Some("candidate") && !one_address::is_candidate(node) => (
+            StatusCode::NOT_FOUND,
+            "ready, but neither the seat nor its successor\n",
+        )
+            .into_response(),
         Ok(()) => "ready\n".into_response(),
         Err(reason) => {
             let text = format!("{reason}\n");

@@ -92,6 +92,10 @@ pub(crate) enum Capability {
     AtomicFlushes = 58,
     /// Excerpts of streams that hold only the groups and consumers that a transaction names.
     SparseExcerpts = 38,
+    /// Pre-votes, with which the seat of a cluster's only partition stays when another node returns.
+    StickySeat = 55,
+    /// Publishers that register with a quorum, and polls that ask about silent nodes.
+    Registration = 56,
 }
 
 impl Capability {
@@ -133,6 +137,8 @@ impl Capability {
         Self::VolatileMarks,
         Self::AtomicFlushes,
         Self::SparseExcerpts,
+        Self::StickySeat,
+        Self::Registration,
     ];
 
     /// The name that operators see.
@@ -174,6 +180,8 @@ impl Capability {
             Self::VolatileMarks => "volatile-marks",
             Self::AtomicFlushes => "atomic-flushes",
             Self::SparseExcerpts => "sparse-excerpts",
+            Self::StickySeat => "sticky-seat",
+            Self::Registration => "registration",
         }
     }
 

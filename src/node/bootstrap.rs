@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use super::clients::functions::Functions;
 use super::clients::isolation::Isolation;
 use super::clients::lease::LeaseState;
+use super::clients::one_address::Following;
 use super::clients::slot_map::Handovers;
 use super::clients::trimmed_blocks::TrimmedBlocks;
 use super::control::fault_injection::Faults;
@@ -167,6 +168,7 @@ impl Node {
             guesses: Guesses::default(),
             handovers: Handovers::default(),
             isolation: Isolation::default(),
+            following: Following::default(),
             client_lease: LeaseState::default(),
             writes_at_flush: parking_lot::Mutex::default(),
             trimmed_blocks: TrimmedBlocks::default(),

@@ -162,6 +162,7 @@ pub struct Node {
     pub(crate) handovers: clients::slot_map::Handovers,
     /// Whether clients should leave this node.
     pub(crate) isolation: clients::isolation::Isolation,
+    pub(crate) following: clients::one_address::Following,
     /// Which connections may still run requests.
     pub(crate) client_lease: clients::lease::LeaseState,
     /// SLOWLOG.

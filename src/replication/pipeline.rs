@@ -16,6 +16,7 @@ mod waits;
 pub(crate) use self::forwarded::Sent;
 use self::order::Order;
 use self::overtime::Overtime;
+use self::publish::Registering;
 pub(crate) use self::waits::Waits;
 use super::data_plane::DataPlane;
 use super::link::in_flight::ReplyBytes;
@@ -124,6 +125,7 @@ pub struct PendingReplies {
     lost: Vec<usize>,
     /// Published messages that peers have not confirmed yet, as node and request number.
     pub(super) told: Vec<(NodeIndex, u64)>,
+    registering: Option<Box<Registering>>,
 }
 
 impl PendingReplies {

@@ -96,6 +96,7 @@ fn serve(
         }
         Request::PushMessage(push) => PushMessage::reply(&(Bus(node).pushed(&push) as i64), out),
         Request::FetchMessages(wanted) => FetchMessages::reply(&Bus(node).page(wanted), out),
+        Request::PollMessages(poll) => PollMessages::reply(&Bus(node).answer(&poll), out),
         Request::OfferMessages(page) => OfferMessages::reply(&Bus(node).offered(&page), out),
         Request::Changes(from) => Changes::reply(&from.read_feed(node), out),
         Request::Changed(owner) => {

@@ -12,6 +12,7 @@ use crate::config::memory_at_start;
 use crate::env::clock::sleep;
 use crate::node::clients::isolation::watch_isolation;
 use crate::node::clients::message_bus::Bus;
+use crate::node::clients::one_address::follow_seat;
 use crate::node::keyspace::eviction::Room;
 use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
 use crate::node::repair::gc::horizon::HorizonInputs;
@@ -262,6 +263,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         record_traffic(&node);
         node.clients.follow_lines();
         watch_isolation(&node);
+        follow_seat(&node);
         PolicyAdvisor::of(&node).watch();
         node.stats.audit.report_omitted(node.mono_ms());
         follow_limit(&node, &mut memory_bytes);
@@ -287,6 +289,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         }
         if steps.is_multiple_of(OWN_STEPS) {
             own.step(&node);
+            Bus(&node).prune_publishers();
             measure_unevictable(&node);
         }
         HorizonInputs::of(&node).observe();

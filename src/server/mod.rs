@@ -11,7 +11,7 @@
 //! - `housekeeping`, `idle_clients`: periodic tasks.
 //! - `eviction`, `disk_limit`: eviction at the memory limit in a cluster, and at the disk limit.
 //! - `snapshot`: snapshots of the cluster, for backups and exports.
-//! - `pubsub`: published messages that a node has missed.
+//! - `pubsub`, `registration`: published messages that a node has missed, and the quorum for its own.
 //! - `tracking`: client-side caching between nodes.
 //! - `watch`: WATCH at a node that is not yet seated.
 
@@ -29,6 +29,7 @@ mod multi_node;
 mod peers;
 mod pipeline;
 mod pubsub;
+mod registration;
 mod retry;
 pub(crate) mod shutdown;
 #[cfg(feature = "simulation")]

@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::env::clock::sleep;
 use crate::env::task;
+use crate::membership::Capability;
 use crate::node::clients::message_bus::Bus;
 use crate::replication::rpc;
 use crate::types::NodeId;
@@ -49,10 +50,17 @@ pub(super) async fn drive(worker: Rc<Worker>) {
 async fn poll(worker: Rc<Worker>, peer: NodeId) {
     let (bus, mut wanted) = (Bus(&worker.node), None);
     loop {
-        bus.polling(peer);
-        let call = rpc::FetchMessages::call(&wanted);
-        let page = worker.call_connected(peer, &call).await;
-        wanted = page.ok().and_then(|page| bus.polled(&page));
+        let request = bus.polling(peer, wanted);
+        let has_reports = worker.node.routing().supports(Capability::Registration);
+        wanted = if has_reports {
+            let call = rpc::PollMessages::call(&request);
+            let reply = worker.call_connected(peer, &call).await.ok();
+            reply.and_then(|(page, report)| bus.reported(&page, &report))
+        } else {
+            let call = rpc::FetchMessages::call(&wanted);
+            let page = worker.call_connected(peer, &call).await;
+            page.ok().and_then(|page| bus.polled(&page))
+        };
         if wanted.is_none() {
             return;
         }

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::lost_writes;
+use super::{lost_writes, registration};
 use crate::env::clock::sleep;
 use crate::node::storage::LoadBatch;
 use crate::replication::{OVERTIME_MAX, PendingReplies, RetryState, SavedSession, Span};
@@ -86,6 +86,11 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
             );
         }
         let deadline = extended.unwrap_or(deadline);
+        if pending.lacks_registration()
+            && !Box::pin(registration::confirm(worker, &pending, deadline)).await
+        {
+            pending.fail_unregistered(&worker.plane.borrow());
+        }
         pipeline.settled(&mut pending);
         if pending.retries() {
             // Routes change only once a failure is detected, so an immediate retry would fail again.

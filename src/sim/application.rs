@@ -26,6 +26,7 @@ use std::rc::Rc;
 pub use self::disk_limit::simulate_disk_limit;
 pub use self::long_outage::simulate_long_outage;
 use self::outage::Outage;
+pub use self::pubsub::one_address::{Failure, Trial, play_one_address};
 pub use self::pubsub::{Incident, play_pubsub, simulate_pubsub};
 pub use self::sites::simulate_sites;
 use super::direct::{Outcome, formed};

@@ -41,8 +41,9 @@ mod world;
 
 pub use crate::types::planted::Wrong;
 pub use application::{
-    Incident, Variant, Workload, play_pubsub, simulate_application, simulate_disk_limit,
-    simulate_long_outage, simulate_pubsub, simulate_sites,
+    Failure, Incident, Trial, Variant, Workload, play_one_address, play_pubsub,
+    simulate_application, simulate_disk_limit, simulate_long_outage, simulate_pubsub,
+    simulate_sites,
 };
 pub use cache::{Cache, Subscription};
 pub use conditions::{

@@ -47,6 +47,13 @@ impl Cluster {
         node.is_some_and(|node| crate::node::status::freshness::check(&node).is_ok())
     }
 
+    /// The address of a node's client port.
+    pub fn client_address(&self, node: Host) -> String {
+        let node = self.at(node, |machine| machine.node()).flatten();
+        node.map(|it| it.config.load().client_address())
+            .unwrap_or_default()
+    }
+
     /// Whether every member runs, and considers all others up.
     pub fn is_connected(&self) -> bool {
         super::direct::formed(&self.machines)

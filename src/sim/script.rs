@@ -14,6 +14,7 @@ use super::world::{Machines, panics, run, scale, wrong_copy};
 use crate::config::Durability;
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Delay, Host, with};
+use crate::node::clients::one_address::succession;
 use crate::store::disk::simulated::Survival;
 use crate::types::ColdSort as _;
 
@@ -112,7 +113,7 @@ impl Cluster {
         (values, token)
     }
 
-    /// The owners of a key, in preference order.
+    /// The owners of a key, in preference order. With one partition, the seat comes first.
     pub fn owners(&self, key: &str) -> Vec<Host> {
         let machines = self.machines.borrow();
         let nodes: Vec<_> = machines
@@ -128,7 +129,10 @@ impl Cluster {
         let ids = ids
             .filter_map(|owner| routing.node(*owner))
             .map(|node| node.id);
-        let hosts = ids.filter_map(|id| nodes.iter().find(|(_, node)| node.id == id));
+        let ids: Vec<_> = succession(&routing).map_or_else(|| ids.collect(), <[_]>::to_vec);
+        let hosts = ids
+            .into_iter()
+            .filter_map(|id| nodes.iter().find(|(_, node)| node.id == id));
         hosts.map(|(host, _)| *host).collect()
     }
 

@@ -159,6 +159,8 @@ wrong! {
     MessagesOvertake "a node delivers a message before an earlier one of another node"
     SilentPublisherIsTrusted "subscribers stay connected while a peer does not confirm its messages"
     PublisherRestartIsIgnored "subscribers stay connected when a peer returns from a crash"
+    UnregisteredNodeAcknowledges "behind a load balancer, a node acknowledges a message of which no peer knows"
+    ReturningNodeTakesSeat "a node claims the only partition without asking whether its seat is healthy"
     MessageInDoubtIsDropped "subscribers stay connected although a write that may have committed has published nothing"
     AbandonedRequestRuns "a node runs the requests that a load balancer has given up in a stall or a cut"
     EvictsStrongKeys "eviction treats a strong key like any other"

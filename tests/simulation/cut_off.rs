@@ -213,12 +213,13 @@ fn a_node_that_resumes_pops_no_job_for_a_worker_that_has_left() {
 
 /// Synapse catches up from the last message that it has heard, so it would never learn of an overtaken one.
 #[test]
-fn subscribers_close_before_a_publisher_moves_but_not_again_and_again() {
+fn subscribers_close_before_a_publisher_moves_but_not_again() {
     closing(async |cluster| {
         let mut subscriber = cluster.connect(1);
         let mut is_closed = async || subscriber.ask_all(&["SUBSCRIBE c"]).await == [CLOSED];
         assert!(!is_closed().await);
         cluster.wait_ms(1_000).await;
+        assert_eq!(ask(&cluster, "PUBLISH other m").await, "0");
         cluster.part(&[0]);
         while ask(&cluster, "PUBLISH c m").await != CLOSED {
             cluster.wait_ms(50).await;
@@ -229,6 +230,6 @@ fn subscribers_close_before_a_publisher_moves_but_not_again_and_again() {
             cluster.wait_ms(500).await;
             closes += usize::from(is_closed().await);
         }
-        assert_eq!(closes, 1);
+        assert_eq!(closes, 0);
     });
 }

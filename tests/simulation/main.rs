@@ -34,6 +34,7 @@ mod long_transactions;
 mod lost_writes;
 mod merges;
 mod no_quorum;
+mod one_address;
 mod one_node_fails;
 mod one_partition;
 mod one_server;

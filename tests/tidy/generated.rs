@@ -31,6 +31,13 @@ fn the_page_of_metrics_is_current() {
     is_current("docs/metrics.md", &metrics::markdown());
 }
 
+/// Helm reads no file outside the chart.
+#[test]
+fn the_haproxy_file_of_the_chart_is_current() {
+    let shipped = include_str!("../../deploy/haproxy.cfg");
+    is_current("deploy/helm/dynamo/files/haproxy.cfg", shipped);
+}
+
 /// An operator finds what to do about each metric and each alert.
 #[test]
 fn the_runbook_has_every_metric_and_every_alarm() {

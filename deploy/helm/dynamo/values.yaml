@@ -33,6 +33,19 @@ settings:
 # after each install and upgrade, with the credentials under `backup`. It deletes none: use POLICY DEL for that.
 policies: {}
 
+# HAProxy behind the clients' Service. It leaves a failed node within 3 s, where a Service keeps a dead machine for 50 s.
+# With one partition, it sends all clients to the seat.
+haproxy:
+  enabled: false
+  image: haproxy:lts
+  resources:
+    requests:
+      cpu: 50m
+      memory: 128Mi
+  # A client uses the HAProxy of its own machine. So these must cover every machine with a client or a job of the chart.
+  nodeSelector: {}
+  tolerations: [{operator: Exists}]
+
 persistence:
   size: 10Gi
   storageClass: ""

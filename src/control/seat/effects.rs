@@ -80,6 +80,21 @@ impl Seating {
         self.seats.map()
     }
 
+    /// See [`Seats::set_sticky`].
+    pub(crate) fn set_sticky(&mut self, is_sticky: bool) {
+        self.seats.set_sticky(is_sticky);
+    }
+
+    /// See [`Seats::incumbent`].
+    pub(crate) fn incumbent(&self) -> Option<NodeId> {
+        self.seats.incumbent()
+    }
+
+    /// See [`Seats::take_challenged`].
+    pub(crate) fn take_challenged(&mut self) -> Option<NodeId> {
+        self.seats.take_challenged()
+    }
+
     /// When [`Self::ticked`] is due.
     pub fn deadline(&self) -> Option<MonoMs> {
         let handing = self.handing.map(|(_, until)| until);

@@ -12,8 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::Mutex;
 
 use super::lease::ClientLease;
+use super::message_bus::Bus;
 use crate::node::replication::routing_table::{Route, RoutingTable};
 use crate::node::{Node, Policies};
+use crate::protocol::client_lease::LAPSE_US;
 use crate::session::{ClientHandle, ClientKind};
 use crate::types::Writes;
 
@@ -123,6 +125,8 @@ pub(crate) struct Isolation {
     observed_ms: AtomicU64,
     /// When the node was last found cut off or stalled. Its start counts too.
     own_fault_ms: AtomicU64,
+    /// When the last stall or cut began that was long enough to end the client lease. 0: there was none.
+    outage_began_ms: AtomicU64,
 }
 
 impl Isolation {
@@ -157,6 +161,27 @@ impl Isolation {
     #[inline]
     pub(crate) fn closes_silently(&self, client: &ClientHandle) -> bool {
         self.closes.load(Relaxed) && !client.is_cluster_client && !is_operator(client)
+    }
+
+    /// Whether `client.when_cut_off` is `close`.
+    #[inline]
+    pub(crate) fn closes(&self) -> bool {
+        self.closes.load(Relaxed)
+    }
+
+    /// When the present cut began, or the stall or cut from which the node has just returned.
+    pub(super) fn outage_began_ms(&self, now_ms: u64) -> Option<u64> {
+        let began_ms = self.outage_began_ms.load(Relaxed);
+        let is_recent = began_ms > 0 && now_ms < self.own_fault_ms.load(Relaxed) + AFTERMATH_MS;
+        let cut_off_since_ms = *self.cut_off_since_ms.lock();
+        cut_off_since_ms
+            .or(self.long_stall_began_ms(now_ms))
+            .or(is_recent.then_some(began_ms))
+    }
+
+    fn long_stall_began_ms(&self, now_ms: u64) -> Option<u64> {
+        let observed_ms = self.observed_ms.load(Relaxed);
+        (now_ms >= observed_ms + LAPSE_US / 1_000).then_some(observed_ms)
     }
 
     /// Whether the node has been cut off for the whole grace period.
@@ -196,6 +221,11 @@ impl Isolation {
 
     /// Returns true once for each time that the node is cut off, when the grace period ends.
     fn observe(&self, is_cut_off: bool, now_ms: u64) -> bool {
+        if let Some(began_ms) = self.long_stall_began_ms(now_ms) {
+            self.outage_began_ms.store(began_ms, Relaxed);
+        } else if now_ms >= self.own_fault_ms.load(Relaxed) + AFTERMATH_MS {
+            self.outage_began_ms.store(0, Relaxed);
+        }
         if is_cut_off || self.has_stalled(now_ms) {
             self.own_fault_ms.store(now_ms, Relaxed);
         }
@@ -209,11 +239,15 @@ impl Isolation {
         let mut since_ms = self.cut_off_since_ms.lock();
         *since_ms = is_cut_off.then_some(since_ms.unwrap_or(now_ms));
         let is_lasting = since_ms.is_some_and(|since_ms| now_ms >= since_ms + grace_ms);
+        if let Some(began_ms) = since_ms.filter(|_| is_lasting) {
+            self.outage_began_ms.store(began_ms, Relaxed);
+        }
         !self.is_lasting.swap(is_lasting, Relaxed) && is_lasting
     }
 }
 
 /// Runs periodically. A node that is cut off disconnects subscribers and blocked clients, which would wait forever.
+/// Publishers go with them, or an application's request to catch up would be lost here.
 pub(crate) fn watch_isolation(node: &Node) {
     let closes = node.config.load().client.closes_when_cut_off;
     node.isolation.closes.store(closes, Relaxed);
@@ -229,7 +263,7 @@ pub(crate) fn watch_isolation(node: &Node) {
     for client in node.clients.all() {
         let can_move = client.is_cluster_client || node.isolation.disconnects(&client);
         let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
-        if can_move && waits {
+        if can_move && (waits || Bus(node).is_publisher(client.id)) {
             client.kill();
         }
     }

@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::sentinel;
+use super::{one_address, sentinel};
 use crate::membership::Capability;
 use crate::node::Node;
-use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::protocol::pubsub::{
-    Backlog, Debt, Gap, Inbox, Incarnation, Message, Page, Peer, Push, Subscribers, Wanted,
+    Backlog, Debt, Gap, Inbox, Incarnation, Message, Page, Peer, Poll, Push, Registration, Report,
+    Subscribers, Wanted,
 };
 use crate::resp::Argv;
 use crate::types::planted::{Wrong, is_planted};
@@ -26,6 +27,7 @@ const SILENT_US: u64 = 1_000_000;
 struct State {
     backlog: Backlog,
     inbox: Inbox,
+    registration: Registration,
 }
 
 #[derive(Debug)]
@@ -52,6 +54,7 @@ impl MessageBus {
             state: Mutex::new(State {
                 backlog: Backlog::new(unstarted),
                 inbox: Inbox::new(node),
+                registration: Registration::default(),
             }),
             debt: Mutex::new(None),
             subscribed: Notify::new(),
@@ -142,9 +145,11 @@ impl Bus<'_> {
             channel: channel.into(),
             payload: payload.into(),
         };
-        let (delivered, push) = self.with(|State { backlog, inbox }, now_us, to| {
-            let push = backlog.append(message, inbox.take_dependencies(), older, now_us)?;
-            Some((inbox.pushed(&push, now_us, to), push))
+        let (delivered, push) = self.with(|state, now_us, to| {
+            let after = state.inbox.take_dependencies();
+            let push = state.backlog.append(message, after, older, now_us)?;
+            state.registration.renew(None, now_us);
+            Some((state.inbox.pushed(&push, now_us, to), push))
         })?;
         let receivers = delivered.unwrap_or_else(|| self.receivers(&push));
         Some(Published {
@@ -155,7 +160,7 @@ impl Bus<'_> {
 
     /// Closes the subscribers of all nodes, because this node has dropped a message without publishing it.
     pub(crate) fn report_loss(self) {
-        self.with(|State { backlog, inbox }, now_us, to| {
+        self.with(|State { backlog, inbox, .. }, now_us, to| {
             backlog.skip(now_us);
             inbox.lost(&backlog.read(None, now_us), to);
         });
@@ -167,12 +172,80 @@ impl Bus<'_> {
         if is_planted(Wrong::MessageInDoubtIsDropped) {
             return;
         }
-        self.report_loss();
         // A strong write precedes every later read of its keys, so a subscriber that catches up finds it.
         let (policies, mut keys) = (self.0.keyspace.policies.load(), keys.into_iter().peekable());
         if keys.peek().is_none() || !keys.all(|key| policies.is_strong(key)) {
+            self.report_loss();
             *self.0.messages.debt.lock() = Some(Debt::new(self.0.mono_ms()));
+        } else if let Some(began_ms) = self.0.isolation.outage_began_ms(self.0.mono_ms())
+            && self.registration_quorum(&self.0.routing()) > 0
+        {
+            self.report_earlier_doubt(began_ms);
+        } else {
+            self.report_loss();
         }
+    }
+
+    /// A node learns late that its own outage has left a strong write in doubt. This spares the subscribers that have
+    /// moved to another node, and caught up there, since the write could last begin.
+    fn report_earlier_doubt(self, outage_began_ms: u64) {
+        let begin_within_us = self.0.routing().request_timeout_ms * 1_000 * 3 / 4;
+        self.with(|state, now_us, to| {
+            let registration = &mut state.registration;
+            let sent_us = registration.transaction_us.max(outage_began_ms * 1_000);
+            let doubt_us = now_us.min(sent_us + begin_within_us);
+            registration.doubt_us = registration.doubt_us.max(Some(doubt_us));
+            state
+                .inbox
+                .doubted(self.0.id, now_us - doubt_us, now_us, to);
+        });
+    }
+
+    /// How many peers must know of a message before this node acknowledges it. With this node, they are at least half
+    /// of the members that hold data. It is 0 if a smaller group may serve clients.
+    pub(crate) fn registration_quorum(self, routing: &RoutingTable) -> u8 {
+        let is_on = self.0.isolation.closes()
+            && routing.supports(Capability::Registration)
+            && routing.w > 1
+            && routing.zone.is_none();
+        if !is_on {
+            return 0;
+        }
+        let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
+        let owners = members
+            .count()
+            .min(routing.routes.len() * usize::from(routing.n));
+        u8::try_from(owners.saturating_sub(1) / 2).unwrap_or(u8::MAX)
+    }
+
+    /// Keeps this node registered until the client leaves.
+    pub(crate) fn add_publisher(self, client: u64) {
+        if self.0.isolation.closes() {
+            self.with(|state, now_us, _| state.registration.renew(Some(client), now_us));
+        }
+    }
+
+    /// The same before a transaction that may have messages. Returns false if this node must register first.
+    pub(crate) fn begin_transaction(self, client: u64) -> bool {
+        self.registration_quorum(&self.0.routing()) == 0
+            || self.with(|State { registration, .. }, now_us, _| {
+                registration.transaction_us = now_us;
+                registration.renew(Some(client), now_us)
+            })
+    }
+
+    pub(crate) fn confirm_registration(self) {
+        self.with(|state, _, _| state.registration.confirm());
+    }
+
+    pub(crate) fn is_publisher(self, client: u64) -> bool {
+        self.with(|state, _, _| state.registration.has_client(client))
+    }
+
+    /// Forgets the publishers that have left. Call it periodically.
+    pub(crate) fn prune_publishers(self) {
+        let is_connected = |client| self.0.clients.get(client).is_some();
+        self.with(|state, _, _| state.registration.retain_clients(is_connected));
     }
 
     /// Closes them again once such a write may have become visible. Call it periodically.
@@ -243,19 +316,46 @@ impl Bus<'_> {
             let (_, heard_us) = self.0.pulses.of(index);
             heard_us + SILENT_US <= self.0.mono_us()
         };
+        let registration_quorum = self.registration_quorum(&routing);
+        let shares_clients = one_address::succession(&routing).is_none();
         let peer = |(index, known): (NodeIndex, &NodeInfo)| Peer {
             id: known.id,
             actor: self.0.pulses.announced(index),
             is_polled: known.linked && !known.gone && has_backlog(known),
             is_removed: known.gone,
             is_silent: !known.reachable && is_long_unheard(index),
+            registration_quorum,
+            shares_clients,
         };
         others.map(peer).collect()
     }
 
-    /// See [`Inbox::polling`].
-    pub(crate) fn polling(self, peer: NodeId) {
-        self.with(|state, _, _| state.inbox.polling(peer));
+    /// See [`Inbox::polling`]. Returns the request.
+    pub(crate) fn polling(self, peer: NodeId, wanted: Option<Wanted>) -> Poll {
+        let mut silent = self.with(|state, _, _| {
+            state.inbox.polling(peer);
+            state.inbox.silent_peers()
+        });
+        silent.retain(|it| *it != peer);
+        Poll { wanted, silent }
+    }
+
+    /// Answers a peer's poll.
+    pub(crate) fn answer(self, poll: &Poll) -> (Page, Report) {
+        let quorum = self.registration_quorum(&self.0.routing());
+        self.with(|state, now_us, _| {
+            let last_messages = state.inbox.last_messages(&poll.silent, now_us);
+            let is_stopping = self.0.draining.load(Relaxed);
+            let report = state
+                .registration
+                .report(quorum, is_stopping, last_messages, now_us);
+            (state.backlog.read(poll.wanted, now_us), report)
+        })
+    }
+
+    /// See [`Inbox::reported`].
+    pub(crate) fn reported(self, page: &Page, report: &Report) -> Option<Wanted> {
+        self.with(|state, now_us, to| state.inbox.reported(page, report, now_us, to))
     }
 
     /// See [`Inbox::polled`].

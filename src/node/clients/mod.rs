@@ -7,6 +7,7 @@
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
+//! - `one_address`: which node a load balancer should choose.
 //! - `lease`: which connections a load balancer may have given up.
 //! - `departures`: clients that left while their writes were held.
 //! - `trimmed_blocks`: where XTRIM has cut the blocks of streams.
@@ -21,6 +22,7 @@ pub(crate) mod isolation;
 pub(crate) mod lease;
 pub(crate) mod message_bus;
 pub(super) mod monitor;
+pub(crate) mod one_address;
 pub mod script_cache;
 pub(crate) mod script_traits;
 pub(crate) mod sentinel;

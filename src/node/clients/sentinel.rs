@@ -1,12 +1,13 @@
 //! Chooses the node that Sentinel clients use as their master.
 //!
 //! Any node would do, but clients expect all sentinels to agree. Rendezvous hashing gives that without a message, and
-//! spreads different master names over the nodes.
+//! spreads different master names over the nodes. With one partition, the master is the seat.
 //! With a local policy, each site has its own master, for as long as it can serve alone.
 
 use siphasher::sip::SipHasher13;
 
 use super::isolation::is_cut_off;
+use super::one_address::succession;
 use super::slot_map::host_and_port;
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
@@ -63,12 +64,15 @@ impl<'a> Sentinels<'a> {
     fn ranked(self, name: &str) -> Vec<&'a NodeInfo> {
         let is_cut_off = is_cut_off(self.routing);
         let mut ranked: Vec<_> = self.all().filter(|it| it.reachable != is_cut_off).collect();
+        let owners = succession(self.routing).unwrap_or_default();
         ranked.cold_sort_by_key(|known| {
+            let rank = owners.iter().position(|it| *it == known.id);
             let is_unfit = known.read_rank().0 || known.condition.is_read_only;
             let hasher = SipHasher13::new_with_key(&known.id.0.to_le_bytes());
             (
                 is_unfit,
                 self.is_remote(known),
+                rank.unwrap_or(usize::MAX),
                 hasher.hash(name.as_bytes()),
             )
         });

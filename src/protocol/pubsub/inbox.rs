@@ -3,9 +3,12 @@
 //! While there are subscribers, a message is skipped only if it is older than all of them. Every other way past a
 //! message leads through [`Inbox::close`].
 
+mod reports;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::registration::Vouching;
 use super::stream::Stream;
 use super::{Entry, Incarnation, Message, Page, Position, Push, Wanted};
 use crate::types::planted::{Wrong, inject, is_planted};
@@ -68,6 +71,10 @@ pub(crate) struct Peer {
     pub(crate) is_removed: bool,
     /// It is marked down, and has sent nothing for a second.
     pub(crate) is_silent: bool,
+    /// How many of its peers know of each message that it acknowledges.
+    pub(crate) registration_quorum: u8,
+    /// A load balancer may give one application connections to both nodes.
+    pub(crate) shares_clients: bool,
 }
 
 /// Since when a peer may have published messages that this node lacks. Times are those of [`Inbox::running_us`].
@@ -103,6 +110,7 @@ struct Watch {
     polled_us: u64,
     goal: Option<Goal>,
     presence: Presence,
+    vouching: Vouching,
 }
 
 impl Watch {
@@ -149,7 +157,7 @@ impl Inbox {
         (self.since_us, self.ticked_us) = (Some(now_us), now_us);
         for peer in peers {
             if peer.is_polled {
-                self.watch(peer.id);
+                self.watch(peer.id).vouching.expected_quorum = peer.registration_quorum;
             } else {
                 self.watches.remove(&peer.id);
             }
@@ -161,6 +169,9 @@ impl Inbox {
         self.since_us = None;
         self.streams.values_mut().for_each(Stream::reset);
         self.watches.retain(|_, it| it.doubt == Doubt::Outage);
+        for watch in self.watches.values_mut() {
+            watch.vouching.reset();
+        }
     }
 
     /// The messages of other nodes that this node's next message must follow.
@@ -180,13 +191,16 @@ impl Inbox {
         let Push { from, entry } = push;
         let is_listening = self.is_listening();
         let stream = self.meet(*from, entry.at_us, now_us, to)?;
-        stream.known = stream.known.max(entry.number.saturating_add(1));
+        stream.learn(entry.number.saturating_add(1), now_us);
         if !is_listening {
             stream.reset();
             return Some(to.deliver(&entry.message));
         }
         if is_planted(Wrong::MissedMessagesAreSkipped) {
             stream.advance(entry.number);
+        }
+        if let Some(watch) = self.watches.get_mut(&from.node) {
+            watch.vouching.pushed();
         }
         self.accept(from.node, entry, now_us, to)
     }
@@ -200,7 +214,7 @@ impl Inbox {
     ) -> Option<Wanted> {
         let node = page.from.node;
         let stream = self.meet(page.from, page.uptime_us, now_us, to)?;
-        stream.known = stream.known.max(page.end);
+        stream.learn(page.end, now_us);
         stream.is_final |= page.is_final;
         let Some(since_us) = stream.since_us else {
             stream.reset();
@@ -295,8 +309,14 @@ impl Inbox {
             });
             inject!(Wrong::SilentPublisherIsTrusted, is_stopped = true);
             let watch = self.watch(peer.id);
+            watch.vouching.expected_quorum = peer.registration_quorum;
             if is_stopped {
                 watch.doubt = Doubt::Since(running_us);
+            }
+            let vouched_us = watch.vouching.vouched_us();
+            if peer.is_removed && vouched_us.is_some_and(|it| running_us < it + DOUBT_USUAL_US) {
+                self.watches.remove(&peer.id);
+                continue;
             }
             if !watch.has_doubted(DOUBT_MAX_US, running_us) {
                 continue;
@@ -319,6 +339,10 @@ impl Inbox {
             };
             let is_stopped = self.streams.get(&peer.id).is_some_and(Stream::has_ended);
             let is_overdue = watch.has_doubted(DOUBT_USUAL_US, self.running_us);
+            if watch.vouching.is_on() {
+                self.close_for_registered(peer, is_stopped, is_overdue, to);
+                continue;
+            }
             let is_away = peer.is_silent
                 && watch.doubt != Doubt::Outage
                 && watch.has_doubted(POLL_REPLY_US, self.running_us);
@@ -338,13 +362,52 @@ impl Inbox {
         }
     }
 
+    /// The same for a peer that registers. Only its publishers matter, and the others vouch for it after the close.
+    fn close_for_registered(
+        &mut self,
+        peer: &Peer,
+        is_stopped: bool,
+        is_overdue: bool,
+        to: &mut impl Subscribers,
+    ) {
+        let watch = self.watch(peer.id);
+        let has_publishers = watch.vouching.has_publishers;
+        if has_publishers && is_stopped {
+            watch.vouching.reset();
+            to.close(peer.id, Gap::ClientsMoved);
+        } else if has_publishers && is_overdue && watch.doubt != Doubt::Outage {
+            self.close(peer.id, Gap::ClientsMoved, self.ticked_us, to);
+            if peer.shares_clients {
+                self.watch(peer.id).presence = Presence::Away;
+            }
+        } else if watch.presence == Presence::Returned {
+            watch.presence = Presence::Present;
+            to.close(peer.id, Gap::ClientsMoved);
+        }
+    }
+
     fn watch(&mut self, peer: NodeId) -> &mut Watch {
-        self.watches.entry(peer).or_insert(Watch {
+        self.watches.entry(peer).or_insert_with(|| Watch {
             doubt: Doubt::Since(self.running_us),
             polled_us: self.running_us,
             goal: None,
             presence: Presence::Unknown,
+            vouching: Vouching::new(self.running_us),
         })
+    }
+
+    /// Whether an incarnation is new, and the subscribers may have missed messages of earlier ones.
+    fn follows_gap(&self, from: Incarnation, uptime_us: u64, now_us: u64) -> bool {
+        let last = self.streams.get(&from.node);
+        let is_known = last.is_some_and(|it| it.of == from || it.of.former == Some(from.actor));
+        let continues =
+            last.map(|it| it.of.actor) == from.former && last.is_none_or(Stream::has_ended);
+        // Earlier incarnations do not matter if this one is older than every subscription.
+        let is_older = last.is_none_or(|it| it.since_us.is_none())
+            && self.listened_us(now_us).is_none_or(|it| it < uptime_us);
+        let watch = self.watches.get(&from.node);
+        let is_vouched_for = watch.is_some_and(|it| it.vouching.covers_predecessors(from.actor));
+        !is_known && !continues && !is_older && !is_vouched_for && from.node != self.me
     }
 
     /// Returns the stream of an incarnation that has run for at least `uptime_us`, unless its successor is known.
@@ -363,17 +426,17 @@ impl Inbox {
             if last.is_some_and(|it| it.of.former == Some(from.actor)) {
                 return None;
             }
-            let continues =
-                last.map(|it| it.of.actor) == from.former && last.is_none_or(Stream::has_ended);
-            // Earlier incarnations do not matter if this one is older than every subscription.
-            let is_older = last.is_none_or(|it| it.since_us.is_none())
-                && self.listened_us(now_us).is_none_or(|it| it < uptime_us);
-            let has_gap = !continues && !is_older && from.node != self.me;
+            let mut stream = Stream::new(from);
+            stream.last_message = last.and_then(|it| it.last_message);
+            let has_gap = self.follows_gap(from, uptime_us, now_us);
             inject!(Wrong::PublisherRestartIsIgnored, has_gap = false);
             if let Some(watch) = self.watches.get_mut(&from.node) {
                 watch.goal = None;
+                if has_gap {
+                    watch.vouching.reset();
+                }
             }
-            self.streams.insert(from.node, Stream::new(from));
+            self.streams.insert(from.node, stream);
             if has_gap {
                 self.close(from.node, Gap::Restarted, now_us, to);
             }
@@ -454,7 +517,7 @@ impl Inbox {
     fn is_awaited(&self, peer: NodeId) -> bool {
         self.watches
             .get(&peer)
-            .is_some_and(|it| it.doubt != Doubt::Outage)
+            .is_some_and(|it| it.doubt != Doubt::Outage && it.vouching.vouched_us().is_none())
     }
 
     fn stream_of(&self, position: &Position) -> Option<&Stream> {
@@ -510,6 +573,7 @@ impl Inbox {
             watch.presence = Presence::Unknown;
             if watch.has_doubted(DOUBT_USUAL_US, self.running_us) {
                 watch.doubt = Doubt::Outage;
+                watch.vouching.reset();
             }
         }
     }

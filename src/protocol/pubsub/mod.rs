@@ -7,6 +7,7 @@
 mod backlog;
 mod debt;
 mod inbox;
+mod registration;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 pub(crate) use self::backlog::Backlog;
 pub(crate) use self::debt::Debt;
 pub(crate) use self::inbox::{Gap, Inbox, Peer, Subscribers};
+pub(crate) use self::registration::{Poll, Registration, Report};
 use super::codec::wire_struct;
 use crate::types::{Actor, NodeId};
 

@@ -13,6 +13,8 @@ pub(super) struct Stream {
     pub(super) received: u64,
     /// The incarnation has published at least this many messages.
     pub(super) known: u64,
+    /// The node's last known message in any incarnation, and when this node learned of it.
+    pub(super) last_message: Option<(Position, u64)>,
     /// `known` will not grow.
     pub(super) is_final: bool,
     /// A time on the incarnation's clock before the oldest subscription. `None`: no contact since that subscription.
@@ -30,11 +32,20 @@ impl Stream {
             of,
             received: 0,
             known: 0,
+            last_message: None,
             is_final: false,
             since_us: None,
             stated: 0,
             held: BTreeMap::new(),
             held_bytes: 0,
+        }
+    }
+
+    /// Records that the incarnation has published this many messages.
+    pub(super) fn learn(&mut self, count: u64, now_us: u64) {
+        if count > self.known {
+            self.known = count;
+            self.last_message = Some((self.position(count), now_us));
         }
     }
 

@@ -51,6 +51,8 @@ impl Rig {
                 is_polled: true,
                 is_removed: false,
                 is_silent: false,
+                registration_quorum: 0,
+                shares_clients: true,
             }),
             now_us: 1_000_000,
             events: Vec::new(),
@@ -316,6 +318,105 @@ fn a_message_that_was_sent_as_a_plain_command_is_not_repeated() {
     let message = rig.publish(1, "a").entry.message.clone();
     rig.backlogs[1].append(message, Vec::new(), vec![NodeId(0)], rig.now_us);
     assert_eq!(rig.pass(DOUBT_MAX_US, &[1, 2]), "a Unnumbered");
+}
+
+/// Node 0 listens and node 2 answers, while node 1 fails. All three register.
+struct Vouched {
+    rig: Rig,
+    /// The inbox of node 2.
+    other: Inbox,
+    registrations: [Registration; 3],
+}
+
+impl Vouched {
+    fn listening() -> Self {
+        let mut rig = Rig::idle();
+        for peer in &mut rig.peers {
+            (peer.registration_quorum, peer.shares_clients) = (1, false);
+        }
+        rig.has_balancer = true;
+        rig.listen();
+        let mut all = Self {
+            rig,
+            other: Inbox::new(NodeId(2)),
+            registrations: Default::default(),
+        };
+        assert_eq!(all.pass(TICK_US, &[1, 2]), "");
+        all
+    }
+
+    fn pass(&mut self, time_us: u64, answering: &[usize]) -> String {
+        let (rig, mut events) = (&mut self.rig, Vec::new());
+        for _ in 0..time_us / TICK_US {
+            events.push(rig.pass(TICK_US, &[]));
+            for &node in answering {
+                let (now_us, uptime_us) = (rig.now_us, rig.now_us - rig.started_us[node]);
+                let mut silent = rig.inbox.silent_peers();
+                silent.retain(|it| node == 2 && *it == NodeId(1));
+                rig.inbox.polling(NodeId(node as u128));
+                let last = self.other.last_messages(&silent, now_us);
+                let report = self.registrations[node].report(1, false, last, now_us);
+                let page = rig.backlogs[node].read(None, uptime_us);
+                rig.inbox.reported(&page, &report, now_us, &mut rig.events);
+            }
+        }
+        events.push(rig.pass(0, &[]));
+        events.concat()
+    }
+}
+
+#[test]
+fn a_silent_peer_closes_subscribers_only_for_its_publishers_or_a_missing_message() {
+    for (has_client, has_message, expected) in [
+        (false, false, ""),
+        (true, false, "ClientsMoved"),
+        (false, true, "Silent"),
+    ] {
+        let mut all = Vouched::listening();
+        if has_client {
+            all.registrations[1].renew(Some(7), all.rig.now_us);
+        }
+        assert_eq!(all.pass(TICK_US, &[1, 2]), "");
+        if has_message {
+            let push = all.rig.publish(1, "a");
+            all.other.pushed(&push, all.rig.now_us, &mut Vec::new());
+        }
+        assert_eq!(all.pass(3 * DOUBT_MAX_US, &[2]), expected);
+        all.rig.restart(1, 3);
+        all.registrations[1] = Registration::default();
+        assert_eq!(all.pass(2 * DOUBT_MAX_US, &[1, 2]), "");
+    }
+}
+
+#[test]
+fn a_peer_that_is_silent_or_has_restarted_vouches_for_no_other() {
+    let mut all = Vouched::listening();
+    assert_eq!(all.pass(DOUBT_MAX_US + TICK_US, &[]), "Silent");
+    let mut all = Vouched::listening();
+    all.rig.backlogs[2].seal();
+    assert_eq!(all.pass(2 * TICK_US, &[2]), "");
+    all.rig.restart(2, 3);
+    assert_eq!(all.pass(DOUBT_MAX_US + TICK_US, &[2]), "Silent");
+}
+
+#[test]
+fn the_encodings_of_registration_are_frozen() {
+    let poll = Poll {
+        wanted: None,
+        silent: vec![NodeId(1)],
+    };
+    let node = 1_u128.to_le_bytes();
+    assert_eq!(encode(&poll), [&[1, 0, 1][..], &node].concat());
+    let (mut rig, mut registration) = (Rig::idle(), Registration::default());
+    let push = rig.publish(1, "a");
+    rig.push(&push);
+    registration.renew(Some(7), rig.now_us);
+    registration.doubt_us = Some(rig.now_us);
+    let last = rig.inbox.last_messages(&poll.silent, rig.now_us + 5);
+    assert_eq!(
+        encode(&registration.report(2, false, last, rig.now_us + 9)),
+        [&[1, 2, 1, 0, 1, 9, 1][..], &node, &[1, 12, 1, 5]].concat()
+    );
 }
 
 #[test]

@@ -46,6 +46,10 @@ pub struct Seats {
     pub(super) states: Vec<SeatState>,
     pub(super) map: Arc<SeatMap>,
     resend_at: Option<MonoMs>,
+    /// A claim needs a pre-vote.
+    pub(super) is_sticky: bool,
+    /// See [`Self::take_challenged`].
+    pub(super) challenged: Option<NodeId>,
     #[cfg(test)]
     pub(super) fault: super::tests::Fault,
 }
@@ -61,6 +65,8 @@ impl Seats {
             states: Vec::new(),
             map: Arc::new(SeatMap::new(me)),
             resend_at: None,
+            is_sticky: false,
+            challenged: None,
             #[cfg(test)]
             fault: super::tests::Fault::None,
         }
@@ -113,6 +119,7 @@ impl Seats {
             Input::StoodStill => self.reclaim_after_stall(at, &mut batch),
             Input::Ticked => self.ticked(at, &mut batch),
         }
+        self.advance_pre_vote(&mut batch);
         self.refresh(now, &mut batch);
         batch.finish(effects);
     }
@@ -225,6 +232,13 @@ impl Seats {
     /// Renews all claims after a stall. A superseded seat would otherwise find out only through its
     /// next write, which it would decide on stale data.
     fn reclaim_after_stall(&mut self, at: StepTime, batch: &mut Batch) {
+        if let Some(state) = self.states.first_mut().filter(|_| self.is_sticky) {
+            state.pre_vote.close();
+            if state.claim.is_some() {
+                state.pre_vote.suspended = state.claim.take();
+            }
+            return self.evaluate(at, PartitionId(0), None, batch);
+        }
         for partition in partition_ids(self.states.len()) {
             let state = self.states.get_mut(usize::from(partition.0));
             if let Some(claim) = state.and_then(|state| state.claim.take()) {
@@ -266,6 +280,9 @@ impl Seats {
             if state.hold_until.is_some_and(|until| until <= at.now) {
                 state.hold_until = None;
             }
+            if resend {
+                state.pre_vote.resend();
+            }
             if let Some(claim) = state.claim.as_mut().filter(|_| resend) {
                 // If no owner has yielded since a stall, the others have replaced this node and are deferring its
                 // claim. It stops coordinating and forwards to them meanwhile.
@@ -301,14 +318,21 @@ impl Seats {
         if !state.can_write(up) {
             // We may miss other nodes' claims while we are cut off, so we must claim again later.
             state.claim = None;
+            state.pre_vote.suspended = None;
             state.knows_seat = false;
             state.cut_off = true;
             return;
         }
         state.reconnect(me, at.now, up);
-        let wanted = state.claim.is_none() && state.is_first(me, up) && !state.holds(at.now);
+        let wanted = state.claim.is_none()
+            && state.is_first(me, up)
+            && !state.holds(at.now)
+            && (!self.is_sticky || state.is_approved(me, up));
         if wanted || before.is_some() {
-            if state.open(me, at.hlc, &self.down, before.map(|claim| (claim, served))) {
+            let suspended = state.pre_vote.suspended.take().filter(|it| it.may_serve);
+            let before = before.map(|claim| (claim, served));
+            let before = before.or(suspended.map(|claim| (claim, true)));
+            if state.open(me, at.hlc, &self.down, before) {
                 for to in state.waits_for(me, up) {
                     batch.claim(to, at.hlc, partition);
                 }
@@ -371,11 +395,14 @@ impl Seats {
         let mut entries = Vec::with_capacity(self.states.len());
         for (partition, state) in partition_ids(self.states.len()).zip(&self.states) {
             let up = state.up(&self.down);
-            let standing = state.standing(self.me, up, now);
+            let mut standing = state.standing(self.me, up, now);
+            if self.is_sticky {
+                standing = state.while_unapproved(self.me, up, standing);
+            }
             if cfg!(debug_assertions) {
                 self.assert_invariants(partition, state, standing);
             }
-            waiting |= state.resends_to(self.me, up).next().is_some();
+            waiting |= state.resends_to(self.me, up).next().is_some() || state.pre_vote.is_open();
             let seated = matches!(standing, Standing::Seated { .. });
             let before = matches!(self.map.standing(partition), Standing::Seated { .. });
             if seated && !before {

@@ -80,7 +80,8 @@ impl SeatMap {
         self.entries.get(usize::from(partition.0))
     }
 
-    fn order(&self, partition: PartitionId) -> &[NodeId] {
+    /// The owners, in the order in which they would be the seat.
+    pub(crate) fn order(&self, partition: PartitionId) -> &[NodeId] {
         let order = self.orders.get(usize::from(partition.0));
         order.map(Vec::as_slice).unwrap_or_default()
     }

@@ -51,7 +51,8 @@
 //! Two nodes can both *believe* that they are seated only while the earlier one has received no
 //! claim or acknowledgement from the later one's N − W + 1 owners. In that time none of its writes
 //! can get W acknowledgements without a notice, and a notice unseats it. When all nodes are
-//! connected and no message is in flight, the first owner is the only seat.
+//! connected and no message is in flight, the first owner is the only seat. With one partition, the
+//! driver ranks a healthy seat first (`pre_vote`).
 //!
 //! Not guaranteed: on a superseded seat, a command that writes nothing (GET, or SETNX returning 0)
 //! may miss the newest write. Unserialized writes, including those that count a fallback, have no
@@ -76,6 +77,7 @@ mod map;
 mod message;
 mod partitions;
 mod peer_events;
+mod pre_vote;
 mod state;
 
 pub use codec::{BadMessage, MAX_MESSAGE_BYTES, decode, encode};

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 
 use super::batch::Batch;
 use super::machine::{HOLD_MS, RESEND_MS, Seats, StepTime, is_planted};
+use super::pre_vote::REQUEST;
 use super::{Epoch, Message, Partitions};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
@@ -20,6 +21,8 @@ impl Seats {
         batch: &mut Batch,
     ) {
         match message {
+            Message::Claim { hlc, .. } if hlc == REQUEST => self.handle_request(from, batch),
+            Message::Yield { hlc, .. } if hlc == REQUEST => self.handle_approval(at, from, batch),
             Message::Claim { hlc, partitions } => {
                 let epoch = Epoch { hlc, node: from };
                 for partition in partitions.iter() {
@@ -136,6 +139,7 @@ impl Seats {
         };
         let claimed = state.claim.is_some();
         state.promise = epoch;
+        state.pre_vote.suspended = None;
         state.knows_seat = true;
         state.hold_until = Some(MonoMs(at.now.0.saturating_add(HOLD_MS)));
         if is_planted!(self, ServeAfterYield) {
@@ -201,6 +205,7 @@ impl Seats {
         let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
             return;
         };
+        state.pre_vote.note_report(epoch);
         if epoch <= state.promise {
             return;
         }

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use super::pre_vote::PreVote;
 use super::{Epoch, Standing};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
@@ -94,6 +95,7 @@ pub(super) struct SeatState {
     pub(super) lacks: bool,
     /// The latest claim of a node that is considered down, and when it arrived.
     pub(super) deferred: Option<(Epoch, MonoMs)>,
+    pub(super) pre_vote: PreVote,
 }
 
 impl SeatState {
@@ -109,6 +111,7 @@ impl SeatState {
             claim: None,
             lacks: false,
             deferred: None,
+            pre_vote: PreVote::default(),
         }
     }
 
@@ -157,6 +160,9 @@ impl SeatState {
             ..claim
         });
         self.claim = claim;
+        if changed || order != self.order {
+            self.pre_vote.suspended = None;
+        }
         if order != self.order {
             // The seat that caused the hold may be about to stop, and no other node would take
             // over.

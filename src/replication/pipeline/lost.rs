@@ -100,8 +100,10 @@ impl PendingReplies {
             return;
         };
         // Receipts cannot confirm an fsync, a published message or the quorum of a second layout.
-        let is_final =
-            wanted.dw == 0 && self.told.is_empty() && copies.iter().all(|one| one.shares.is_none());
+        let is_final = wanted.dw == 0
+            && self.told.is_empty()
+            && self.registering.is_none()
+            && copies.iter().all(|one| one.shares.is_none());
         let w = if is_final { wanted.w } else { NO_REPLY };
         for (to, last) in copies.iter().flat_map(|one| &one.sent) {
             let batch = fanout.batch(*to);

@@ -3,17 +3,85 @@
 //! As with PUBLISH, the reply waits for delivery. This keeps a client's messages in order, and stops it from publishing
 //! faster than the nodes receive.
 
-use super::{Item, PendingReplies, Span};
+use smallvec::SmallVec;
+
+use super::{Item, PendingReplies, Settled, Span, Waits};
+use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::Standing;
+use crate::replication::link::in_flight::{Answered, Standing};
+use crate::types::planted::{Wrong, is_planted};
+
+const UNREGISTERED: &str = "NOQUORUM W=majority not met (too few nodes have its messages); the write may still become visible";
+
+/// The pushes of a batch's last message, of which a quorum must be answered (`protocol/pubsub/registration.rs`).
+#[derive(Debug)]
+pub(super) struct Registering {
+    requests: SmallVec<[(NodeIndex, u64); 2]>,
+    quorum: usize,
+    /// The answers to those requests that were in `told`.
+    answers: usize,
+}
+
+impl Registering {
+    /// A peer that has handled a push counts its receivers.
+    fn counts(&self, request: (NodeIndex, u64), reply: &[u8]) -> bool {
+        reply.starts_with(b":") && self.requests.contains(&request)
+    }
+}
 
 impl PendingReplies {
+    pub(in crate::replication) fn await_registration(
+        &mut self,
+        requests: SmallVec<[(NodeIndex, u64); 2]>,
+        quorum: u8,
+    ) {
+        self.registering = Some(Box::new(Registering {
+            requests,
+            quorum: quorum.into(),
+            answers: 0,
+        }));
+    }
+
+    /// Whether the batch has a message of which too few peers know.
+    #[inline]
+    pub(crate) fn lacks_registration(&self) -> bool {
+        if is_planted(Wrong::UnregisteredNodeAcknowledges) {
+            return false;
+        }
+        self.registering.as_deref().is_some_and(|registering| {
+            let outcomes = self.items.iter().zip(&self.settled);
+            let answered = outcomes.filter(|(item, settled)| match (&item.waits, settled) {
+                (Waits::Sent(sent), Settled::Reply(reply)) => {
+                    registering.counts((sent.to, sent.number), reply)
+                }
+                _ => false,
+            });
+            registering.answers + answered.count() < registering.quorum
+        })
+    }
+
+    /// Withdraws the acknowledgements of the batch's writes, because any of them may have such a message.
+    pub(crate) fn fail_unregistered(&mut self, plane: &DataPlane) {
+        for (item, settled) in self.items.iter().zip(&mut self.settled) {
+            if matches!(item.waits, Waits::Written { .. }) && *settled == Settled::Stands {
+                plane.node.stats.unmet(UNREGISTERED);
+                *settled = Settled::Error(UNREGISTERED.to_owned());
+            }
+        }
+    }
+
     /// Whether every recipient has answered or gone. `last` means that the time is up.
     pub(super) fn is_publish_done(&mut self, plane: &mut DataPlane, last: bool) -> bool {
         while let Some((to, number)) = self.told.pop() {
-            if plane.take_answer(to, number, last) == Standing::Waiting {
-                self.told.push((to, number));
-                return false;
+            match (plane.take_answer(to, number, last), &mut self.registering) {
+                (Standing::Waiting, _) => {
+                    self.told.push((to, number));
+                    return false;
+                }
+                (Standing::Answered(Answered::Reply(reply)), Some(registering)) => {
+                    registering.answers += usize::from(registering.counts((to, number), &reply));
+                }
+                _ => {}
             }
         }
         true
@@ -22,7 +90,7 @@ impl PendingReplies {
     /// If the last request, at `asked_from`, published to other nodes, moves it to its own batch. The other replies
     /// then need not wait for delivery.
     pub fn part_told(&mut self, asked_from: usize) -> Option<Self> {
-        if self.told.is_empty() {
+        if self.told.is_empty() && self.registering.is_none() {
             return None;
         }
         let is_its = |item: &mut Item| item.span.asked_from == asked_from;
@@ -37,6 +105,7 @@ impl PendingReplies {
         Some(Self {
             items: item.into_iter().collect(),
             told: std::mem::take(&mut self.told),
+            registering: self.registering.take(),
             ..Self::default()
         })
     }

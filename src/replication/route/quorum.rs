@@ -113,11 +113,7 @@ impl Router<'_> {
         w: Option<u8>,
         dw: Option<u8>,
     ) {
-        for push in keys.stage.pushes.drain(..) {
-            let (writes, told) = (self.command.places.writes(), &mut self.pending.told);
-            self.plane
-                .push_message(&push, Some(writes), |to, number| told.push((to, number)));
-        }
+        let needs_registration = !keys.stage.pushes.is_empty() && self.push_messages(keys);
         if let Some(deadline_us) = self.hop.deadline_us {
             self.plane.again.limit(deadline_us);
         }
@@ -129,12 +125,25 @@ impl Router<'_> {
         let routing = &fanout.view;
         let w = w.unwrap_or(routing.w).min(routing.widest);
         let dw = dw.unwrap_or(routing.dw).min(routing.widest);
-        if !copies.is_empty() && (w > 1 || dw > 0) {
+        if !copies.is_empty() && (w > 1 || dw > 0) || needs_registration {
             self.plane.wants_disk |= dw > 0;
             let synced = false;
             let wanted = Wanted { w, dw, synced };
             self.push(Waits::Written { copies, wanted });
         }
+    }
+
+    /// Returns whether the reply depends on their registration.
+    #[inline(never)]
+    fn push_messages(&mut self, keys: &mut Locked<'_>) -> bool {
+        let writes = self.command.places.writes();
+        for push in keys.stage.pushes.drain(..) {
+            self.plane
+                .push_awaited(&push, writes, self.pending, |to, number, pending| {
+                    pending.told.push((to, number));
+                });
+        }
+        self.pending.lacks_registration()
     }
 
     /// [`Self::compare`] for the keys that a read-only transaction has read.

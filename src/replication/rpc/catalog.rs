@@ -96,6 +96,8 @@ rpcs! {
     PushMessage "message": pubsub::Push => i64, Batch, MessageBacklog;
     /// Reads the receiver's backlog of messages.
     FetchMessages "backlog": Option<pubsub::Wanted> => pubsub::Page, Batch, MessageBacklog;
+    /// The same, with the receiver's registration and what it knows of silent nodes.
+    PollMessages "poll": pubsub::Poll => (pubsub::Page, pubsub::Report), Batch, Registration;
     /// Offers a page of the sender's backlog. The reply says what the receiver still lacks.
     OfferMessages "offer": pubsub::Page => Option<pubsub::Wanted>, Batch, MessageBacklog;
 

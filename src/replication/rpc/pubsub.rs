@@ -1,5 +1,7 @@
 //! Sends published messages to the peers. A peer with subscribers fetches those that do not arrive.
 
+use smallvec::SmallVec;
+
 use super::{OfferMessages, PushMessage};
 use crate::membership::Capability;
 use crate::node::clients::message_bus::Bus;
@@ -60,9 +62,39 @@ impl DataPlane {
         writes: Writes,
         pending: &mut PendingReplies,
     ) {
+        self.push_awaited(push, writes, pending, Self::await_answer);
+    }
+
+    /// Like `push_message`. `pending` also notes the answers that register this message and all earlier ones.
+    pub(in crate::replication) fn push_awaited(
+        &mut self,
+        push: &Push,
+        writes: Writes,
+        pending: &mut PendingReplies,
+        awaits: fn(NodeIndex, u64, &mut PendingReplies),
+    ) {
+        let mut requests = SmallVec::<[_; 2]>::new();
         self.push_message(push, Some(writes), |to, number| {
-            Self::await_answer(to, number, pending);
+            requests.push((to, number));
+            awaits(to, number, pending);
         });
+        let quorum = Bus(&self.node).registration_quorum(&self.view);
+        if quorum > 0 {
+            requests.retain(|(to, _)| self.is_member(*to));
+            pending.await_registration(requests, quorum);
+        }
+    }
+
+    /// Every node with subscribers polls the members, but may not know yet of a node that joins.
+    fn is_member(&self, to: NodeIndex) -> bool {
+        self.view.node(to).is_some_and(|it| it.member && !it.gone)
+    }
+
+    /// Whether enough peers are up to register a message.
+    pub(crate) fn reaches_registration_quorum(&self) -> bool {
+        let peers = (1..self.view.nodes.len()).map(|place| NodeIndex(place as u16));
+        let up = peers.filter(|to| self.is_up(*to) && self.is_member(*to));
+        up.count() >= usize::from(Bus(&self.node).registration_quorum(&self.view))
     }
 
     /// Whether a message would skip a reachable peer for lack of room.

@@ -337,6 +337,9 @@ async fn run_apart(
     requests: &mut VecDeque<Request>,
     partitions: BTreeMap<PartitionId, Vec<usize>>,
 ) -> bool {
+    if sub.worker.node.keyspace.events.is_on() {
+        publish::prepare(sub).await;
+    }
     let (worker, began, mut has_failed) = (Rc::clone(&sub.worker), sub.now(), false);
     let start = |positions: Vec<usize>| {
         let job = divisible_job(sub, positions.iter().filter_map(|it| requests.get(*it)));
@@ -370,6 +373,11 @@ async fn run_together(
     patience: Patience,
     is_hopeless: bool,
 ) -> bool {
+    let is_message = |it: &Statement| it.role == Role::Message;
+    let has_messages = |it: &Request| it.statements.iter().any(is_message);
+    if requests.iter().any(has_messages) {
+        publish::prepare(sub).await;
+    }
     let open = requests.iter_mut().filter(|it| it.is_open());
     let mut open: Vec<&mut Request> = open.take(*most).collect();
     let (began, job) = (sub.now(), divisible_job(sub, open.iter().map(|it| &**it)));

@@ -14,10 +14,16 @@ use crate::node::clients::message_bus::Bus;
 use crate::replication::PendingReplies;
 use crate::replication::rpc::decode_reply;
 use crate::resp::{Argv, OwnedArgv};
+use crate::server::registration;
 use crate::types::Writes;
 
 /// How often a publisher checks a congested link.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Registers this node before a transaction that may have messages.
+pub(super) async fn prepare(sub: &Subrequests<'_>) {
+    registration::before_transaction(&sub.worker, sub.session.handle.id, sub.deadline()).await;
+}
 
 /// Publishes the messages of a committed command. With `has_local_keys`, it waits only for this zone.
 pub(super) async fn committed(
@@ -88,7 +94,12 @@ pub(super) async fn send<'a>(
         }
         sent.push((published.receivers as i64, pending.len() - asked_before));
     }
+    Bus(&sub.worker.node).add_publisher(sub.session.handle.id);
     sub.worker.settle(&mut pending, sub.deadline()).await;
+    // The new deadline lets the peers close their subscribers before this client publishes through one of them.
+    if !sub.socket.is_gone && !registration::confirm(&sub.worker, &pending, sub.deadline()).await {
+        sub.socket.is_gone = true;
+    }
     let mut answers = pending.take_answers().into_iter();
     let receivers = |(own, peers): (i64, usize)| {
         let answers = answers.by_ref().take(peers).flatten();

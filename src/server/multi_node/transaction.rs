@@ -10,7 +10,7 @@ use super::statement::{self, Role, Statement};
 use super::{Subrequests, With, optimistic_read, publish};
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
-use crate::commands::{Executed, Job, preload_script, report_calls, resolve};
+use crate::commands::{Executed, Job, is_script, preload_script, report_calls, resolve};
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
@@ -59,6 +59,9 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
     let mut watched = std::mem::take(&mut sub.session.watched);
     let mut statements = Statement::list(commands, true);
     let mut out = sub.reply(|reply| reply.array(statements.len()));
+    if statements.iter().any(|it| it.role == Role::Message) {
+        publish::prepare(sub).await;
+    }
     let mut has_run = false;
     // An empty EXEC still has to check the watched keys.
     let empty = statements.is_empty().then(<&mut [Statement]>::default);
@@ -148,6 +151,9 @@ pub(super) async fn run_job(
     if let Some(executed) = optimistic_read::try_run(sub, &job).await {
         return Ok(Some(executed));
     }
+    if worker.node.isolation.closes() && may_publish(&worker.node, &job) {
+        publish::prepare(sub).await;
+    }
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
     let deadline = worker.node.clock.now() + QUERY_TIMEOUTS_MAX * sub.parent.timeout(sub.session);
     let has_waited = patience == Patience::Spent;
@@ -205,6 +211,12 @@ pub(super) async fn run_job(
         let reply = answers.keep(scope.run(request_of(words.iter())).await);
         Arc::make_mut(&mut job.answers).insert((database, words), reply);
     }
+}
+
+/// Whether a job can have notifications, or the messages of a script.
+fn may_publish(node: &Node, job: &Job) -> bool {
+    let mut commands = job.commands.iter().filter_map(|it| resolve(it.argv()));
+    node.keyspace.events.is_on() || commands.any(is_script)
 }
 
 /// Counts the job's transactions across partitions, for the decision to gather the seats. Each request of a pipeline is

@@ -3,6 +3,7 @@
 //! The cluster recovers between two incidents, so the checker knows what each may do to a subscriber.
 
 mod check;
+pub(super) mod one_address;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -59,8 +60,11 @@ impl Incident {
     }
 }
 
-/// Runs publishers and subscribers through the incidents of a seed.
+/// Runs publishers and subscribers through the incidents of a seed. Every fourth seed has them behind one address.
 pub fn simulate_pubsub(seed: u64, variant: Variant) -> Outcome {
+    if seed.is_multiple_of(4) {
+        return one_address::simulate(seed, variant);
+    }
     let mut random = Sampler::seeded(seed ^ 0x9b5b);
     let machines = 3 + random.below(2) as u8;
     let incidents = (0..INCIDENTS).map(|_| Incident::draw(&mut random, machines));
@@ -86,12 +90,7 @@ pub fn play_pubsub(seed: u64, machines: u8, incidents: Vec<Incident>, variant: V
         run.skew_clocks();
         run.form().await;
         run.must("CONFIG SET notify-keyspace-events E$").await;
-        let clients = Rc::new(Clients {
-            run: Rc::clone(&run),
-            history: RefCell::default(),
-            burst_until_ms: Cell::new(0),
-            is_publishing: Cell::new(false),
-        });
+        let clients = Clients::new(&run);
         let mut subscribers = Vec::new();
         for node in 0..machines {
             let one = std::slice::from_ref(run.pick(&Form::SUBSCRIPTIONS));
@@ -115,6 +114,15 @@ struct Clients {
 }
 
 impl Clients {
+    fn new(run: &Rc<Run>) -> Rc<Self> {
+        Rc::new(Self {
+            run: Rc::clone(run),
+            history: RefCell::default(),
+            burst_until_ms: Cell::new(0),
+            is_publishing: Cell::new(false),
+        })
+    }
+
     async fn go_through(self: &Rc<Self>, incident: &Incident) {
         let (run, cluster) = (&self.run, &self.run.cluster);
         self.is_publishing.set(true);

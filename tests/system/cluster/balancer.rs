@@ -33,6 +33,7 @@ impl Balancer {
             .args(["-q", "-f"])
             .arg(root.join("deploy/haproxy.cfg"));
         command.env("LISTEN", format!("127.0.0.1:{port}"));
+        command.env("RUN_AS", "");
         for n in 0..cluster.len() {
             let (name, (host, port)) = (format!("NODE{}", n + 1), cluster.address(n));
             command.env(format!("{name}_HTTP_PORT"), (port + 2_000).to_string());
@@ -45,17 +46,13 @@ impl Balancer {
     /// A connection that the balancer has given to the node with this client port.
     fn connect_to(&self, port: u16) -> Wire {
         let (deadline, wanted) = (Instant::now() + SOON, format!("tcp_port:{port}\r"));
-        // The balancer prefers the node with the fewest connections.
-        let mut others = Vec::new();
         loop {
             assert!(Instant::now() < deadline, "no connection reaches {port}");
             if let Ok(mut wire) = Wire::connect(self.port)
                 && let Ok(Reply::Bulk(Some(info))) = wire.ask("INFO server")
+                && String::from_utf8_lossy(&info).contains(&wanted)
             {
-                if String::from_utf8_lossy(&info).contains(&wanted) {
-                    return wire;
-                }
-                others.push(wire);
+                return wire;
             }
             sleep(Duration::from_millis(20));
         }
@@ -73,6 +70,24 @@ impl Balancer {
     }
 }
 
+/// The node that is the seat of the only partition.
+fn seat(cluster: &Cluster) -> usize {
+    let deadline = Instant::now() + SOON;
+    loop {
+        let is_seat = |n: &usize| match cluster.wire(*n).ask("INFO dynamo") {
+            Ok(Reply::Bulk(Some(info))) => {
+                String::from_utf8_lossy(&info).contains("partitions_seated:1")
+            }
+            _ => false,
+        };
+        if let Some(seat) = (0..cluster.len()).find(is_seat) {
+            return seat;
+        }
+        assert!(Instant::now() < deadline, "no node is the seat");
+        sleep(Duration::from_millis(20));
+    }
+}
+
 #[test]
 #[ignore = "second tier: outside programs"]
 fn a_request_that_haproxy_has_given_up_undoes_no_later_one() {
@@ -87,8 +102,10 @@ fn a_request_that_haproxy_has_given_up_undoes_no_later_one() {
     let balancer = Balancer::start(cluster);
     let strong = |wire: &mut Wire| wire.ask("POLICY SET s: STRONG").unwrap() == Reply::ok();
     cluster.until("the prefix is strong", strong);
-    for n in 0..cluster.len() {
-        let keys = ["s:session", "s:jobs", "o:session", "o:jobs"].map(|it| format!("{it}{n}"));
+    for round in 0..3 {
+        let keys = ["s:session", "s:jobs", "o:session", "o:jobs"].map(|it| format!("{it}{round}"));
+        // The seat moves away long before the 2 s are over, which must not close the connections.
+        let n = seat(cluster);
         let port = cluster.address(n).1;
         let mut wires = keys.each_ref().map(|_| balancer.connect_to(port));
         let began = Instant::now();
@@ -108,11 +125,17 @@ fn a_request_that_haproxy_has_given_up_undoes_no_later_one() {
             assert_eq!(balancer.ask(&format!("DEL {key}")), Reply::Integer(0));
         }
         cluster.resume(n);
-        let mut wire = balancer.connect_to(port);
+        // A node that has just returned closes new connections too.
+        let answers = || cluster.wire(n).ask("PING").is_ok();
+        while !answers() {
+            assert!(began.elapsed() < SOON, "the node serves no client");
+            sleep(Duration::from_millis(20));
+        }
         cluster.until_whole();
         cluster.until_settled();
         // An old request would be retried for its timeout and a failover.
         sleep(Duration::from_secs(3));
+        let mut wire = cluster.wire(n);
         for key in &keys {
             let found = wire.ask(&format!("EXISTS {key}")).unwrap();
             assert_eq!(found, Reply::Integer(0), "{key}");

@@ -266,6 +266,10 @@ impl Cluster {
                 panic!("RING MAP is a list");
             };
             rows.iter().all(|row| match field(row, "owners") {
+                // The seat of the only partition stays where it is.
+                Some(Reply::Array(owners)) if rows.len() == 1 => {
+                    field(row, "seat").is_some_and(|seat| owners.contains(seat))
+                }
                 Some(Reply::Array(owners)) => owners.first() == field(row, "seat"),
                 _ => false,
             })

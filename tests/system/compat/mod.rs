@@ -146,6 +146,7 @@ fn applications_that_follow_the_recipes_survive_a_kill_and_a_split() {
 }
 
 /// Synapse and Celery behind `deploy/haproxy.cfg`, through a kill, a stall, a cut and a restart of each node.
+/// Another application awaits answers by pub/sub, and loses none unless the seat fails.
 #[test]
 #[ignore = "second tier: outside programs"]
 fn applications_behind_one_address_survive_the_failure_of_any_node() {

@@ -18,6 +18,11 @@ app.kubernetes.io/name: dynamo
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "dynamo.haproxySelector" -}}
+app.kubernetes.io/name: dynamo-haproxy
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "dynamo.labels" -}}
 {{ include "dynamo.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}

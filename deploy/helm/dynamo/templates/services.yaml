@@ -1,4 +1,4 @@
-# For clients: any node that is ready.
+# For clients: any node that is ready, or the HAProxy on the client's machine.
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +6,12 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 spec:
+  {{- if (.Values.haproxy).enabled }}
+  internalTrafficPolicy: Local
+  selector: {{- include "dynamo.haproxySelector" . | nindent 4 }}
+  {{- else }}
   selector: {{- include "dynamo.selector" . | nindent 4 }}
+  {{- end }}
   ports:
     - {name: redis, port: 6379, targetPort: redis}
 ---

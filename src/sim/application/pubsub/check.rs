@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::{Incident, Run};
+use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::sim::application::eval;
 use crate::sim::plan::Fault;
@@ -168,8 +169,28 @@ impl History {
         !self.in_doubt.is_empty() && open < 2 * usize::from(run.cluster.count)
     }
 
-    /// Checks an incident from which the cluster has recovered.
-    pub(super) fn check(&mut self, run: &Run, incident: &Incident, began_ms: u64) {
+    /// Records that a load balancer has closed the connection with these subscriptions.
+    pub(super) fn close(&self, commands: &[&str]) {
+        for connection in &self.connections {
+            let mut connection = connection.borrow_mut();
+            if connection.commands == commands {
+                connection.closed_ms.get_or_insert(simulated_ms());
+            }
+        }
+    }
+
+    /// The node of each connection that was open at the last check.
+    pub(super) fn open_nodes(&self) -> impl Iterator<Item = Host> {
+        self.connections.iter().map(|it| it.borrow().node)
+    }
+
+    /// Checks what each connection has heard since the last check. Returns when subscribers were closed.
+    pub(super) fn check_connections(
+        &mut self,
+        run: &Run,
+        incident: &Incident,
+        began_ms: u64,
+    ) -> BTreeMap<(Host, &'static [&'static str]), Vec<u64>> {
         let mut closes: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for connection in &self.connections {
             let connection = connection.borrow();
@@ -179,6 +200,15 @@ impl History {
                 .or_default()
                 .extend(connection.closed_ms);
         }
+        self.sent.clear();
+        self.connections
+            .retain(|it| it.borrow().closed_ms.is_none());
+        closes
+    }
+
+    /// Checks an incident from which the cluster has recovered.
+    pub(super) fn check(&mut self, run: &Run, incident: &Incident, began_ms: u64) {
+        let closes = self.check_connections(run, incident, began_ms);
         // Each of those nodes closes the subscribers at once, and again after each change of routes.
         let doubt_max =
             std::mem::take(&mut self.in_doubt).len() * (1 + 2 * incident.faults().len());
@@ -190,9 +220,6 @@ impl History {
                 (node, times_ms),
             );
         }
-        self.sent.clear();
-        self.connections
-            .retain(|it| it.borrow().closed_ms.is_none());
         let is_served = self.connections.len() == 2 * usize::from(run.cluster.count);
         run.require(is_served, "a healed cluster serves", self.connections.len());
     }

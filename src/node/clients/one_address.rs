@@ -1,0 +1,178 @@
+//! With one partition, a load balancer sends all clients to the seat. This file answers its checks, and closes the
+//! connections that it has sent here once another node is the seat.
+//!
+//! `deploy/haproxy.cfg` is the other half. No guarantee depends on either.
+
+use parking_lot::Mutex;
+
+use super::isolation::is_cut_off;
+use super::lease::ClientLease;
+use crate::membership::Capability;
+use crate::node::Node;
+use crate::node::replication::routing_table::RoutingTable;
+use crate::protocol::seat::Standing;
+use crate::types::{NodeId, PartitionId};
+
+const ONLY_PARTITION: PartitionId = PartitionId(0);
+
+/// A load balancer has found the new seat after this long.
+const MOVED_MS: u64 = 1_000;
+
+/// After this long without a seat, a load balancer sends its clients to any node.
+const HOLD_MS: u64 = 2_000;
+
+/// The owners in the order in which they would be the seat. `None`: clients should spread over all nodes.
+pub(crate) fn succession(routing: &RoutingTable) -> Option<&[NodeId]> {
+    let is_one = routing.routes.len() == 1
+        && !routing.alone
+        && !routing.serves_zone
+        && routing.supports(Capability::StickySeat);
+    is_one.then(|| routing.seats.order(ONLY_PARTITION))
+}
+
+fn is_reachable(routing: &RoutingTable, id: NodeId) -> bool {
+    routing
+        .index_of(id)
+        .is_some_and(|it| routing.is_reachable(it))
+}
+
+/// Where the seat is, as far as this node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Seat {
+    Here,
+    Elsewhere,
+    Vacant,
+    /// This node cannot know, or clients spread.
+    Unknown,
+}
+
+fn find_seat(node: &Node, routing: &RoutingTable) -> Seat {
+    if succession(routing).is_none()
+        || is_cut_off(routing)
+        || node.pulses.has_stood_still(node.mono_us())
+    {
+        return Seat::Unknown;
+    }
+    let promised = routing.seats.promised(ONLY_PARTITION).node;
+    match routing.seats.standing(ONLY_PARTITION) {
+        Standing::Seated { .. } | Standing::Unseated { .. } if promised == node.id => Seat::Here,
+        Standing::Elsewhere { seat } if seat == promised && is_reachable(routing, seat) => {
+            Seat::Elsewhere
+        }
+        // A node that has just started has promised nothing.
+        _ if routing.seats.promised(ONLY_PARTITION).seat().is_none() => Seat::Unknown,
+        _ => Seat::Vacant,
+    }
+}
+
+/// For `/readyz?seat`: checks that the node is ready, and is the seat if clients should go there.
+pub(crate) fn check_seat(node: &Node) -> Result<(), String> {
+    node.readiness()?;
+    let routing = node.routing();
+    if succession(&routing).is_some() && find_seat(node, &routing) != Seat::Here {
+        return Err("not the seat".to_owned());
+    }
+    Ok(())
+}
+
+/// For `/readyz?candidate`: whether the node is the seat or would be the next one, if clients should go there.
+pub(crate) fn is_candidate(node: &Node) -> bool {
+    let routing = node.routing();
+    succession(&routing).is_none_or(|owners| {
+        let reachable = owners.iter().filter(|it| is_reachable(&routing, **it));
+        reachable.take(2).any(|it| *it == node.id)
+    })
+}
+
+#[derive(Debug)]
+struct State {
+    seat: Seat,
+    since_ms: u64,
+    /// The generation of the client lease in which a load balancer has last sent its clients here.
+    chosen_in: Option<u64>,
+}
+
+impl State {
+    /// Returns true once after each time that a load balancer has chosen this node and then the seat.
+    fn observe(&mut self, seat: Seat, generation: u64, now_ms: u64) -> bool {
+        if std::mem::replace(&mut self.seat, seat) != seat {
+            self.since_ms = now_ms;
+        }
+        match (seat, now_ms - self.since_ms) {
+            (Seat::Here, _) | (Seat::Vacant, HOLD_MS..) => self.chosen_in = Some(generation),
+            // A lapse of the lease has closed those connections already.
+            (Seat::Elsewhere, MOVED_MS..) => return self.chosen_in.take() == Some(generation),
+            (Seat::Elsewhere | Seat::Vacant | Seat::Unknown, _) => {}
+        }
+        false
+    }
+}
+
+/// Makes the clients of a load balancer follow the seat.
+#[derive(Debug)]
+pub(crate) struct Following(Mutex<State>);
+
+impl Default for Following {
+    fn default() -> Self {
+        Self(Mutex::new(State {
+            seat: Seat::Unknown,
+            since_ms: 0,
+            chosen_in: None,
+        }))
+    }
+}
+
+/// Runs periodically. Each connection first gets the replies to the requests that have begun.
+pub(crate) fn follow_seat(node: &Node) {
+    if !node.isolation.closes() {
+        return;
+    }
+    let seat = find_seat(node, &node.routing());
+    let generation = ClientLease(node).generation(node.mono_us());
+    let has_moved = node
+        .following
+        .0
+        .lock()
+        .observe(seat, generation, node.mono_ms());
+    if has_moved {
+        let mut clients = node.clients.all();
+        clients.retain(|it| node.isolation.closes_silently(it));
+        if !clients.is_empty() {
+            tracing::info!(
+                clients = clients.len(),
+                "closing connections, so that they follow the seat"
+            );
+        }
+        for client in clients {
+            client.kill();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_connections_that_a_balancer_has_sent_are_closed_and_only_once() {
+        let mut state = Following::default().0.into_inner();
+        for (seat, generation, now_ms, closes) in [
+            (Seat::Vacant, 0, 0, false),
+            (Seat::Elsewhere, 0, 1_900, false),
+            (Seat::Elsewhere, 0, 3_000, false),
+            (Seat::Here, 0, 4_000, false),
+            (Seat::Elsewhere, 0, 5_000, false),
+            (Seat::Elsewhere, 0, 6_000, true),
+            (Seat::Elsewhere, 0, 7_000, false),
+            (Seat::Vacant, 0, 8_000, false),
+            (Seat::Vacant, 0, 10_000, false),
+            (Seat::Elsewhere, 0, 11_000, false),
+            (Seat::Elsewhere, 0, 12_000, true),
+            (Seat::Here, 0, 13_000, false),
+            (Seat::Elsewhere, 1, 16_000, false),
+            (Seat::Elsewhere, 1, 17_000, false),
+        ] {
+            assert_eq!(state.observe(seat, generation, now_ms), closes, "{now_ms}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Makes sure that a quorum of peers knows of this node's messages, before it acknowledges them.
+//!
+//! `protocol/pubsub/registration.rs` says why. The pushes normally do that, so this file rarely sends anything.
+
+use std::time::Instant;
+
+use super::retry::RETRY;
+use crate::env::clock::sleep;
+use crate::node::clients::message_bus::Bus;
+use crate::replication::PendingReplies;
+use crate::resp::OwnedArgv;
+use crate::types::Writes;
+use crate::worker::Worker;
+
+/// An empty message on this shard channel tells a peer of all earlier ones. No pattern matches a shard channel.
+const CHANNEL: &[u8] = b"__dynamo__:register";
+
+/// Registers this node before a client's transaction that may have messages. If the node then fails between the commit
+/// and those messages, its peers close their subscribers.
+pub(super) async fn before_transaction(worker: &Worker, client: u64, deadline: Instant) {
+    if !Bus(&worker.node).begin_transaction(client) {
+        // Without a quorum the transaction fails, or `confirm` withholds its reply.
+        Box::pin(register(worker, deadline)).await;
+    }
+}
+
+/// Whether the messages of a settled batch may be acknowledged. If too few peers have answered, it keeps trying.
+pub(super) async fn confirm(worker: &Worker, pending: &PendingReplies, deadline: Instant) -> bool {
+    if !pending.lacks_registration() {
+        return true;
+    }
+    while !Box::pin(register(worker, deadline)).await {
+        if worker.node.clock.now() >= deadline {
+            return false;
+        }
+        sleep(RETRY).await;
+    }
+    true
+}
+
+async fn register(worker: &Worker, deadline: Instant) -> bool {
+    if !worker.refreshed().reaches_registration_quorum() {
+        return false;
+    }
+    let (bus, mut pending) = (Bus(&worker.node), PendingReplies::default());
+    let command = OwnedArgv::from_words([b"SPUBLISH".as_slice(), CHANNEL, b""]);
+    let Some(push) = bus.publish(command.argv(), true).and_then(|it| it.push) else {
+        return false;
+    };
+    worker
+        .refreshed()
+        .push_and_count(&push, Writes::Global, &mut pending);
+    worker.want_fan_out();
+    worker.settle(&mut pending, deadline).await;
+    let is_registered = !pending.lacks_registration();
+    if is_registered {
+        bus.confirm_registration();
+    }
+    is_registered
+}
