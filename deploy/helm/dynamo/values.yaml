@@ -33,7 +33,7 @@ settings:
 # after each install and upgrade, with the credentials under `backup`. It deletes none: use POLICY DEL for that.
 policies: {}
 
-# HAProxy behind the clients' Service. It leaves a failed node within 3 s, where a Service keeps a dead machine for 50 s.
+# HAProxy behind the clients' Service. It leaves a failed node in about 3 s, where a Service keeps a dead machine for 50 s.
 # With one partition, it sends all clients to the seat.
 haproxy:
   enabled: false
