@@ -347,8 +347,10 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
     ) {
         let key = self.key;
         let heard = renews.then_some(self.locked.now);
+        // The first client of a queue makes an attempt, and then joins again. Until then, a cohort could overtake it.
+        let is_attempting = kind != Kind::Stream && !self.waiting().has_waiters(key);
         let standing = self.waiting().enter(key, kind, waiter, heard);
-        (standing.group, standing.is_slow_to_leave) = (group, is_slow_to_leave);
+        (standing.group, standing.is_slow_to_leave) = (group, is_slow_to_leave && !is_attempting);
     }
 
     /// Whether the clients ahead of `waiter` in the queue will take all elements of the key.
@@ -496,7 +498,7 @@ mod tests {
     #[test]
     fn a_cohort_ends_with_the_elements_or_at_another_node() {
         let mut fixture = Fixture::new(4, true);
-        for (client, node) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 1)] {
+        for (client, node) in [(1, 1), (1, 1), (2, 1), (3, 1), (4, 2), (5, 1)] {
             let node = NodeId(node);
             let waiter = Waiter { node, client };
             fixture.run(|l| WaitQueue::of(l, KEY).join(Kind::List, None, waiter, true, true));
