@@ -142,7 +142,7 @@ pub(super) fn put(
         Restored::String(_) => {}
         Restored::List(elements) => change.fill_list(origin(elements.iter()), elements.iter()),
         Restored::Set(members) => {
-            change.put_all(members.iter().map(|one| (one, ElementValue::none())))
+            change.put_all(members.iter().map(|one| (one, ElementValue::none())));
         }
         Restored::Hash(fields) => {
             change.put_all(

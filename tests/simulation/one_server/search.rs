@@ -113,14 +113,8 @@ struct Position {
 /// What to try at a position. The search runs the model only when it gets to a move.
 #[derive(Clone, Copy)]
 enum Move {
-    Run {
-        step: usize,
-        time_ms: u64,
-    },
-    Evict {
-        database: usize,
-        key: usize,
-    },
+    Run { step: usize, time_ms: u64 },
+    Evict { database: usize, key: usize },
 }
 
 pub(super) struct Search<'a> {

@@ -107,29 +107,24 @@ impl Filling {
             let fill = put
                 .filter(|_| !is_single(kind))
                 .map(|_| elements.get_or_insert_with(new));
-            match put.zip(fill.filter(|it| it.kind() == kind)) {
-                Some((put, fill)) => {
-                    if let Some(out) = &mut renamed {
-                        put.encode(kind, out);
-                    }
-                    let place = element::prefix(kind, name, key);
-                    let value = Value::from_bytes(kind, put.value);
-                    fill.push(
-                        Element::new(place, name.into(), put.dot, value).created_at(put.created),
-                    );
+            if let Some((put, fill)) = put.zip(fill.filter(|it| it.kind() == kind)) {
+                if let Some(out) = &mut renamed {
+                    put.encode(kind, out);
                 }
-                None => {
-                    reader = Reader::new(from);
-                    let mut cell = general::decode_cell(&mut reader, renamed.is_some()).ok()?;
-                    for version in &mut cell.versions {
-                        version.rename(&mut local).ok()?;
-                    }
-                    cell.versions.sort_by_key(Version::order);
-                    if let Some(out) = &mut renamed {
-                        general::encode_cell(&cell, out);
-                    }
-                    others.push(cell);
+                let place = element::prefix(kind, name, key);
+                let value = Value::from_bytes(kind, put.value);
+                fill.push(Element::new(place, name.into(), put.dot, value).created_at(put.created));
+            } else {
+                reader = Reader::new(from);
+                let mut cell = general::decode_cell(&mut reader, renamed.is_some()).ok()?;
+                for version in &mut cell.versions {
+                    version.rename(&mut local).ok()?;
                 }
+                cell.versions.sort_by_key(Version::order);
+                if let Some(out) = &mut renamed {
+                    general::encode_cell(&cell, out);
+                }
+                others.push(cell);
             }
         }
         reader.is_empty().then_some(Self {
