@@ -172,18 +172,26 @@ impl Bus<'_> {
         if is_planted(Wrong::MessageInDoubtIsDropped) {
             return;
         }
+        if !self.report_unpublished(keys) {
+            *self.0.messages.debt.lock() = Some(Debt::new(self.0.mono_ms()));
+        }
+    }
+
+    /// Closes the subscribers that may miss a write of `keys`, whose messages this node has dropped. Returns whether the
+    /// keys are strong.
+    pub(crate) fn report_unpublished<'k>(self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
         // A strong write precedes every later read of its keys, so a subscriber that catches up finds it.
         let (policies, mut keys) = (self.0.keyspace.policies.load(), keys.into_iter().peekable());
-        if keys.peek().is_none() || !keys.all(|key| policies.is_strong(key)) {
-            self.report_loss();
-            *self.0.messages.debt.lock() = Some(Debt::new(self.0.mono_ms()));
-        } else if let Some(began_ms) = self.0.isolation.outage_began_ms(self.0.mono_ms())
+        let is_strong = keys.peek().is_some() && keys.all(|key| policies.is_strong(key));
+        if is_strong
+            && let Some(began_ms) = self.0.isolation.outage_began_ms(self.0.mono_ms())
             && self.registration_quorum(&self.0.routing()) > 0
         {
             self.report_earlier_doubt(began_ms);
         } else {
             self.report_loss();
         }
+        is_strong
     }
 
     /// A node learns late that its own outage has left a strong write in doubt. This spares the subscribers that have

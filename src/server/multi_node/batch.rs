@@ -274,14 +274,13 @@ async fn abandon(sub: &mut Subrequests<'_>, mut requests: VecDeque<Request>) {
         .any(|it| it.role == Role::Message)
     {
         let bus = Bus(&sub.worker.node);
+        let keys = requests
+            .iter()
+            .flat_map(|it| statement::declared_keys(&it.statements));
         if requests.iter().any(Request::is_in_doubt) {
-            bus.report_doubt(
-                requests
-                    .iter()
-                    .flat_map(|it| statement::declared_keys(&it.statements)),
-            );
+            bus.report_doubt(keys);
         } else {
-            bus.report_loss();
+            bus.report_unpublished(keys);
         }
     }
     requests.retain(is_committed);
