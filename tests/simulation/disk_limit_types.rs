@@ -13,7 +13,7 @@ const LIMIT: usize = 32 << 20;
 const VALUE_BYTES: usize = 256 << 10;
 
 /// A simulated flusher pauses for up to two seconds in each flush, and a cycle has several.
-const WAIT_MAX_MS: u64 = 10_000;
+const WAIT_MAX_MS: u64 = 6_000;
 
 /// A write of each type, before its value.
 const WRITES: [&str; 6] = [

@@ -169,11 +169,12 @@ impl Request {
     }
 
     pub(super) fn keys(&self) -> KeySet {
-        if self
-            .calls
-            .iter()
-            .any(|it| it.command.spec.keys == KeySpec::All)
-        {
+        // A listing whose reply is not checked orders nothing.
+        let uses_all = |it: &Call| {
+            it.command.spec.keys == KeySpec::All
+                && (it.command.write || it.comparison != Comparison::Ignored)
+        };
+        if self.calls.iter().any(uses_all) {
             return KeySet(u8::MAX);
         }
         self.key_names()
