@@ -51,7 +51,7 @@ pub fn foresee<'a>(
         };
         if name != last_name {
             (last_name, command) = (name, Registry::get().find(name));
-            may_move_deadlines |= command.is_some_and(may_move_deadline);
+            may_move_deadlines |= command.is_some_and(|it| may_move_deadline(it, argv));
         }
         let Some(command) = command.filter(|it| begins_with_key(it)) else {
             if let Some(script) = command.filter(|it| is_script(it) && argv.len() > 3)
@@ -114,9 +114,11 @@ fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_
     );
 }
 
-/// Whether it is a command such as SET, EXPIRE or DEL. The writes of collections keep their TTLs.
-fn may_move_deadline(command: &Command) -> bool {
-    command.write && matches!(command.spec.group, Group::String | Group::Generic)
+/// Whether it is a command such as SET with EX, EXPIRE or DEL. A plain SET rarely meets a TTL, and the writes of
+/// collections keep theirs.
+fn may_move_deadline(command: &Command, argv: Argv<'_>) -> bool {
+    let group = command.spec.group;
+    command.write && (group == Group::Generic || group == Group::String && argv.len() > 3)
 }
 
 fn begins_with_key(command: &Command) -> bool {
