@@ -240,7 +240,11 @@ fn follow_the_doctor(site: &mut Site, cases: &[Case]) {
 #[ignore = "second tier: slow or timed"]
 fn each_advised_admin_command_has_a_case() {
     // These have their own tests.
-    let mut covered = vec!["deletes-remembered", "intents-pending"];
+    let mut covered = vec![
+        "deletes-remembered",
+        "intents-pending",
+        "password-overridden",
+    ];
     covered.extend(ON_ONE_NODE.iter().chain(ON_A_CLUSTER).map(|it| it.0));
     for ailment in AILMENTS.iter().filter(|it| !covered.contains(&it.name)) {
         assert_eq!(commands(ailment.advice).next(), None, "{}", ailment.name);

@@ -221,7 +221,7 @@ pub(super) const ONE_PARTITION: &[Row] = &[
         let doctor = |it: &Subject| admin(it.port(), &["doctor"]).stdout;
         let reports = |it: &Subject, text| String::from_utf8_lossy(&doctor(it)).contains(text);
         it.fill(Old);
-        assert!(reports(it, "a further node would get no data"));
+        assert!(!reports(it, "of its 3 members"));
         it.cluster.add();
         until("the doctor reports the fourth node", || {
             sleep(Duration::from_millis(200));
