@@ -89,6 +89,9 @@ impl Sent {
                 {
                     plane.refused_by_seat(*first);
                 }
+                if !write && self.precedes_returned_write(plane, order) {
+                    return Some(Settled::Again);
+                }
                 Settled::Retry
             }
             Standing::Unsent if partitions.is_empty() && !last => Settled::Unsent,
@@ -118,6 +121,16 @@ impl Sent {
         let answer = || plane.link_of(self.to)?.commands.peek(self.number);
         self.witness
             .filter(|_| matches!(answer(), Some(Answered::Unconfirmed { .. })))
+    }
+
+    /// Whether the seat has handed back the later writes too. The reads before them can then run again.
+    #[cold]
+    fn precedes_returned_write(&self, plane: &DataPlane, order: &Order) -> bool {
+        let write = order.last_write(&self.partitions);
+        let answer = plane
+            .link_of(self.to)
+            .and_then(|it| it.commands.peek(write));
+        write > self.number && matches!(answer, Some(Answered::NotSeat))
     }
 
     /// Decides whether a read for which the peer found fewer than R copies is routed again, and makes reads prefer

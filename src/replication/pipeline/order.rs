@@ -132,11 +132,15 @@ impl Order {
         read: u64,
         partitions: &[PartitionId],
     ) -> bool {
-        let mut places = partitions.iter().filter_map(|at| self.find(*at).ok());
-        places.any(|place| {
-            let followed = self.followed.get(place);
-            followed.is_some_and(|followed| followed.written > read)
-        })
+        self.last_write(partitions) > read
+    }
+
+    /// The request number of the last write that was forwarded to one of these partitions, or 0.
+    #[inline]
+    pub(super) fn last_write(&self, partitions: &[PartitionId]) -> u64 {
+        let places = partitions.iter().filter_map(|at| self.find(*at).ok());
+        let followed = places.filter_map(|place| self.followed.get(place));
+        followed.map(|it| it.written).max().unwrap_or(0)
     }
 
     /// Records a postponed request. An empty list means that its partitions are unknown.
