@@ -140,6 +140,21 @@ impl Part {
         Some(self)
     }
 
+    /// As on one server, a blocking XREADGROUP can create its consumer long before it reads.
+    fn new_consumers(&self) -> Option<Stage> {
+        let Call { command, words, .. } = &self.request.calls[0];
+        let blocks = self.request.form == Form::Alone
+            && command.spec.name == "xreadgroup"
+            && words.iter().any(|it| it == b"BLOCK");
+        let create = |key: &Vec<u8>| {
+            let names = [key, &words[2], &words[3]].map(|it| it.escape_ascii().to_string());
+            let call = Call::exact(&format!("XGROUP CREATECONSUMER {}", names.join(" ")));
+            Self::alone(self.database, call, None)
+        };
+        let keys = words.iter().filter(|it| key_number(it).is_some());
+        blocks.then(|| Stage(vec![keys.map(create).collect()]))
+    }
+
     fn alone(database: usize, call: Call, reply: Option<Value>) -> Self {
         Self {
             database,
@@ -358,7 +373,11 @@ impl Rules {
                 .map(Stage::from)
                 .collect()
         } else {
-            self.divide(whole.with(calls))
+            let first = whole.new_consumers();
+            first
+                .into_iter()
+                .chain(self.divide(whole.with(calls)))
+                .collect()
         }
     }
 
