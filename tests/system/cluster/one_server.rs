@@ -96,7 +96,7 @@ fn sentinel_without_a_password_shows_only_addresses() {
     }
 }
 
-/// `StackExchange.Redis` needs the mode `sentinel` from every sentinel that it is told of, and from no master.
+/// `StackExchange.Redis` needs the mode `sentinel` from every sentinel in its list, and from no master.
 #[test]
 fn the_sentinel_port_reports_a_sentinel_and_lists_only_such_ports() {
     let directory = tempfile::tempdir().unwrap();

@@ -52,24 +52,9 @@ fn commands_on_parts_of_a_pending_list_do_what_they_do_in_place() {
             bench.run("XREADGROUP GROUP h c COUNT 300 STREAMS x >");
             bench.run("XGROUP SETID x h 280");
         }
-        let [seat, model] = &mut pair;
-        let node = if is_current {
-            Arc::clone(&seat.node)
-        } else {
-            Arc::clone(&Bench::new().node)
-        };
-        for _ in 0..90 {
-            let lines = [
-                from_templates(ON_PENDING, 700, &mut rng),
-                from_templates(ON_PENDING, 700, &mut rng),
-                random_command(1_500, &mut rng),
-            ];
-            let lines = lines.each_ref().map(String::as_str);
-            let (replies, _) = replica::run(seat, Some(&*node), &split(&lines));
-            assert_eq!(replies, lines.map(|line| model.run(line)), "{lines:?}");
-        }
-        let all = "XINFO STREAM x FULL COUNT 0";
-        assert_eq!(seat.run(all), model.run(all));
+        compare_runs(&mut pair, is_current, 90, &mut rng, |rng| {
+            from_templates(ON_PENDING, 700, rng)
+        });
     }
 }
 
@@ -89,24 +74,9 @@ fn commands_on_sparse_excerpts_do_what_they_do_in_place() {
             pair[bench].run(&format!("XGROUP CREATECONSUMER x g idle{number}"));
             pair[bench].run(&format!("XGROUP CREATE x g{number} 0"));
         }
-        let [seat, model] = &mut pair;
-        let node = if is_current {
-            Arc::clone(&seat.node)
-        } else {
-            Arc::clone(&Bench::new().node)
-        };
-        for _ in 0..120 {
-            let lines = [
-                from_templates(ON_MEMBERS, 120, &mut rng),
-                from_templates(ON_MEMBERS, 120, &mut rng),
-                random_command(1_500, &mut rng),
-            ];
-            let lines = lines.each_ref().map(String::as_str);
-            let (replies, _) = replica::run(seat, Some(&*node), &split(&lines));
-            assert_eq!(replies, lines.map(|line| model.run(line)), "{lines:?}");
-        }
-        let all = "XINFO STREAM x FULL COUNT 0";
-        assert_eq!(seat.run(all), model.run(all));
+        compare_runs(&mut pair, is_current, 120, &mut rng, |rng| {
+            from_templates(ON_MEMBERS, 120, rng)
+        });
     }
 }
 
@@ -178,4 +148,28 @@ fn a_seat_that_has_detected_a_rollback_begins_a_new_run() {
     );
     let stream = keys.stream(b"x").unwrap().unwrap();
     assert_eq!(stream.runs().unwrap().count(), 2);
+}
+
+/// Runs transactions on the first node and the same commands in place on the second, and compares the results.
+/// `is_current`: the executor has a replica of the stream.
+fn compare_runs(
+    [seat, model]: &mut [Bench; 2],
+    is_current: bool,
+    rounds: usize,
+    rng: &mut Sampler,
+    draw: impl Fn(&mut Sampler) -> String,
+) {
+    let node = if is_current {
+        Arc::clone(&seat.node)
+    } else {
+        Arc::clone(&Bench::new().node)
+    };
+    for _ in 0..rounds {
+        let lines = [draw(rng), draw(rng), random_command(1_500, rng)];
+        let lines = lines.each_ref().map(String::as_str);
+        let (replies, _) = replica::run(seat, Some(&*node), &split(&lines));
+        assert_eq!(replies, lines.map(|line| model.run(line)), "{lines:?}");
+    }
+    let all = "XINFO STREAM x FULL COUNT 0";
+    assert_eq!(seat.run(all), model.run(all));
 }
