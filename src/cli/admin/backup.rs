@@ -159,7 +159,7 @@ struct Begun<'a> {
     copied: Copied,
 }
 
-fn owned(words: &[&[u8]]) -> Vec<Vec<u8>> {
+pub(super) fn owned(words: &[&[u8]]) -> Vec<Vec<u8>> {
     words.iter().map(|word| word.to_vec()).collect()
 }
 

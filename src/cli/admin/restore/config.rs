@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail};
 use super::RestoreArgs;
 use super::difference::{Action, Difference, Kind, State, Words};
 use crate::cli::admin::archive::Found;
-use crate::cli::admin::backup::policies;
+use crate::cli::admin::backup::{owned, policies};
 use crate::cli::admin::{Access, functions, present, settings, users};
 use crate::cli::client::Client;
 use crate::config::settings::find;
@@ -21,10 +21,6 @@ use crate::types::{ColdSort as _, Printable};
 
 /// The command that creates each item.
 type Items = BTreeMap<(Kind, Vec<u8>), Words>;
-
-fn owned(words: &[&[u8]]) -> Words {
-    words.iter().map(|word| word.to_vec()).collect()
-}
 
 fn items(commands: impl IntoIterator<Item = Words>) -> Items {
     // A backup lists the default user only if it was changed.
