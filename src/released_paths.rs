@@ -3,6 +3,7 @@
 //! These keep programs that use the library compiling. Code in this crate uses the current paths.
 
 pub(crate) mod decimal;
+mod methods;
 
 /// Now [`crate::protocol`].
 pub mod coordinator {
@@ -59,6 +60,26 @@ pub(crate) mod rpc {
 /// Earlier names in [`crate::node::replication::routing_table`], which re-exports them.
 pub(crate) mod routing_table {
     pub use crate::node::replication::routing_table::{NodeInfo as Known, RoutingTable as View};
+}
+
+/// An earlier name in [`crate::node::control::heartbeats`], which re-exports it.
+pub(crate) mod heartbeats {
+    pub use crate::node::control::heartbeats::Heartbeats as Pulses;
+}
+
+/// An earlier name in [`crate::node::control::settings`], which re-exports it.
+pub(crate) mod settings {
+    pub use crate::node::control::settings::FactUpdate as Said;
+}
+
+/// An earlier name in [`crate::node::replication::outbox`], which re-exports it.
+pub(crate) mod outbox {
+    pub use crate::types::KeyRef as Named;
+}
+
+/// An earlier name in [`crate::record::counter`], which re-exports it.
+pub(crate) mod counter {
+    pub use crate::record::counter::Annotation as Seen;
 }
 
 /// An earlier method of [`crate::node::SeatEvents`].
@@ -125,7 +146,10 @@ pub(crate) mod node {
     pub use crate::node::status::slowlog;
     pub use crate::node::status::stats;
     pub use crate::node::storage as durable;
-    pub use crate::node::{DiskEngine as Durable, SeatEvents as SeatNews, WriteBatch as Stage};
+    pub use crate::node::{
+        DiskEngine as Durable, RebuildState as Wholeness, SeatEvents as SeatNews,
+        WriteBatch as Stage,
+    };
 }
 
 /// Earlier methods of [`crate::node::Locked`], which are now those of `SyncView`.

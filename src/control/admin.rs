@@ -216,7 +216,7 @@ impl Control {
                 newest.n()
             )
         });
-        let said = changes
+        let descriptions = changes
             .iter()
             .map(|(node, change)| self.describe_change(*node, change))
             .chain(copies);
@@ -279,7 +279,7 @@ impl Control {
         let plan = Plan {
             hash: hex(&hash(&next, &given_up)),
             layouts: (newest.number(), next.number()),
-            staged: said.collect(),
+            staged: descriptions.collect(),
             members: self.planned(&newest, &next),
             transfers: self.transfers(&newest, &next),
             warnings,

@@ -12,7 +12,7 @@ use crate::types::{Actor, Hlc, NodeId};
 /// Starts a rebuild if the stored data lacks incarnation `life`, which was last heard from at hybrid time `last`.
 pub(super) fn detect_data_loss(node: &Node, life: Actor, last: Hlc) {
     // A member entry from before the node's first start has no actor.
-    if life == Actor(0) || node.wholeness.is_noticed() || !node.has_forgotten(life, last) {
+    if life == Actor(0) || node.rebuild_state().is_noticed() || !node.has_forgotten(life, last) {
         return;
     }
     node.note_loss();
@@ -31,7 +31,7 @@ impl Control {
     /// ends before that time.
     pub(super) fn send_last_incarnation(&self, peer: NodeId, life: Actor) {
         let index = self.node.routing().index_of(peer);
-        let heard = index.and_then(|index| self.node.pulses.former(index));
+        let heard = index.and_then(|index| self.node.heartbeats().former_incarnation(index));
         let members = self.gossip.state().members();
         let remembered = members.get(peer).map(|entry| (entry.actor, Hlc(0)));
         let former = heard.or(remembered).filter(|(actor, _)| *actor != life);
@@ -53,17 +53,17 @@ impl Control {
 
     /// Tells the seat state machine which partitions lack data on this node.
     pub(super) fn report_rebuild_state(&mut self) {
-        let wholeness = &self.node.wholeness;
-        self.reported_rebuild_version = wholeness.changes();
+        let rebuild = self.node.rebuild_state();
+        self.reported_rebuild_version = rebuild.changes();
         let ids = self.node.keyspace.partition_ids();
-        let lacking: Partitions = ids.filter(|id| wholeness.lacks(*id)).collect();
-        let is_rebuilt = !wholeness.is_partial() && !wholeness.may_vote();
-        self.seat(Input::Lacks(lacking));
+        let lacking: Partitions = ids.filter(|id| rebuild.lacks(*id)).collect();
+        let is_rebuilt = !rebuild.is_partial() && !rebuild.may_vote();
+        self.step_seats(Input::Lacks(lacking));
         if is_rebuilt {
             if self.node.keyspace.policies.load().has_strong() {
-                self.seat(Input::Rebuilt);
+                self.step_seats(Input::Rebuilt);
             }
-            self.node.wholeness.promises_renewed();
+            self.node.rebuild_state().promises_renewed();
         }
     }
 }

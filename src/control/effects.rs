@@ -150,13 +150,13 @@ impl Control {
                     changed |= self.up.remove(&node);
                     self.round_trips.entry(node).or_default().interrupted(at);
                     self.skip_unseen_timestamps();
-                    self.seat(SeatInput::BelievedDown(node));
+                    self.step_seats(SeatInput::BelievedDown(node));
                 }
                 DetectorEffect::BelievedUp { node } => {
                     tracing::info!(name = self.name(node), %node, "node is reachable again");
                     self.node.stats.peers.believed_up.fetch_add(1, Relaxed);
                     changed |= self.up.insert(node);
-                    self.seat(SeatInput::BelievedUp(node));
+                    self.step_seats(SeatInput::BelievedUp(node));
                 }
             }
         }

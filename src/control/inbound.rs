@@ -62,14 +62,14 @@ impl Control {
     pub(super) fn poll_heartbeats(&mut self) {
         let routing = self.node.shared_routing();
         for (place, known) in routing.nodes.iter().enumerate().skip(1) {
-            let pulse = self.node.pulses.of(NodeIndex(place as u16));
+            let contact = self.node.heartbeats().last_contact(NodeIndex(place as u16));
             let told = self.told.get(&known.id).copied().unwrap_or_default();
-            if pulse == told {
+            if contact == told {
                 continue;
             }
-            self.told.insert(known.id, pulse);
+            self.told.insert(known.id, contact);
             self.busy_until = MonoMs(self.now().0 + BUSY_MS);
-            let (asked, heard) = pulse;
+            let (asked, heard) = contact;
             if heard != told.1 {
                 self.detect(DetectorInput::Heard(known.id));
             }

@@ -270,7 +270,7 @@ pub(crate) async fn accepted(
 /// Whether the control task ran recently and the disk accepts writes. If the disk stalls, writes for this node pile up
 /// at their senders.
 fn is_responsive(node: &Node) -> bool {
-    let (_, last_us) = node.pulses.of(NodeIndex::ME);
+    let (_, last_us) = node.heartbeats().last_contact(NodeIndex::ME);
     let now_us = node.mono_us();
     now_us.saturating_sub(last_us) < BLOCKED_MAX_US && !node.stats.waits_for_disk(now_us)
 }
@@ -345,7 +345,7 @@ mod tests {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("opens");
-        node.pulses.heard(NodeIndex::ME, u64::MAX);
+        node.heartbeats().heard(NodeIndex::ME, u64::MAX);
         node
     }
 

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   accepted and dialled control connections ─► events ─► machines ─► effects ─► frames, files, routing table
-//!   workers: connection lost, refused, pulses ───┘
+//!   workers: connection lost, refused, contacts ─┘
 //! ```
 //!
 //! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
@@ -268,7 +268,7 @@ impl Control {
         let mut heard = Vec::new();
         loop {
             // Connection tasks answer probes only while this heartbeat is recent.
-            node.pulses.heard(NodeIndex::ME, node.mono_us());
+            node.heartbeats().heard(NodeIndex::ME, node.mono_us());
             self.renew_stall_deadline(STALL_US);
             ClientLease(&node).observe();
             let now = self.now();

@@ -52,7 +52,9 @@ impl Control {
         self.relays.retain(|id, _| ids.contains(id));
         for entry in &others {
             let index = self.indexes.of(entry.id);
-            self.node.pulses.named(index, entry.actor);
+            self.node
+                .heartbeats()
+                .record_member_entry(index, entry.actor);
             let same = self
                 .links
                 .get(&entry.id)

@@ -100,10 +100,10 @@ impl Layouts {
             }
         });
         self.kept = decoded.collect();
-        let said = state.facts().with_prefix(PROGRESS_PREFIX);
-        let said =
-            said.filter_map(|(name, value)| Some((node_of(name)?, Progress::decode(value)?)));
-        self.progress = said.collect();
+        let announced = state.facts().with_prefix(PROGRESS_PREFIX);
+        let announced =
+            announced.filter_map(|(name, value)| Some((node_of(name)?, Progress::decode(value)?)));
+        self.progress = announced.collect();
     }
 }
 

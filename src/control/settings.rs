@@ -10,7 +10,7 @@ use crate::membership::staged::least_w_fact;
 use crate::membership::{Change, Input, Key, LifecycleInput, Namespace};
 use crate::node::clients::functions::PART_PREFIX;
 use crate::node::control::activation::active_fact;
-use crate::node::control::settings::{DATABASES, Said, database_count};
+use crate::node::control::settings::{DATABASES, FactUpdate, database_count};
 use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::types::{Database, Hlc};
 
@@ -52,9 +52,9 @@ impl Control {
 
     /// Gossips the facts that commands have set.
     pub(super) fn facts_ticked(&mut self) {
-        let (said, ticket) = self.node.facts.take();
-        if !said.is_empty() {
-            self.publish_facts(said);
+        let (updates, ticket) = self.node.facts.take();
+        if !updates.is_empty() {
+            self.publish_facts(updates);
             if self.links.is_empty() && self.node.routing().alone {
                 self.activate_at_once();
             }
@@ -84,7 +84,7 @@ impl Control {
     }
 
     /// Timestamps, saves and gossips these facts.
-    pub(super) fn publish_facts(&mut self, facts: Vec<Said>) {
+    pub(super) fn publish_facts(&mut self, facts: Vec<FactUpdate>) {
         let node = Arc::clone(&self.node);
         let mut hlc = Hlc::default();
         self.gossip_all(facts.into_iter().map(|(name, value)| {

@@ -153,9 +153,9 @@ impl Memory {
     /// Whether other owners have this node's acknowledged writes. It uses the layout for reads, because owners in a
     /// later one may still be receiving data.
     pub(crate) fn has_copies(&self) -> bool {
-        let said = self.state.facts().get(&fact_name(self.node));
-        let reads = said.and_then(|value| Progress::decode(value));
-        let layout = reads.and_then(|said| self.state.layouts().get(said.reads.number));
+        let announced = self.state.facts().get(&fact_name(self.node));
+        let reads = announced.and_then(|value| Progress::decode(value));
+        let layout = reads.and_then(|announced| self.state.layouts().get(announced.reads.number));
         let layout = layout.and_then(|layout| ring::decode(&layout.bytes).ok());
         layout.is_some_and(|layout| layout.replicas() > 1)
     }

@@ -146,10 +146,13 @@ fn gossip_from_a_third_node_updates_a_peers_incarnation() {
         (entry.id, entry.name, entry.actor) = (peer, "other".to_owned(), Actor(1));
         control.handle_events([told(third, Item::Member(entry.clone()))]);
         let index = control.indexes.of(peer);
-        control.node.pulses.lives(index, Actor(1), Hlc(5));
+        control
+            .node
+            .heartbeats()
+            .record_incarnation(index, Actor(1), Hlc(5));
         (entry.incarnation, entry.actor) = (entry.incarnation + 1, Actor(2));
         control.handle_events([told(third, Item::Member(entry))]);
-        let minted = control.node.pulses.minted(index);
+        let minted = control.node.heartbeats().incarnation(index);
         assert_eq!(minted, Some((Actor(2), Hlc(0))));
     });
 }

@@ -20,13 +20,13 @@ impl Control {
     /// Corrects this node's gossiped drain state, which may be left over from its last shutdown.
     pub(super) fn announce_warming(&mut self) {
         let all = drained(self.gossip.state().facts());
-        let said = all.get(&self.node.id).copied().unwrap_or(Drained::No);
+        let announced = all.get(&self.node.id).copied().unwrap_or(Drained::No);
         let present = match self.warms {
             Some(true) => Drained::Warms,
             _ => Drained::No,
         };
         // Do not override an operator's drain, or a shutdown in progress.
-        if said != present && said != Drained::Yes && !self.node.draining.load(Relaxed) {
+        if announced != present && announced != Drained::Yes && !self.node.draining.load(Relaxed) {
             self.set_fact(drained_fact(self.node.id, present));
         }
     }

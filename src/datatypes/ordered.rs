@@ -83,15 +83,15 @@ impl<T: Item> Ordered<T> {
         }
     }
 
-    /// Prefetches the memory needed to find or insert items with these prefixes, and to remove them if `is_going`.
+    /// Prefetches the memory needed to find or insert items with these prefixes, and to remove them if `will_remove`.
     /// Calls `found` with the items that exist.
-    pub fn glance(
+    pub fn prefetch(
         &self,
         prefixes: impl Iterator<Item = u64>,
-        is_going: bool,
+        will_remove: bool,
         found: impl FnMut(&T),
     ) {
-        prefetch::glance(&self.root, prefixes, is_going, found);
+        prefetch::prefetch(&self.root, prefixes, will_remove, found);
     }
 
     /// Inserts an item, and returns the one that it replaces.

@@ -14,14 +14,14 @@ use super::clients::one_address::Following;
 use super::clients::slot_map::Handovers;
 use super::clients::trimmed_blocks::TrimmedBlocks;
 use super::control::fault_injection::Faults;
-use super::control::heartbeats::Pulses;
+use super::control::heartbeats::Heartbeats;
 use super::identity::{Identity, IdentityError};
 use super::keyspace::{Founding, Keyspace};
 use super::replication::routing_table::RoutingTable;
 use super::replication::zone_lag::ZoneLag;
 use super::status::headroom::memory_limit;
 use super::storage::{self, DiskEngine, DurableConfig, OpenError, Storage};
-use super::{Conflict, Guesses, Monitors, Node, Policies, Policy, SlowLog, Stats, Wholeness};
+use super::{Conflict, Guesses, Monitors, Node, Policies, Policy, RebuildState, SlowLog, Stats};
 use crate::config::{Config, Engine};
 use crate::env::{Clock, rng};
 use crate::session::{Clients, PubSub};
@@ -131,7 +131,7 @@ impl Node {
             id: identity.node,
             cluster: identity.cluster,
             founded: identity.founded(),
-            pulses: Pulses::default(),
+            pulses: Heartbeats::default(),
             seats: super::SeatEvents::default(),
             facts: super::control::settings::Facts::default(),
             others: super::Others::default(),
@@ -160,7 +160,7 @@ impl Node {
             messages: super::clients::message_bus::MessageBus::new(identity.node),
             stats: Stats::default(),
             repairs: super::repair::anti_entropy::status::Repairs::default(),
-            wholeness: Wholeness::new(has_disk.then(|| directory.to_owned())),
+            wholeness: RebuildState::new(has_disk.then(|| directory.to_owned())),
             zone_lag,
             monitors: Monitors::default(),
             receipts: super::replication::receipts::Receipts::default(),
@@ -188,7 +188,7 @@ impl Node {
             paused_all: AtomicBool::new(false),
             departures: super::clients::departures::Departures::default(),
         });
-        if node.wholeness.is_partial() {
+        if node.rebuild_state().is_partial() {
             node.keyspace.drop_floors();
         }
         let policies = policies_of(&config);
@@ -220,7 +220,7 @@ impl DurableConfig {
             context_key: identity.context_key,
             name_key: identity.name_key,
             alone,
-            whole: !Wholeness::is_marked(directory),
+            whole: !RebuildState::is_marked(directory),
         }
     }
 }
@@ -257,7 +257,7 @@ fn open_or_salvage(
 /// Rereads the loss marker, which salvage may have written since `config` was built.
 fn as_marked(config: DurableConfig) -> DurableConfig {
     DurableConfig {
-        whole: !Wholeness::is_marked(&config.directory),
+        whole: !RebuildState::is_marked(&config.directory),
         ..config
     }
 }

@@ -55,7 +55,7 @@ pub(crate) use keyspace::scan::{Scanner, Select};
 pub use keyspace::write::Deadline;
 pub use keyspace::{Founding, Keyspace, Place};
 pub use repair::anti_entropy::Hashing;
-pub use repair::rebuild::Wholeness;
+pub use repair::rebuild::RebuildState;
 pub use storage::wal::barrier::Moment;
 pub use storage::wal::batch::WriteBatch;
 pub use storage::wal::commit::{Committed, LOG_FAILED};
@@ -67,7 +67,7 @@ use crate::types::{ClusterId, NodeId, WallMs};
 pub use clients::monitor::Monitors;
 use control::admin_queue::Desk;
 use control::fault_injection::Faults;
-use control::heartbeats::Pulses;
+use control::heartbeats::Heartbeats;
 use control::rebalance::Transfers;
 use control::settings::Facts;
 use repair::anti_entropy::status::Repairs;
@@ -100,8 +100,9 @@ pub struct Node {
     pub durable: Option<Arc<DiskEngine>>,
     founded: Founded,
     began: Instant,
-    /// The last request to and reply from each peer.
-    pub pulses: Pulses,
+    /// The released name of [`Self::heartbeats`].
+    #[doc(hidden)]
+    pub pulses: Heartbeats,
     /// The observed state of peers.
     pub others: Others,
     /// Partitions that are read for backups.
@@ -144,8 +145,9 @@ pub struct Node {
     pub(crate) messages: clients::message_bus::MessageBus,
     /// Anti-entropy counters and repair requests.
     pub repairs: Repairs,
-    /// Tracks whether the node has lost acknowledged data.
-    pub wholeness: Wholeness,
+    /// The released name of [`Self::rebuild_state`].
+    #[doc(hidden)]
+    pub wholeness: RebuildState,
     /// How far other zones are behind this node.
     pub(crate) zone_lag: replication::zone_lag::ZoneLag,
     /// Counters for INFO and /metrics.
@@ -201,6 +203,18 @@ pub struct Node {
 }
 
 impl Node {
+    /// The last request to and reply from each peer.
+    #[inline]
+    pub fn heartbeats(&self) -> &Heartbeats {
+        &self.pulses
+    }
+
+    /// Tracks whether the node has lost acknowledged data.
+    #[inline]
+    pub fn rebuild_state(&self) -> &RebuildState {
+        &self.wholeness
+    }
+
     /// The current routing table, for a short use.
     #[inline]
     pub(crate) fn routing(&self) -> Guard<Arc<RoutingTable>> {

@@ -188,7 +188,7 @@ impl Leader {
             Some(_) => return false,
         };
         let is_over = position == STEPS.len();
-        debug_assert!(
+        assert!(
             !is_over
                 || task.is_some_and(|it| it.step == Step::Fsync) && straggler(reports).is_none(),
             "invariant 17: a policy becomes active only after every member has fsynced"

@@ -3,7 +3,7 @@
 //! A counter's cell holds *values*, written by commands such as SET, and *runs*. A run is the total of a series of
 //! increments by one actor. It is one version, which each increment replaces under a new dot, so it merges like any
 //! other version. Writing a value ends the writer's own runs. Other actors may continue theirs concurrently, so the
-//! value carries a *note* ([`Seen`]) of how much of each run the writer had seen.
+//! value carries a *note* of how much of each run the writer had seen.
 //!
 //! ```text
 //!   A: SET 10, INCR        value 10, run a +1          B, partitioned: INCR INCR       value 10, run b +2
@@ -17,7 +17,7 @@
 //! - Only a run's own actor continues it, and only if that actor has held the record ever since. Otherwise the actor
 //!   starts a new run (counterexamples F1b, G3).
 //! - A removed element has no place for notes. So an actor starts a new run of an element when a network partition
-//!   begins, and a removal on the other side takes exactly the old one (decision 9).
+//!   begins, and a removal on the other side takes exactly the old one (decision 9). `OWN_RUNS_MAX` limits that.
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
 //! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
@@ -35,11 +35,14 @@ use smallvec::SmallVec;
 
 use super::{Kind, Version};
 use crate::types::Hlc;
-use crate::types::planted::{Wrong, inject, is_planted};
+use crate::types::planted::{Wrong, has_injected_bug, inject, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Mint, lww_order};
 pub(super) use fold::fold_runs;
 pub(crate) use intent_tag::{IntentId, IntentTag, IntentTags};
 use number::Number;
+
+#[doc(hidden)]
+pub use crate::released_paths::counter::*;
 
 /// An actor continues its run through a network partition once it has this many in a cell. They are folded only after
 /// its restart, so a link that flaps would otherwise grow a busy counter without bound.
@@ -54,9 +57,8 @@ pub struct Counts {
     /// Set if the version is a run. Its value is then the run's starting number plus the run's increments. That is the
     /// counter's value if no other actor has incremented it.
     pub run: Option<Run>,
-    /// Notes on the runs that the writer replaced and that may continue concurrently, and intent tags
-    /// (`intent_tag.rs`). Sorted by dot.
-    pub seen: Box<[Seen]>,
+    /// The version's annotations, sorted by dot. The field keeps its released name.
+    pub seen: Box<[Annotation]>,
 }
 
 /// Increments of one actor.
@@ -70,9 +72,11 @@ pub struct Run {
     pub from: u64,
 }
 
-/// A note of the state that a run had when a write replaced it.
+/// An entry beside a version's value. Most are notes: each records the state that a run had when a write replaced it,
+/// and exists while that run may continue concurrently. Intent tags (`intent_tag.rs`), fold marks (`fold.rs`) and a
+/// run's stored TTL (`ttl.rs`) reuse the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct Annotation {
     /// The last increment that was seen.
     pub dot: Dot,
     /// When the run began.
@@ -81,7 +85,7 @@ pub struct Seen {
     pub amount: u64,
 }
 
-impl Seen {
+impl Annotation {
     /// Entries are stored in this order. A tag may have the dot of a note.
     pub(crate) fn order(&self) -> (Dot, bool) {
         (self.dot, self.tag().is_some())
@@ -96,100 +100,117 @@ impl Counts {
     }
 }
 
-/// A run that contributes to the sum, with the latest note on it.
+/// A run that contributes to the sum.
 #[derive(Clone, Copy)]
 struct ActiveRun<'v> {
+    /// The latest version of the run in its cell.
     version: &'v Version,
+    /// A copy of `version.counts.run`.
     run: Run,
-    seen: Option<Seen>,
+    /// The latest note on the run. Its dot is before that of `version`, so some increments still count.
+    note: Option<Annotation>,
 }
 
 impl ActiveRun<'_> {
     /// The run's total, including the part that a note covers.
     fn amount(&self, kind: Kind) -> Number {
-        let from = Number::from_bits(kind, self.run.from);
-        self.to(kind).minus(from)
+        self.end_value(kind).minus(self.start_value(kind))
+    }
+
+    fn start_value(&self, kind: Kind) -> Number {
+        Number::from_bits(kind, self.run.from)
     }
 
     /// The number that the run has reached: its starting number plus its increments.
-    fn to(&self, kind: Kind) -> Number {
+    fn end_value(&self, kind: Kind) -> Number {
         let value = self.version.value.as_deref().unwrap_or_default();
-        Number::read(kind, value).unwrap_or(Number::from_bits(kind, self.run.from))
+        Number::read(kind, value).unwrap_or(self.start_value(kind))
     }
 
-    /// Adds the run's unseen increments to `sum`. If `sum` is the run's starting number, returns exactly the number
-    /// that its node showed. With doubles, adding the difference could round differently.
-    fn on(&self, kind: Kind, sum: Number) -> Number {
-        match self.seen {
-            None if sum == Number::from_bits(kind, self.run.from) => self.to(kind),
+    /// Adds the increments that no note covers to `sum`. If `sum` is the run's starting number, returns exactly the
+    /// number that its node showed. With doubles, adding the difference could round differently.
+    fn added_to(&self, kind: Kind, sum: Number) -> Number {
+        match self.note {
+            None if sum == self.start_value(kind) => self.end_value(kind),
             None => sum.plus(self.amount(kind)),
-            Some(seen) => {
-                let seen = Number::from_bits(kind, seen.amount);
-                sum.plus(self.amount(kind).minus(seen))
+            Some(note) => {
+                let overwritten = Number::from_bits(kind, note.amount);
+                sum.plus(self.amount(kind).minus(overwritten))
             }
         }
     }
 }
 
+/// The annotations of all versions.
+fn annotations(versions: &[Version]) -> impl Iterator<Item = &Annotation> {
+    versions
+        .iter()
+        .flat_map(|version| version.counts.seen.iter())
+}
+
 /// The latest version of each run, except for runs that a note or a fold mark (`fold.rs`) covers entirely.
 fn active_runs(versions: &[Version]) -> SmallVec<[ActiveRun<'_>; 2]> {
-    let seen = || {
-        versions
-            .iter()
-            .flat_map(|version| version.counts.seen.iter())
-            .filter(|seen| seen.tag().is_none())
-    };
-    let mut found = SmallVec::new();
+    let mut active = SmallVec::<[ActiveRun<'_>; 2]>::new();
     let folded_until = fold::last_mark(versions).map(|mark| mark.hlc);
     for version in versions.iter().filter(|it| Some(it.dot.hlc) > folded_until) {
         let Some(run) = version.counts.run else {
             continue;
         };
-        let of_it = |dot: Dot, began: Hlc| {
-            let same = began == run.began;
-            inject!(Wrong::RunsGoByActor, same = true);
-            dot.actor == version.dot.actor && same
+        let is_same_run = |dot: Dot, began: Hlc| {
+            let has_same_start = began == run.began;
+            inject!(Wrong::RunsGoByActor, has_same_start = true);
+            dot.actor == version.dot.actor && has_same_start
         };
-        let goes_on = |other: &Version| {
+        let is_later_version = |other: &Version| {
             let began = other.counts.run.map(|run| run.began);
-            other.dot > version.dot && began.is_some_and(|began| of_it(other.dot, began))
+            other.dot > version.dot && began.is_some_and(|began| is_same_run(other.dot, began))
         };
-        let seen = seen().filter(|seen| of_it(seen.dot, seen.began));
-        let seen = seen.max_by_key(|seen| seen.dot).copied();
-        if versions.iter().any(goes_on) || seen.is_some_and(|seen| seen.dot >= version.dot) {
+        let notes = annotations(versions).filter(|entry| entry.tag().is_none());
+        let notes = notes.filter(|note| is_same_run(note.dot, note.began));
+        let note = notes.max_by_key(|note| note.dot).copied();
+        if versions.iter().any(is_later_version) || note.is_some_and(|note| note.dot >= version.dot)
+        {
             continue;
         }
-        found.push(ActiveRun { version, run, seen });
+        debug_assert!(
+            !active.iter().any(
+                |it| it.version.dot != version.dot && is_same_run(it.version.dot, it.run.began)
+            ),
+            "only the latest version of a run counts"
+        );
+        active.push(ActiveRun { version, run, note });
     }
-    found
+    active
 }
 
 /// The values of a cell as readers see them: each one plus all increments that no overwrite has seen. Increments also
 /// yield a value if the cell has none, or has a tombstone. A non-numeric value ignores them.
-pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) -> Versions {
-    let counting = without_hidden_sums(kind, versions, actors);
+pub(super) fn summed_values(kind: Kind, versions: &[Version], actors: &ActorTable) -> Versions {
+    let counting = without_shadowed_sums(kind, versions, actors);
     let versions = counting.as_deref().unwrap_or(versions);
     let mut runs = active_runs(versions);
     if kind != Kind::String {
         // Every node must use the same order. It affects a sum of doubles, and which run a removed element restarts
         // from.
-        runs.sort_by_key(|one| (actors.actor(one.version.dot.actor), one.run.began));
+        runs.sort_by_key(|active| (actors.actor(active.version.dot.actor), active.run.began));
     }
     let duplicates = intent_tag::duplicates(kind, &runs, versions);
     let sum = |start: Number| {
         if is_planted(Wrong::CountersAreTheGreatest) {
-            let amounts = runs.iter().map(|one| one.amount(kind));
+            let amounts = runs.iter().map(|run| run.amount(kind));
             let greatest = amounts.max_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal));
             return greatest.map_or(start, |greatest| start.plus(greatest));
         }
-        let sum = runs.iter().fold(start, |sum, one| one.on(kind, sum));
-        duplicates.iter().fold(sum, |sum, one| sum.minus(*one))
+        let sum = runs.iter().fold(start, |sum, run| run.added_to(kind, sum));
+        duplicates
+            .iter()
+            .fold(sum, |sum, amount| sum.minus(*amount))
     };
     let values = versions
         .iter()
         .filter(|version| version.counts.run.is_none());
-    let mut read: Versions = values.cloned().collect();
-    for value in &mut read {
+    let mut summed: Versions = values.cloned().collect();
+    for value in &mut summed {
         match value
             .value
             .as_deref()
@@ -206,11 +227,11 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
             Some(None) | None => {}
         }
     }
-    let last = runs.iter().max_by_key(|one| one.version.dot);
-    if let (true, Some(last)) = (read.is_empty(), last) {
+    let last = runs.iter().max_by_key(|run| run.version.dot);
+    if let (true, Some(last)) = (summed.is_empty(), last) {
         // A removed element leaves no tombstone. It restarts from its first run: 0 for a field, and the old score for
         // a member.
-        let first = runs.iter().min_by_key(|one| one.version.counts.origin());
+        let first = runs.iter().min_by_key(|run| run.version.counts.origin());
         let start = first.filter(|_| kind != Kind::String);
         let start = start.map_or(0, |first| first.run.from);
         let mut restored = Version {
@@ -222,15 +243,19 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
         if kind == Kind::String {
             ttl::inherit(&mut restored, versions, &runs);
         }
-        read.push(restored);
+        summed.push(restored);
     }
-    read
+    summed
 }
 
 /// HEXPIRE and HPERSIST write a counter's sum as a new value. This returns a hash field's versions without the sums
 /// that have lost under `lww`, so that the increments in them count again. Returns `None` if those commands wrote none
 /// of the versions.
-fn without_hidden_sums(kind: Kind, versions: &[Version], actors: &ActorTable) -> Option<Versions> {
+fn without_shadowed_sums(
+    kind: Kind,
+    versions: &[Version],
+    actors: &ActorTable,
+) -> Option<Versions> {
     let is_retimed = |version: &Version| version.stamp != version.dot.hlc;
     if kind != Kind::Hash || !versions.iter().any(is_retimed) {
         return None;
@@ -244,66 +269,70 @@ fn without_hidden_sums(kind: Kind, versions: &[Version], actors: &ActorTable) ->
 }
 
 /// The notes for a value that holds the sum of `versions`, while the runs and their tags stay in the cell.
-pub(super) fn included(kind: Kind, versions: &[Version], by: Dot) -> Box<[Seen]> {
+pub(super) fn sum_notes(kind: Kind, versions: &[Version], write: Dot) -> Box<[Annotation]> {
     let values = || versions.iter().filter(|it| it.counts.run.is_none());
-    let mut notes = noted(kind, versions, &History::default(), by, Floor::NONE).into_vec();
-    notes.retain(|seen| seen.tag().is_none() || values().any(|it| it.counts.seen.contains(seen)));
+    let mut notes =
+        overwrite_notes(kind, versions, &History::default(), write, Floor::NONE).into_vec();
+    notes
+        .retain(|entry| entry.tag().is_none() || values().any(|it| it.counts.seen.contains(entry)));
     notes.into()
 }
 
-/// The notes for the write `by`, which replaces the versions `gone`: the state of each run that may continue
+/// The notes for `write`, which overwrites the versions `replaced`: the state of each run that may continue
 /// concurrently.
 ///
 /// A run cannot continue if it is the writer's own, if its actor is known to have started a later run, or if `settled`
 /// covers it (no other node can still change anything below that floor). Intent tags follow the same rules, except that
 /// permanent ones stay until they are settled.
-pub(super) fn noted(
+pub(super) fn overwrite_notes(
     kind: Kind,
-    gone: &[Version],
+    replaced: &[Version],
     clock: &History,
-    by: Dot,
+    write: Dot,
     settled: &Floor,
-) -> Box<[Seen]> {
-    if gone.iter().all(|version| version.counts.is_none()) {
+) -> Box<[Annotation]> {
+    if replaced.iter().all(|version| version.counts.is_none()) {
         return Box::default();
     }
-    let of = |version: &Version| {
+    let note_on = |version: &Version| {
         let run = version.counts.run?;
-        let one = ActiveRun {
+        let active = ActiveRun {
             version,
             run,
-            seen: None,
+            note: None,
         };
-        Some(Seen {
+        Some(Annotation {
             dot: version.dot,
             began: run.began,
-            amount: one.amount(kind).bits(),
+            amount: active.amount(kind).bits(),
         })
     };
-    let before = gone.iter().flat_map(|version| version.counts.seen.iter());
-    let mut all: Vec<Seen> = before.copied().chain(gone.iter().filter_map(of)).collect();
-    let is_permanent = |seen: &Seen| seen.tag().is_some_and(|it| it.is_permanent);
-    all.retain(|seen| {
-        !seen.is_mark()
-            && (is_permanent(seen) || !clock.spans(seen.dot, by))
-            && !settled.covers(seen.dot)
+    let inherited = annotations(replaced).copied();
+    let mut candidates: Vec<Annotation> = inherited
+        .chain(replaced.iter().filter_map(note_on))
+        .collect();
+    let is_permanent = |entry: &Annotation| entry.tag().is_some_and(|it| it.is_permanent);
+    candidates.retain(|entry| {
+        !entry.is_mark()
+            && (is_permanent(entry) || !clock.spans(entry.dot, write))
+            && !settled.covers(entry.dot)
     });
-    all.sort_by_key(Seen::order);
-    all.dedup_by_key(|seen| seen.order());
-    let mut last: Vec<Seen> = Vec::with_capacity(all.len());
-    while let Some(seen) = all.pop() {
-        let is_over = |later: &Seen| {
-            let same = later.dot.actor == seen.dot.actor && later.began == seen.began;
-            later.tag().is_none() && (same || clock.spans(seen.dot, later.dot))
+    candidates.sort_by_key(Annotation::order);
+    candidates.dedup_by_key(|entry| entry.order());
+    let mut kept: Vec<Annotation> = Vec::with_capacity(candidates.len());
+    while let Some(entry) = candidates.pop() {
+        let supersedes_entry = |later: &Annotation| {
+            let is_same_run = later.dot.actor == entry.dot.actor && later.began == entry.began;
+            later.tag().is_none() && (is_same_run || clock.spans(entry.dot, later.dot))
         };
-        if is_permanent(&seen) || !last.iter().any(is_over) {
-            last.push(seen);
+        if is_permanent(&entry) || !kept.iter().any(supersedes_entry) {
+            kept.push(entry);
         }
     }
-    last.reverse();
-    match fold::last_mark(gone).filter(|mark| !settled.covers(*mark)) {
-        Some(mark) => fold::marked(last, mark, None),
-        None => last.into(),
+    kept.reverse();
+    match fold::last_mark(replaced).filter(|mark| !settled.covers(*mark)) {
+        Some(mark) => fold::marked(kept, mark, None),
+        None => kept.into(),
     }
 }
 
@@ -311,16 +340,18 @@ pub(super) fn noted(
 pub(super) struct Increment<'a> {
     pub(super) kind: Kind,
     /// The counter's value after the increment.
-    pub(super) to: Bytes,
+    pub(super) result: Bytes,
+    /// The dot of the increment. No version of the cell has it yet.
     pub(super) mint: Mint,
     /// The key's clock, which already includes `mint`.
     pub(super) clock: &'a History,
     /// The counter restarts from zero. The existing versions are deleted or expired, and are dropped.
-    pub(super) begins: bool,
+    pub(super) restarts: bool,
     /// No other node can still change the versions below this floor, so they can be folded into one run.
     pub(super) settled: &'a Floor,
     /// Nodes that are now cut off may have seen the actor's increments up to this time, and none since.
     pub(super) split_at: Hlc,
+    /// The intent tags that the run gets and keeps.
     pub(super) tags: IntentTags<'a>,
 }
 
@@ -328,6 +359,7 @@ impl Increment<'_> {
     /// Continues the actor's own run, or begins one.
     pub(super) fn add_to(self, versions: &mut Versions, actors: &ActorTable) {
         let (kind, dot) = (self.kind, self.mint.dot);
+        let original = cfg!(debug_assertions).then(|| versions.clone());
         let is_own = |version: &Version| self.clock.spans(version.dot, dot);
         let mut others = versions
             .iter()
@@ -337,19 +369,19 @@ impl Increment<'_> {
         let folds = has_others && others.all(|v| self.settled.covers(v.dot));
         inject!(Wrong::AnybodyFolds, folds = has_others);
         let zero = Number::from_bits(kind, 0);
-        let read = if self.begins {
+        let summed = if self.restarts {
             Versions::new()
         } else {
-            added_up(kind, versions, actors)
+            summed_values(kind, versions, actors)
         };
-        let shown = winner(&read, actors);
+        let shown = winner(&summed, actors);
         let expiry = shown
             .and_then(|it| it.expiry)
             .filter(|_| kind == Kind::String);
         let shown = shown
             .and_then(|it| Number::read(kind, it.value.as_deref()?))
             .unwrap_or(zero);
-        let amount = Number::read(kind, &self.to).map_or(zero, |to| to.minus(shown));
+        let amount = Number::read(kind, &self.result).map_or(zero, |result| result.minus(shown));
         let is_own_run = |version: &Version| {
             if is_planted(Wrong::ForeignRunsAreTakenOver) {
                 return version.counts.run.is_some();
@@ -361,46 +393,70 @@ impl Increment<'_> {
                 && (version.dot.hlc > self.split_at
                     || versions.iter().filter(|it| is_own_run(it)).count() >= OWN_RUNS_MAX)
         };
-        let (to, run, mut seen) = if self.begins || folds {
-            let seen = noted(kind, versions, self.clock, dot, self.settled);
+        let (value, run, mut entries) = if self.restarts || folds {
+            let notes = overwrite_notes(kind, versions, self.clock, dot, self.settled);
             versions.clear();
             let began = dot.hlc;
-            (self.to, Run { began, from: 0 }, seen.into_vec())
-        } else if let Some(place) = versions.iter().rposition(continues) {
-            let old = versions.remove(place);
+            (self.result, Run { began, from: 0 }, notes.into_vec())
+        } else if let Some(index) = versions.iter().rposition(continues) {
+            let old = versions.remove(index);
+            self.assert_may_continue(&old, versions);
             let began = old.dot.hlc;
             let run = old.counts.run.unwrap_or(Run { began, from: 0 });
-            let seen = self.tags.kept(&old, versions);
-            (self.continued(&old, shown), run, seen)
+            let entries = self.tags.kept(&old, versions);
+            (self.continued(&old, shown), run, entries)
         } else if kind == Kind::Hash {
             // The run holds only its increments, so it cannot bring a deleted value back.
             let began = dot.hlc;
             (amount.bytes(), Run { began, from: 0 }, Vec::new())
         } else {
             let (began, from) = (dot.hlc, shown.bits());
-            (self.to, Run { began, from }, Vec::new())
+            (self.result, Run { began, from }, Vec::new())
         };
-        self.tags.add_to(&mut seen, dot, amount);
-        let place = versions.partition_point(|version| version.dot < dot);
+        self.tags.add_to(&mut entries, dot, amount);
+        let index = versions.partition_point(|version| version.dot < dot);
         let version = Version {
             dot,
             stamp: dot.hlc,
             expiry,
-            value: Some(to),
+            value: Some(value),
             counts: Counts {
                 run: Some(run),
-                seen: seen.into(),
+                seen: entries.into(),
             },
         };
-        versions.insert(place, version);
+        debug_assert!(
+            original.is_none_or(|original| versions.iter().all(|it| original.contains(it))),
+            "an increment changes no version under its old dot"
+        );
+        versions.insert(index, version);
+    }
+
+    /// Checks the invariants of continuing the run `old`. `others` are the cell's other versions.
+    #[inline]
+    fn assert_may_continue(&self, old: &Version, others: &[Version]) {
+        let is_own_run =
+            |it: &Version| it.counts.run.is_some() && self.clock.spans(it.dot, self.mint.dot);
+        debug_assert!(
+            is_own_run(old) || has_injected_bug(),
+            "only an actor that has held the record ever since continues its run"
+        );
+        debug_assert!(
+            old.dot.hlc > self.split_at
+                || others.iter().filter(|it| is_own_run(it)).count() + 1 >= OWN_RUNS_MAX
+                || has_injected_bug(),
+            "a network partition starts a new run"
+        );
     }
 
     /// The value of the run `old` after this increment, without the increments of other runs.
     fn continued(&self, old: &Version, shown: Number) -> Bytes {
         let read = |value: &[u8]| Number::read(self.kind, value);
-        match (old.value.as_deref().and_then(read), read(&self.to)) {
-            (Some(before), Some(to)) if before != shown => before.plus(to.minus(shown)).bytes(),
-            _ => self.to.clone(),
+        match (old.value.as_deref().and_then(read), read(&self.result)) {
+            (Some(before), Some(result)) if before != shown => {
+                before.plus(result.minus(shown)).bytes()
+            }
+            _ => self.result.clone(),
         }
     }
 }

@@ -143,7 +143,7 @@ impl Version {
         for dot in seen.chain([&mut self.dot]) {
             dot.actor = name(dot.actor)?;
         }
-        self.counts.seen.sort_by_key(counter::Seen::order);
+        self.counts.seen.sort_by_key(counter::Annotation::order);
         Ok(())
     }
 }
@@ -277,7 +277,7 @@ impl Record {
     ) -> bool {
         let before: SmallVec<[Dot; 2]> = self.dots().collect();
         theirs.spell_out(their_floor, &before);
-        self.absorb_with(floor, theirs, now, |dead| !dead.has_seen_runs())
+        self.absorb_with(floor, theirs, now, |dead| !dead.has_annotations())
     }
 
     /// Like [`Self::absorb`], but a tombstone takes part in the merge unless it `is_collectable`, so that the sender

@@ -191,7 +191,7 @@ impl Record {
     /// A floor cannot replace notes on counter runs. They stay until every node that could continue a run has received
     /// them, which the caller states with `heard`. In a cluster, the caller must also check the GC horizon.
     pub fn is_forgettable(&self, floor: &Floor, heard: bool, now: WallMs) -> bool {
-        (heard || !self.has_seen_runs())
+        (heard || !self.has_annotations())
             && self.is_dead(now)
             && self.history.is_below(floor)
             && self.dots().all(|dot| floor.covers(dot))

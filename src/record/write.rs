@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::counter::{Versions, noted};
+use super::counter::{Versions, overwrite_notes};
 use super::{Cell, Counts, Kind, Record, Version};
 use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Floor, History, Mint};
@@ -251,7 +251,7 @@ impl Record {
     ) {
         self.cover(mint);
         let mut version = payload.minted(mint.dot);
-        version.counts.seen = noted(kind, gone, &self.history, mint.dot, Floor::NONE);
+        version.counts.seen = overwrite_notes(kind, gone, &self.history, mint.dot, Floor::NONE);
         match self.place(kind, &element) {
             Ok(place) => {
                 if let Some(cell) = self.cells.get_mut(place) {

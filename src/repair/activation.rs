@@ -100,7 +100,7 @@ impl RepairDriver {
                 let (basis, reports) = poll(&self.worker, leader.task()).await;
                 if leader.polled(&basis, &reports) {
                     tracing::info!("the strong policies are active");
-                    if let Some(ticket) = node.facts.say(vec![active_fact(&basis.versions)]) {
+                    if let Some(ticket) = node.facts.enqueue(vec![active_fact(&basis.versions)]) {
                         node.facts.until_kept(ticket).await;
                     }
                 }

@@ -107,7 +107,7 @@ impl RepairDriver {
         }
         let is_kept = |id: &PartitionId| {
             let mut keepers = routing.route(*id).keepers();
-            keepers.any(|owner| owner == NodeIndex::ME) && !node.wholeness.lacks(*id)
+            keepers.any(|owner| owner == NodeIndex::ME) && !node.rebuild_state().lacks(*id)
         };
         // Advance the clock even without writes: waiting tombstones are rechecked only when the
         // floor rises.

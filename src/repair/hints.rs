@@ -15,7 +15,6 @@ use super::{Repair, RepairError};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::throttle::Work;
-use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::jobs::Job;
 use crate::node::{Absorbed, Incoming, Locked, NotAbsorbed, Place};
@@ -24,7 +23,7 @@ use crate::protocol::missed_keys::{self, Batch, MissedKey};
 use crate::protocol::partition_sync;
 use crate::replication::DeliveryStatus;
 use crate::store::log::EntryKind;
-use crate::types::{ActorIndex, MonoMs, NodeId, PartitionId};
+use crate::types::{ActorIndex, KeyRef, MonoMs, NodeId, PartitionId};
 use crate::worker::Worker;
 use crate::worker::large_records::Long;
 
@@ -275,7 +274,7 @@ impl HandoffDriver {
         let Some(index) = self.worker.node.routing().index_of(to) else {
             return DeliveryState::Finished(false);
         };
-        let named = Named {
+        let named = KeyRef {
             partition: hint.partition,
             database: hint.database,
             token: hint.token,
@@ -350,7 +349,7 @@ impl HandoffDriver {
     }
 
     /// Queues a hint on the link to a peer, and returns the operation that the peer must acknowledge.
-    fn push(&self, to: NodeIndex, named: Named<'_>, hint: &Hint) -> Option<Operations> {
+    fn push(&self, to: NodeIndex, named: KeyRef<'_>, hint: &Hint) -> Option<Operations> {
         let mut write_batch = self.worker.write_batch.borrow_mut();
         let fanout = write_batch.fanout.as_mut()?;
         if hint.is_delta {

@@ -373,7 +373,8 @@ impl RepairDriver {
     /// false if the commit log has failed.
     async fn make_durable(&self, purpose: Purpose) -> bool {
         let node = &self.worker.node;
-        let is_new_copy = matches!(purpose, Purpose::Move { .. }) || node.wholeness.is_partial();
+        let is_new_copy =
+            matches!(purpose, Purpose::Move { .. }) || node.rebuild_state().is_partial();
         let is_needed = is_new_copy && node.keyspace.policies.load().has_strong();
         !is_needed || self.worker.persist_all().await
     }

@@ -11,7 +11,7 @@ use crate::types::{NodeId, PartitionId};
 impl RepairDriver {
     /// Starts the next syncs of a rebuild, if one is in progress.
     pub(crate) fn rebuild_step(self: &Rc<Self>, routing: &RoutingTable) {
-        let wholeness = &self.worker.node.wholeness;
+        let wholeness = self.worker.node.rebuild_state();
         if !wholeness.is_partial() {
             return;
         }
@@ -35,7 +35,7 @@ impl RepairDriver {
 
     /// Records that an entire partition has been synced with a peer.
     pub(crate) fn exchanged(&self, partition: PartitionId, with: NodeId) {
-        let wholeness = &self.worker.node.wholeness;
+        let wholeness = self.worker.node.rebuild_state();
         wholeness.exchanged(partition, with);
         self.end_rebuild_sync(partition, with);
     }

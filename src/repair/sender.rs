@@ -12,13 +12,12 @@ use super::collection_sync::send_cells;
 use super::writers::Writers;
 use crate::env::clock::sleep;
 use crate::node::repair::collection_sync::SyncView;
-use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
 use crate::protocol::missed_keys::MissedKey;
 use crate::replication::rpc::RpcError;
 use crate::replication::{DataPlane, DeliveryStatus};
-use crate::types::NodeId;
+use crate::types::{KeyRef, NodeId};
 use crate::worker::Worker;
 use crate::worker::large_records::Long;
 
@@ -120,7 +119,7 @@ impl<'w> Sending<'w> {
         with_floor: bool,
     ) -> Result<usize, RepairError> {
         let (worker, to) = (self.worker, self.to);
-        let named = Named {
+        let named = KeyRef {
             partition: key.partition,
             database: key.database,
             token: key.token,

@@ -13,9 +13,9 @@ use super::early_replies::EarlyReplies;
 use super::link::in_flight::Standing;
 use super::link::{DeliveryStatus, Link, ReplicaAnswer};
 use super::pipeline::Item;
-use super::quorum::acks::Held;
+use super::quorum::acks::HeldAck;
 use super::quorum::read_batch::ReadBatches;
-use super::quorum::restamp::Again;
+use super::quorum::restamp::Restamps;
 use super::route::reroute::Refusals;
 use super::wakeups::Waiting;
 use crate::node::clients::lease::ClientLease;
@@ -45,17 +45,14 @@ pub struct DataPlane {
     pub(super) wants_disk: bool,
     /// Keys of operations that peers refused or that `shed` skipped, for the missed lists.
     pub(super) refused: Vec<Missed>,
-    /// Injected bugs: write while unseated without reading first, and count acknowledgements of shadowed writes.
-    #[cfg(test)]
-    pub(super) has_injected_bugs: bool,
     /// When the current pipeline batch began.
     pub(super) batch_us: u64,
-    /// New requests are queued, so the worker must flush another group.
-    pub(super) is_asking: bool,
+    /// New requests are queued, so the worker must start another commit group to send them.
+    pub(super) wants_group: bool,
     /// Acknowledgements that wait for the seat state machine (see `quorum::acks`), in order of arrival.
-    pub(super) held: Vec<Held>,
+    pub(super) held_acks: Vec<HeldAck>,
     /// Shadowed writes that are being restamped.
-    pub(super) again: Again,
+    pub(super) restamps: Restamps,
     /// The partitions whose presumed seat has recently refused a forwarded write.
     pub(super) refusals: Refusals,
     pub(super) early: EarlyReplies,
@@ -90,12 +87,10 @@ impl DataPlane {
             read_batches: ReadBatches::default(),
             wants_disk: false,
             refused: Vec::new(),
-            #[cfg(test)]
-            has_injected_bugs: false,
             batch_us: 0,
-            is_asking: false,
-            held: Vec::new(),
-            again: Again::default(),
+            wants_group: false,
+            held_acks: Vec::new(),
+            restamps: Restamps::default(),
             refusals: Refusals::default(),
             early: EarlyReplies::default(),
             fails_fast_until_us: 0,
@@ -344,7 +339,7 @@ impl DataPlane {
         self.refresh_actors();
         let actors = std::mem::take(&mut self.actors);
         let wants_disk = std::mem::take(&mut self.wants_disk);
-        let restamp_until_us = self.again.take_deadline();
+        let restamp_until_us = self.restamps.take_deadline();
         if let Some(fanout) = &mut write_batch.fanout {
             let mut filled = std::mem::take(&mut fanout.filled);
             for to in filled.drain(..) {
@@ -377,7 +372,7 @@ impl DataPlane {
         let mut used = self.flush_due.iter().filter_map(|to| self.link_of(*to));
         !write_batch.is_empty()
             || write_batch.fanout.as_deref().is_some_and(has_operations)
-            || self.again.is_due()
+            || self.restamps.is_due()
             || !self.refused.is_empty()
             || self.node.zone_lag.is_measured()
             || used.any(|link| !link.up || !link.out.is_empty() || link.has_unsent())
@@ -404,7 +399,7 @@ impl DataPlane {
             }
             let speaks = !link.out.is_empty();
             if speaks {
-                node.pulses.asked(*to, now_us);
+                node.heartbeats().asked(*to, now_us);
                 link.silent_since_us.get_or_insert(now_us);
                 any = true;
             }
@@ -472,8 +467,8 @@ impl DataPlane {
         }
         self.link(from).heard();
         let now_us = self.node.mono_us();
-        self.node.pulses.heard(from, now_us);
-        self.node.pulses.heard_at(from, frame.header.hlc);
+        self.node.heartbeats().heard(from, now_us);
+        self.node.heartbeats().heard_at(from, frame.header.hlc);
         if ClientLease(&self.node).is_on() {
             self.compare_clock(from, frame);
         }

@@ -1,13 +1,12 @@
 //! The quorum of FLUSHDB and FLUSHALL. A flush writes every key, so it needs the strictest quorum of any key, in every
 //! partition.
 
-use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable, UNKNOWN_MEMBERS};
 use crate::node::{Policies, Policy};
 use crate::protocol::transaction::message::NO_MAJORITY;
-use crate::session::{Quorum, Reads};
+use crate::replication::quorum::read::ReadQuorum;
+use crate::session::Quorum;
 use crate::types::PartitionId;
-
-const NO_LAYOUT: &str = "TRYAGAIN this node does not know all members yet; nothing was written";
 
 /// What a flush needs in each partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,38 +19,38 @@ pub(crate) struct FlushQuorum {
 }
 
 impl FlushQuorum {
-    /// The quorums that the client has `asked` for, or else the greatest of all keys.
-    pub(crate) fn of(routing: &RoutingTable, policies: &Policies, asked: Quorum) -> Self {
-        let all = policies.iter().map(|(_, it)| *it);
-        let of_key = |policy: Policy| {
-            // A strong key needs a majority instead of the cluster's quorums.
-            let (r, w) = if policy.strong {
-                (1, 1)
-            } else {
-                (routing.r, routing.w)
-            };
-            let is_available = asked.reads.or(policy.reads) == Some(Reads::Available);
-            let r = asked.r.or(policy.r).unwrap_or(r).min(routing.n);
+    /// The quorums that the session has chosen, or else the greatest of all keys.
+    pub(crate) fn new(routing: &RoutingTable, policies: &Policies, session: Quorum) -> Self {
+        let for_policy = |mut policy: Policy| {
+            if policy.strong {
+                // A strong key needs a majority instead of the cluster's quorums.
+                (policy.r, policy.w) = (policy.r.or(Some(1)), policy.w.or(Some(1)));
+            }
+            let read = ReadQuorum::for_policy(routing, session, policy);
             Self {
-                r: if is_available { 0 } else { r },
-                w: asked.w.or(policy.w).unwrap_or(w).min(routing.widest),
-                dw: asked.dw.or(policy.dw).unwrap_or(routing.dw),
+                r: if read.is_available { 0 } else { read.r },
+                w: session
+                    .w
+                    .or(policy.w)
+                    .unwrap_or(routing.w)
+                    .min(routing.widest),
+                dw: session.dw.or(policy.dw).unwrap_or(routing.dw),
                 is_strong: policy.strong,
             }
         };
-        all.map(of_key)
-            .fold(of_key(policies.of(b"")), |one, other| Self {
-                r: one.r.max(other.r),
-                w: one.w.max(other.w),
-                dw: one.dw.max(other.dw),
-                is_strong: one.is_strong || other.is_strong,
-            })
+        let quorums = policies.iter().map(|(_, policy)| for_policy(*policy));
+        quorums.fold(for_policy(policies.of(b"")), |one, other| Self {
+            r: one.r.max(other.r),
+            w: one.w.max(other.w),
+            dw: one.dw.max(other.dw),
+            is_strong: one.is_strong || other.is_strong,
+        })
     }
 
     /// Checks that these nodes are enough. The error is the client's reply.
     pub(crate) fn check(self, routing: &RoutingTable, nodes: &[NodeIndex]) -> Result<(), String> {
         if !routing.has_layout() {
-            return Err(NO_LAYOUT.to_owned());
+            return Err(UNKNOWN_MEMBERS.to_owned());
         }
         let unmet = |name: &str, needed: u8, reached: usize| {
             format!(

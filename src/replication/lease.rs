@@ -36,7 +36,7 @@ impl DataPlane {
     fn expire_after_lapse(&mut self, now_us: u64) {
         let generation = ClientLease(&self.node).generation(now_us);
         if std::mem::replace(&mut self.lease_generation, generation) != generation {
-            self.again.expire();
+            self.restamps.expire();
             for link in self.links_mut() {
                 link.expire_unsent();
                 link.forbid_restamps();

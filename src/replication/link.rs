@@ -131,8 +131,16 @@ pub enum DeliveryStatus {
     Lost,
 }
 
-/// An operation that is shadowed at a peer: its number, its log entry and its deadline for restamping.
-pub(crate) type Hidden = (u64, Vec<u8>, u64);
+/// An operation that a sibling with a later timestamp shadows at a peer.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Shadowed {
+    /// Its number on the link.
+    pub(crate) number: u64,
+    /// Its log entry.
+    pub(crate) entry: Vec<u8>,
+    /// After this time its client may have an error, so it must not be restamped.
+    pub(crate) restamp_until_us: u64,
+}
 
 /// The state of one worker's connection to one peer.
 #[derive(Debug, Default)]
@@ -412,12 +420,15 @@ impl Link {
     }
 
     /// Applies an acknowledgement. Returns the refused operations and the shadowed ones. Neither kind counts towards W.
-    pub(super) fn acknowledged(&mut self, ack: &Acknowledged) -> (Vec<SharedEntries>, Vec<Hidden>) {
+    pub(super) fn acknowledged(
+        &mut self,
+        ack: &Acknowledged,
+    ) -> (Vec<SharedEntries>, Vec<Shadowed>) {
         let writes = &mut self.writes;
         writes.committed = writes.committed.max(ack.committed);
         writes.synced = writes.synced.max(ack.synced);
         writes.refused.extend(&ack.refused);
-        writes.refused.extend(&ack.hidden);
+        writes.refused.extend(&ack.shadowed);
         let find = |number: &u64| {
             let mut groups = writes.retained.iter();
             let group = groups.find(|group| (group.first..=group.last).contains(number))?;
@@ -425,12 +436,15 @@ impl Link {
             let entry = group.ops.select(operation(&group.ops.buffer, place)?);
             Some((*number, entry, group.restamp_until_us))
         };
-        let back = ack.refused.iter().filter_map(find);
-        let back = back.map(|(_, entry, _)| entry).collect();
-        let hidden = ack.hidden.iter().filter_map(find);
-        let hidden =
-            hidden.map(|(number, entry, until_us)| (number, entry.into_joined(), until_us));
-        let hidden = hidden.collect();
+        let refused = ack.refused.iter().filter_map(find);
+        let refused = refused.map(|(_, entry, _)| entry).collect();
+        let shadowed = ack.shadowed.iter().filter_map(find);
+        let shadowed = shadowed.map(|(number, entry, restamp_until_us)| Shadowed {
+            number,
+            entry: entry.into_joined(),
+            restamp_until_us,
+        });
+        let shadowed = shadowed.collect();
         while let Some(group) = writes.retained.front()
             && group.last <= writes.committed
         {
@@ -446,7 +460,7 @@ impl Link {
         {
             writes.void = writes.void.max(oldest);
         }
-        (back, hidden)
+        (refused, shadowed)
     }
 
     /// Memory for the next group's operations.
@@ -457,7 +471,7 @@ impl Link {
     }
 
     /// Lets a shadowed operation count towards W.
-    pub(super) fn let_count(&mut self, number: u64) {
+    pub(super) fn count_shadowed(&mut self, number: u64) {
         self.writes.refused.remove(&number);
     }
 

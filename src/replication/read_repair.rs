@@ -5,7 +5,7 @@
 
 pub(crate) mod collections;
 
-use super::codec::epochs::{DIGESTS, LOCKED, PROMISES, UNHEARD, take_hidden, take_promises};
+use super::codec::epochs::{DIGESTS, LOCKED, PROMISES, UNHEARD, take_number_list, take_promises};
 use super::codec::operations::record_entry;
 use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, take_floors};
 use super::codec::{self, DigestReply, Malformed};
@@ -83,8 +83,8 @@ impl DataPlane {
         let field = |tag| frame.extensions.get(tag);
         let promises = field(PROMISES).map_or(Ok(Vec::new()), take_promises)?;
         let mut promises = promises.into_iter();
-        let unheard = field(UNHEARD).map_or(Ok(Vec::new()), take_hidden)?;
-        let locked = field(LOCKED).map_or(Ok(Vec::new()), take_hidden)?;
+        let unheard = field(UNHEARD).map_or(Ok(Vec::new()), take_number_list)?;
+        let locked = field(LOCKED).map_or(Ok(Vec::new()), take_number_list)?;
         let mut floors = match frame.extensions.get(FLOORS) {
             Some(field) => take_floors(field, &self.link(from).actors)?,
             None => Vec::new(),

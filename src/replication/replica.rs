@@ -33,7 +33,7 @@ use crate::store::log::{Body, Entries, EntryKind, EntryRef};
 use crate::types::{ActorIndex, NodeId, WallMs};
 use crate::version::wire::Reader;
 use atomic_batch::skip_atomic_batch;
-use prefetch::glance;
+use prefetch::prefetch;
 use seat_check::Observed;
 
 /// The replica's side of one peer link.
@@ -52,7 +52,7 @@ pub struct Served {
     /// Refused since the last acknowledgement.
     refused: Vec<u64>,
     /// Merged since the last acknowledgement, but shadowed by a sibling (F6 in `docs/internals/counterexamples.md`).
-    hidden: Vec<u64>,
+    shadowed: Vec<u64>,
     /// The node at the other end. If this is `None`, the peer is treated as holding no seat.
     peer: Option<NodeId>,
     /// Merged writes whose seat epochs are not checked yet.
@@ -144,12 +144,12 @@ impl Served {
         let mut reader = Reader::new(body);
         let Range { start: first, end } = self.take_numbers(&mut reader)?;
         let entries = reader.rest();
-        let (mut number, mut glanced) = (first, first);
+        let (mut number, mut prefetched) = (first, first);
         let mut left = Entries::new(entries);
         loop {
-            if end - first > 1 && number >= glanced {
-                glance(node, left.clone());
-                glanced = number + TOGETHER as u64;
+            if end - first > 1 && number >= prefetched {
+                prefetch(node, left.clone());
+                prefetched = number + TOGETHER as u64;
             }
             let before = entries.len() - left.left();
             let Some(entry) = left.next() else { break };
@@ -252,7 +252,7 @@ impl Served {
     pub fn refuse_through(&mut self, merged: u64) {
         self.refused.retain(|number| *number > merged);
         self.refused.extend(self.acknowledged + 1..=merged);
-        self.hidden.retain(|number| *number > merged);
+        self.shadowed.retain(|number| *number > merged);
     }
 
     /// Acknowledges the committed operations up to `number`, once. Adds notices for partitions whose seat the peer does
@@ -265,7 +265,7 @@ impl Served {
         // Checked before the notices, so that a node that votes has made them from its renewed promises.
         let node = &plane.node;
         let flags = self.has_wanted_disk.then(|| {
-            let abstains = !node.wholeness.may_vote() || node.routing().seats.is_empty();
+            let abstains = !node.rebuild_state().may_vote() || node.routing().seats.is_empty();
             [
                 abstains.then_some(epochs::ABSTAINS),
                 (!node.is_logged()).then_some(epochs::DISKLESS),
@@ -275,7 +275,7 @@ impl Served {
             committed: number,
             synced,
             refused: std::mem::take(&mut self.refused),
-            hidden: std::mem::take(&mut self.hidden),
+            shadowed: std::mem::take(&mut self.shadowed),
             notices: self
                 .observed
                 .notices(&plane.node, self.peer.unwrap_or(NodeId(0))),
@@ -283,7 +283,7 @@ impl Served {
         self.acknowledge_receipts(plane, &acknowledged);
         let flags = flags.into_iter().flatten().flatten();
         // Either may mean that the writer was paused, and would now restamp or commit a request that is long over.
-        let is_superseded = !acknowledged.notices.is_empty() || !acknowledged.hidden.is_empty();
+        let is_superseded = !acknowledged.notices.is_empty() || !acknowledged.shadowed.is_empty();
         let uptime = (is_superseded && ClientLease(&plane.node).is_on())
             .then(|| plane.node.mono_us().to_le_bytes());
         put_flagged_ack(
@@ -302,7 +302,7 @@ pub fn put_synced(plane: &DataPlane, number: u64, out: &mut Vec<u8>) {
         committed: number,
         synced: number,
         refused: Vec::new(),
-        hidden: Vec::new(),
+        shadowed: Vec::new(),
         notices: Epochs::new(),
     };
     put_ack(&plane.header(), out, &acknowledged);

@@ -109,7 +109,7 @@ impl DataPlane {
         (now, deadline): (Instant, Instant),
         context: &mut Context<'_>,
     ) -> Poll<()> {
-        self.let_count();
+        self.count_held_acks();
         pending.note_poll(now, deadline);
         let late = now >= deadline
             && now >= deadline + self.timeout_extension()
@@ -134,23 +134,23 @@ impl DataPlane {
 
     /// Whether requests were queued for the next group since the last call.
     pub fn take_asking(&mut self) -> bool {
-        std::mem::take(&mut self.is_asking)
+        std::mem::take(&mut self.wants_group)
     }
 
     /// Whether a task waits, or an acknowledgement is held back for the seat state machine (see `quorum::acks`).
     pub fn is_waited_for(&self) -> bool {
-        !self.waiting.is_empty() || !self.held.is_empty()
+        !self.waiting.is_empty() || !self.held_acks.is_empty()
     }
 
     /// Counts the held acknowledgements that are ready, and wakes all waiters.
     pub fn wake(&mut self) {
-        self.let_count();
+        self.count_held_acks();
         self.waiting.drain(..).for_each(|one| one.waker.wake());
     }
 
     /// After a frame, wakes the waiters that it may satisfy and those that may have to hedge.
     pub fn wake_concerned(&mut self) {
-        self.let_count();
+        self.count_held_acks();
         let now_us = self.batch_us;
         let may_hedge = |from_us: u64| now_us >= from_us;
         self.wake_those(|plane, one| {
@@ -161,7 +161,7 @@ impl DataPlane {
     /// On a tick, wakes the waiters that are due. Also covers changes that no frame signals: an abandoned link, an
     /// unsent request, or the local commit of a restamped write.
     pub fn wake_due(&mut self, now: Instant) {
-        self.let_count();
+        self.count_held_acks();
         let timeout_extension = self.timeout_extension();
         self.wake_those(|plane, one| {
             let is_due = one.hedges_from_us.is_some() || now >= one.deadline + timeout_extension;
@@ -175,8 +175,8 @@ impl DataPlane {
         let plane = &*self;
         waiting.retain(|one| {
             // A held acknowledgement can require that its write is repeated with a later timestamp. Only a polled
-            // request starts the commit group that sends it, so `is_asking` wakes every task.
-            let is_woken = plane.is_asking || is_meant(plane, one);
+            // request starts the commit group that sends it, so `wants_group` wakes every task.
+            let is_woken = plane.wants_group || is_meant(plane, one);
             if is_woken {
                 one.waker.wake_by_ref();
             }
@@ -199,7 +199,8 @@ impl DataPlane {
             Awaited::Words(asked) => asked.iter().all(has_ended),
             // A restamped write is acknowledged under other operation numbers.
             Awaited::Copy(sent, copies) => {
-                self.copies(sent) != *copies || sent.iter().any(|one| self.again.is_restamped(*one))
+                self.copies(sent) != *copies
+                    || sent.iter().any(|one| self.restamps.is_restamped(*one))
             }
         }
     }

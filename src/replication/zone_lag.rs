@@ -21,7 +21,7 @@ impl DataPlane {
                 .update_gauge(node.mono_us(), || node.zone_lag.register(from));
         } else {
             // An idle worker would not flush.
-            self.is_asking |= self.view.has_sites();
+            self.wants_group |= self.view.has_sites();
         }
     }
 

@@ -49,7 +49,7 @@ pub(super) fn report(node: &Node) -> Report {
         zone: routing.own_zone().to_owned(),
         uptime_ms: node.mono_ms(),
         is_verified: routing.has_layout()
-            && !node.wholeness.is_partial()
+            && !node.rebuild_state().is_partial()
             && !peers.iter().any(is_pending),
         peers,
     }

@@ -68,10 +68,11 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
                 established,
                 path,
             }) if established.peer == id => {
-                worker
-                    .node
-                    .pulses
-                    .lives(to, established.actor, established.peer_hlc);
+                worker.node.heartbeats().record_incarnation(
+                    to,
+                    established.actor,
+                    established.peer_hlc,
+                );
                 backoff.connected(elapsed());
                 let broken = run_outgoing(&worker, to, id, path, stream).await;
                 tracing::debug!(%id, %broken, "a connection to a peer broke");

@@ -300,7 +300,7 @@ impl Reclaimer<'_> {
             let route = routing.route(id);
             let seat = route
                 .seat
-                .filter(|_| route.mine && !node.wholeness.lacks(id));
+                .filter(|_| route.mine && !node.rebuild_state().lacks(id));
             if let Some(seat) = routing.alone.then_some(NodeIndex::ME).or(seat) {
                 let share = shares.entry(seat).or_default();
                 share.0.push(id);

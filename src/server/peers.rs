@@ -215,7 +215,10 @@ pub(crate) async fn serve(
     let connected = worker.node.keyspace.floors.retirement.connect(peer, life);
     let from = worker.node.routing().index_of(peer);
     if let Some(from) = from {
-        worker.node.pulses.lives(from, life, Hlc(0));
+        worker
+            .node
+            .heartbeats()
+            .record_incarnation(from, life, Hlc(0));
     }
     let wire = Rc::new(Wire::new(stream));
     let forwarded = Forwarded::new(Rc::clone(repair), Rc::clone(&wire), peer);

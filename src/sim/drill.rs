@@ -127,7 +127,7 @@ impl Director {
     /// Whether all nodes are up and complete, with no hints, missed keys or transfers pending.
     fn is_at_rest(&self) -> bool {
         let is_at_rest = |node: &Node| {
-            let is_whole = !node.wholeness.is_partial();
+            let is_whole = !node.rebuild_state().is_partial();
             is_whole && node.keyspace.handoff.is_empty() && node.transfers.report().is_none()
         };
         formed(&self.machines) && self.nodes().iter().all(|(_, node)| is_at_rest(node))

@@ -27,7 +27,7 @@ use std::cmp::Ordering;
 
 use siphasher::sip128::SipHasher24;
 
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{Database, KeyRef, PartitionId, Token};
 
 /// A longer key is replaced by its hash, because fjall limits keys to 64 KiB and short names compare faster.
 pub const MAX_INLINE_KEY_BYTES: usize = 4096;
@@ -75,11 +75,8 @@ pub fn append_record_key(
 }
 
 /// Like [`append_record_key`], into a new buffer.
-pub(crate) fn record_key(
-    place: (PartitionId, Database, Token),
-    key: &[u8],
-    hash_key: &[u8; 16],
-) -> Vec<u8> {
+pub(crate) fn record_key(key_ref: KeyRef<'_>, hash_key: &[u8; 16]) -> Vec<u8> {
+    let (place, key) = (key_ref.location().into_tuple(), key_ref.key);
     let mut name = Vec::with_capacity(PLACE_BYTES + size_of::<u16>() + key.len());
     append_record_key(&mut name, place, key, hash_key);
     name

@@ -177,6 +177,8 @@ wrong! {
     OptimisticReadIgnoresLocks "a seat confirms an optimistic read of a key that a transaction has locked"
     KeysIgnoresRoots "KEYS lists a partition at one owner although another has a different Merkle root"
     ReplayRevivesForgotten "a restart brings back the versions that a node has dropped"
+    ShadowedWriteCounts "a write counts on a replica where a sibling with a later timestamp shadows it"
+    WriteSkipsSeatCheck "a coordinator runs a write without checking that it is seated"
 }
 
 #[cfg(any(test, feature = "simulation"))]

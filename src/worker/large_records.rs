@@ -9,10 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::node::replication::outbox::Named;
 use crate::node::{AHEAD_BYTES, spelled};
 use crate::replication::DataPlane;
-use crate::types::{Database, NodeId, PartitionId, Token};
+use crate::types::{Database, KeyRef, NodeId, PartitionId, Token};
 use crate::version::Floor;
 use crate::worker::Worker;
 use crate::worker::inbox::WorkerMessage;
@@ -32,7 +31,7 @@ pub(crate) struct Long {
 
 impl Long {
     /// Addresses a record to a node, without copying the record.
-    pub(crate) fn new(to: NodeId, named: Named<'_>, record: Bytes) -> Self {
+    pub(crate) fn new(to: NodeId, named: KeyRef<'_>, record: Bytes) -> Self {
         Self {
             to,
             partition: named.partition,
@@ -87,7 +86,7 @@ impl Worker {
             let Some(fanout) = &mut write_batch.fanout else {
                 return false;
             };
-            let named = Named {
+            let named = KeyRef {
                 partition: long.partition,
                 database: long.database,
                 token: long.token,

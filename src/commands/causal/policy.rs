@@ -110,7 +110,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
-    let ticket = context.node.publish_policy_text(prefix, text);
+    let ticket = context.node.enqueue_policy_text(prefix, text);
     Ok(context.once_kept(ticket, None))
 }
 
@@ -125,7 +125,7 @@ pub(super) fn del(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     check_change(context, prefix, &policies)?;
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
-    let ticket = context.node.say_policy(prefix, None);
+    let ticket = context.node.enqueue_policy(prefix, None);
     Ok(context.once_kept(ticket, Some(1)))
 }
 

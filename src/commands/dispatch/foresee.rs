@@ -1,5 +1,5 @@
 //! Prefetching for pipelines: locates the keys of upcoming commands once, and warms the CPU cache with their memtable
-//! entries ([`Keyspace::glance`]).
+//! entries ([`Keyspace::prefetch`]).
 
 use smallvec::SmallVec;
 
@@ -87,14 +87,14 @@ pub fn foresee<'a>(
     if let (Some(named), Some((key, _)), Some(at)) = (named, last, keys.last())
         && following.len() > 3
     {
-        keyspace.glance_within(*at, key, |collection| {
+        keyspace.prefetch_within(*at, key, |collection| {
             elements(collection, named, &following);
         });
     }
     if keys.len() > 1 && may_move_deadlines {
-        keyspace.glance_with_deadlines(keys.into_iter());
+        keyspace.prefetch_with_deadlines(keys.into_iter());
     } else if keys.len() > 1 {
-        keyspace.glance(keys.into_iter());
+        keyspace.prefetch(keys.into_iter());
     }
     foreseen
 }
@@ -107,7 +107,7 @@ fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_
         .iter()
         .filter_map(|call| call.get(if is_sorted { call.len() - 1 } else { at }));
     let scored = calls.iter().filter(|call| is_sorted && call.len() > 3);
-    collection.glance(
+    collection.prefetch(
         kind,
         names,
         scored.filter_map(|call| parse_f64(call.get(call.len() - 2)?)),

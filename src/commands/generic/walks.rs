@@ -150,7 +150,7 @@ fn fits(pattern: &[u8], key: &[u8]) -> bool {
 /// turn.
 fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply<'_>) -> bool {
     let (routing, durable) = (node.routing(), node.durable.as_deref());
-    let mine = |id| routing.route(id).mine && (routing.alone || !node.wholeness.lacks(id));
+    let mine = |id| routing.route(id).mine && (routing.alone || !node.rebuild_state().lacks(id));
     match walk {
         Walk::Slot { .. } => return step_in_slot(walk, locked, node, reply),
         Walk::RandomKey => match locked.random_key(durable, &mine) {

@@ -56,7 +56,7 @@ pub(super) fn last_backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         }
     }
     args.finish()?;
-    let ticket = context.node.facts.say(facts);
+    let ticket = context.node.facts.enqueue(facts);
     Ok(context.once_kept(ticket, None))
 }
 

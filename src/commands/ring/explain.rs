@@ -142,7 +142,7 @@ fn writer(
     }
     let mut peers = (1..routing.nodes.len()).map(|place| NodeIndex(place as u16));
     peers.find(|peer| {
-        let minted = node.pulses.minted(*peer);
+        let minted = node.heartbeats().incarnation(*peer);
         minted.is_some_and(|(actor, _)| actors.index(actor) == Some(by))
     })
 }

@@ -18,7 +18,7 @@ pub(super) fn aae(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let node = context.node;
     let (routing, config) = (node.shared_routing(), node.config.load());
     let repairs = &node.repairs;
-    let lacking = node.wholeness.lacking(&routing).len();
+    let lacking = node.rebuild_state().lacking(&routing).len();
     let state = match () {
         () if routing.alone => "alone: there is no other node to compare with",
         () if lacking > 0 => "repairing: data was lost",

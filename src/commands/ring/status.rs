@@ -58,7 +58,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         .filter(|route| route.seat.is_none())
         .count();
     let shares = shares(&routing);
-    let lacking = node.wholeness.lacking(&routing).len();
+    let lacking = node.rebuild_state().lacking(&routing).len();
     let has_tls = routing
         .nodes
         .iter()

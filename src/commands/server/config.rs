@@ -193,7 +193,7 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if seen.contains(&"client.password") {
         ticket = set_default_password(context.node, &config.client.password)?;
     }
-    let ticket = context.node.say_settings(&before, &config).or(ticket);
+    let ticket = context.node.enqueue_settings(&before, &config).or(ticket);
     context.node.apply(config);
     Ok(context.once_kept(ticket, None))
 }

@@ -11,11 +11,11 @@ use super::node::Node;
 use super::search::Search;
 use crate::types::{fetch, fetch_all};
 
-/// See [`Ordered::glance`](super::Ordered::glance).
-pub(super) fn glance<T: Item>(
+/// See [`Ordered::prefetch`](super::Ordered::prefetch).
+pub(super) fn prefetch<T: Item>(
     root: &Node<T>,
     prefixes: impl Iterator<Item = u64>,
-    is_going: bool,
+    will_remove: bool,
     mut found: impl FnMut(&T),
 ) {
     let all = prefixes.map(|prefix| (Search::new(prefix, b""), root));
@@ -48,7 +48,7 @@ pub(super) fn glance<T: Item>(
             found(item);
         }
         let (Ok(at) | Err(at)) = place;
-        if is_going || place.is_err() {
+        if will_remove || place.is_err() {
             let len = items.len();
             fetch_places(items, if at < len / 2 { 0..at } else { at..len });
         }

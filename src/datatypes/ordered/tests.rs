@@ -50,7 +50,7 @@ fn check(set: &Ordered<Word>, model: &[Word]) {
     let prefixes = model.iter().map(|word| word.prefix);
     let there: std::collections::BTreeSet<u64> = prefixes.collect();
     let target = (0..200).chain([u64::MAX]);
-    set.glance(target, true, |found| assert!(there.contains(&found.prefix)));
+    set.prefetch(target, true, |found| assert!(there.contains(&found.prefix)));
     assert_eq!((set.first(), set.last()), (model.first(), model.last()));
 }
 
@@ -177,7 +177,7 @@ fn prefetching_reports_the_items_with_the_given_prefixes() {
         });
     }
     let mut found = Vec::new();
-    set.glance((0..20_000).map(spread), false, |word| {
+    set.prefetch((0..20_000).map(spread), false, |word| {
         found.push(word.value);
     });
     assert!(found.into_iter().eq((0..20_000).step_by(2)));

@@ -164,7 +164,7 @@ impl Node {
                 self.backups.check_room()?;
                 Open {
                     vouches: is_authoritative(self, id),
-                    lacks: self.wholeness.lacks(id),
+                    lacks: self.rebuild_state().lacks(id),
                     reading: Some(Reading::of_partition(self, id)),
                     asked: self.clock.wall(),
                 }
@@ -211,7 +211,7 @@ async fn on_reader_thread<T: Send + 'static>(
 fn is_authoritative(node: &Node, id: PartitionId) -> bool {
     let routing: Arc<RoutingTable> = node.shared_routing();
     let is_seated = matches!(routing.seats.standing(id), Standing::Seated { .. });
-    (routing.alone || is_seated) && !node.wholeness.lacks(id)
+    (routing.alone || is_seated) && !node.rebuild_state().lacks(id)
 }
 
 #[cfg(test)]

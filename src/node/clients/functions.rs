@@ -21,7 +21,7 @@ use sha1::{Digest, Sha1};
 use super::script_cache::Name;
 use crate::membership::{Fact, Facts, MAX_VALUE_BYTES, Namespace};
 use crate::node::Node;
-use crate::node::control::settings::Said;
+use crate::node::control::settings::FactUpdate;
 use crate::version::wire::{Reader, put_varint};
 
 const HEAD_PREFIX: &str = "function/";
@@ -80,11 +80,43 @@ pub(crate) struct Functions {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The libraries in effect on this node, including local changes that gossip does not hold yet.
     libraries: Libraries,
     /// The first fact of each library, as last applied. Only a newer one replaces a local change.
     applied: BTreeMap<String, Fact>,
-    /// All facts ever used, including deleted ones.
-    facts: BTreeSet<Bytes>,
+    /// The names of all facts ever used. It never shrinks, because gossip keeps a deleted fact as an empty value.
+    used_names: BTreeSet<Bytes>,
+}
+
+impl State {
+    /// The updates that replace the library `name`, or delete it. They also clear the parts that it no longer needs.
+    fn updates_for(
+        &self,
+        name: &str,
+        library: Option<&Library>,
+    ) -> Result<Vec<FactUpdate>, String> {
+        let mut updates = encode_facts(name, library)?;
+        let later_parts = (updates.len()..).map(|number| part_name(name, number));
+        let stale_parts = later_parts.take_while(|part| self.used_names.contains(part));
+        updates.extend(stale_parts.map(|part| (part, Bytes::new())));
+        Ok(updates)
+    }
+
+    /// Checks that the cluster has room for the facts that `updates` would add. The error is the reply.
+    fn check_room(&self, updates: &[FactUpdate]) -> Result<(), String> {
+        // Use only half of the limit, to leave room for libraries that other nodes load at the same time.
+        let limit = Namespace::Functions.spec().limit / 2;
+        let names = updates.iter().map(|(name, _)| name);
+        let added = names
+            .filter(|name| !self.used_names.contains(*name))
+            .count();
+        if added > 0 && self.used_names.len() + added > limit {
+            return Err(format!(
+                "ERR the cluster has reached its limit of {limit} library records, including deleted libraries"
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl Functions {
@@ -101,8 +133,7 @@ impl Functions {
 
     /// Whether the cluster has, or once had, a library of this name.
     pub(crate) fn has_known(&self, name: &str) -> bool {
-        let fact = Bytes::from(format!("{HEAD_PREFIX}{name}"));
-        self.state.lock().facts.contains(&fact)
+        self.state.lock().used_names.contains(&head_name(name))
     }
 
     /// Changes the libraries, all or none. Returns the ticket to wait for until that is saved. The error is the reply.
@@ -112,7 +143,7 @@ impl Functions {
         edit: impl FnOnce(&mut Libraries) -> Result<(), String>,
     ) -> Result<Option<u64>, String> {
         let state = &mut *self.state.lock();
-        let (mut next, mut said) = (state.libraries.clone(), Vec::new());
+        let (mut next, mut updates) = (state.libraries.clone(), Vec::new());
         edit(&mut next)?;
         for name in state
             .libraries
@@ -127,30 +158,15 @@ impl Functions {
             if library.is_some() {
                 node.require_namespace(Namespace::Functions)?;
             }
-            let mut facts = facts_of(name, library.map(|it| &**it))?;
-            let unused = (facts.len()..).map(|number| part_name(name, number));
-            let unused = unused.take_while(|part| state.facts.contains(part));
-            facts.extend(unused.map(|part| (part, Bytes::new())));
-            said.append(&mut facts);
+            updates.extend(state.updates_for(name, library.map(|it| &**it))?);
         }
-        // Use only half of the limit, to leave room for libraries that other nodes load at the same time.
-        let (most, new) = (
-            Namespace::Functions.spec().limit / 2,
-            said.iter()
-                .filter(|(fact, _)| !state.facts.contains(fact))
-                .count(),
-        );
-        if new > 0 && state.facts.len() + new > most {
-            return Err(format!(
-                "ERR the cluster has reached its limit of {most} library records, including deleted libraries"
-            ));
-        }
+        state.check_room(&updates)?;
         state
-            .facts
-            .extend(said.iter().map(|(fact, _)| fact.clone()));
+            .used_names
+            .extend(updates.iter().map(|(name, _)| name.clone()));
         state.libraries = next;
         self.index(&state.libraries);
-        Ok(node.facts.say(said))
+        Ok(node.facts.enqueue(updates))
     }
 
     /// Applies the libraries that have changed in gossip.
@@ -160,7 +176,7 @@ impl Functions {
             .iter()
             .filter(|(name, _)| Namespace::of(name) == Namespace::Functions)
         {
-            state.facts.insert(fact_name.clone());
+            state.used_names.insert(fact_name.clone());
             let text = String::from_utf8_lossy(fact_name);
             let name = text.strip_prefix(HEAD_PREFIX);
             let Some(name) = name.filter(|name| state.applied.get(*name) != Some(fact)) else {
@@ -186,13 +202,13 @@ impl Functions {
     fn index(&self, libraries: &Libraries) {
         let mut all = BTreeMap::new();
         for library in libraries.values().rev() {
-            let library_id = id_of(&library.code);
+            let library_id = digest(&library.code);
             for function in &library.functions {
                 let callable = Callable {
                     library: Arc::clone(library),
                     function: function.clone(),
                     library_id,
-                    id: id_of(&[&library_id, function.name.as_bytes()].concat()),
+                    id: digest(&[&library_id, function.name.as_bytes()].concat()),
                 };
                 all.insert(
                     function.name.to_ascii_lowercase().into_bytes(),
@@ -205,7 +221,7 @@ impl Functions {
 }
 
 /// A raw digest, so that it never equals the hexadecimal name of a script.
-fn id_of(bytes: &[u8]) -> Name {
+fn digest(bytes: &[u8]) -> Name {
     let mut id = [0; 40];
     id.iter_mut()
         .zip(Sha1::digest(bytes))
@@ -213,15 +229,18 @@ fn id_of(bytes: &[u8]) -> Name {
     id
 }
 
+fn head_name(library: &str) -> Bytes {
+    format!("{HEAD_PREFIX}{library}").into()
+}
+
 fn part_name(library: &str, number: usize) -> Bytes {
     format!("{PART_PREFIX}{library}/{number}").into()
 }
 
 /// Encodes a library as facts. `None` deletes the library, by giving its first fact an empty value.
-fn facts_of(name: &str, library: Option<&Library>) -> Result<Vec<Said>, String> {
-    let head_name = Bytes::from(format!("{HEAD_PREFIX}{name}"));
+fn encode_facts(name: &str, library: Option<&Library>) -> Result<Vec<FactUpdate>, String> {
     let Some(bytes) = library.map(encode) else {
-        return Ok(vec![(head_name, Bytes::new())]);
+        return Ok(vec![(head_name(name), Bytes::new())]);
     };
     if bytes.len() > LIBRARY_BYTES_MAX {
         return Err(format!(
@@ -235,7 +254,7 @@ fn facts_of(name: &str, library: Option<&Library>) -> Result<Vec<Said>, String> 
     let parts = (1..)
         .zip(parts)
         .map(|(number, part)| (part_name(name, number), Bytes::copy_from_slice(part)));
-    Ok(std::iter::once((head_name, head.into()))
+    Ok(std::iter::once((head_name(name), head.into()))
         .chain(parts)
         .collect())
 }
@@ -308,15 +327,15 @@ mod tests {
         }
     }
 
-    fn merge(facts: &mut Facts, at: u64, (name, value): Said) {
-        let stamp = (Hlc(at), NodeId(1));
+    fn merge(facts: &mut Facts, time: u64, (name, value): FactUpdate) {
+        let stamp = (Hlc(time), NodeId(1));
         facts.merge_fact(name, Fact { stamp, value });
     }
 
     #[test]
     fn the_format_is_frozen() {
         let library = library(b"code".to_vec());
-        let head = &facts_of("a", Some(&library)).unwrap()[0].1;
+        let head = &encode_facts("a", Some(&library)).unwrap()[0].1;
         assert_eq!(
             hex(head),
             include_str!("../../../tests/fixtures/function_v1.hex").trim()
@@ -329,15 +348,15 @@ mod tests {
         let (functions, mut facts) = (Functions::default(), Facts::default());
         let first_byte = || functions.find(b"F").map(|it| it.library.code[0]);
         for (version, before) in [(1, None), (2, Some(1))] {
-            let said = facts_of("a", Some(&library(vec![version; 40_000]))).unwrap();
-            for fact in said {
+            let updates = encode_facts("a", Some(&library(vec![version; 40_000]))).unwrap();
+            for update in updates {
                 assert_eq!(first_byte(), before);
-                merge(&mut facts, version.into(), fact);
+                merge(&mut facts, version.into(), update);
                 functions.learn(&facts);
             }
             assert_eq!(first_byte(), Some(version));
         }
-        merge(&mut facts, 3, facts_of("a", None).unwrap().remove(0));
+        merge(&mut facts, 3, encode_facts("a", None).unwrap().remove(0));
         functions.learn(&facts);
         assert_eq!(first_byte(), None);
     }

@@ -321,14 +321,14 @@ impl Bus<'_> {
         let routing = self.0.routing();
         let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
         let is_long_unheard = |index| {
-            let (_, heard_us) = self.0.pulses.of(index);
+            let (_, heard_us) = self.0.heartbeats().last_contact(index);
             heard_us + SILENT_US <= self.0.mono_us()
         };
         let registration_quorum = self.registration_quorum(&routing);
         let shares_clients = one_address::succession(&routing).is_none();
         let peer = |(index, known): (NodeIndex, &NodeInfo)| Peer {
             id: known.id,
-            actor: self.0.pulses.announced(index),
+            actor: self.0.heartbeats().announced(index),
             is_polled: known.linked && !known.gone && has_backlog(known),
             is_removed: known.gone,
             is_silent: !known.reachable && is_long_unheard(index),

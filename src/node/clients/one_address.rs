@@ -49,7 +49,7 @@ enum Seat {
 fn find_seat(node: &Node, routing: &RoutingTable) -> Seat {
     if succession(routing).is_none()
         || is_cut_off(routing)
-        || node.pulses.has_stood_still(node.mono_us())
+        || node.heartbeats().has_stalled(node.mono_us())
     {
         return Seat::Unknown;
     }

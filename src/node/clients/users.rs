@@ -271,15 +271,15 @@ impl UserEdit<'_> {
             check_size(&name, &version).map_err(|why| format!("ERR {why}"))?;
             versions.push((name, version));
         }
-        let (mut said, mut changed) = (Vec::new(), BTreeSet::new());
+        let (mut updates, mut changed) = (Vec::new(), BTreeSet::new());
         for (name, version) in versions {
-            said.push((fact_name(node.id, &name), version.encoded().clone()));
+            updates.push((fact_name(node.id, &name), version.encoded().clone()));
             let history = self.histories.entry(name.clone()).or_default();
             history.merge(node.id, version);
             changed.insert(name);
         }
         self.enforce(&changed);
-        Ok(node.facts.say(said))
+        Ok(node.facts.enqueue(updates))
     }
 
     /// Merges the versions that gossip holds.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::settings::{POLICY, Said};
+use super::settings::{FactUpdate, POLICY};
 use crate::membership::{Fact, Facts};
 use crate::node::transaction::own_actor;
 use crate::node::{Conflict, Node, Policy};
@@ -31,7 +31,7 @@ pub(crate) fn strong_facts(facts: &Facts) -> impl Iterator<Item = (&Bytes, &Fact
 }
 
 /// The fact which says that these versions are active.
-pub(crate) fn active_fact(versions: &[u64]) -> Said {
+pub(crate) fn active_fact(versions: &[u64]) -> FactUpdate {
     (
         Bytes::from_static(ACTIVE),
         versions.iter().flat_map(|it| it.to_le_bytes()).collect(),
@@ -170,7 +170,7 @@ pub(crate) fn activation_report(node: &Node, task: Option<Task>) -> Report {
             "is changing its layout",
         ),
         (
-            !node.wholeness.lacking(&routing).is_empty(),
+            !node.rebuild_state().lacking(&routing).is_empty(),
             "is rebuilding",
         ),
         (
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_change_under_a_strong_prefix_makes_only_that_prefix_pending() {
         let (activation, mut facts, mut time) = (Activation::default(), Facts::default(), 0);
-        let mut set = |(name, value): Said| {
+        let mut set = |(name, value): FactUpdate| {
             time += 1;
             facts.merge_fact(
                 name,

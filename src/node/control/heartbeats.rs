@@ -13,12 +13,15 @@ use parking_lot::Mutex;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::types::{Actor, Hlc};
 
+#[doc(hidden)]
+pub use crate::released_paths::heartbeats::*;
+
 /// The number of slots, which exceeds the size of any cluster.
 const NODES: usize = 4_096;
 
 /// The contact times and incarnations of one peer.
 #[derive(Debug, Default)]
-struct Pulse {
+struct PeerContact {
     asked_us: AtomicU64,
     heard_us: AtomicU64,
     /// The actor of the peer's current incarnation, and the last hybrid time received from it.
@@ -30,7 +33,7 @@ struct Pulse {
     entry: AtomicU64,
 }
 
-impl Pulse {
+impl PeerContact {
     /// Starts a new incarnation, and saves the current one in `former`.
     fn begin(&self, actor: Actor, former: &mut Option<(Actor, Hlc)>) {
         let before = Actor(self.actor.load(Ordering::Acquire));
@@ -43,61 +46,61 @@ impl Pulse {
 /// The contact times of all peers, by node index. They are monotonic microseconds, so that a reply is not mistaken for
 /// the answer to a later request in the same millisecond. The control task provides this node's own heartbeat.
 #[derive(Debug)]
-pub struct Pulses {
-    all: Box<[Pulse]>,
+pub struct Heartbeats {
+    all: Box<[PeerContact]>,
     /// When the control task is overdue.
     due_us: AtomicU64,
 }
 
-impl Default for Pulses {
+impl Default for Heartbeats {
     fn default() -> Self {
         Self {
-            all: (0..NODES).map(|_| Pulse::default()).collect(),
+            all: (0..NODES).map(|_| PeerContact::default()).collect(),
             due_us: AtomicU64::new(u64::MAX),
         }
     }
 }
 
-impl Pulses {
+impl Heartbeats {
     /// Records a request to a peer. Only the oldest unanswered one is kept.
     #[inline]
     pub fn asked(&self, peer: NodeIndex, now_us: u64) {
-        if let Some(pulse) = self.all.get(usize::from(peer.0))
-            && pulse.asked_us.load(Ordering::Relaxed) <= pulse.heard_us.load(Ordering::Relaxed)
+        if let Some(contact) = self.all.get(usize::from(peer.0))
+            && contact.asked_us.load(Ordering::Relaxed) <= contact.heard_us.load(Ordering::Relaxed)
         {
-            pulse.asked_us.store(now_us.max(1), Ordering::Relaxed);
+            contact.asked_us.store(now_us.max(1), Ordering::Relaxed);
         }
     }
 
     /// A peer has answered.
     #[inline]
     pub fn heard(&self, peer: NodeIndex, now_us: u64) {
-        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
-            pulse.heard_us.store(now_us.max(1), Ordering::Relaxed);
+        if let Some(contact) = self.all.get(usize::from(peer.0)) {
+            contact.heard_us.store(now_us.max(1), Ordering::Relaxed);
         }
     }
 
     /// Records a peer's current incarnation. Call it before recording its frames, so that they are not mixed with those
     /// of the previous one.
-    pub fn lives(&self, peer: NodeIndex, actor: Actor, hlc: Hlc) {
-        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
-            let mut former = pulse.former.lock();
-            if pulse.actor.load(Ordering::Acquire) != actor.0 {
-                pulse.begin(actor, &mut former);
+    pub fn record_incarnation(&self, peer: NodeIndex, actor: Actor, hlc: Hlc) {
+        if let Some(contact) = self.all.get(usize::from(peer.0)) {
+            let mut former = contact.former.lock();
+            if contact.actor.load(Ordering::Acquire) != actor.0 {
+                contact.begin(actor, &mut former);
             }
-            pulse.hlc.fetch_max(hlc.0, Ordering::AcqRel);
+            contact.hlc.fetch_max(hlc.0, Ordering::AcqRel);
         }
     }
 
     /// Records the actor in a peer's gossiped member entry. A change ends the previous incarnation, even if the peer
     /// cannot reach this node. An actor from a handshake may be newer than the entry, and is kept.
-    pub fn named(&self, peer: NodeIndex, actor: Actor) {
-        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
-            let mut former = pulse.former.lock();
-            let before = pulse.entry.swap(actor.0, Ordering::AcqRel);
-            let is_present = before != 0 && pulse.actor.load(Ordering::Acquire) == before;
+    pub fn record_member_entry(&self, peer: NodeIndex, actor: Actor) {
+        if let Some(contact) = self.all.get(usize::from(peer.0)) {
+            let mut former = contact.former.lock();
+            let before = contact.entry.swap(actor.0, Ordering::AcqRel);
+            let is_present = before != 0 && contact.actor.load(Ordering::Acquire) == before;
             if is_present && before != actor.0 {
-                pulse.begin(actor, &mut former);
+                contact.begin(actor, &mut former);
             }
         }
     }
@@ -113,43 +116,43 @@ impl Pulses {
     }
 
     /// The actor of a peer's previous incarnation, and the last hybrid time received from it.
-    pub fn former(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
+    pub fn former_incarnation(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
         *self.all.get(usize::from(peer.0))?.former.lock()
     }
 
     /// Records the hybrid time of a peer's frame, which bounds the dots in that frame.
     #[inline]
     pub fn heard_at(&self, peer: NodeIndex, hlc: Hlc) {
-        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
-            pulse.hlc.fetch_max(hlc.0, Ordering::Relaxed);
+        if let Some(contact) = self.all.get(usize::from(peer.0)) {
+            contact.hlc.fetch_max(hlc.0, Ordering::Relaxed);
         }
     }
 
     /// The actor of a peer's current incarnation and the last hybrid time received from it, if known.
-    pub fn minted(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
-        let pulse = self.all.get(usize::from(peer.0))?;
-        let actor = pulse.actor.load(Ordering::Acquire);
-        (actor != 0).then(|| (Actor(actor), Hlc(pulse.hlc.load(Ordering::Acquire))))
+    pub fn incarnation(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
+        let contact = self.all.get(usize::from(peer.0))?;
+        let actor = contact.actor.load(Ordering::Acquire);
+        (actor != 0).then(|| (Actor(actor), Hlc(contact.hlc.load(Ordering::Acquire))))
     }
 
     /// Sets the time by which the control task runs again, unless the process stalls.
-    pub fn expect(&self, due_us: u64) {
+    pub fn set_stall_deadline(&self, due_us: u64) {
         self.due_us.store(due_us, Ordering::Release);
     }
 
     /// Whether the control task is overdue. Peers may then have marked this node as down.
     #[inline]
-    pub fn has_stood_still(&self, now_us: u64) -> bool {
+    pub fn has_stalled(&self, now_us: u64) -> bool {
         now_us > self.due_us.load(Ordering::Acquire)
     }
 
     /// The times of the recorded request and the last reply. If the request is later, a reply is outstanding.
-    pub fn of(&self, peer: NodeIndex) -> (u64, u64) {
-        let pulse = self.all.get(usize::from(peer.0));
-        pulse.map_or((0, 0), |pulse| {
+    pub fn last_contact(&self, peer: NodeIndex) -> (u64, u64) {
+        let contact = self.all.get(usize::from(peer.0));
+        contact.map_or((0, 0), |contact| {
             (
-                pulse.asked_us.load(Ordering::Relaxed),
-                pulse.heard_us.load(Ordering::Relaxed),
+                contact.asked_us.load(Ordering::Relaxed),
+                contact.heard_us.load(Ordering::Relaxed),
             )
         })
     }
@@ -161,42 +164,48 @@ mod tests {
 
     #[test]
     fn each_incarnation_keeps_its_own_last_time() {
-        let (pulses, peer) = (Pulses::default(), NodeIndex(1));
-        pulses.lives(peer, Actor(1), Hlc(5));
-        pulses.heard_at(peer, Hlc(9));
-        assert_eq!(pulses.former(peer), None);
-        pulses.lives(peer, Actor(2), Hlc(0));
-        pulses.lives(peer, Actor(2), Hlc(20));
-        assert_eq!(pulses.former(peer), Some((Actor(1), Hlc(9))));
-        assert_eq!(pulses.minted(peer), Some((Actor(2), Hlc(20))));
+        let (heartbeats, peer) = (Heartbeats::default(), NodeIndex(1));
+        heartbeats.record_incarnation(peer, Actor(1), Hlc(5));
+        heartbeats.heard_at(peer, Hlc(9));
+        assert_eq!(heartbeats.former_incarnation(peer), None);
+        heartbeats.record_incarnation(peer, Actor(2), Hlc(0));
+        heartbeats.record_incarnation(peer, Actor(2), Hlc(20));
+        assert_eq!(
+            heartbeats.former_incarnation(peer),
+            Some((Actor(1), Hlc(9)))
+        );
+        assert_eq!(heartbeats.incarnation(peer), Some((Actor(2), Hlc(20))));
     }
 
     #[test]
     fn a_new_actor_in_the_member_entry_ends_the_incarnation() {
-        let (pulses, peer) = (Pulses::default(), NodeIndex(1));
-        pulses.named(peer, Actor(1));
-        pulses.lives(peer, Actor(1), Hlc(5));
-        pulses.named(peer, Actor(1));
-        assert_eq!(pulses.minted(peer), Some((Actor(1), Hlc(5))));
-        pulses.named(peer, Actor(2));
-        assert_eq!(pulses.minted(peer), Some((Actor(2), Hlc(0))));
-        assert_eq!(pulses.former(peer), Some((Actor(1), Hlc(5))));
+        let (heartbeats, peer) = (Heartbeats::default(), NodeIndex(1));
+        heartbeats.record_member_entry(peer, Actor(1));
+        heartbeats.record_incarnation(peer, Actor(1), Hlc(5));
+        heartbeats.record_member_entry(peer, Actor(1));
+        assert_eq!(heartbeats.incarnation(peer), Some((Actor(1), Hlc(5))));
+        heartbeats.record_member_entry(peer, Actor(2));
+        assert_eq!(heartbeats.incarnation(peer), Some((Actor(2), Hlc(0))));
+        assert_eq!(
+            heartbeats.former_incarnation(peer),
+            Some((Actor(1), Hlc(5)))
+        );
         // The entry is behind the handshake.
-        pulses.lives(peer, Actor(4), Hlc(9));
-        pulses.named(peer, Actor(3));
-        pulses.named(peer, Actor(4));
-        assert_eq!(pulses.minted(peer), Some((Actor(4), Hlc(9))));
+        heartbeats.record_incarnation(peer, Actor(4), Hlc(9));
+        heartbeats.record_member_entry(peer, Actor(3));
+        heartbeats.record_member_entry(peer, Actor(4));
+        assert_eq!(heartbeats.incarnation(peer), Some((Actor(4), Hlc(9))));
     }
 
     #[test]
     fn the_oldest_unanswered_request_is_kept() {
-        let (pulses, peer) = (Pulses::default(), NodeIndex(1));
-        pulses.asked(peer, 1_000);
-        pulses.asked(peer, 1_500);
-        assert_eq!(pulses.of(peer), (1_000, 0));
-        pulses.heard(peer, 1_600);
+        let (heartbeats, peer) = (Heartbeats::default(), NodeIndex(1));
+        heartbeats.asked(peer, 1_000);
+        heartbeats.asked(peer, 1_500);
+        assert_eq!(heartbeats.last_contact(peer), (1_000, 0));
+        heartbeats.heard(peer, 1_600);
         // A request in the same millisecond as the reply is still outstanding.
-        pulses.asked(peer, 1_601);
-        assert_eq!(pulses.of(peer), (1_601, 1_600));
+        heartbeats.asked(peer, 1_601);
+        assert_eq!(heartbeats.last_contact(peer), (1_601, 1_600));
     }
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::settings::Said;
+use super::settings::FactUpdate;
 use crate::membership::Facts;
 use crate::node::status::doctor::words::span;
 use crate::types::WallMs;
@@ -46,12 +46,12 @@ impl LastBackup {
     }
 }
 
-pub(crate) fn time_fact(time: WallMs) -> Said {
+pub(crate) fn time_fact(time: WallMs) -> FactUpdate {
     (Bytes::from_static(TIME), time.0.to_string().into())
 }
 
 /// `None`: no backup is expected.
-pub(crate) fn due_fact(due: Option<WallMs>) -> Said {
+pub(crate) fn due_fact(due: Option<WallMs>) -> FactUpdate {
     let text = due.map(|it| it.0.to_string()).unwrap_or_default();
     (Bytes::from_static(DUE), text.into())
 }

@@ -40,7 +40,10 @@ pub(crate) const UNSAVED: &str = "ERR this node cannot save the cluster's state,
                                   restart would undo it; repeat it on another node";
 
 /// A fact's name and new value. An empty value clears it.
-pub type Said = (Bytes, Bytes);
+pub type FactUpdate = (Bytes, Bytes);
+
+#[doc(hidden)]
+pub use crate::released_paths::settings::*;
 
 /// Changes of cluster settings that commands have queued for the control task.
 #[derive(Debug)]
@@ -68,7 +71,7 @@ pub struct Facts {
 
 #[derive(Debug, Default)]
 struct Queue {
-    facts: Vec<Said>,
+    facts: Vec<FactUpdate>,
     last_ticket: u64,
 }
 
@@ -98,7 +101,7 @@ impl Facts {
 
     /// Queues changes, and returns the ticket to wait for. Returns `None` if there are no changes, or no control task
     /// (in tests).
-    pub(crate) fn say(&self, facts: Vec<Said>) -> Option<u64> {
+    pub(crate) fn enqueue(&self, facts: Vec<FactUpdate>) -> Option<u64> {
         if facts.is_empty() || !self.has_consumer.load(Ordering::Acquire) {
             return None;
         }
@@ -112,7 +115,7 @@ impl Facts {
     }
 
     /// Takes the queued changes, with the ticket to pass to [`Self::kept`].
-    pub fn take(&self) -> (Vec<Said>, u64) {
+    pub fn take(&self) -> (Vec<FactUpdate>, u64) {
         let mut queue = self.queue.lock();
         (std::mem::take(&mut queue.facts), queue.last_ticket)
     }
@@ -188,11 +191,11 @@ pub(crate) fn has_settings(facts: &membership::Facts) -> bool {
     shared_settings().any(|it| it.name != DATABASES && facts.register(it.name.as_bytes()).is_some())
 }
 
-fn fact_of(setting: &Setting, config: &Config) -> Said {
+fn fact_of(setting: &Setting, config: &Config) -> FactUpdate {
     (setting.name.into(), setting.get(config).into())
 }
 
-fn policy_fact(prefix: &[u8], text: String) -> Said {
+fn policy_fact(prefix: &[u8], text: String) -> FactUpdate {
     ([POLICY, prefix].concat().into(), text.into())
 }
 
@@ -204,10 +207,10 @@ impl Node {
     }
 
     /// Queues the cluster-wide settings that differ between two configurations.
-    pub fn say_settings(&self, before: &Config, now: &Config) -> Option<u64> {
+    pub fn enqueue_settings(&self, before: &Config, now: &Config) -> Option<u64> {
         let changed = shared_settings().filter(|setting| setting.get(before) != setting.get(now));
         self.facts
-            .say(changed.map(|setting| fact_of(setting, now)).collect())
+            .enqueue(changed.map(|setting| fact_of(setting, now)).collect())
     }
 
     /// Checks that a policy for this prefix is within the cluster's limits.
@@ -242,17 +245,17 @@ impl Node {
     }
 
     /// Queues a prefix's new policy, or its removal.
-    pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
-        self.publish_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
+    pub fn enqueue_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
+        self.enqueue_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
     }
 
-    /// Like [`Self::say_policy`], for the [text](Policies::text) of a policy, which can name a merge function.
-    pub(crate) fn publish_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
-        self.facts.say(vec![policy_fact(prefix, text)])
+    /// Like [`Self::enqueue_policy`], for the [text](Policies::text) of a policy, which can name a merge function.
+    pub(crate) fn enqueue_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
+        self.facts.enqueue(vec![policy_fact(prefix, text)])
     }
 
     /// This node's settings and policies, as the initial facts of a new cluster.
-    pub fn first_facts(&self) -> Vec<Said> {
+    pub fn first_facts(&self) -> Vec<FactUpdate> {
         let config = self.config.load();
         // Until this is turned on, each node's own value applies, as it does in a cluster from an earlier release.
         let is_unset =
@@ -393,8 +396,8 @@ mod tests {
         Node::open(config, Clock::System).expect("opens")
     }
 
-    fn tell(facts: &mut Registers, at: u64, said: Vec<Said>) {
-        for (name, value) in said {
+    fn merge_all(facts: &mut Registers, at: u64, updates: Vec<FactUpdate>) {
+        for (name, value) in updates {
             let stamp = (Hlc(at), NodeId(1));
             facts.merge_fact(name, Fact { stamp, value });
         }
@@ -405,7 +408,7 @@ mod tests {
         let (founder, other) = (node(), node());
         founder.facts.listen();
         let mut facts = Registers::default();
-        tell(&mut facts, 1, founder.first_facts());
+        merge_all(&mut facts, 1, founder.first_facts());
         other.learn(&facts, 5);
         assert_eq!(other.facts.summary(), 5);
         assert_eq!(*other.config.load(), *founder.config.load());
@@ -413,26 +416,26 @@ mod tests {
         let before = founder.config.load_full();
         let mut now = (*before).clone();
         (now.cluster.r, now.client.timeout_seconds) = (1, 9);
-        assert_eq!(founder.say_settings(&before, &now), Some(1));
+        assert_eq!(founder.enqueue_settings(&before, &now), Some(1));
         let policy = Policy {
             conflict: Conflict::Siblings,
             w: Some(3),
             ..Policy::default()
         };
-        assert_eq!(founder.say_policy(b"cart:", Some(&policy)), Some(2));
-        let (said, ticket) = founder.facts.take();
+        assert_eq!(founder.enqueue_policy(b"cart:", Some(&policy)), Some(2));
+        let (updates, ticket) = founder.facts.take();
         assert_eq!(
-            (said.len(), ticket),
+            (updates.len(), ticket),
             (2, 2),
             "a time-out is each node's own"
         );
-        tell(&mut facts, 2, said);
+        merge_all(&mut facts, 2, updates);
         other.learn(&facts, 6);
         assert_eq!(other.config.load().cluster.r, 1);
         assert_eq!(other.keyspace.policies.load().get(b"cart:"), Some(policy));
 
-        founder.say_policy(b"cart:", None);
-        tell(&mut facts, 3, founder.facts.take().0);
+        founder.enqueue_policy(b"cart:", None);
+        merge_all(&mut facts, 3, founder.facts.take().0);
         other.learn(&facts, 7);
         assert!(other.keyspace.policies.load().is_empty());
     }
@@ -443,7 +446,7 @@ mod tests {
         let node = node();
         let mut facts = Registers::default();
         for (at, text) in [(1, "siblings ttl=60"), (2, "merge w=3 x=1")] {
-            tell(&mut facts, at, vec![("policy/cart:".into(), text.into())]);
+            merge_all(&mut facts, at, vec![("policy/cart:".into(), text.into())]);
             node.learn(&facts, at);
         }
         let known = Policy {
@@ -464,8 +467,8 @@ mod tests {
         for number in 0..MAX_POLICIES {
             let prefix = number.to_string();
             let text = (number > 0).then(|| policy.to_string());
-            let said = policy_fact(prefix.as_bytes(), text.unwrap_or_default());
-            tell(&mut facts, 1, vec![said]);
+            let update = policy_fact(prefix.as_bytes(), text.unwrap_or_default());
+            merge_all(&mut facts, 1, vec![update]);
         }
         assert_eq!(node.check_prefix(b"new"), Ok(()));
         node.learn(&facts, 1);
@@ -477,9 +480,13 @@ mod tests {
     #[test]
     fn no_ticket_is_issued_without_a_consumer_or_a_change() {
         let node = node();
-        assert_eq!(node.say_policy(b"p", None), None);
+        assert_eq!(node.enqueue_policy(b"p", None), None);
         node.facts.listen();
         let config = node.config.load_full();
-        assert_eq!(node.say_settings(&config, &config), None, "nothing changed");
+        assert_eq!(
+            node.enqueue_settings(&config, &config),
+            None,
+            "nothing changed"
+        );
     }
 }

@@ -25,7 +25,7 @@ use crate::protocol::transaction::locks::Scope;
 use crate::record::{self, Peek, Record};
 use crate::store::table::{Entry, entry};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
+use crate::types::{Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallMs};
 
 pub use collections::{Ended, Overdue};
 pub(crate) use fields::Expired;
@@ -337,8 +337,8 @@ pub fn forget(
             {
                 examined += 1;
                 for key in space.table.keys_of(token) {
-                    let place = (id, database, token);
-                    match forget_one(space, write_batch, place, &key, |it| rule.may_drop(it)) {
+                    let key_ref = KeyLocation::new(id, database, token).with_key(&key);
+                    match forget_one(space, write_batch, key_ref, |it| rule.may_drop(it)) {
                         Fate::Forgotten => forgotten += 1,
                         Fate::Alive => {}
                         Fate::Waits => space.dead.push(retry_at, token),
@@ -383,7 +383,8 @@ pub(super) fn forget_first(
             }
             checked += 1;
             for key in space.table.keys_of(token) {
-                match forget_one(space, write_batch, (id, database, token), &key, |it| {
+                let key_ref = KeyLocation::new(id, database, token).with_key(&key);
+                match forget_one(space, write_batch, key_ref, |it| {
                     it.history().last() <= until
                 }) {
                     Fate::Forgotten => forgotten += 1,
@@ -415,10 +416,10 @@ pub(super) enum Fate {
 pub(super) fn forget_one(
     space: &mut Space,
     write_batch: &mut WriteBatch,
-    place @ (_, _, token): (PartitionId, Database, Token),
-    key: &[u8],
+    key_ref: KeyRef<'_>,
     may_drop: impl Fn(&Record) -> bool,
 ) -> Fate {
+    let KeyRef { token, key, .. } = key_ref;
     let Some(found) = space.table.get(token, key) else {
         return Fate::Alive;
     };
@@ -444,7 +445,7 @@ pub(super) fn forget_one(
     space.hashes.toggle(token, gone.record());
     write_batch.table_bytes -= gone.bytes() as isize;
     if write_batch.logged {
-        write_batch.forgotten(place, key, &decoded);
+        write_batch.forgotten(key_ref, &decoded);
         // The marker makes the flusher delete the key from the tree, and is removed afterwards.
         if gone.is(entry::DIRTY) {
             write_batch.dirty_bytes -= gone.bytes() as isize;

@@ -109,8 +109,8 @@ impl Node {
         let actors = self.keyspace.actors.lock();
         let routing = self.routing();
         let peers = (1..routing.nodes.len()).filter_map(|place| {
-            self.pulses
-                .minted(crate::node::replication::routing_table::NodeIndex(
+            self.heartbeats()
+                .incarnation(crate::node::replication::routing_table::NodeIndex(
                     place as u16,
                 ))
                 .filter(|(_, hlc)| *hlc > Hlc(0))
@@ -377,8 +377,8 @@ mod tests {
         node.view.store(Arc::new(routing));
         let (peer, former, present) = (NodeIndex(1), Actor(1), Actor(2));
         node.intern_actor(former).expect("there is no log");
-        node.pulses.named(peer, former);
-        node.pulses.lives(peer, former, Hlc(4));
+        node.heartbeats().record_member_entry(peer, former);
+        node.heartbeats().record_incarnation(peer, former, Hlc(4));
         let flushed = |theirs: Fixed| {
             let (now, mut write_batch) = (node.clock.wall(), WriteBatch::unlogged());
             let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
@@ -388,7 +388,7 @@ mod tests {
         };
         // It may still be running, and writing out of this node's reach.
         assert_eq!(flushed(Fixed::default()), Some(Hlc(4)));
-        node.pulses.named(peer, present);
+        node.heartbeats().record_member_entry(peer, present);
         let theirs = Fixed {
             named: vec![(present, Hlc(20))],
             others: vec![(former, Hlc(12))],

@@ -19,7 +19,7 @@ use super::eviction::victims::Use;
 use super::hlc::Pinned;
 use super::merge_policy::MergeFailure;
 use super::partition::{Partition, Space};
-use super::prefetch::glance;
+use super::prefetch::prefetch;
 use super::{Keyspace, Place};
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::record::{CodecError, Collection, Record};
@@ -189,7 +189,7 @@ impl<'a> Locked<'a> {
         wanted.dedup();
         self.lock_partitions(wanted.into_iter(), lock)?;
         let places = self.places.iter().map(|(.., place)| place);
-        glance(places.map(|at| (self.partition(at.partition), self.database, at.token)));
+        prefetch(places.map(|place| (self.partition(place.partition), self.database, place.token)));
         Ok(())
     }
 

@@ -53,7 +53,9 @@ use super::repair::gc::Floors;
 use super::repair::hints::Handoff;
 use super::storage::wal::barrier::WriteBatches;
 use super::transaction::{LedgerKeys, Unconfirmed};
-use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
+use crate::types::{
+    ActorIndex, Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallMs, slot_of,
+};
 use crate::version::{ActorTable, Floor};
 use actors::SharedActors;
 use collection::incremental_delete::IncrementalDeletes;
@@ -98,6 +100,14 @@ pub struct Place {
     pub partition: PartitionId,
     /// The hash that orders it within the partition.
     pub token: Token,
+}
+
+impl Place {
+    /// The location of the key in a database.
+    #[inline]
+    pub(crate) fn in_database(self, database: Database) -> KeyLocation {
+        KeyLocation::new(self.partition, database, self.token)
+    }
 }
 
 /// All keys of this node.
@@ -235,6 +245,12 @@ impl Keyspace {
     /// Number of partitions.
     pub fn partition_count(&self) -> u16 {
         self.partitions.len() as u16
+    }
+
+    /// A key with its location in a database.
+    #[inline]
+    pub(crate) fn locate<'k>(&self, database: Database, key: &'k [u8]) -> KeyRef<'k> {
+        self.place(key).in_database(database).with_key(key)
     }
 
     /// Where a key lives.

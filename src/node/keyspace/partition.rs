@@ -25,7 +25,7 @@ use crate::protocol::transaction::one_round::TermState;
 use crate::record::collection::Lack;
 use crate::record::{self, Collection, Kind, Peek};
 use crate::store::table::{Directory, Entry, entry};
-use crate::types::{Database, Hlc, Token};
+use crate::types::{Database, Hlc, KeyRef, Token};
 use crate::version::Floor;
 
 /// One database's keys in one partition. The fields that every write needs come first, to share cache lines.
@@ -237,6 +237,12 @@ impl Partition {
     pub(in crate::node) fn drop_filter(&mut self) {
         self.begin_eviction();
         self.cold = ColdFilter::default();
+    }
+
+    /// [`Self::look`] for a key of this partition.
+    #[inline]
+    pub(crate) fn look_up(&self, key_ref: KeyRef<'_>) -> Known<'_> {
+        self.look(key_ref.database, key_ref.token, key_ref.key)
     }
 
     /// Looks up a key without reading the disk.

@@ -31,22 +31,22 @@ enum Target {
 
 impl Keyspace {
     /// Prefetches up to [`TOGETHER`] keys. Invalid locations are ignored.
-    pub fn glance(&self, keys: impl Iterator<Item = (Database, Place)>) {
-        self.glance_at(Target::Entries, keys);
+    pub fn prefetch(&self, keys: impl Iterator<Item = (Database, Place)>) {
+        self.prefetch_target(Target::Entries, keys);
     }
 
-    /// Like [`Self::glance`], for writes that may move the deadlines of their keys.
-    pub(crate) fn glance_with_deadlines(&self, keys: impl Iterator<Item = (Database, Place)>) {
-        self.glance_at(Target::EntriesAndDeadlines, keys);
+    /// Like [`Self::prefetch`], for writes that may move the deadlines of their keys.
+    pub(crate) fn prefetch_with_deadlines(&self, keys: impl Iterator<Item = (Database, Place)>) {
+        self.prefetch_target(Target::EntriesAndDeadlines, keys);
     }
 
-    /// Like [`Self::glance`], for the Merkle leaves of the keys.
-    pub(crate) fn glance_leaves(&self, keys: impl Iterator<Item = (Database, Place)>) {
-        self.glance_at(Target::Leaves, keys);
+    /// Like [`Self::prefetch`], for the Merkle leaves of the keys.
+    pub(crate) fn prefetch_leaves(&self, keys: impl Iterator<Item = (Database, Place)>) {
+        self.prefetch_target(Target::Leaves, keys);
     }
 
     #[inline]
-    fn glance_at(&self, target: Target, keys: impl Iterator<Item = (Database, Place)>) {
+    fn prefetch_target(&self, target: Target, keys: impl Iterator<Item = (Database, Place)>) {
         // Taking a lock is a memory barrier, so first load all the locks' cache lines with plain reads.
         let mut free = Few::new();
         for key @ (_, place) in keys.take(TOGETHER) {
@@ -62,19 +62,19 @@ impl Keyspace {
         // About one key in ten shares its partition with an earlier one.
         let shared = |id| {
             all.clone()
-                .find(|((_, at), _)| at.partition == id)?
+                .find(|((_, place), _)| place.partition == id)?
                 .1
                 .as_deref()
         };
-        let keys = all.clone().filter_map(|((database, at), guard)| {
-            let partition = guard.as_deref().or_else(|| shared(at.partition))?;
-            Some((partition, *database, at.token))
+        let keys = all.clone().filter_map(|((database, place), guard)| {
+            let partition = guard.as_deref().or_else(|| shared(place.partition))?;
+            Some((partition, *database, place.token))
         });
         match target {
-            Target::Entries => glance(keys),
+            Target::Entries => prefetch(keys),
             Target::EntriesAndDeadlines => {
                 let mut indexes = Few::new();
-                glance(keys.inspect(|&(partition, database, token)| {
+                prefetch(keys.inspect(|&(partition, database, token)| {
                     let index = partition.space(database).map(|space| &space.expiring);
                     if let Some(index) = index.filter(|index| !index.is_empty()) {
                         index.fetch_bucket(token);
@@ -96,11 +96,11 @@ impl Keyspace {
     }
 
     /// Runs a prefetch inside a key's collection, unless its partition is locked.
-    pub fn glance_within(
+    pub fn prefetch_within(
         &self,
         (database, place): (Database, Place),
         key: &[u8],
-        glance: impl FnOnce(&Collection),
+        visit: impl FnOnce(&Collection),
     ) {
         let partition = self.try_lock(place.partition);
         if let Some(space) = partition
@@ -109,15 +109,15 @@ impl Keyspace {
             && let Some(found) = space.table.get(place.token, key)
             && let Some(collection) = space.standing_for(found)
         {
-            glance(collection);
+            visit(collection);
         }
     }
 }
 
 /// Prefetches keys whose partitions are locked.
 #[inline]
-pub(in crate::node) fn glance<'p>(keys: impl Iterator<Item = (&'p Partition, Database, Token)>) {
-    Directory::glance(keys.filter_map(|(partition, database, token)| {
+pub(in crate::node) fn prefetch<'p>(keys: impl Iterator<Item = (&'p Partition, Database, Token)>) {
+    Directory::prefetch(keys.filter_map(|(partition, database, token)| {
         let space = partition.space(database)?;
         space.hashes.fetch(token);
         fetch(&space.snapshots);
@@ -146,10 +146,10 @@ mod tests {
             (Database(3), place),
             (Database(0), nowhere),
         ];
-        fixture.keyspace.glance(keys.into_iter());
+        fixture.keyspace.prefetch(keys.into_iter());
         drop(held);
-        fixture.keyspace.glance(keys.into_iter().cycle());
-        fixture.keyspace.glance_with_deadlines(keys.into_iter());
+        fixture.keyspace.prefetch(keys.into_iter().cycle());
+        fixture.keyspace.prefetch_with_deadlines(keys.into_iter());
         assert!(fixture.exists("k"));
     }
 

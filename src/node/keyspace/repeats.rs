@@ -31,7 +31,7 @@ impl Locked<'_> {
         let may_have_run = |actor| actor != keyspace.actor() || is_seat(actor) || has_relayed;
         let mut seen = record.history().iter();
         keyspace.policies.load().of(key).conflict == Conflict::Lww
-            && !node.wholeness.lacks(place.partition)
+            && !node.rebuild_state().lacks(place.partition)
             && dropped.is_none_or(|at| at <= repeat.sent)
             && self.partition(place.partition).tombstones_dropped_until <= repeat.sent
             && !seen.any(|(actor, interval)| interval.to > repeat.sent && may_have_run(actor))

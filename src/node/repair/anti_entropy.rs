@@ -411,7 +411,7 @@ impl crate::node::Node {
     pub(crate) fn subleaf_hashes(&self, id: PartitionId, leaves: &[LeafId]) -> Vec<u64> {
         let hashes = self.keyspace.subleaf_hashes(id, leaves);
         hashes
-            .filter(|_| !self.wholeness.lacks(id))
+            .filter(|_| !self.rebuild_state().lacks(id))
             .unwrap_or_default()
     }
 }

@@ -38,7 +38,7 @@ struct Lost {
 
 /// Tracks which partitions lack data after a loss.
 #[derive(Debug, Default)]
-pub struct Wholeness {
+pub struct RebuildState {
     is_partial: AtomicBool,
     lost: Mutex<Option<Lost>>,
     file: Option<PathBuf>,
@@ -50,7 +50,7 @@ pub struct Wholeness {
     lacks_promises: AtomicBool,
 }
 
-impl Wholeness {
+impl RebuildState {
     /// Reads the marker in the data directory. With `None`, nothing is persisted.
     pub fn new(directory: Option<PathBuf>) -> Self {
         let marked = directory.as_deref().is_some_and(Self::is_marked);
@@ -206,7 +206,7 @@ impl Wholeness {
         }
         let mut changed = lost.rebuilt.len() > before;
         if left == 0 && routing.routes.iter().any(Route::kept) {
-            debug_assert!(
+            assert!(
                 (0..)
                     .map(PartitionId)
                     .zip(routing.routes.iter())
@@ -256,53 +256,53 @@ mod tests {
     fn a_rebuild_needs_all_other_owners() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join(FILE);
-        let wholeness = Wholeness::new(Some(directory.path().to_owned()));
-        assert!(!wholeness.is_partial() && !wholeness.lacks(P));
-        wholeness.lose().expect("written");
-        assert!(file.exists() && wholeness.lacks(P));
+        let state = RebuildState::new(Some(directory.path().to_owned()));
+        assert!(!state.is_partial() && !state.lacks(P));
+        state.lose().expect("written");
+        assert!(file.exists() && state.lacks(P));
         let routing = routing([true, true]);
-        let wanted = wholeness.advance(&routing).expect("a file");
+        let wanted = state.advance(&routing).expect("a file");
         assert_eq!(wanted, [(P, B), (Q, B)]);
         for partition in [P, Q] {
-            wholeness.exchanged(partition, B);
+            state.exchanged(partition, B);
         }
         // One of the two others may have missed what this node and the other acknowledged.
-        assert!(wholeness.lacks(P));
-        let wanted = wholeness.advance(&routing).expect("a file");
+        assert!(state.lacks(P));
+        let wanted = state.advance(&routing).expect("a file");
         assert_eq!(wanted, [(P, C), (Q, C)]);
-        wholeness.exchanged(P, C);
-        wholeness.advance(&routing).expect("a file");
-        assert_eq!(wholeness.lacking(&routing), [Q]);
+        state.exchanged(P, C);
+        state.advance(&routing).expect("a file");
+        assert_eq!(state.lacking(&routing), [Q]);
         // A restart in between does not hide it.
-        assert!(Wholeness::new(Some(directory.path().to_owned())).lacks(P));
-        wholeness.exchanged(Q, C);
-        assert_eq!(wholeness.advance(&routing).expect("a file"), []);
-        assert!(!wholeness.is_partial() && !file.exists());
+        assert!(RebuildState::new(Some(directory.path().to_owned())).lacks(P));
+        state.exchanged(Q, C);
+        assert_eq!(state.advance(&routing).expect("a file"), []);
+        assert!(!state.is_partial() && !file.exists());
     }
 
     /// A node that knows of its loss must not count as complete while it writes the marker.
     #[test]
     fn a_loss_counts_before_its_marker_is_written() {
         let directory = tempfile::tempdir().expect("a directory");
-        let wholeness = Wholeness::new(Some(directory.path().to_owned()));
+        let state = RebuildState::new(Some(directory.path().to_owned()));
         // A directory in the marker's place makes its write fail.
         std::fs::create_dir(directory.path().join(FILE)).expect("created");
-        assert!(!wholeness.lacks(P) && wholeness.may_vote());
-        assert!(wholeness.lose().is_err());
-        assert!(wholeness.lacks(P) && !wholeness.may_vote());
+        assert!(!state.lacks(P) && state.may_vote());
+        assert!(state.lose().is_err());
+        assert!(state.lacks(P) && !state.may_vote());
     }
 
     #[test]
     fn a_rebuild_waits_for_unreachable_owners_but_not_removed_ones() {
-        let wholeness = Wholeness::new(None);
-        wholeness.lose().expect("no file");
+        let state = RebuildState::new(None);
+        state.lose().expect("no file");
         let away = routing([true, false]);
         for partition in [P, Q] {
-            wholeness.exchanged(partition, B);
+            state.exchanged(partition, B);
         }
-        assert_eq!(wholeness.advance(&away).expect("no file"), []);
-        assert!(wholeness.is_partial());
-        let given_up = Wholeness::new(None);
+        assert_eq!(state.advance(&away).expect("no file"), []);
+        assert!(state.is_partial());
+        let given_up = RebuildState::new(None);
         given_up.lose().expect("no file");
         let mut without = routing([true, false]);
         without.nodes[2].gone = true;
@@ -316,60 +316,57 @@ mod tests {
             "nobody waits for who was declared lost"
         );
         let back = routing([true, true]);
-        assert_eq!(wholeness.advance(&back).expect("no file").len(), 2);
+        assert_eq!(state.advance(&back).expect("no file").len(), 2);
         // All three nodes have restarted without their data.
-        wholeness.lose().expect("no file");
+        state.lose().expect("no file");
         for (partition, with) in [(P, B), (Q, B), (P, C), (Q, C)] {
-            wholeness.exchanged(partition, with);
+            state.exchanged(partition, with);
         }
-        assert_eq!(wholeness.advance(&back).expect("no file"), []);
-        assert!(!wholeness.is_partial());
+        assert_eq!(state.advance(&back).expect("no file"), []);
+        assert!(!state.is_partial());
     }
 
     /// W may have been lower when the lost data was written.
     #[test]
     fn a_rebuild_needs_all_owners_even_if_w_equals_n() {
-        let wholeness = Wholeness::new(None);
-        wholeness.lose().expect("no file");
+        let state = RebuildState::new(None);
+        state.lose().expect("no file");
         let mut routing = routing([true, true]);
         routing.w = routing.n;
         for partition in [P, Q] {
-            wholeness.exchanged(partition, C);
+            state.exchanged(partition, C);
         }
-        let wanted = wholeness.advance(&routing).expect("no file");
+        let wanted = state.advance(&routing).expect("no file");
         assert_eq!(wanted, [(P, B), (Q, B)]);
-        assert!(wholeness.lacks(P));
+        assert!(state.lacks(P));
     }
 
     /// The node loses its disk before reads switch to the layout in which it is an owner.
     #[test]
     fn a_joining_node_rebuilds_its_incoming_partitions() {
-        let wholeness = Wholeness::new(None);
-        wholeness.lose().expect("no file");
+        let state = RebuildState::new(None);
+        state.lose().expect("no file");
         let mut routing = routing([true, true]);
         for route in std::sync::Arc::make_mut(&mut routing.routes) {
             route.mine = false;
             route.owners.retain(|owner| *owner != NodeIndex::ME);
             route.coming.push(NodeIndex::ME);
         }
-        assert_eq!(wholeness.lacking(&routing), [P, Q]);
-        assert_eq!(
-            wholeness.advance(&routing).expect("no file"),
-            [(P, B), (Q, B)]
-        );
+        assert_eq!(state.lacking(&routing), [P, Q]);
+        assert_eq!(state.advance(&routing).expect("no file"), [(P, B), (Q, B)]);
         for (partition, with) in [(P, B), (Q, B), (P, C), (Q, C)] {
-            wholeness.exchanged(partition, with);
+            state.exchanged(partition, with);
         }
-        assert_eq!(wholeness.advance(&routing).expect("no file"), []);
-        assert!(!wholeness.is_partial());
+        assert_eq!(state.advance(&routing).expect("no file"), []);
+        assert!(!state.is_partial());
     }
 
     #[test]
     fn a_single_node_finishes_its_rebuild_at_once() {
-        let wholeness = Wholeness::new(None);
-        wholeness.lose().expect("no file");
+        let state = RebuildState::new(None);
+        state.lose().expect("no file");
         let alone = RoutingTable::alone(NodeId(1), 2);
-        assert_eq!(wholeness.advance(&alone).expect("no file"), []);
-        assert!(!wholeness.is_partial());
+        assert_eq!(state.advance(&alone).expect("no file"), []);
+        assert!(!state.is_partial());
     }
 }

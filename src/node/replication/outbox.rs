@@ -17,7 +17,10 @@ use crate::store::log::{
     EntryKind, append_delta, append_delta_head, append_opaque, append_opaque_head, append_record,
     append_record_head,
 };
-use crate::types::{Database, PartitionId, Token, Writes};
+use crate::types::{Database, KeyRef, PartitionId, Token, Writes};
+
+#[doc(hidden)]
+pub use crate::released_paths::outbox::*;
 
 /// Flags an operation that forwards existing data: a repair, a hint or a missed key. Any other operation is a new
 /// write, which its sender may coordinate only as the seat.
@@ -65,7 +68,7 @@ impl Batch {
     }
 
     /// Queues a large record by reference, without copying it.
-    fn share(&mut self, flags: u8, named: Named<'_>, record: &Bytes) {
+    fn share(&mut self, flags: u8, named: KeyRef<'_>, record: &Bytes) {
         let place = (named.partition, named.database, named.token);
         let (from, mut head) = (self.ops.len(), Vec::new());
         append_record_head(&mut head, flags, place, named.key, record.len());
@@ -78,7 +81,7 @@ impl Batch {
     }
 
     /// Like [`Self::share`], for a delta.
-    fn share_delta(&mut self, flags: u8, named: Named<'_>, delta: &Bytes) {
+    fn share_delta(&mut self, flags: u8, named: KeyRef<'_>, delta: &Bytes) {
         let place = (named.partition, named.database, named.token);
         let (from, mut head) = (self.ops.len(), Vec::new());
         append_delta_head(&mut head, flags, place, named.key, delta.len());
@@ -185,20 +188,7 @@ pub struct Fanout {
     pub(crate) congested: SmallVec<[NodeIndex; 2]>,
 }
 
-/// The key of one operation.
-#[derive(Clone, Copy, Debug)]
-pub struct Named<'k> {
-    /// The key's partition.
-    pub partition: PartitionId,
-    /// The key's database.
-    pub database: Database,
-    /// The key's token.
-    pub token: Token,
-    /// The key.
-    pub key: &'k [u8],
-}
-
-impl Named<'_> {
+impl KeyRef<'_> {
     /// The key's partition and token.
     pub fn place(&self) -> Place {
         let (partition, token) = (self.partition, self.token);
@@ -247,7 +237,7 @@ impl Fanout {
     }
 
     /// Queues a record for one node, as a repair.
-    pub fn repair(&mut self, to: NodeIndex, named: Named<'_>, record: &[u8]) {
+    pub fn repair(&mut self, to: NodeIndex, named: KeyRef<'_>, record: &[u8]) {
         let batch = batch(&mut self.batches, to);
         append(&mut batch.ops, PASSED_ON, named, record);
         batch.repair_bytes += named.key.len() + record.len();
@@ -255,7 +245,7 @@ impl Fanout {
     }
 
     /// Like [`Self::repair`], without copying the record.
-    pub fn repair_shared(&mut self, to: NodeIndex, named: Named<'_>, record: &Bytes) {
+    pub fn repair_shared(&mut self, to: NodeIndex, named: KeyRef<'_>, record: &Bytes) {
         let batch = batch(&mut self.batches, to);
         batch.share(PASSED_ON, named, record);
         batch.repair_bytes += named.key.len() + record.len();
@@ -263,7 +253,7 @@ impl Fanout {
     }
 
     /// Like [`Self::repair`], for a delta.
-    pub fn repair_delta(&mut self, to: NodeIndex, named: Named<'_>, delta: &[u8]) {
+    pub fn repair_delta(&mut self, to: NodeIndex, named: KeyRef<'_>, delta: &[u8]) {
         let place = (named.partition, named.database, named.token);
         let batch = batch(&mut self.batches, to);
         append_delta(&mut batch.ops, PASSED_ON, place, named.key, delta);
@@ -273,14 +263,14 @@ impl Fanout {
 
     /// Queues a record for all targets of its partition.
     #[inline]
-    pub(in crate::node) fn record(&mut self, named: Named<'_>, record: &[u8]) {
+    pub(in crate::node) fn record(&mut self, named: KeyRef<'_>, record: &[u8]) {
         self.spread(named, record.len(), |batch, flags, _| {
             append(&mut batch.ops, flags, named, record);
         });
     }
 
     /// Queues the patch for owners, which have its base version, and the full record for fallbacks.
-    pub(in crate::node) fn patch(&mut self, named: Named<'_>, patch: &[u8], record: &[u8]) {
+    pub(in crate::node) fn patch(&mut self, named: KeyRef<'_>, patch: &[u8], record: &[u8]) {
         let place = (named.partition, named.database, named.token);
         self.spread(named, patch.len(), |batch, flags, is_owner| {
             if is_owner {
@@ -292,14 +282,14 @@ impl Fanout {
     }
 
     /// Like [`Self::record`], without copying the record.
-    pub(in crate::node) fn shared(&mut self, named: Named<'_>, record: &Bytes) {
+    pub(in crate::node) fn shared(&mut self, named: KeyRef<'_>, record: &Bytes) {
         self.spread(named, record.len(), |batch, flags, _| {
             batch.share(flags, named, record);
         });
     }
 
     /// Queues a delta for all targets of its partition.
-    pub(in crate::node) fn delta(&mut self, named: Named<'_>, delta: &[u8]) {
+    pub(in crate::node) fn delta(&mut self, named: KeyRef<'_>, delta: &[u8]) {
         if delta.len() > AHEAD_BYTES {
             return self.large_delta(named, delta);
         }
@@ -311,7 +301,7 @@ impl Fanout {
 
     /// All targets and their frames share one copy.
     #[cold]
-    fn large_delta(&mut self, named: Named<'_>, delta: &[u8]) {
+    fn large_delta(&mut self, named: KeyRef<'_>, delta: &[u8]) {
         let shared = LazyCell::new(|| Bytes::copy_from_slice(delta));
         self.spread(named, delta.len(), |batch, flags, _| {
             batch.share_delta(flags, named, &shared);
@@ -322,7 +312,7 @@ impl Fanout {
     /// as missed for unreachable owners without a fallback. `put` encodes the operation, given its flags and whether
     /// the target is an owner.
     #[inline]
-    fn spread(&mut self, named: Named<'_>, bytes: usize, put: impl Fn(&mut Batch, u8, bool)) {
+    fn spread(&mut self, named: KeyRef<'_>, bytes: usize, put: impl Fn(&mut Batch, u8, bool)) {
         if !self.on {
             return;
         }
@@ -380,7 +370,7 @@ impl Fanout {
     }
 
     #[cold]
-    fn defer(&mut self, named: Named<'_>, bytes: usize) {
+    fn defer(&mut self, named: KeyRef<'_>, bytes: usize) {
         let owners = self.view.route(named.partition).keepers();
         let others = owners.filter(|it| *it != NodeIndex::ME);
         self.missed
@@ -410,8 +400,8 @@ fn count(batch: &mut Batch, to: NodeIndex, filled: &mut Vec<NodeIndex>) {
 }
 
 #[inline]
-fn append(out: &mut Vec<u8>, flags: u8, named: Named<'_>, record: &[u8]) {
-    let Named {
+fn append(out: &mut Vec<u8>, flags: u8, named: KeyRef<'_>, record: &[u8]) {
+    let KeyRef {
         partition,
         database,
         token,
@@ -427,7 +417,7 @@ mod tests {
     #[test]
     fn a_shared_record_encodes_like_a_copied_one() {
         let record = Bytes::from(vec![7; 300]);
-        let named = Named {
+        let named = KeyRef {
             partition: PartitionId(1),
             database: Database(0),
             token: Token(2),
@@ -456,7 +446,7 @@ mod tests {
     #[test]
     fn a_shared_delta_encodes_like_a_copied_one() {
         let delta = Bytes::from(vec![7; 300]);
-        let named = Named {
+        let named = KeyRef {
             partition: PartitionId(1),
             database: Database(0),
             token: Token(2),

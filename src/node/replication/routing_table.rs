@@ -18,6 +18,10 @@ use crate::types::{NodeId, PartitionId};
 #[doc(hidden)]
 pub use crate::released_paths::routing_table::*;
 
+/// The reply to a write that needs facts about all members, before gossip has brought them.
+pub(crate) const UNKNOWN_MEMBERS: &str =
+    "TRYAGAIN this node does not know all members yet; nothing was written";
+
 /// A node's index in [`RoutingTable::nodes`]. It is stable for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeIndex(pub u16);
@@ -319,9 +323,7 @@ impl RoutingTable {
         let older = present.filter(|known| !known.capabilities.contains(capability));
         let names: Vec<&str> = older.map(|known| known.name.as_str()).collect();
         if names.is_empty() {
-            return Err(
-                "TRYAGAIN this node does not know all members yet; nothing was written".to_owned(),
-            );
+            return Err(UNKNOWN_MEMBERS.to_owned());
         }
         Err(format!(
             "ERR this command needs the capability '{}' on every node; upgrade {}",

@@ -109,7 +109,7 @@ impl Report {
             seated: routes(|route| route.seat == Some(NodeIndex::ME)),
             without_seat: routes(|route| route.seat.is_none()),
             below_quorum: below.count() as u64,
-            lacking: node.wholeness.lacking(&routing).len() as u64,
+            lacking: node.rebuild_state().lacking(&routing).len() as u64,
             hints,
             missed,
             peers: peers(&routing),

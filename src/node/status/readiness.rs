@@ -17,7 +17,7 @@ impl Node {
         };
         routing.serves_zone
             && routing.remote_nodes().all(is_away)
-            && self.wholeness.has_synced_zone(routing)
+            && self.rebuild_state().has_synced_zone(routing)
     }
 
     /// Whether the node is still warming its cache or rebuilding lost data.
@@ -26,10 +26,10 @@ impl Node {
         // A node that owns no partition has nothing to rebuild yet, and keeps its marker until it does.
         let must_rebuild = || {
             let routing = self.routing();
-            !routing.has_layout() || !self.wholeness.lacking(&routing).is_empty()
+            !routing.has_layout() || !self.rebuild_state().lacking(&routing).is_empty()
         };
         !self.durable.as_deref().is_none_or(is_warm)
-            || self.wholeness.is_partial() && must_rebuild()
+            || self.rebuild_state().is_partial() && must_rebuild()
     }
 
     /// Why this node refuses writes, if it does.
@@ -77,7 +77,7 @@ impl Node {
         if let Some(why) = self.refusal().filter(|_| has_seats(&routing)) {
             return Err(format!("writes are refused: {why}"));
         }
-        let lacking = self.wholeness.lacking(&routing).len();
+        let lacking = self.rebuild_state().lacking(&routing).len();
         if lacking > 0 && !self.rebuild_waits_for_other_site(&routing) {
             return Err(format!(
                 "repairing: {lacking} partitions are being rebuilt from other owners"

@@ -125,8 +125,8 @@ impl DiskEngine {
 
     /// One step of the cache thread. Returns false if there was nothing to do.
     pub(super) fn tend_cache(&self, sampler: &mut Sampler, scan: &mut Option<FilterScan>) -> bool {
-        self.loader.ask_again(&self.keyspace);
-        self.refuse_unreadable();
+        self.loader.expire_unreadable(&self.keyspace);
+        self.evict_failed_partials();
         self.flush_if_short();
         self.evict_some(sampler) || self.scan_filter(scan)
     }
@@ -280,7 +280,7 @@ impl DiskEngine {
         let Some(entry) = space.table.remove(token, key) else {
             return false;
         };
-        debug_assert!(
+        assert!(
             !entry.is(entry::DIRTY | entry::LOADING),
             "invariant 5: only a clean record is evicted"
         );

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::{DurableConfig, Storage, open};
 use crate::config::Config;
 use crate::env::Clock;
-use crate::node::{Identity, Wholeness};
+use crate::node::{Identity, RebuildState};
 use crate::store::high_water::HIGH_WATER_FILE;
 use crate::store::lock::DirectoryLock;
 use crate::types::Database;
@@ -40,7 +40,7 @@ pub(crate) fn is_empty(config: &Config, identity: &Identity, clock: &Clock) -> b
     {
         return true;
     }
-    if Wholeness::is_marked(directory) {
+    if RebuildState::is_marked(directory) {
         return false;
     }
     let opened = Storage::of_directory(directory).and_then(|storage| {

@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 
 use super::{Ledger, LedgerView, lock_id, select};
 use crate::node::keyspace::write::patch::{LONG_BYTES, Outline};
-use crate::node::replication::outbox::Named;
 use crate::node::storage::DiskEngine;
 use crate::node::{Keyspace, Locked, Node, Place, Refusal, WriteBatch};
 use crate::protocol::codec;
@@ -26,7 +25,7 @@ use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::{Branch, Key, TransactionId};
 use crate::record::{CodecError, Patch};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, MonoMs, PartitionId, WallMs};
+use crate::types::{Database, KeyRef, MonoMs, PartitionId, WallMs};
 use crate::version::Dot;
 
 /// The time between two passes of [`BaseUpkeep`]. It is far longer than a healthy commit, and far shorter than a former
@@ -189,7 +188,7 @@ pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
         let base = keys.record_bytes_at(place, name).and_then(Outline::of);
         let base = base.filter(|it| it.dot() == patch.changed);
         let base = base.expect("the dry run has read the base under the same lock");
-        let named = Named {
+        let named = KeyRef {
             partition: place.partition,
             database: key.database,
             token: place.token,
@@ -212,9 +211,8 @@ pub(in crate::node) fn load_ledgers(keyspace: &Keyspace, durable: &DiskEngine) {
         while matches!(ledger_at(&keys, at), LedgerView::Cold)
             && Ledger::new(&mut keys, at).is_cold()
         {
-            let name = keyspace.ledger_key(at);
-            let of = (keyspace.place(name), Database::INTERNAL, name);
-            if let Err(error) = durable.read_in_place(keys.partition_mut(at), of) {
+            let ledger = keyspace.locate(Database::INTERNAL, keyspace.ledger_key(at));
+            if let Err(error) = durable.read_in_place(keys.partition_mut(at), ledger) {
                 tracing::error!(%error, partition = at.0, "failed to read a transaction ledger");
                 break;
             }

@@ -8,15 +8,14 @@ use std::collections::BTreeSet;
 use super::{patches, select};
 use crate::node::keyspace::merge::{translated_delta, translated_record};
 use crate::node::keyspace::write::patch::{LONG_BYTES, Outline, translated_patch};
-use crate::node::replication::outbox::Named;
 use crate::node::sim_hooks::observer;
 use crate::node::{Absorbed, BeforeWrite, Incoming, Locked, Node, NotAbsorbed};
 use crate::protocol::transaction::deltas::{Deltas, Write};
 use crate::protocol::transaction::{Branch, Key};
 use crate::record::{CodecError, Patch};
 use crate::store::table::entry;
-use crate::types::ActorIndex;
 use crate::types::planted::has_injected_bug;
+use crate::types::{ActorIndex, KeyRef};
 
 /// A greater actor index can only come from a damaged intent.
 const ACTOR_INDEX_MAX: u64 = 1 << 24;
@@ -66,7 +65,7 @@ pub(crate) fn merge_deltas(
             .as_ref()
             .is_none_or(|it| held.floor.get(it.actor) <= Some(it.prepared))
             || has_injected_bug(),
-        "no floor passes the dots of an intent before their merge"
+        "invariant 14: no floor passes the dots of an intent before their merge"
     );
     if reservation.is_none() {
         node.keyspace.floors.retirement.note_restored();
@@ -160,7 +159,7 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
     {
         found.change_state(entry::MINE, 0);
     }
-    let named = Named {
+    let named = KeyRef {
         partition: place.partition,
         database,
         token: place.token,
@@ -178,7 +177,7 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
         long.and_then(Outline::of).map(|it| it.dot())
     };
     if let Some(version) = long_string {
-        let (of, table) = ((place.partition, database, place.token), fanout.view.number);
-        keys.stage.parts.note_sent(of, version, table);
+        let (location, table) = (place.in_database(database), fanout.view.number);
+        keys.stage.parts.note_sent(location, version, table);
     }
 }

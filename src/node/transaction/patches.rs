@@ -84,10 +84,13 @@ fn filled(hollow: &[u8], value: &Bytes) -> Vec<u8> {
 fn have_replicas(keys: &mut Locked<'_>, name: &[u8], version: Dot) -> bool {
     let place = keys.place(name);
     keys.stage.fanout.as_ref().is_none_or(|fanout| {
-        let of = (place.partition, keys.database, place.token);
+        let location = place.in_database(keys.database);
         let mut targets = fanout.view.route(place.partition).targets.iter();
         targets.all(|it| it.stands_for.is_none())
-            && keys.stage.parts.has_sent(of, version, fanout.view.number)
+            && keys
+                .stage
+                .parts
+                .has_sent(location, version, fanout.view.number)
     })
 }
 

@@ -209,7 +209,7 @@ fn lock_and_vote(node: &Node, keys: &mut Locked<'_>, partition: PartitionId) -> 
     keys.lock_unless_stuck(partition).ok()?;
     let routing = node.routing();
     let promise = routing.seats.promised(partition);
-    let is_owner = routing.route(partition).mine && node.wholeness.may_vote();
+    let is_owner = routing.route(partition).mine && node.rebuild_state().may_vote();
     let serves = || {
         routing.seats.strong_epoch(partition) == Some(promise)
             && is_fenced(keys, partition, promise)

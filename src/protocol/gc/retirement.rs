@@ -141,9 +141,9 @@ impl Round {
             self.dead.remove(actor);
         }
         if self.passes == PASSES {
-            debug_assert!(
-                first.values().all(|it| !self.dead.contains(&it.actor)),
-                "a running actor is retired"
+            assert!(
+                first.values().all(|it| !self.dead.contains(&it.actor)) && self.pass.is_over(),
+                "invariant 15: an actor is retired only after its process and the last pass have ended"
             );
             let until = first.values().map(|it| it.clock).min();
             return Next::Retire(std::mem::take(&mut self.dead), until.unwrap_or_default());

@@ -212,11 +212,15 @@ impl Inbox {
         now_us: u64,
         to: &mut impl Subscribers,
     ) -> Option<Wanted> {
-        let node = page.from.node;
+        let (node, is_listening) = (page.from.node, self.is_listening());
         let stream = self.meet(page.from, page.uptime_us, now_us, to)?;
         stream.learn(page.end, now_us);
         stream.is_final |= page.is_final;
         let Some(since_us) = stream.since_us else {
+            debug_assert!(
+                !is_listening,
+                "invariant 19: a page is discarded only while nobody is subscribed"
+            );
             stream.reset();
             return None;
         };

@@ -53,8 +53,8 @@ pub enum Input {
         /// Its coordinator.
         from: NodeId,
     },
-    /// This process stalled for so long that peers may have marked it down and claimed its
-    /// partitions.
+    /// This process stalled for so long that peers may have marked it down and claimed its partitions. The variant
+    /// keeps its released name.
     StoodStill,
     /// [`Seats::deadline`](super::Seats::deadline) has passed.
     Ticked,

@@ -395,7 +395,7 @@ impl Commit {
     fn decided(&mut self, verdict: Verdict) -> Next {
         debug_assert!(
             matches!(self.phase, Phase::Decide { .. }),
-            "only the home's verdict lets seats merge their intents"
+            "invariant 14: only the home's verdict lets seats merge their intents"
         );
         if verdict == Verdict::Abort {
             return self.abort(Outcome::Restart(CONTENDED.to_owned()));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{COUNTING, CodecError, EXPIRY, FORMAT, Plain, STAMP, Simple, TOMBSTONE};
-use crate::record::counter::{Run, Seen};
+use crate::record::counter::{Annotation, Run};
 use crate::record::{Cell, Counts, Kind, Record, Version};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::wire::{Reader, put_intervals, put_varint};
@@ -367,13 +367,13 @@ fn take_version<'a>(reader: &mut Reader<'a>) -> Result<(Simple<'a>, Counts), Cod
     Ok((version, counts))
 }
 
-/// Decodes a list of notes, which must be non-empty and [sorted](Seen::order).
-fn decode_seen(reader: &mut Reader<'_>) -> Result<Box<[Seen]>, CodecError> {
+/// Decodes a list of notes, which must be non-empty and [sorted](Annotation::order).
+fn decode_seen(reader: &mut Reader<'_>) -> Result<Box<[Annotation]>, CodecError> {
     // Most lists are one tag, and then become a box without a reallocation.
-    let mut all: Vec<Seen> = Vec::with_capacity(1);
+    let mut all: Vec<Annotation> = Vec::with_capacity(1);
     for _ in 0..reader.varint()? {
         let actor = decode_actor(reader)?;
-        let seen = Seen {
+        let seen = Annotation {
             dot: Dot::new(actor, Hlc(reader.varint()?)),
             began: Hlc(reader.varint()?),
             amount: reader.fixed_u64()?,

@@ -10,6 +10,7 @@
 //! Invariants: no part is empty. Every live dot is covered by the clock or by the partition's floor. The digest matches
 //! the live dots. [`Collection::record`] returns an equivalent record.
 
+mod by_rank;
 mod conflict;
 pub mod delta;
 pub mod excerpt;
@@ -17,6 +18,7 @@ mod expiry;
 mod listing;
 mod loading;
 mod memory;
+mod prefetch;
 pub mod shown;
 pub mod stored;
 mod sync;

@@ -1,18 +1,15 @@
-//! What readers see of a collection: its visible type, expiry time and digest, and its elements by rank. The type and
-//! expiry time can also be read from a stored header, without loading any element.
+//! What readers see of a collection as a whole: its visible type, expiry time and digest. The type and expiry time can
+//! also be read from a stored header, without loading any element.
 
-use std::ops::Range;
-
-use smallvec::SmallVec;
-
+use super::Collection;
 use super::expiry::deadline::{is_leftover, is_orphan};
 use super::memory::digest::Digest;
 use super::stored::Head;
-use super::{Collection, Element, Part, Scored, Value, score_prefix};
-use crate::datatypes::ordered;
 use crate::record::{Cell, Kind, Version};
 use crate::types::{Actor, WallMs};
 use crate::version::ActorTable;
+
+pub use super::by_rank::{ElementRange, ScoredRange};
 
 impl Collection {
     /// The type that the key shows: the first that has a live cell. `None`: the key does not exist.
@@ -49,76 +46,6 @@ impl Collection {
     /// not in `actors`.
     pub fn digest(&self, actors: &[Actor]) -> Option<u64> {
         self.digest.value(actors)
-    }
-
-    /// Whether the collection is too large for the CPU caches. Otherwise prefetching costs more than it saves.
-    pub fn is_far(&self) -> bool {
-        const CACHED_ELEMENTS_MAX: usize = 1 << 18;
-        self.parts
-            .iter()
-            .any(|part| part.elements.len() > CACHED_ELEMENTS_MAX)
-    }
-
-    /// Prefetches the named elements, and the parts of the score index that setting `scores` would touch.
-    pub fn glance<'n>(
-        &self,
-        kind: Kind,
-        names: impl Iterator<Item = &'n [u8]>,
-        scores: impl Iterator<Item = f64>,
-    ) {
-        let Some(part) = self.part(kind).filter(|_| self.is_far()) else {
-            return;
-        };
-        let mut scores: SmallVec<[u64; 32]> = scores.map(score_prefix).collect();
-        let is_scored = !scores.is_empty();
-        let names = names.map(|name| self.prefix(kind, name));
-        part.elements.glance(names, false, |element| {
-            element.shared().fetch();
-            match element.value() {
-                Value::Bytes(bytes) => bytes.fetch(),
-                Value::Score(score) => scores.extend(is_scored.then(|| score_prefix(*score))),
-            }
-        });
-        part.scores.glance(scores.into_iter(), true, |_| {});
-    }
-
-    /// The elements of a kind, in the order of their part: by hash, or by position.
-    pub fn elements(&self, kind: Kind, ranks: Range<usize>) -> ElementRange<'_> {
-        self.part(kind).map_or_else(ElementRange::default, |part| {
-            ElementRange(Some(part.elements.range(ranks)))
-        })
-    }
-
-    /// The number of leading elements of `kind` for which `before(place, name)` is true.
-    pub fn elements_before(&self, kind: Kind, before: impl Fn(u64, &[u8]) -> bool) -> usize {
-        self.part(kind)
-            .map_or(0, |part| part.elements.rank_where(before))
-    }
-
-    /// The element of `kind` at `rank`.
-    pub fn element_at(&self, kind: Kind, rank: usize) -> Option<&Element> {
-        self.part(kind)?.elements.at(rank)
-    }
-
-    /// The first element of a kind.
-    pub fn first_element(&self, kind: Kind) -> Option<&Element> {
-        self.part(kind)?.elements.first()
-    }
-
-    /// The last element of a kind.
-    pub fn last_element(&self, kind: Kind) -> Option<&Element> {
-        self.part(kind)?.elements.last()
-    }
-
-    pub(super) fn scores(&self) -> Option<&ordered::Ordered<Scored>> {
-        self.part(Kind::SortedSet).map(|part: &Part| &part.scores)
-    }
-
-    /// The members of a sorted set by (score, member).
-    pub fn scored(&self, ranks: Range<usize>) -> ScoredRange<'_> {
-        self.scores().map_or_else(ScoredRange::default, |scores| {
-            ScoredRange(Some(scores.range(ranks)))
-        })
     }
 }
 
@@ -176,7 +103,7 @@ impl Head {
 /// answers for elements that are not loaded. Only a scan looks at an expired collection without loading its survivors.
 fn shown_kind(
     single: &[Cell],
-    mut elements: impl Iterator<Item = Kind>,
+    mut element_kinds: impl Iterator<Item = Kind>,
     has_survivors: impl Fn() -> bool,
     now: WallMs,
     actors: impl Fn() -> ActorTable,
@@ -191,13 +118,13 @@ fn shown_kind(
             _ => read.winner(&actors()).is_some_and(|v| v.is_live(now)),
         }
     };
-    let one = single.iter().find(is_live).map(|cell| cell.kind);
-    if deadline(single, &actors).is_some_and(|at| at <= now) && !has_survivors() {
-        return one;
+    let singleton_kind = single.iter().find(is_live).map(|cell| cell.kind);
+    if deadline(single, &actors).is_some_and(|expiry| expiry <= now) && !has_survivors() {
+        return singleton_kind;
     }
-    match (one, elements.next()) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
+    match (singleton_kind, element_kinds.next()) {
+        (Some(singleton), Some(element)) => Some(singleton.min(element)),
+        (singleton, element) => singleton.or(element),
     }
 }
 
@@ -208,48 +135,3 @@ fn deadline(single: &[Cell], actors: impl Fn() -> ActorTable) -> Option<WallMs> 
         _ => cell.winner(&actors())?.expiry,
     }
 }
-
-macro_rules! maybe_range {
-    ($(#[$doc:meta])* $name:ident, $item:ty) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug)]
-        pub struct $name<'a>(Option<ordered::Range<'a, $item>>);
-
-        impl Default for $name<'_> {
-            fn default() -> Self {
-                Self(None)
-            }
-        }
-
-        impl<'a> Iterator for $name<'a> {
-            type Item = &'a $item;
-
-            fn next(&mut self) -> Option<Self::Item> {
-                self.0.as_mut()?.next()
-            }
-
-            fn size_hint(&self) -> (usize, Option<usize>) {
-                self.0.as_ref().map_or((0, Some(0)), Iterator::size_hint)
-            }
-        }
-
-        impl DoubleEndedIterator for $name<'_> {
-            fn next_back(&mut self) -> Option<Self::Item> {
-                self.0.as_mut()?.next_back()
-            }
-        }
-
-        impl ExactSizeIterator for $name<'_> {}
-    };
-}
-
-maybe_range!(
-    /// Elements of a range of ranks; none if the part is missing.
-    ElementRange,
-    Element
-);
-maybe_range!(
-    /// Members of a range of ranks by score; none if the part is missing.
-    ScoredRange,
-    Scored
-);

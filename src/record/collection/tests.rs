@@ -14,7 +14,7 @@ use super::delta::{Delta, Put, encode_changed, encode_put, removed};
 use super::stored::Head;
 use super::*;
 use crate::datatypes::position;
-use crate::record::counter::{added_up, winner};
+use crate::record::counter::{summed_values, winner};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::mint;
 use crate::version::{Dot, Floor};
@@ -315,7 +315,7 @@ impl Run {
         }
         let mut scores: Vec<(f64, Vec<u8>)> = Vec::new();
         for cell in replica.record.cells() {
-            let read = added_up(cell.kind, &cell.versions, &table);
+            let read = summed_values(cell.kind, &cell.versions, &table);
             if let (Kind::SortedSet, Some(winner)) = (cell.kind, winner(&read, &table)) {
                 let value = Value::from_bytes(cell.kind, winner.value.as_deref().unwrap_or(b""));
                 scores.push((value.score(), cell.element.to_vec()));
@@ -575,7 +575,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
 
     let bytes = fixture(include_str!("../../../tests/fixtures/delta_v2_counter.hex"));
     let delta = Delta::decode(&bytes).expect("the fixture decodes");
-    let read = added_up(Kind::Hash, &delta.cells[0].versions, &actors());
+    let read = summed_values(Kind::Hash, &delta.cells[0].versions, &actors());
     assert_eq!(read[0].value.as_deref(), Some(&b"6"[..]));
     let mut again = Vec::new();
     delta.encode(&mut again);

@@ -1,7 +1,7 @@
 //! Folds the runs of retired actors, so that a counter does not grow with each restart.
 //!
 //! A *run* is the total of a series of increments by one actor. An actor is *retired* if it writes no more and all
-//! owners have its writes. Each version also has a list of [`Seen`] entries, which are of three kinds:
+//! owners have its writes. Each version also has a list of [`Annotation`]s, which are of three kinds:
 //!
 //! - A *note* says how much of a run an overwrite had seen. That part no longer counts. A run is *active* unless a
 //!   note or a mark covers all of it, or the cell has a later version of it.
@@ -31,7 +31,7 @@
 //! ```
 
 use super::number::Number;
-use super::{ActiveRun, Counts, Run, Seen, Versions, active_runs, intent_tag};
+use super::{ActiveRun, Annotation, Counts, Run, Versions, active_runs, annotations, intent_tag};
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::Hlc;
 use crate::version::{Dot, Floor, History};
@@ -43,7 +43,7 @@ const MARK: Hlc = Hlc(1 << 62);
 /// continued those runs, and restoring a later backup can still bring in the increments.
 const SPARED: usize = 3;
 
-impl Seen {
+impl Annotation {
     pub(super) fn is_mark(&self) -> bool {
         self.began == MARK
     }
@@ -56,8 +56,8 @@ impl Seen {
 }
 
 impl Counts {
-    fn mark(&self) -> Option<&Seen> {
-        self.seen.iter().find(|seen| seen.is_mark())
+    fn mark(&self) -> Option<&Annotation> {
+        self.seen.iter().find(|entry| entry.is_mark())
     }
 
     /// The time of this version's mark.
@@ -86,16 +86,20 @@ pub(super) fn last_mark(versions: &[Version]) -> Option<Dot> {
 
 /// Returns `entries` with a new mark at `dot`, which replaces any earlier mark. `origin` is when the first folded run
 /// began.
-pub(super) fn marked(mut entries: Vec<Seen>, dot: Dot, origin: Option<Hlc>) -> Box<[Seen]> {
-    let mark = Seen {
+pub(super) fn marked(
+    mut entries: Vec<Annotation>,
+    dot: Dot,
+    origin: Option<Hlc>,
+) -> Box<[Annotation]> {
+    let mark = Annotation {
         dot,
         began: MARK,
-        amount: origin.map_or(u64::MAX, |at| at.0),
+        amount: origin.map_or(u64::MAX, |began| began.0),
     };
-    entries.retain(|seen| !seen.is_mark() && seen.order() != mark.order());
+    entries.retain(|entry| !entry.is_mark() && entry.order() != mark.order());
     entries.push(mark);
-    entries.sort_by_key(Seen::order);
-    entries.dedup_by_key(|seen| seen.order());
+    entries.sort_by_key(Annotation::order);
+    entries.dedup_by_key(|entry| entry.order());
     entries.into()
 }
 
@@ -145,10 +149,10 @@ fn carrier_of(
     let (last_folded, carrier) = (folded.last()?.dot, *kept.first()?);
     let entries = || folded.iter().flat_map(|it| it.counts.seen.iter());
     // Two tags of one intent must stay together.
-    let is_repeated = |seen: &Seen| {
+    let is_repeated = |entry: &Annotation| {
         kept.iter()
             .flat_map(|it| it.counts.seen.iter())
-            .any(|it| it.repeats(seen))
+            .any(|it| it.repeats(entry))
     };
     // A mark hides runs by their time alone.
     let would_hide_carrier = last_folded.hlc == carrier.dot.hlc;
@@ -165,27 +169,27 @@ fn carrier_of(
     let sum = active
         .iter()
         .fold(Number::from_bits(kind, first.run.from), |sum, it| {
-            it.on(kind, sum)
+            it.added_to(kind, sum)
         });
     let sum = intent_tag::duplicates(kind, &active, versions)
         .into_iter()
         .fold(sum, Number::minus);
     // A note on the carrier stays, and readers subtract it.
-    let sum = ActiveRun { seen: None, ..own }.on(kind, sum);
+    let sum = ActiveRun { note: None, ..own }.added_to(kind, sum);
     // An infinite score would absorb the other amounts, so such runs stay apart.
     if !sum.is_finite()
         || !active
             .iter()
             .chain([&own])
-            .all(|it| it.to(kind).is_finite())
+            .all(|it| it.end_value(kind).is_finite())
     {
         return None;
     }
     // The carrier inherits the entries of the folded runs that the mark does not replace.
-    let is_needed = |seen: &&Seen| {
-        let may_continue = !retired.covers(seen.dot);
-        let is_after_mark = seen.dot > last_folded;
-        may_continue || is_after_mark || kept.iter().any(|it| seen.is_note_on(it))
+    let is_needed = |entry: &&Annotation| {
+        let may_continue = !retired.covers(entry.dot);
+        let is_after_mark = entry.dot > last_folded;
+        may_continue || is_after_mark || kept.iter().any(|it| entry.is_note_on(it))
     };
     let entries = entries()
         .filter(is_needed)
@@ -210,30 +214,30 @@ fn carrier_of(
 
 /// Replaces the notes and intent tags of retired runs that are gone with a mark.
 fn fold_notes(versions: &mut Versions, retired: &Floor) {
-    let entries = || versions.iter().flat_map(|it| it.counts.seen.iter());
+    let entries = || annotations(versions);
     if entries().count() <= SPARED + 1 {
         return;
     }
-    // Whether `run` would count differently if a mark replaced `seen`.
-    let affects = |seen: &Seen, run: &Version| {
-        let would_hide_run = seen.dot.hlc >= run.dot.hlc;
-        let is_about_run = seen.is_note_on(run) || seen.is_of(run);
-        let mut own_tags = run.counts.seen.iter().filter(|it| it.is_of(run));
-        would_hide_run || is_about_run || own_tags.any(|it| it.repeats(seen))
+    // Whether `run` would count differently if a mark replaced `entry`.
+    let affects = |entry: &Annotation, run: &Version| {
+        let would_hide_run = entry.dot.hlc >= run.dot.hlc;
+        let is_about_run = entry.is_note_on(run) || entry.is_tag_of(run);
+        let mut own_tags = run.counts.seen.iter().filter(|it| it.is_tag_of(run));
+        would_hide_run || is_about_run || own_tags.any(|it| it.repeats(entry))
     };
-    let is_over = |seen: &&Seen| {
+    let is_over = |entry: &&Annotation| {
         let mut runs = versions.iter().filter(|it| it.counts.run.is_some());
-        !seen.is_mark() && retired.covers(seen.dot) && !runs.any(|run| affects(seen, run))
+        !entry.is_mark() && retired.covers(entry.dot) && !runs.any(|run| affects(entry, run))
     };
-    let mut over: Vec<Seen> = entries().filter(is_over).copied().collect();
-    over.sort_by_key(Seen::order);
+    let mut over: Vec<Annotation> = entries().filter(is_over).copied().collect();
+    over.sort_by_key(Annotation::order);
     over.truncate(over.len().saturating_sub(SPARED));
     for counts in versions.iter_mut().map(|it| &mut it.counts) {
-        let (gone, kept): (Vec<Seen>, Vec<Seen>) = counts
+        let (gone, kept): (Vec<Annotation>, Vec<Annotation>) = counts
             .seen
             .iter()
             .copied()
-            .partition(|seen| seen.is_mark() || over.contains(seen));
+            .partition(|entry| entry.is_mark() || over.contains(entry));
         // Entries are sorted by dot, and `gone` includes the old mark. So the mark never moves back.
         if let Some(last) = gone.last() {
             let origin = counts.mark().map(|mark| Hlc(mark.amount));

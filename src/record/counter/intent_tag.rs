@@ -4,7 +4,7 @@
 //! applies the intent too. Each adds the amount to its own run, and attaches a tag that names the intent. A reader
 //! that finds two tags of one intent subtracts the amount.
 //!
-//! A tag is stored as a [`Seen`] with the increment's dot and amount, and these bits in the place of `began`:
+//! A tag is stored as an [`Annotation`] with the increment's dot and amount, and these bits in the place of `began`:
 //!
 //! ```text
 //!   63: always 1, which no hybrid time has | 62: permanent | 61 to 0: the intent's ID
@@ -16,7 +16,7 @@ use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
 use super::number::Number;
-use super::{ActiveRun, Seen};
+use super::{ActiveRun, Annotation, annotations};
 use crate::record::{Kind, Version};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, Hlc};
@@ -48,7 +48,7 @@ pub(crate) struct IntentTag {
     pub(crate) is_permanent: bool,
 }
 
-impl Seen {
+impl Annotation {
     /// Decodes this entry as a tag. Returns `None` for a note or a mark.
     pub(crate) fn tag(&self) -> Option<IntentTag> {
         let bits = self.began.0;
@@ -65,7 +65,7 @@ impl Seen {
     }
 
     /// Is this a tag for an increment of that run?
-    pub(super) fn is_of(&self, run: &Version) -> bool {
+    pub(super) fn is_tag_of(&self, run: &Version) -> bool {
         let began = run.counts.run.map(|run| run.began);
         self.tag().is_some()
             && self.dot.actor == run.dot.actor
@@ -90,36 +90,31 @@ impl IntentTags<'_> {
     };
 
     /// The entries that a run keeps when its actor continues it. `others` are the cell's other versions.
-    pub(super) fn kept(&self, run: &Version, others: &[Version]) -> Vec<Seen> {
-        let is_needed = |seen: &Seen, tag: IntentTag| {
+    pub(super) fn kept(&self, run: &Version, others: &[Version]) -> Vec<Annotation> {
+        let is_needed = |entry: &Annotation, tag: IntentTag| {
             tag.is_permanent
-                || !seen.is_of(run)
+                || !entry.is_tag_of(run)
                 || (self.is_unconfirmed)(tag.intent)
-                || entries(others).any(|other| other.repeats(seen))
+                || annotations(others).any(|other| other.repeats(entry))
         };
         let all = run.counts.seen.iter().copied();
-        all.filter(|seen| seen.tag().is_none_or(|it| is_needed(seen, it)))
+        all.filter(|entry| entry.tag().is_none_or(|it| is_needed(entry, it)))
             .collect()
     }
 
     /// Adds the tag of the increment with this dot, if it has one.
-    pub(super) fn add_to(&self, seen: &mut Vec<Seen>, dot: Dot, amount: Number) {
+    pub(super) fn add_to(&self, entries: &mut Vec<Annotation>, dot: Dot, amount: Number) {
         let Some(tag) = self.new.filter(|_| amount.is_finite()) else {
             return;
         };
         let permanent = if tag.is_permanent { PERMANENT } else { 0 };
-        seen.push(Seen {
+        entries.push(Annotation {
             dot,
             began: Hlc(TAG | permanent | tag.intent.0),
             amount: amount.bits(),
         });
-        seen.sort_by_key(Seen::order);
+        entries.sort_by_key(Annotation::order);
     }
-}
-
-/// The notes, marks and intent tags of all versions.
-fn entries(versions: &[Version]) -> impl Iterator<Item = &Seen> {
-    versions.iter().flat_map(|one| one.counts.seen.iter())
 }
 
 /// The amounts that `runs` count twice. Among the increments of one intent, the one that counts is the one already
@@ -130,16 +125,16 @@ pub(super) fn duplicates(
     versions: &[Version],
 ) -> SmallVec<[Number; 1]> {
     let counted = runs.iter().flat_map(|run| {
-        let is_unseen = |tag: &Seen| run.seen.is_none_or(|seen| seen.dot < tag.dot);
+        let is_unseen = |tag: &Annotation| run.note.is_none_or(|note| note.dot < tag.dot);
         let all = run.version.counts.seen.iter();
-        all.filter(move |one| one.is_of(run.version) && is_unseen(one))
+        all.filter(move |one| one.is_tag_of(run.version) && is_unseen(one))
     });
-    let counted: SmallVec<[&Seen; 2]> = counted.collect();
-    let is_duplicate = |place: usize, tag: &Seen| {
+    let counted: SmallVec<[&Annotation; 2]> = counted.collect();
+    let is_duplicate = |place: usize, tag: &Annotation| {
         if is_planted(Wrong::ReceiptsAreIgnored) {
             return false;
         }
-        let mut repeats = entries(versions).filter(|other| other.repeats(tag));
+        let mut repeats = annotations(versions).filter(|other| other.repeats(tag));
         repeats.any(|other| !counted.iter().skip(place).any(|one| one.dot == other.dot))
     };
     let all = counted.iter().enumerate();

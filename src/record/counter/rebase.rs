@@ -4,7 +4,7 @@
 //! the notes of all would hide increments.
 
 use super::number::Number;
-use super::{Counts, added_up, noted};
+use super::{Counts, overwrite_notes, summed_values};
 use crate::record::{Kind, Record, Version};
 use crate::types::WallMs;
 use crate::version::{ActorTable, Floor, History, Mint};
@@ -21,18 +21,21 @@ impl Record {
         let mut values = cell.versions.clone();
         values.retain(|it| it.counts.run.is_none());
         cell.versions.retain(|it| it.counts.run.is_some());
-        let seen = noted(kind, &values, &History::default(), dot, Floor::NONE);
+        let notes = overwrite_notes(kind, &values, &History::default(), dot, Floor::NONE);
         let mut base = Version {
             dot,
             stamp: dot.hlc,
             expiry,
             value: Some(Number::Integer(0).bytes()),
-            counts: Counts { run: None, seen },
+            counts: Counts {
+                run: None,
+                seen: notes,
+            },
         };
         let place = cell.versions.partition_point(|it| it.dot < dot);
         let mut from_zero = cell.versions.clone();
         from_zero.insert(place, base.clone());
-        let read = added_up(kind, &from_zero, &ActorTable::default());
+        let read = summed_values(kind, &from_zero, &ActorTable::default());
         let increments = read
             .iter()
             .filter_map(|it| Number::read(kind, it.value.as_deref()?));

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::number::Number;
-use super::{Counts, Increment, IntentTags, Seen, Versions, added_up, noted, winner};
+use super::{
+    Annotation, Counts, Increment, IntentTags, Versions, overwrite_notes, summed_values, winner,
+};
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Floor, History, Mint};
@@ -20,8 +22,8 @@ impl Cell {
     /// other cells the key has.
     pub(in crate::record) fn is_note(&self) -> bool {
         let is_deleted = |version: &Version| version.value.is_none() && version.expiry.is_none();
-        let has_seen = |version: &Version| !version.counts.seen.is_empty();
-        self.versions.iter().all(is_deleted) && self.versions.iter().any(has_seen)
+        let has_notes = |version: &Version| !version.counts.seen.is_empty();
+        self.versions.iter().all(is_deleted) && self.versions.iter().any(has_notes)
     }
 
     /// Sums the increments of a string cell, as readers see it. Other kinds are summed when they become elements.
@@ -29,7 +31,7 @@ impl Cell {
     pub fn into_read(mut self) -> Self {
         if self.kind == Kind::String && self.is_counted() {
             // An integer sum does not depend on order, so no actor table is needed.
-            self.versions = added_up(self.kind, &self.versions, &ActorTable::default());
+            self.versions = summed_values(self.kind, &self.versions, &ActorTable::default());
         }
         self
     }
@@ -78,10 +80,10 @@ impl Record {
         let mut versions = string.map(|cell| cell.versions).unwrap_or_default();
         let increment = Increment {
             kind: Kind::String,
-            to: Number::Integer(to).bytes(),
+            result: Number::Integer(to).bytes(),
             mint,
             clock: &self.history,
-            begins,
+            restarts: begins,
             settled,
             // A string's tombstone has notes on the runs that it ends.
             split_at: Hlc(0),
@@ -103,7 +105,7 @@ impl Record {
     }
 
     /// Whether any version has notes on runs, or intent tags.
-    pub(crate) fn has_seen_runs(&self) -> bool {
+    pub(crate) fn has_annotations(&self) -> bool {
         let mut versions = self.cells.iter().flat_map(|cell| &cell.versions);
         versions.any(|version| !version.counts.seen.is_empty())
     }
@@ -115,20 +117,32 @@ impl Record {
         let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) else {
             return;
         };
-        let read = added_up(Kind::String, &cell.versions, actors);
+        let read = summed_values(Kind::String, &cell.versions, actors);
         let Some(shown) = winner(&read, actors).cloned() else {
             return;
         };
-        let goes = |version: &Version| version.counts.run.is_some() || version.dot == shown.dot;
-        let gone: Versions = cell.versions.iter().filter(|v| goes(v)).cloned().collect();
-        cell.versions.retain(|version| !goes(version));
-        let last = gone.iter().map(|version| version.dot.hlc).max();
+        let is_replaced =
+            |version: &Version| version.counts.run.is_some() || version.dot == shown.dot;
+        let replaced: Versions = cell
+            .versions
+            .iter()
+            .filter(|v| is_replaced(v))
+            .cloned()
+            .collect();
+        cell.versions.retain(|version| !is_replaced(version));
+        let last = replaced.iter().map(|version| version.dot.hlc).max();
         cell.versions.push(Version {
             dot: mint.dot,
             stamp: last.unwrap_or(mint.dot.hlc),
             counts: Counts {
                 run: None,
-                seen: noted(Kind::String, &gone, &self.history, mint.dot, Floor::NONE),
+                seen: overwrite_notes(
+                    Kind::String,
+                    &replaced,
+                    &self.history,
+                    mint.dot,
+                    Floor::NONE,
+                ),
             },
             ..shown
         });
@@ -165,7 +179,8 @@ impl Record {
             let mut own = run.clone();
             own.counts.run = None;
             sources.push(own);
-            run.counts.seen = noted(Kind::String, &sources, &History::default(), by, Floor::NONE);
+            run.counts.seen =
+                overwrite_notes(Kind::String, &sources, &History::default(), by, Floor::NONE);
         }
     }
 
@@ -182,10 +197,10 @@ impl Record {
             let has_expired = loser.value.is_none() && loser.expiry.is_some();
             loser.stamp == shown.stamp && (has_expired || loser.value == shown.value)
         };
-        let run_of = |seen: &Seen| {
+        let run_of = |seen: &Annotation| {
             (seen.tag().is_none() && !seen.is_mark()).then_some((seen.dot.actor, seen.began))
         };
-        let is_redundant = |seen: &Seen| {
+        let is_redundant = |seen: &Annotation| {
             shown.counts.seen.iter().any(|kept| {
                 kept == seen
                     || run_of(seen).is_some() && run_of(kept) == run_of(seen) && kept.dot > seen.dot
@@ -215,7 +230,7 @@ impl Record {
     /// holds on a single node, which has every write.
     pub fn forget_seen(&mut self, floor: &Floor) {
         for cell in self.cells.iter_mut().filter(|cell| cell.is_counted()) {
-            let here = |seen: &Seen| {
+            let here = |seen: &Annotation| {
                 let is = |v: &Version| {
                     let run = v.counts.run.map(|run| run.began);
                     if seen.tag().is_some() || seen.is_mark() {
@@ -226,8 +241,8 @@ impl Record {
                 };
                 cell.versions.iter().any(is)
             };
-            let over = |seen: &&Seen| floor.covers(seen.dot) && !here(seen);
-            let over: Vec<Seen> = cell
+            let over = |seen: &&Annotation| floor.covers(seen.dot) && !here(seen);
+            let over: Vec<Annotation> = cell
                 .versions
                 .iter()
                 .flat_map(|version| version.counts.seen.iter().filter(over))

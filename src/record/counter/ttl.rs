@@ -12,7 +12,7 @@
 
 use std::borrow::Cow;
 
-use super::{ActiveRun, Seen};
+use super::{ActiveRun, Annotation};
 use crate::record::{Kind, Version};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
@@ -66,13 +66,13 @@ impl Version {
     /// The version as it is encoded in a cell of this kind.
     #[inline]
     pub(in crate::record) fn to_stored(&self, kind: Kind) -> Cow<'_, Self> {
-        let (Kind::String, Some(_), Some(at)) = (kind, self.counts.run, self.expiry) else {
+        let (Kind::String, Some(_), Some(expiry)) = (kind, self.counts.run, self.expiry) else {
             return Cow::Borrowed(self);
         };
-        let note = Seen {
+        let note = Annotation {
             dot: Dot::new(self.dot.actor, Hlc(0)),
             began: if self.is_reaped() { REAPED } else { EXPIRING },
-            amount: at.0,
+            amount: expiry.0,
         };
         let mut stored = self.clone();
         stored.take_run_expiry();
@@ -82,14 +82,14 @@ impl Version {
             .iter()
             .filter(|it| it.order() != note.order());
         stored.counts.seen = others.copied().chain([note]).collect();
-        stored.counts.seen.sort_by_key(Seen::order);
+        stored.counts.seen.sort_by_key(Annotation::order);
         Cow::Owned(stored)
     }
 
     /// Undoes [`Self::to_stored`] for a decoded version of a string.
     pub(in crate::record) fn restore_run_expiry(&mut self) {
         let own = Dot::new(self.dot.actor, Hlc(0));
-        let is_expiry = |it: &Seen| it.dot == own && [EXPIRING, REAPED].contains(&it.began);
+        let is_expiry = |it: &Annotation| it.dot == own && [EXPIRING, REAPED].contains(&it.began);
         let entries = self.counts.seen.iter().copied();
         let is_run = self.counts.run.is_some() && self.dot != own;
         let Some(note) = entries.clone().find(is_expiry).filter(|_| is_run) else {

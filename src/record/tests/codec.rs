@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::{cell, dot, history, string, version};
 use crate::record::codec::*;
-use crate::record::counter::{Run, Seen};
+use crate::record::counter::{Annotation, Run};
 use crate::record::{Counts, Kind, Record, Version};
 use crate::types::planted::{Wrong, plant};
 use crate::types::{Hlc, WallMs};
@@ -157,7 +157,7 @@ fn fixture_a_counter_with_a_deadline_opens() {
 #[test]
 fn fixture_a_value_with_a_partly_seen_run_opens() {
     let mut value = version(dot(1, HLC - 2), "7");
-    value.counts.seen = Box::new([Seen {
+    value.counts.seen = Box::new([Annotation {
         dot: dot(2, HLC - 6),
         began: Hlc(HLC - 8),
         amount: 3,
@@ -176,7 +176,7 @@ fn fixture_a_value_with_a_partly_seen_run_opens() {
 fn fixture_two_runs_with_tags_of_one_intent_open() {
     let versions = [(1, HLC - 2, 0b10), (2, HLC, 0b11)].map(|(actor, hlc, flags)| {
         let mut run = run(dot(actor, hlc), hlc, 0, "5");
-        run.counts.seen = Box::new([Seen {
+        run.counts.seen = Box::new([Annotation {
             dot: run.dot,
             began: Hlc(flags << 62 | 0x4d),
             amount: 5,
@@ -379,7 +379,7 @@ fn any_counted() -> impl Strategy<Value = Version> {
             let began = Hlc(began);
             version.counts.run = Some(Run { began, from });
         }
-        let seen = seen.into_iter().map(|(actor, hlc, amount)| Seen {
+        let seen = seen.into_iter().map(|(actor, hlc, amount)| Annotation {
             dot: dot(actor, hlc),
             began: Hlc(hlc / 2),
             amount,

@@ -9,7 +9,7 @@ use super::{dot, history, interval, string, version};
 use crate::datatypes::hyperloglog::{HyperLogLog, united};
 use crate::datatypes::position;
 use crate::record::collection::{Arrival, Collection};
-use crate::record::counter::{Counts, Run, Seen};
+use crate::record::counter::{Annotation, Counts, Run};
 use crate::record::{Cell, Kind, Record, Version, merge};
 use crate::types::{Actor, ActorIndex, Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Floor};
@@ -57,7 +57,7 @@ fn counting(kind: Kind, dot: Dot, nth: u64) -> Version {
 fn overwriting(dot: Dot) -> Version {
     let other = (dot.actor.0 + 1) % ACTORS;
     let began = Hlc((4 - u64::from(other)) % 4 * 3 + 1);
-    let seen = Seen {
+    let seen = Annotation {
         dot: Dot::new(ActorIndex(other), began),
         began,
         amount: 1,

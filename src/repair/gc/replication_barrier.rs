@@ -154,7 +154,7 @@ impl Barrier<'_> {
         let (node, routing) = (&self.0.node, self.0.node.routing());
         let is_left = |id| !routing.route(id).kept() && node.keyspace.lock(id).is_used();
         node.transactions.stats.orphans.load(Relaxed) == 0
-            && node.wholeness.lacking(&routing).is_empty()
+            && node.rebuild_state().lacking(&routing).is_empty()
             && !node.keyspace.partition_ids().any(is_left)
     }
 }
@@ -184,7 +184,7 @@ mod tests {
         assert!(first.is_some() && everywhere() == Some(Hlc(0)));
         assert!(ask(first) > first);
         assert_eq!(everywhere(), first);
-        worker.node.wholeness.lose().expect("no file");
+        worker.node.rebuild_state().lose().expect("no file");
         assert_eq!(ask(first), None, "a rebuilding node has lost its hints");
     }
 }

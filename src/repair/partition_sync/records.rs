@@ -76,7 +76,7 @@ impl Drop for SendingGuard<'_> {
 impl Repair {
     /// The floor to report to peers. It is empty while the partition is being rebuilt.
     pub(super) fn known(&self, partition: PartitionId) -> Floor {
-        if self.worker.node.wholeness.lacks(partition) {
+        if self.worker.node.rebuild_state().lacks(partition) {
             return Floor::default();
         }
         self.worker.node.keyspace.known(partition)
@@ -253,7 +253,7 @@ impl Repair {
             None => (None, None),
         };
         // Check before reading the page, because the rebuild may finish in between.
-        let whole = !self.worker.node.wholeness.lacks(offer.partition);
+        let whole = !self.worker.node.rebuild_state().lacks(offer.partition);
         let stretch = Stretch {
             from: offer.from,
             to: offer.to,

@@ -9,7 +9,7 @@ use crate::node::storage::Storage;
 use crate::node::storage::tests::with_bad_keys;
 use crate::node::{Identity, Part};
 use crate::store::key::record_key;
-use crate::types::{Database, Token};
+use crate::types::{Database, KeyLocation, Token};
 
 /// Runs one pass and its reading task. Returns the partitions that still lack a tree. `key` is in the first one.
 fn unbuilt_after_one_pass(key: &[u8]) -> Vec<PartitionId> {
@@ -34,7 +34,10 @@ fn unbuilt_after_one_pass(key: &[u8]) -> Vec<PartitionId> {
     let node = Node::open_on(&identity, config, Clock::System, part, open).unwrap();
     let durable = node.durable.as_ref().unwrap();
     durable.await_warm_up();
-    let name = record_key((PartitionId(0), Database(0), Token(0)), key, &[0; 16]);
+    let name = record_key(
+        KeyLocation::new(PartitionId(0), Database(0), Token(0)).with_key(key),
+        &[0; 16],
+    );
     let mut record = std::iter::once((name, Some(Vec::new())));
     tree.unwrap().ingest(&mut record).unwrap();
     for id in node.keyspace.partition_ids() {

@@ -8,7 +8,7 @@
 //!   apply                  1    stamps: entries, one for each partition whose writes need an epoch
 //!                          2    empty: requests an acknowledgement after the receiver's fsync
 //!   ack                    1    notices: entries, the sender's promised epochs for the written partitions
-//!                          2    hidden: count, numbers of shadowed operations
+//!                          2    shadowed: count, numbers of shadowed operations
 //!                          3    empty: the sender may have lost data or promises
 //!                          4    empty: the sender has no disk
 //!                          5    the sender's monotonic clock, in microseconds (8 bytes)
@@ -32,7 +32,7 @@ pub(in crate::replication) const DISK: u64 = 2;
 /// On acknowledgements: the replica's promised epochs, for partitions whose seat the writer does not hold.
 pub(super) const NOTICES: u64 = 1;
 /// On acknowledgements: the operations that a sibling shadows.
-pub(super) const HIDDEN: u64 = 2;
+pub(super) const SHADOWED: u64 = 2;
 /// On acknowledgements to a peer that has asked for an fsync: the replica must not count towards a majority.
 pub(in crate::replication) const ABSTAINS: u64 = 3;
 /// Likewise: the replica has no disk, and will acknowledge no fsync.
@@ -97,8 +97,8 @@ pub(in crate::replication) fn take_epochs(field: &[u8]) -> Result<Epochs, Malfor
     }
 }
 
-/// Encodes a list of request numbers, for the `HIDDEN`, `UNHEARD` and `LOCKED` extensions.
-pub(in crate::replication) fn put_hidden(numbers: &[u64]) -> Vec<u8> {
+/// Encodes a list of request numbers, for the `SHADOWED`, `UNHEARD` and `LOCKED` extensions.
+pub(in crate::replication) fn put_number_list(numbers: &[u64]) -> Vec<u8> {
     let mut out = Vec::new();
     put_numbers(&mut out, &[numbers.len() as u64]);
     put_numbers(&mut out, numbers);
@@ -106,7 +106,7 @@ pub(in crate::replication) fn put_hidden(numbers: &[u64]) -> Vec<u8> {
 }
 
 /// Decodes a list of request numbers.
-pub(in crate::replication) fn take_hidden(field: &[u8]) -> Result<Vec<u64>, Malformed> {
+pub(in crate::replication) fn take_number_list(field: &[u8]) -> Result<Vec<u64>, Malformed> {
     let mut reader = Reader::new(field);
     let mut numbers = Vec::new();
     for _ in 0..reader.varint()? {
@@ -160,14 +160,14 @@ mod tests {
         ];
         let fields = [
             put_epochs(&epochs),
-            put_hidden(&[5, 1_000]),
+            put_number_list(&[5, 1_000]),
             put_promises(&[epoch(1, 2), Epoch::NONE]),
         ];
         let text = include_str!("../../../tests/fixtures/epochs_v1.hex");
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines, fields.each_ref().map(|field| hex(field)));
         assert_eq!(take_epochs(&fields[0]), Ok(epochs.to_vec()));
-        assert_eq!(take_hidden(&fields[1]), Ok(vec![5, 1_000]));
+        assert_eq!(take_number_list(&fields[1]), Ok(vec![5, 1_000]));
         assert_eq!(
             take_promises(&fields[2]),
             Ok(vec![epoch(1, 2), Epoch::NONE])
@@ -188,8 +188,8 @@ mod tests {
             if let Ok(epochs) = take_epochs(&bytes) {
                 prop_assert_eq!(put_epochs(&epochs), bytes.clone());
             }
-            if let Ok(numbers) = take_hidden(&bytes) {
-                prop_assert_eq!(put_hidden(&numbers), bytes.clone());
+            if let Ok(numbers) = take_number_list(&bytes) {
+                prop_assert_eq!(put_number_list(&numbers), bytes.clone());
             }
             if let Ok(promises) = take_promises(&bytes) {
                 prop_assert_eq!(put_promises(&promises), bytes);

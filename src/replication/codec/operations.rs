@@ -3,9 +3,11 @@
 use smallvec::SmallVec;
 
 use super::Malformed;
-use super::epochs::{Epochs, HIDDEN, NOTICES, put_epochs, put_hidden, take_epochs, take_hidden};
+use super::epochs::{
+    Epochs, NOTICES, SHADOWED, put_epochs, put_number_list, take_epochs, take_number_list,
+};
 use super::framing::put_extended;
-use crate::node::replication::outbox::{Missed, Named, PASSED_ON};
+use crate::node::replication::outbox::{Missed, PASSED_ON};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::replication::shared_entries::SharedEntries;
 use crate::node::{Node, Place};
@@ -13,7 +15,7 @@ use crate::peer::{FrameKind, Header, Parsed};
 use crate::record::Patch;
 use crate::replication::codec;
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind, EntryRef};
-use crate::types::{ActorIndex, NodeId};
+use crate::types::{ActorIndex, KeyRef, NodeId};
 use crate::version::wire::Reader;
 
 /// The data that an operation carries for its key.
@@ -31,7 +33,7 @@ pub(crate) enum Payload<'a> {
 #[inline]
 pub(in crate::replication) fn key_entry<'a>(
     entry: &EntryRef<'a>,
-) -> Option<(Named<'a>, Payload<'a>)> {
+) -> Option<(KeyRef<'a>, Payload<'a>)> {
     let (partition, database, token, key, payload) = match entry.body {
         Body::Record {
             partition,
@@ -51,7 +53,7 @@ pub(in crate::replication) fn key_entry<'a>(
         }
         Body::Opaque(_) => return None,
     };
-    let named = Named {
+    let named = KeyRef {
         partition,
         database,
         token,
@@ -61,12 +63,12 @@ pub(in crate::replication) fn key_entry<'a>(
 }
 
 /// Like `key_entry`, for an encoded entry.
-pub(in crate::replication) fn key_entry_of(bytes: &[u8]) -> Option<(Named<'_>, Payload<'_>)> {
+pub(in crate::replication) fn key_entry_of(bytes: &[u8]) -> Option<(KeyRef<'_>, Payload<'_>)> {
     key_entry(&Entries::new(bytes).next()?.ok()?)
 }
 
 /// Decodes a log entry that holds a full record. An empty record means that the key has none.
-pub(in crate::replication) fn record_entry(entry: &[u8]) -> Option<(Named<'_>, Place, &[u8])> {
+pub(in crate::replication) fn record_entry(entry: &[u8]) -> Option<(KeyRef<'_>, Place, &[u8])> {
     let EntryRef { body, .. } = Entries::new(entry).next()?.ok()?;
     let Body::Record {
         partition,
@@ -78,7 +80,7 @@ pub(in crate::replication) fn record_entry(entry: &[u8]) -> Option<(Named<'_>, P
     else {
         return None;
     };
-    let named = Named {
+    let named = KeyRef {
         partition,
         database,
         token,
@@ -114,7 +116,7 @@ pub(crate) struct Acknowledged {
     /// Operations that the replica did not merge.
     pub(in crate::replication) refused: Vec<u64>,
     /// Operations that were merged, but are shadowed by a sibling that plain reads prefer.
-    pub(in crate::replication) hidden: Vec<u64>,
+    pub(in crate::replication) shadowed: Vec<u64>,
     /// The replica's promised epochs, for partitions that the coordinator wrote without holding the seat.
     pub(in crate::replication) notices: Epochs,
 }
@@ -131,13 +133,13 @@ pub(in crate::replication) fn put_flagged_ack(
     flags: impl Iterator<Item = u64>,
     uptime: Option<&[u8; 8]>,
 ) {
-    let (notices, hidden) = (put_epochs(&ack.notices), put_hidden(&ack.hidden));
+    let (notices, shadowed) = (put_epochs(&ack.notices), put_number_list(&ack.shadowed));
     let mut extensions: SmallVec<[(u64, &[u8]); 2]> = SmallVec::new();
     if !ack.notices.is_empty() {
         extensions.push((NOTICES, &notices));
     }
-    if !ack.hidden.is_empty() {
-        extensions.push((HIDDEN, &hidden));
+    if !ack.shadowed.is_empty() {
+        extensions.push((SHADOWED, &shadowed));
     }
     for tag in flags {
         extensions.push((tag, &[]));
@@ -165,8 +167,8 @@ pub(in crate::replication) fn take_ack(frame: &Parsed<'_>) -> Result<Acknowledge
     if let Some(field) = frame.extensions.get(NOTICES) {
         ack.notices = take_epochs(field)?;
     }
-    if let Some(field) = frame.extensions.get(HIDDEN) {
-        ack.hidden = take_hidden(field)?;
+    if let Some(field) = frame.extensions.get(SHADOWED) {
+        ack.shadowed = take_number_list(field)?;
     }
     Ok(ack)
 }
@@ -178,7 +180,7 @@ pub(in crate::replication) fn stamps(routing: &RoutingTable, to: NodeIndex, ops:
         return stamps;
     };
     for entry in Entries::new(ops).filter_map(Result::ok) {
-        let Some((Named { partition, .. }, _)) = key_entry(&entry) else {
+        let Some((KeyRef { partition, .. }, _)) = key_entry(&entry) else {
             continue;
         };
         if entry.flags & PASSED_ON == 0
@@ -200,7 +202,7 @@ pub(in crate::replication) fn given_up(
     noted: &mut Vec<Missed>,
 ) {
     for (entry, omitted_bytes) in groups.iter().flat_map(SharedEntries::placeholders) {
-        let mut note = |owner, (named, payload): (Named<'_>, Payload<'_>)| {
+        let mut note = |owner, (named, payload): (KeyRef<'_>, Payload<'_>)| {
             let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
             noted.push(Missed {
                 owner,

@@ -73,10 +73,10 @@ impl Link {
         all
     }
 
-    fn told(&mut self, ack: &Acknowledged) -> (Vec<Vec<u8>>, Vec<Hidden>) {
+    fn told(&mut self, ack: &Acknowledged) -> (Vec<Vec<u8>>, Vec<Shadowed>) {
         assert!(self.may_acknowledge(ack));
-        let (back, hidden) = self.acknowledged(ack);
-        (joined(back), hidden)
+        let (back, shadowed) = self.acknowledged(ack);
+        (joined(back), shadowed)
     }
 }
 
@@ -160,14 +160,19 @@ fn f8_an_acknowledgement_past_a_refused_operation_does_not_count_it() {
 #[test]
 fn a_shadowed_operation_counts_only_once_allowed() {
     let mut link = up();
-    link.push(&[b"hidden".as_slice(), b"plain"]);
-    let (back, hidden) = link.told(&Acknowledged {
-        hidden: vec![1],
+    link.push(&[b"shadowed".as_slice(), b"plain"]);
+    let (back, shadowed) = link.told(&Acknowledged {
+        shadowed: vec![1],
         ..ack(2, 2)
     });
-    assert_eq!((back, hidden), (vec![], vec![(1, op(b"hidden"), u64::MAX)]));
+    let expected = Shadowed {
+        number: 1,
+        entry: op(b"shadowed"),
+        restamp_until_us: u64::MAX,
+    };
+    assert_eq!((back, shadowed), (vec![], vec![expected]));
     assert!(!link.has(1, false) && link.has(2, false));
-    link.let_count(1);
+    link.count_shadowed(1);
     assert!(link.has(1, false));
 }
 
@@ -377,7 +382,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 enum OperationState {
     Unknown,
     Counts,
-    Hidden,
+    Shadowed,
     Never,
 }
 
@@ -412,22 +417,22 @@ proptest! {
                                 OperationState::Never
                             }
                             1 => {
-                                said.hidden.push(number);
-                                OperationState::Hidden
+                                said.shadowed.push(number);
+                                OperationState::Shadowed
                             }
                             _ => OperationState::Counts,
                         };
                     }
-                    let (back, hidden) = link.told(&said);
-                    prop_assert_eq!((back.len(), hidden.len()), (said.refused.len(), said.hidden.len()));
+                    let (back, shadowed) = link.told(&said);
+                    prop_assert_eq!((back.len(), shadowed.len()), (said.refused.len(), said.shadowed.len()));
                     covered = to;
                 }
                 Step::Ack { .. } => {}
                 Step::LetCount(which) => {
-                    let hidden = model.iter().filter(|(_, (fate, _))| *fate == OperationState::Hidden);
-                    let hidden: Vec<u64> = hidden.map(|(number, _)| *number).collect();
-                    if let Some(number) = hidden.get(usize::from(which) % hidden.len().max(1)) {
-                        link.let_count(*number);
+                    let shadowed = model.iter().filter(|(_, (fate, _))| *fate == OperationState::Shadowed);
+                    let shadowed: Vec<u64> = shadowed.map(|(number, _)| *number).collect();
+                    if let Some(number) = shadowed.get(usize::from(which) % shadowed.len().max(1)) {
+                        link.count_shadowed(*number);
                         model.get_mut(number).expect("it was found").0 = OperationState::Counts;
                     }
                 }

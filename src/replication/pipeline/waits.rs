@@ -81,7 +81,9 @@ impl Waits {
                     witness.finish(plane);
                 }
             }
-            Self::Written { copies, .. } => copies.iter().for_each(|one| plane.again.give_up(one)),
+            Self::Written { copies, .. } => {
+                copies.iter().for_each(|one| plane.restamps.give_up(one));
+            }
             Self::Votes(votes) => plane.forget_reads(&mut votes.open),
             Self::Majority(_)
             | Self::Retry { .. }

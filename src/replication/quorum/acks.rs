@@ -8,11 +8,13 @@ use std::sync::Arc;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::operations::{Acknowledged, given_up};
 use crate::replication::data_plane::DataPlane;
+use crate::types::planted::{Wrong, is_planted};
 
 /// An acknowledgement from a replica that has promised a later epoch. It counts only after this node is unseated.
-pub(crate) struct Held {
-    pub(crate) from: NodeIndex,
-    /// Identifies the notice to the seat state machine.
+pub(crate) struct HeldAck {
+    from: NodeIndex,
+    /// Identifies the notice to the seat state machine. The tickets of one peer never decrease, so its
+    /// acknowledgements count in their order of arrival.
     ticket: u64,
     ack: Acknowledged,
 }
@@ -21,48 +23,48 @@ impl DataPlane {
     /// Counts an acknowledgement. One with a notice, and all later ones from that peer, wait until the seat state
     /// machine has handled the notice.
     pub(in crate::replication) fn acknowledged(&mut self, from: NodeIndex, ack: Acknowledged) {
-        let behind = self.held.iter().rev().find(|held| held.from == from);
+        let last_held = self.held_acks.iter().rev().find(|held| held.from == from);
         let ticket = match (ack.notices.is_empty(), self.view.node(from)) {
-            (false, Some(known)) => Some(self.node.seats.promised(known.id, &ack.notices)),
-            _ => behind.map(|held| held.ticket),
+            (false, Some(peer)) => Some(self.node.seats.promised(peer.id, &ack.notices)),
+            _ => last_held.map(|held| held.ticket),
         };
         match ticket {
-            Some(ticket) => self.held.push(Held { from, ticket, ack }),
-            None => self.count(from, &ack),
+            Some(ticket) => self.held_acks.push(HeldAck { from, ticket, ack }),
+            None => self.count_ack(from, &ack),
         }
     }
 
     /// Counts the held acknowledgements once the seat state machine has handled their notices and published the result.
-    pub fn let_count(&mut self) {
-        if self.held.is_empty() {
+    pub fn count_held_acks(&mut self) {
+        if self.held_acks.is_empty() {
             return;
         }
         let node = Arc::clone(&self.node);
-        let (ready, held) = std::mem::take(&mut self.held)
+        let (ready, still_held) = std::mem::take(&mut self.held_acks)
             .into_iter()
             .partition(|held| node.seats.is_published(held.ticket));
-        self.held = held;
-        for Held { from, ack, .. } in ready {
+        self.held_acks = still_held;
+        for HeldAck { from, ack, .. } in ready {
             // Shadowed writes are restamped with the next group, so make sure that there is one.
-            self.is_asking |= !ack.hidden.is_empty();
-            self.count(from, &ack);
+            self.wants_group |= !ack.shadowed.is_empty();
+            self.count_ack(from, &ack);
         }
     }
 
-    fn count(&mut self, from: NodeIndex, ack: &Acknowledged) {
-        let (back, hidden) = self.link(from).acknowledged(ack);
-        #[cfg(test)]
-        if self.has_injected_bugs {
-            for (number, ..) in hidden {
-                self.link(from).let_count(number);
+    /// Advances the peer's link. Queues its shadowed writes for a restamp, and its refused ones for the missed lists.
+    fn count_ack(&mut self, from: NodeIndex, ack: &Acknowledged) {
+        let (refused, shadowed) = self.link(from).acknowledged(ack);
+        if is_planted(Wrong::ShadowedWriteCounts) {
+            for write in shadowed {
+                self.link(from).count_shadowed(write.number);
             }
             return;
         }
-        self.again.hidden(from, hidden, ack.committed);
-        if !back.is_empty() {
+        self.restamps.queue_shadowed(from, shadowed, ack.committed);
+        if !refused.is_empty() {
             // The peer's disk is full or its log has failed. It has missed these writes as if it were down.
             let routing = Arc::clone(&self.view);
-            given_up(from, &routing, &back, &mut self.refused);
+            given_up(from, &routing, &refused, &mut self.refused);
         }
         self.measure_acknowledged(from);
     }

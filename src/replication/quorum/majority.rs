@@ -30,7 +30,8 @@ impl Majority {
         let routing = plane.node.routing();
         let is_seat = routing.seats.strong_epoch(self.partition) == Some(self.epoch);
         inject!(Wrong::StrongIgnoresTenure, is_seat = true);
-        let own = (self.is_durable && plane.node.wholeness.may_vote()).then_some(NodeIndex::ME);
+        let own =
+            (self.is_durable && plane.node.rebuild_state().may_vote()).then_some(NodeIndex::ME);
         let is_met = |counts_pending: bool| {
             let others = self.copies.sent.iter().filter(|(to, newest)| {
                 let oldest = newest + 1 - u64::from(self.copies.count);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
-use crate::node::{Place, Policies};
+use crate::node::{Place, Policies, Policy};
 use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Standing;
@@ -32,15 +32,19 @@ pub(crate) struct ReadQuorum {
 }
 
 impl ReadQuorum {
-    /// The session's choice comes first, then the key's policy, then the cluster's default.
     #[inline]
-    pub(crate) fn of(
+    pub(crate) fn for_key(
         routing: &RoutingTable,
         session: Quorum,
         policies: &Policies,
         key: &[u8],
     ) -> Self {
-        let policy = policies.of(key);
+        Self::for_policy(routing, session, policies.of(key))
+    }
+
+    /// The session's choice comes first, then the policy, then the cluster's default.
+    #[inline]
+    pub(crate) fn for_policy(routing: &RoutingTable, session: Quorum, policy: Policy) -> Self {
         Self {
             r: session.r.or(policy.r).unwrap_or(routing.r).min(routing.n),
             is_available: session.reads.or(policy.reads) == Some(Reads::Available),
@@ -196,7 +200,7 @@ impl Key {
             plane.link(to).lags = true;
         }
         self.ask(plane, spare);
-        plane.is_asking = true;
+        plane.wants_group = true;
         plane.node.stats.hedged_reads.fetch_add(1, Relaxed);
         true
     }
@@ -476,7 +480,7 @@ impl Read {
                 key.needed = 0;
             } else if key.is_available && key.is_short() {
                 key.ask_owners(plane);
-                plane.is_asking = true;
+                plane.wants_group = true;
             }
             if key.needed == 0 {
                 plane.forget_reads(&mut key.open);

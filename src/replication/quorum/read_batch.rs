@@ -309,7 +309,7 @@ impl ReadBatch {
             }
         }
         items.sort_by_key(|item| item.span);
-        plane.is_asking = true;
+        plane.wants_group = true;
     }
 
     /// Drops the open requests.
@@ -322,8 +322,8 @@ impl ReadBatch {
 
 /// The digest of the copy that a read has shown, if this node still has that copy.
 fn digest_as_read(plane: &DataPlane, leaf: &Leaf, name: &[u8]) -> Option<u64> {
-    let (keyspace, at) = (&plane.node.keyspace, (leaf.database, leaf.place));
-    keyspace.digest_in_leaf(at, name, leaf.hash, &plane.actors)
+    let (keyspace, location) = (&plane.node.keyspace, (leaf.database, leaf.place));
+    keyspace.digest_in_leaf(location, name, leaf.hash, &plane.actors)
 }
 
 /// What the batches of one worker share.

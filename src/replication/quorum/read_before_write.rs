@@ -134,7 +134,7 @@ impl ReadBeforeWrite {
             digest: self.digest,
         });
         self.sent.push((to, number));
-        plane.is_asking = true;
+        plane.wants_group = true;
     }
 
     /// Processes the answers so far. Returns true if there are enough, or no more will arrive, and this node has

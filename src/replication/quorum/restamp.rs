@@ -11,23 +11,23 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, WriteBatch};
 use crate::replication::codec::operations::record_entry;
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::Hidden;
+use crate::replication::link::Shadowed;
 
 /// The number of restamped writes to track. A request times out long before this many follow it.
 const KEPT: usize = 10_000;
 
-/// A hidden write cannot be restamped: its deadline has passed, or its key has left the table or cannot be read.
+/// A shadowed write cannot be restamped: its deadline has passed, or its key has left the table or cannot be read.
 struct CannotRestamp;
 
 /// Shadowed writes and their restamped replacements.
 #[derive(Debug, Default)]
-pub(crate) struct Again {
+pub(crate) struct Restamps {
     /// Shadowed writes that are not restamped yet.
-    hidden: Vec<(NodeIndex, Hidden)>,
+    shadowed: Vec<(NodeIndex, Shadowed)>,
     /// Replacements, keyed by the reporting peer and the original operation's number. Each has the number of its local
     /// commit group.
-    minted: BTreeMap<(NodeIndex, u64), (Copies, u64)>,
-    /// The keys of `minted`, oldest first.
+    replacements: BTreeMap<(NodeIndex, u64), (Copies, u64)>,
+    /// The keys of `replacements`, oldest first.
     order: VecDeque<(NodeIndex, u64)>,
     /// Writes that ended with an unknown outcome before a peer acknowledged them. Maps the peer and first operation
     /// number to the last number.
@@ -40,30 +40,30 @@ pub(crate) struct Again {
     committed: u64,
 }
 
-impl Again {
+impl Restamps {
     /// Queues the writes that a peer reports as shadowed. The peer has acknowledged everything up to `committed`.
-    pub(in crate::replication) fn hidden(
+    pub(in crate::replication) fn queue_shadowed(
         &mut self,
         from: NodeIndex,
-        hidden: Vec<Hidden>,
+        shadowed: Vec<Shadowed>,
         committed: u64,
     ) {
         let is_unknown = |number: u64| {
             let mut before = self.unknown.range((from, 0)..=(from, number));
             before.next_back().is_some_and(|(_, last)| number <= *last)
         };
-        let hidden = hidden.into_iter();
-        let hidden = hidden.filter(|(number, ..)| !is_unknown(*number));
-        self.hidden.extend(hidden.map(|hidden| (from, hidden)));
+        let shadowed = shadowed.into_iter();
+        let shadowed = shadowed.filter(|write| !is_unknown(write.number));
+        self.shadowed.extend(shadowed.map(|write| (from, write)));
         let acknowledged = (from, 0)..=(from, committed);
-        while let Some((&one, &last)) = self.unknown.range(acknowledged.clone()).next()
+        while let Some((&first, &last)) = self.unknown.range(acknowledged.clone()).next()
             && last <= committed
         {
-            self.unknown.remove(&one);
+            self.unknown.remove(&first);
         }
     }
 
-    /// Prevents these writes from being restamped. Their client gets an unknown outcome and may write again, and a
+    /// Prevents these writes from being restamped. Their client gets an unknown outcome and may write restamps, and a
     /// later restamp would supersede that acknowledged write.
     pub(in crate::replication) fn give_up(&mut self, copies: &Copies) {
         let later = self.latest(copies);
@@ -71,8 +71,8 @@ impl Again {
             for (to, last) in &copies.sent {
                 let first = last + 1 - u64::from(copies.count);
                 self.unknown.insert((*to, first), *last);
-                self.hidden
-                    .retain(|(from, (number, ..))| from != to || !(first..=*last).contains(number));
+                self.shadowed
+                    .retain(|(from, write)| from != to || !(first..=*last).contains(&write.number));
             }
         }
     }
@@ -82,7 +82,7 @@ impl Again {
     pub(crate) fn limit(&mut self, deadline_us: u64) {
         self.deadline_us = Some(
             self.deadline_us
-                .map_or(deadline_us, |at| at.min(deadline_us)),
+                .map_or(deadline_us, |earlier| earlier.min(deadline_us)),
         );
     }
 
@@ -93,33 +93,37 @@ impl Again {
 
     /// Prevents the restamp of the writes that peers have reported so far.
     pub(in crate::replication) fn expire(&mut self) {
-        self.hidden.clear();
+        self.shadowed.clear();
     }
 
     /// Whether a shadowed write waits for the next group.
     pub(in crate::replication) fn is_due(&self) -> bool {
-        !self.hidden.is_empty()
+        !self.shadowed.is_empty()
     }
 
     /// Whether this operation has been restamped.
     pub(in crate::replication) fn is_restamped(&self, sent: (NodeIndex, u64)) -> bool {
-        self.minted.contains_key(&sent)
+        self.replacements.contains_key(&sent)
     }
 
     /// Records the replacement of an operation. It is in the group that is being filled.
     fn record_replacement(&mut self, sent: (NodeIndex, u64), copies: Copies) {
-        if self.minted.insert(sent, (copies, self.filling)).is_none() {
+        if self
+            .replacements
+            .insert(sent, (copies, self.filling))
+            .is_none()
+        {
             self.order.push_back(sent);
         }
         while self.order.len() > KEPT
             && let Some(oldest) = self.order.pop_front()
         {
-            self.minted.remove(&oldest);
+            self.replacements.remove(&oldest);
         }
     }
 
     /// Starts the next group, because the commit of the current one has begun.
-    fn leave(&mut self) {
+    fn begin_commit(&mut self) {
         self.filling += 1;
     }
 
@@ -130,10 +134,15 @@ impl Again {
 
     /// The latest replacement of these copies, if they were restamped.
     pub(super) fn latest(&self, copies: &Copies) -> Option<Copies> {
-        if self.minted.is_empty() {
+        if self.replacements.is_empty() {
             return None;
         }
-        let next = |copies: &Copies| copies.sent.iter().find_map(|sent| self.minted.get(sent));
+        let next = |copies: &Copies| {
+            copies
+                .sent
+                .iter()
+                .find_map(|sent| self.replacements.get(sent))
+        };
         let mut found = next(copies)?;
         while let Some(later) = next(&found.0) {
             found = later;
@@ -149,15 +158,17 @@ impl Again {
 impl DataPlane {
     /// Restamps the shadowed writes into the group that is being filled.
     pub(in crate::replication) fn restamp_shadowed(&mut self, write_batch: &mut WriteBatch) {
-        if !self.again.is_due() {
+        if !self.restamps.is_due() {
             return;
         }
         self.follow_lease(self.node.mono_us());
-        for (from, (number, entry, until_us)) in std::mem::take(&mut self.again.hidden) {
-            match self.restamp_one(write_batch, &entry, until_us) {
-                Ok(Some(copies)) => self.again.record_replacement((from, number), copies),
+        for (from, write) in std::mem::take(&mut self.restamps.shadowed) {
+            match self.restamp_one(write_batch, &write.entry, write.restamp_until_us) {
+                Ok(Some(copies)) => self
+                    .restamps
+                    .record_replacement((from, write.number), copies),
                 // A later local write supersedes it, and is itself restamped if it is shadowed.
-                Ok(None) => self.link(from).let_count(number),
+                Ok(None) => self.link(from).count_shadowed(write.number),
                 // The acknowledgement never counts, because readers may see the sibling.
                 Err(CannotRestamp) => {}
             }
@@ -180,14 +191,14 @@ impl DataPlane {
         if node.mono_us() > until_us || node.keyspace.policies.load().is_strong(named.key) {
             return Err(CannotRestamp);
         }
-        self.again.limit(until_us);
+        self.restamps.limit(until_us);
         locked.stage.fan_out(true);
-        let minted = locked.mint_again(place, named.key, sent);
+        let is_restamped = locked.mint_again(place, named.key, sent);
         locked.stage.fan_out(false);
         drop(locked);
         let fanout = write_batch.fanout.as_mut().ok_or(CannotRestamp)?;
         fanout.touched.clear();
-        if !minted.ok_or(CannotRestamp)? {
+        if !is_restamped.ok_or(CannotRestamp)? {
             return Ok(None);
         }
         node.stats
@@ -195,23 +206,33 @@ impl DataPlane {
             .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let routing = Arc::clone(&fanout.view);
         let route = routing.route(place.partition);
-        Ok(Some(Copies::of(route, 1, |to| fanout.batch(to).last)))
+        Ok(Some(Copies::sent_along(route, 1, |to| {
+            fanout.batch(to).last
+        })))
     }
 
     /// Records that the worker has begun to commit its group. Later restamps belong to the next group.
     pub fn own_leaving(&mut self) {
-        self.again.leave();
+        self.restamps.begin_commit();
     }
 
     /// Records that the group is committed.
     pub fn own_committed(&mut self) {
-        self.again.commit();
+        self.restamps.commit();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn shadowed_write(number: u64) -> Shadowed {
+        Shadowed {
+            number,
+            entry: Vec::new(),
+            restamp_until_us: u64::MAX,
+        }
+    }
 
     fn copies(sent: (NodeIndex, u64)) -> Copies {
         Copies {
@@ -224,56 +245,51 @@ mod tests {
     #[test]
     fn the_oldest_restamps_are_dropped_first() {
         let (early, late) = (NodeIndex(1), NodeIndex(2));
-        let mut again = Again::default();
+        let mut restamps = Restamps::default();
         for number in 0..KEPT as u64 {
-            again.record_replacement((late, number), copies((late, number + 1_000_000)));
+            restamps.record_replacement((late, number), copies((late, number + 1_000_000)));
         }
-        again.record_replacement((early, 1), copies((early, 2)));
-        assert!(again.latest(&copies((early, 1))).is_some());
-        assert!(again.latest(&copies((late, 0))).is_none());
-        assert!(again.latest(&copies((late, 1))).is_some());
-        assert_eq!(again.minted.len(), KEPT);
+        restamps.record_replacement((early, 1), copies((early, 2)));
+        assert!(restamps.latest(&copies((early, 1))).is_some());
+        assert!(restamps.latest(&copies((late, 0))).is_none());
+        assert!(restamps.latest(&copies((late, 1))).is_some());
+        assert_eq!(restamps.replacements.len(), KEPT);
     }
 
     /// Regression: each acknowledgement scanned all entries, including those of a node that had been down for hours.
     #[test]
     fn an_unknown_outcome_is_tracked_until_the_peer_acknowledges_it() {
-        let (one, other) = (NodeIndex(1), NodeIndex(2));
-        let mut again = Again::default();
-        for sent in [(one, 3), (one, 5), (other, 4)] {
+        let (first, other) = (NodeIndex(1), NodeIndex(2));
+        let mut restamps = Restamps::default();
+        for sent in [(first, 3), (first, 5), (other, 4)] {
             let count = 2;
-            again.give_up(&Copies {
+            restamps.give_up(&Copies {
                 count,
                 ..copies(sent)
             });
         }
-        let hidden =
-            |numbers: [u64; 2]| Vec::from(numbers.map(|number| (number, Vec::new(), u64::MAX)));
-        again.hidden(one, hidden([1, 2]), 4);
-        assert_eq!(again.hidden.len(), 1, "the first was no such write");
-        let left: Vec<_> = again.unknown.keys().copied().collect();
-        assert_eq!(left, [(one, 4), (other, 3)]);
-        again.hidden(one, hidden([5, 6]), 6);
-        assert_eq!(again.hidden.len(), 2, "nor was the last");
-        assert_eq!(again.unknown.len(), 1);
+        let shadowed = |numbers: [u64; 2]| Vec::from(numbers.map(shadowed_write));
+        restamps.queue_shadowed(first, shadowed([1, 2]), 4);
+        assert_eq!(restamps.shadowed.len(), 1, "the first was no such write");
+        let left: Vec<_> = restamps.unknown.keys().copied().collect();
+        assert_eq!(left, [(first, 4), (other, 3)]);
+        restamps.queue_shadowed(first, shadowed([5, 6]), 6);
+        assert_eq!(restamps.shadowed.len(), 2, "nor was the last");
+        assert_eq!(restamps.unknown.len(), 1);
     }
 
     #[test]
     fn a_shadowed_write_abandoned_before_the_next_group_is_not_restamped() {
-        let (peer, mut again) = (NodeIndex(1), Again::default());
-        again.hidden(
-            peer,
-            Vec::from([3, 4].map(|number| (number, Vec::new(), u64::MAX))),
-            4,
-        );
-        again.give_up(&Copies {
+        let (peer, mut restamps) = (NodeIndex(1), Restamps::default());
+        restamps.queue_shadowed(peer, Vec::from([3, 4].map(shadowed_write)), 4);
+        restamps.give_up(&Copies {
             count: 1,
             ..copies((peer, 3))
         });
-        let left: Vec<u64> = again
-            .hidden
+        let left: Vec<u64> = restamps
+            .shadowed
             .iter()
-            .map(|(_, (number, ..))| *number)
+            .map(|(_, write)| write.number)
             .collect();
         assert_eq!(left, [4]);
     }
@@ -281,13 +297,20 @@ mod tests {
     #[test]
     fn the_local_copy_of_a_restamp_counts_once_committed() {
         let node = NodeIndex(1);
-        let mut again = Again::default();
-        let own = |again: &Again, number| again.latest(&copies((node, number))).map(|it| it.own);
-        again.record_replacement((node, 1), copies((node, 2)));
-        again.leave();
-        again.record_replacement((node, 3), copies((node, 4)));
-        assert_eq!((own(&again, 1), own(&again, 3)), (Some(false), Some(false)));
-        again.commit();
-        assert_eq!((own(&again, 1), own(&again, 3)), (Some(true), Some(false)));
+        let mut restamps = Restamps::default();
+        let own =
+            |restamps: &Restamps, number| restamps.latest(&copies((node, number))).map(|it| it.own);
+        restamps.record_replacement((node, 1), copies((node, 2)));
+        restamps.begin_commit();
+        restamps.record_replacement((node, 3), copies((node, 4)));
+        assert_eq!(
+            (own(&restamps, 1), own(&restamps, 3)),
+            (Some(false), Some(false))
+        );
+        restamps.commit();
+        assert_eq!(
+            (own(&restamps, 1), own(&restamps, 3)),
+            (Some(true), Some(false))
+        );
     }
 }

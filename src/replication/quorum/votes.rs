@@ -171,7 +171,7 @@ impl Votes {
         for votes in later.filter(|it| it.first_choice == failed) {
             votes.ask_other_owners(plane);
         }
-        plane.is_asking = true;
+        plane.wants_group = true;
     }
 
     /// When to check next whether to hedge, in microseconds.
@@ -219,7 +219,7 @@ impl Votes {
 /// This node's newest promise, unless it may have forgotten a later one.
 fn promise(plane: &DataPlane, partition: PartitionId) -> Option<Epoch> {
     let node = &plane.node;
-    node.wholeness
+    node.rebuild_state()
         .may_vote()
         .then(|| node.routing().seats.promised(partition))
 }
@@ -250,7 +250,7 @@ pub(in crate::replication) fn answer(
     if item.purpose == Purpose::Promise {
         return promise(plane, place.partition);
     }
-    if item.database == Database::INTERNAL || !node.wholeness.may_vote() {
+    if item.database == Database::INTERNAL || !node.rebuild_state().may_vote() {
         return None;
     }
     let mut keys = Locked::new(&node.keyspace, item.database, now, write_batch);

@@ -44,7 +44,11 @@ pub(crate) struct Copies {
 
 impl Copies {
     /// Tracks `count` operations sent along `route`. `last` returns the last operation number for a node.
-    pub(crate) fn of(route: &Route, count: u32, mut last: impl FnMut(NodeIndex) -> u64) -> Self {
+    pub(crate) fn sent_along(
+        route: &Route,
+        count: u32,
+        mut last: impl FnMut(NodeIndex) -> u64,
+    ) -> Self {
         let sent = route.targets.iter();
         // Invariant 8: each copy is on a node of its own.
         let copies_on = |to| sent.clone().filter(|it| it.to == to).count();
@@ -65,15 +69,20 @@ impl Copies {
         plane: &DataPlane,
         wanted: Wanted,
     ) -> Option<CopyCounts> {
-        let of = |one: &Self| {
-            let again = plane.again.latest(one);
-            again.as_ref().unwrap_or(one).short_of_last(plane, wanted)
+        let shortfall = |copies: &Self| {
+            let restamped = plane.restamps.latest(copies);
+            restamped
+                .as_ref()
+                .unwrap_or(copies)
+                .short_of_last(plane, wanted)
         };
-        let short = of(self);
+        let short = shortfall(self);
         if self.count <= 1 || short.is_some() || self.all_count(plane) {
             return short;
         }
-        (1..self.count).filter_map(|n| of(&self.before(n))).min()
+        (1..self.count)
+            .filter_map(|n| shortfall(&self.before(n)))
+            .min()
     }
 
     /// Whether the quorums are met without this node's copy.
@@ -164,7 +173,7 @@ pub(crate) fn written(
         return None;
     }
     for one in copies {
-        plane.again.give_up(one);
+        plane.restamps.give_up(one);
     }
     let Wanted { w, dw, .. } = wanted;
     let unmet = if acked < w {

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::peer::{FrameKind, Header};
 use crate::protocol::seat::Epoch;
 use crate::replication::codec::epochs::{
-    DIGESTS, LOCKED, PROMISES, UNHEARD, put_hidden, put_promises,
+    DIGESTS, LOCKED, PROMISES, UNHEARD, put_number_list, put_promises,
 };
 use crate::replication::codec::framing::put_extended;
 use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
@@ -105,9 +105,9 @@ impl Answers {
 
     pub(super) fn encode(&self, header: &Header, out: &mut Vec<u8>) {
         let promises = put_promises(&self.promises);
-        let unheard = unless_empty(&self.unheard, put_hidden);
+        let unheard = unless_empty(&self.unheard, put_number_list);
         let floors = unless_empty(&self.floors, put_floors);
-        let locked = unless_empty(&self.locked, put_hidden);
+        let locked = unless_empty(&self.locked, put_number_list);
         let fields = [
             (PROMISES, promises.as_slice()),
             (UNHEARD, unheard.as_slice()),

@@ -6,14 +6,14 @@
 use super::Served;
 use super::merge::{Merged, Operation};
 use crate::node::clients::tracking::Cause;
-use crate::node::replication::outbox::{Named, PASSED_ON, UNITED};
+use crate::node::replication::outbox::{PASSED_ON, UNITED};
 use crate::node::{Absorbed, Incoming, Locked, Node, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::record::CodecError;
 use crate::replication::codec::framing::UNIT_BYTES;
 use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::{Entries, EntryRef};
-use crate::types::{ActorIndex, Database, WallMs};
+use crate::types::{ActorIndex, Database, KeyRef, WallMs};
 
 /// The maximum loads per key of a batch: its header, its elements, an incremental delete, and one spare. If all keys
 /// had to be in memory at once, a batch larger than the cache would wait forever.
@@ -66,7 +66,7 @@ impl Served {
         origin: Origin,
         write_batch: &mut WriteBatch,
         now: WallMs,
-    ) -> Option<(Named<'a>, Loaded)> {
+    ) -> Option<(KeyRef<'a>, Loaded)> {
         let all = Operation::all(entries, origin.first, origin.stamp);
         let first = all.clone().next()?;
         let partition = first.named.partition;
@@ -105,7 +105,7 @@ fn first_cold<'a>(
     entries: &'a [u8],
     mut loaded: Loaded,
     actors: &[ActorIndex],
-) -> Option<(Named<'a>, Loaded)> {
+) -> Option<(KeyRef<'a>, Loaded)> {
     let mut left = Entries::new(entries.get(loaded.bytes..)?);
     let mut replaced = None;
     loop {

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Served;
 use super::atomic_batch::{Loaded, Origin};
 use crate::node::clients::tracking::Cause;
-use crate::node::replication::outbox::{EXACT, Named, PASSED_ON, ZONE_LOCAL};
+use crate::node::replication::outbox::{EXACT, PASSED_ON, ZONE_LOCAL};
 use crate::node::storage::LoadBatch;
 use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::record::collection::delta::Delta;
 use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::Entries;
-use crate::types::{ActorIndex, Database, NodeId, PartitionId, Token, WallMs};
+use crate::types::{ActorIndex, Database, KeyLocation, KeyRef, NodeId, PartitionId, WallMs};
 
 /// A decoded operation from the peer.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ pub(super) struct Operation<'a> {
     pub(super) flags: u8,
     /// The epoch that came with it.
     pub(super) stamp: Option<Epoch>,
-    pub(super) named: Named<'a>,
+    pub(super) named: KeyRef<'a>,
     pub(super) payload: Payload<'a>,
 }
 
@@ -46,21 +46,20 @@ pub(super) struct Cold {
 /// too if it has the same key, or the same partition and either is a unit.
 #[derive(Debug, Default)]
 pub(super) struct Occupied {
-    keys: BTreeSet<(PartitionId, Database, Token)>,
+    keys: BTreeSet<KeyLocation>,
     /// For each partition, whether one of those operations is an atomic batch.
     partitions: BTreeMap<PartitionId, bool>,
 }
 
 impl Occupied {
-    fn add(&mut self, named: Named<'_>, is_unit: bool) {
-        self.keys
-            .insert((named.partition, named.database, named.token));
+    fn add(&mut self, named: KeyRef<'_>, is_unit: bool) {
+        self.keys.insert(named.location());
         *self.partitions.entry(named.partition).or_default() |= is_unit;
     }
 
     #[inline]
-    fn blocks(&self, named: Named<'_>, is_unit: bool) -> bool {
-        let key = (named.partition, named.database, named.token);
+    fn blocks(&self, named: KeyRef<'_>, is_unit: bool) -> bool {
+        let key = named.location();
         let has_unit = self.partitions.get(&named.partition);
         has_unit.is_some_and(|has_unit| *has_unit || is_unit || self.keys.contains(&key))
     }
@@ -118,13 +117,13 @@ impl<'a> Operation<'a> {
             Payload::Patch(_) => locked.absorb_patch(&incoming),
         };
         let may_hide = self.flags & (PASSED_ON | EXACT) == 0;
-        let is_hidden = may_hide
+        let is_shadowed = may_hide
             && match absorbed {
                 Ok(Absorbed::Changed { hidden }) => hidden,
                 Ok(Absorbed::Known) => locked.hides(&incoming),
                 _ => false,
             };
-        (absorbed, is_hidden)
+        (absorbed, is_shadowed)
     }
 }
 
@@ -233,10 +232,15 @@ impl Served {
     }
 
     /// Records an operation's result for the next acknowledgement.
-    pub(super) fn note(&mut self, node: &Node, one: &Operation<'_>, (absorbed, is_hidden): Merged) {
+    pub(super) fn note(
+        &mut self,
+        node: &Node,
+        one: &Operation<'_>,
+        (absorbed, is_shadowed): Merged,
+    ) {
         self.has_duplicate |= matches!(absorbed, Ok(Absorbed::Known)) && one.flags & PASSED_ON == 0;
-        if is_hidden {
-            self.hidden.push(one.number);
+        if is_shadowed {
+            self.shadowed.push(one.number);
         }
         if let Err(error) = absorbed {
             if error != NotAbsorbed::Unfounded {

@@ -13,7 +13,7 @@ use crate::store::log::Entries;
 type Few<T> = SmallVec<[T; TOGETHER]>;
 
 /// Prefetches the keys of the next operations. For the first collection that they change, also prefetches the elements.
-pub(super) fn glance(node: &Node, next: Entries<'_>) {
+pub(super) fn prefetch(node: &Node, next: Entries<'_>) {
     let next = next.take(TOGETHER).filter_map(Result::ok);
     let (mut first, mut deltas) = (None, Few::new());
     let keys = next.filter_map(|entry| {
@@ -26,22 +26,22 @@ pub(super) fn glance(node: &Node, next: Entries<'_>) {
         }
         Some(key.0)
     });
-    node.keyspace.glance(keys);
+    node.keyspace.prefetch(keys);
     if let Some((at, key)) = first.filter(|_| deltas.len() > 2) {
         let within = |collection: &Collection| elements(collection, &deltas);
-        node.keyspace.glance_within(at, key, within);
+        node.keyspace.prefetch_within(at, key, within);
     }
 }
 
 /// Prefetches the first element of each delta.
 fn elements(collection: &Collection, deltas: &[&[u8]]) {
-    if !collection.is_far() {
+    if !collection.exceeds_cpu_cache() {
         return;
     }
     let cells = deltas.iter().filter_map(|delta| Delta::first_cell(delta));
     let cells: Few<_> = cells.collect();
     if let Some((kind, ..)) = cells.first() {
         let names = cells.iter().map(|(_, name, _)| *name);
-        collection.glance(*kind, names, cells.iter().filter_map(|(.., score)| *score));
+        collection.prefetch(*kind, names, cells.iter().filter_map(|(.., score)| *score));
     }
 }

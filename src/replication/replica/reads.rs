@@ -105,7 +105,7 @@ fn confirmed_leaves(
         if bit % TOGETHER == 0 {
             keys.unlock();
             let next = all.clone().skip(bit).map(|it| (it.database, it.place));
-            node.keyspace.glance_leaves(next);
+            node.keyspace.prefetch_leaves(next);
         }
         confirmed |= u64::from(confirms_leaf(plane, keys, &leaf)) << bit;
     }
@@ -119,7 +119,7 @@ fn confirms_leaf(plane: &DataPlane, keys: &mut Locked<'_>, leaf: &Leaf) -> bool 
     let partition = leaf.place.partition;
     keys.database = leaf.database;
     let is_authoritative =
-        plane.view.route(partition).mine && !plane.node.wholeness.lacks(partition);
+        plane.view.route(partition).mine && !plane.node.rebuild_state().lacks(partition);
     if !is_authoritative || keys.lock_unless_stuck(partition).is_err() {
         return false;
     }
@@ -263,7 +263,7 @@ impl Served {
                 ));
             }
             if items.len() > 1 {
-                keyspace.glance(items.iter().map(|(_, item)| (item.database, item.place)));
+                keyspace.prefetch(items.iter().map(|(_, item)| (item.database, item.place)));
             }
             for (number, item) in &items {
                 answers.number = *number;
@@ -304,7 +304,7 @@ impl Served {
         answers: &mut Answers,
     ) {
         let (node, place, partition) = (&plane.node, item.place, item.place.partition);
-        let has_lost_data = node.wholeness.lacks(partition);
+        let has_lost_data = node.rebuild_state().lacks(partition);
         keys.database = item.database;
         if promised.is_some() {
             // Without a real answer, the coordinator would decide its write on a copy that may be stale.

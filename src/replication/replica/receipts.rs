@@ -74,7 +74,8 @@ impl Served {
 
     /// Marks the acknowledged groups as clean, unless `ack` reports a refusal, a shadowed write or another seat.
     pub(super) fn acknowledge_receipts(&mut self, plane: &DataPlane, ack: &Acknowledged) {
-        let objects = !(ack.refused.is_empty() && ack.hidden.is_empty() && ack.notices.is_empty());
+        let objects =
+            !(ack.refused.is_empty() && ack.shadowed.is_empty() && ack.notices.is_empty());
         if objects && self.receipts.is_open() {
             self.receipts.group.holding = Holding::Trace;
         }

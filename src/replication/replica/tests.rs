@@ -10,7 +10,7 @@ use crate::env::Clock;
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::node::{Deadline, Locked, Place};
 use crate::peer::FrameReader;
-use crate::replication::codec::epochs::{UNHEARD, take_hidden};
+use crate::replication::codec::epochs::{UNHEARD, take_number_list};
 use crate::replication::codec::watermarks::FLOORS;
 use crate::replication::codec::{Purpose, ReadItem, put_read};
 use crate::store::log::{append_opaque, append_record};
@@ -129,7 +129,7 @@ fn an_unreadable_key_is_not_reported_missing() {
     while let Some(frame) = reader.next_frame().expect("what a node answers parses") {
         if frame.header.kind == FrameKind::READ_ANSWER {
             let field = |name| frame.extensions.get(name);
-            let unheard = field(UNHEARD).map(take_hidden);
+            let unheard = field(UNHEARD).map(take_number_list);
             assert_eq!(unheard, Some(Ok(vec![1])), "it is no answer");
             assert!(field(FLOORS).is_none(), "and nothing is dead by it");
             answers += 1;

@@ -166,7 +166,7 @@ impl Chooser<'_> {
             !is_seated(&plane.view, *at)
                 && plane.view.unseated
                 && plane.seat(*at) == Some(NodeIndex::ME)
-                || plane.node.pulses.has_stood_still(plane.batch_us)
+                || plane.node.heartbeats().has_stalled(plane.batch_us)
         };
         // A transaction tells this node what a script calls, so that MONITOR can show it.
         let is_monitored = || is_script(command) && plane.node.is_monitored();
@@ -273,7 +273,7 @@ impl Chooser<'_> {
         seats().any(|seat| seat != Some(NodeIndex::ME))
             && seats().all(|seat| seat.is_some_and(answers))
             && keys.all(|key| {
-                let quorum = ReadQuorum::of(&plane.view, quorum, &plane.policies, key);
+                let quorum = ReadQuorum::for_key(&plane.view, quorum, &plane.policies, key);
                 quorum.r > 1 && !quorum.is_available
             })
     }

@@ -36,7 +36,7 @@ pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
     let mut later: SmallVec<[u64; 8]> = SmallVec::new();
     for (left, Touched { partition, count }) in touched.iter().enumerate().rev() {
         let route = routing.route_for(fanout.writes, *partition);
-        copies.push(Copies::of(route, *count, |to| {
+        copies.push(Copies::sent_along(route, *count, |to| {
             let place = usize::from(to.0);
             let last = fanout.batches.get(place).map_or(0, |batch| batch.last);
             last - later.get(place).unwrap_or(&0)
@@ -115,7 +115,7 @@ impl Router<'_> {
     ) {
         let needs_registration = !keys.stage.pushes.is_empty() && self.push_messages(keys);
         if let Some(deadline_us) = self.hop.deadline_us {
-            self.plane.again.limit(deadline_us);
+            self.plane.restamps.limit(deadline_us);
         }
         let Some(fanout) = &mut keys.stage.fanout else {
             return;
@@ -179,7 +179,7 @@ impl Router<'_> {
         let mut waits = Read::new(self.command.places.writes(), may_postpone);
         for (database, key) in read {
             keys.database = database;
-            let quorum = ReadQuorum::of(&self.plane.view, asked, &self.plane.policies, key);
+            let quorum = ReadQuorum::for_key(&self.plane.view, asked, &self.plane.policies, key);
             self.compare_key(keys, key, quorum, &mut waits);
         }
         if !waits.is_needless() {
@@ -204,7 +204,7 @@ impl Router<'_> {
         }
         let (node, route) = (&self.plane.node, self.plane.view.route(place.partition));
         let is_seat = route.seat == Some(NodeIndex::ME);
-        if quorum.r < 2 && (is_local || route.mine && !node.wholeness.is_partial()) {
+        if quorum.r < 2 && (is_local || route.mine && !node.rebuild_state().is_partial()) {
             if !is_seat {
                 node.note_unconfirmed_read();
             }
@@ -218,7 +218,7 @@ impl Router<'_> {
         let digest = found.unwrap_or(0);
         // A local "not found" does not count if the key may have been lost, or written before this node became a
         // fallback.
-        let unheard = digest == 0 && (!route.mine || node.wholeness.lacks(place.partition));
+        let unheard = digest == 0 && (!route.mine || node.rebuild_state().lacks(place.partition));
         if self.is_witnessed(route, quorum) && found.is_some() && !unheard {
             self.command.unconfirmed = found;
             return;

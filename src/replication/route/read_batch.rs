@@ -77,7 +77,7 @@ impl Router<'_> {
             || self.attempt.compared
             || self.command.places.consistency != Consistency::Quorum
             || keys.is_unlocked()
-            || self.plane.node.wholeness.is_partial()
+            || self.plane.node.rebuild_state().is_partial()
         {
             return false;
         }
@@ -113,7 +113,7 @@ fn add_key(
     name: &[u8],
     quorum: Quorum,
 ) -> Option<Leaf> {
-    if ReadQuorum::of(&plane.view, quorum, &plane.policies, name) != BATCH_QUORUM {
+    if ReadQuorum::for_key(&plane.view, quorum, &plane.policies, name) != BATCH_QUORUM {
         return None;
     }
     let place = keys.place(name);

@@ -109,8 +109,7 @@ impl Router<'_> {
         if self.has_stale_routing() {
             return Before::Again;
         }
-        #[cfg(test)]
-        if self.plane.has_injected_bugs {
+        if is_planted(Wrong::WriteSkipsSeatCheck) {
             return Before::Run;
         }
         let consulted = std::mem::take(&mut self.attempt.consulted);
@@ -119,7 +118,11 @@ impl Router<'_> {
         let partitions = &self.command.places.partitions;
         let mut waits = self.pending.order.has_postponed(partitions);
         // After a stall that the seat state machine has not handled yet, the routing table may be stale.
-        let doubts = self.plane.node.pulses.has_stood_still(self.plane.batch_us);
+        let doubts = self
+            .plane
+            .node
+            .heartbeats()
+            .has_stalled(self.plane.batch_us);
         if !waits && !doubts && !self.plane.view.unseated {
             return Before::Run;
         }
@@ -196,7 +199,7 @@ impl Router<'_> {
         }
         let plane = &*self.plane;
         let may_be_lost = || {
-            plane.node.wholeness.lacks(place.partition)
+            plane.node.rebuild_state().lacks(place.partition)
                 && keys.digest_at(place, key, &plane.actors) == Some(0)
         };
         keys.database != Database::INTERNAL

@@ -8,6 +8,7 @@ use super::quorum::copies_of;
 use super::{Chooser, Origin, Path, Router};
 use crate::commands::{Command, CommandError, is_script, queued};
 use crate::node::Locked;
+use crate::node::replication::routing_table::UNKNOWN_MEMBERS;
 use crate::node::transaction::LedgerView;
 use crate::protocol::seat::Epoch;
 use crate::replication::DataPlane;
@@ -17,9 +18,6 @@ use crate::replication::quorum::votes::Votes;
 use crate::resp::Argv;
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId};
-
-const UNKNOWN_MEMBERS: CommandError =
-    CommandError::text("TRYAGAIN this node does not know all members yet; nothing was written");
 
 impl DataPlane {
     /// Whether a node that is alone still has intents from its time in a cluster. Its commands must then pass the
@@ -98,7 +96,7 @@ impl Chooser<'_> {
         let keyspace = &self.plane.node.keyspace;
         places.partitions = keys.map(|key| keyspace.partition_of(key)).collect();
         if !self.hop.is_from_peer() && !self.plane.view.has_transactions() {
-            return Path::Reject(UNKNOWN_MEMBERS);
+            return Path::Reject(CommandError::text(UNKNOWN_MEMBERS));
         }
         self.split_on_entry_node()
     }

@@ -50,7 +50,7 @@ impl Router<'_> {
         let key = keys.next().filter(|_| keys.next().is_none())?;
         let (keyspace, partition) = (&plane.node.keyspace, *places.partitions.first()?);
         let route = plane.view.route(partition);
-        let quorum = ReadQuorum::of(&plane.view, quorum_of(session), &plane.policies, key);
+        let quorum = ReadQuorum::for_key(&plane.view, quorum_of(session), &plane.policies, key);
         if route.mine || !needs_one_more(route, to, quorum) {
             return None;
         }

@@ -55,7 +55,7 @@ impl DataPlane {
         if is_planted(Wrong::ZoneSeatReadsNobody) {
             return true;
         }
-        self.view.is_seated_in_zone(partition) && !self.node.pulses.has_stood_still(self.batch_us)
+        self.view.is_seated_in_zone(partition) && !self.node.heartbeats().has_stalled(self.batch_us)
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
     let held: Vec<(&[u8], Summary)> = std::iter::from_fn(next).collect();
     let mut groups: Vec<(Floor, Vec<PartitionId>)> = Vec::new();
     for id in node.keyspace.partition_ids() {
-        if !has(wanted, id) || node.wholeness.lacks(id) || node.keyspace.is_stuck(id) {
+        if !has(wanted, id) || node.rebuild_state().lacks(id) || node.keyspace.is_stuck(id) {
             continue;
         }
         let mut floor = node.keyspace.known(id);

@@ -38,7 +38,7 @@ use crate::control::routing_table::{Indexes, Quorums, Sources, view};
 use crate::control::seat::effects::{Act, Seating};
 use crate::env::Clock;
 use crate::membership::Members;
-use crate::node::replication::outbox::{Fanout, Named};
+use crate::node::replication::outbox::Fanout;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable, Target};
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Founded, HeldPage, Identity, Locked, Node, Part, Wanted, WriteBatch};
@@ -48,7 +48,7 @@ use crate::protocol::seat::{Input, Standing};
 use crate::resp::{OwnedArgv, Reply};
 use crate::ring::{Capacity, Layout, Member, claim};
 use crate::session::{ClientHandle, Session};
-use crate::types::{ClusterId, Database, Hlc, MonoMs, NodeId, PartitionId, WallMs};
+use crate::types::{ClusterId, Database, Hlc, KeyRef, MonoMs, NodeId, PartitionId, WallMs};
 
 struct Peer {
     node: Arc<Node>,
@@ -474,7 +474,7 @@ impl World {
                 self.seat(me, input);
             }
             node.seats.published(ticket);
-            self.peers[me].plane.let_count();
+            self.peers[me].plane.count_held_acks();
             self.peers[me].work(me);
         }
     }
@@ -826,7 +826,7 @@ impl Peer {
             let record = locked
                 .encoded_at(place, key)
                 .map(std::borrow::Cow::into_owned);
-            let named = Named {
+            let named = KeyRef {
                 partition,
                 database,
                 token,

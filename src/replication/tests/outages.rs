@@ -255,11 +255,11 @@ fn lost_writes_are_repaired_once_the_loss_is_noticed() {
     let said = keyspace.clock.last();
     let own: Floor = [(keyspace.actor(), said)].into_iter().collect();
     keyspace.raise_floors(&[(b, own)].into(), keyspace.floors.lost());
-    assert!(!node.wholeness.is_partial());
+    assert!(!node.rebuild_state().is_partial());
     for key in ["a", "b"] {
         assert_eq!(world.run(0, &["GET", key]), "$3\r\nold\r\n");
     }
-    assert!(node.wholeness.lacks(a) && node.wholeness.lacks(b));
+    assert!(node.rebuild_state().lacks(a) && node.rebuild_state().lacks(b));
 }
 
 /// Otherwise the write would pass through a node that is about to stop or has just started.

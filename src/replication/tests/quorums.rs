@@ -5,6 +5,7 @@ use crate::node::LOG_FAILED;
 use crate::replication::codec::operations;
 use crate::replication::pipeline::{Settled, Span, Waits};
 use crate::session::ReplyMode;
+use crate::types::planted::{Wrong, plant};
 
 #[test]
 fn a_write_is_acknowledged_by_w_nodes_and_reaches_all() {
@@ -209,7 +210,7 @@ fn not_found_from_a_replica_that_lost_data_does_not_count() {
         "two whole copies say so"
     );
     // The first owner, which is asked first, has lost its disk.
-    world.peers[0].node.wholeness.lose().expect("no file");
+    world.peers[0].node.rebuild_state().lose().expect("no file");
     assert_eq!(world.run(1, &["GET", "k"]), "$1\r\nv\r\n");
     // The read fails if that node is the only replica left to ask.
     world.peers[1].plane.disconnected(index(1, 2));
@@ -221,7 +222,7 @@ fn not_found_from_a_replica_that_lost_data_does_not_count() {
 fn a_node_that_lost_data_does_not_count_its_own_not_found() {
     let mut world = World::of_three();
     one_copy(&mut world, 2);
-    world.peers[1].node.wholeness.lose().expect("no file");
+    world.peers[1].node.rebuild_state().lose().expect("no file");
     assert_eq!(world.run(1, &["GET", "k"]), "$1\r\nv\r\n");
     assert_eq!(world.run(1, &["GET", "nosuch"]), "$-1\r\n");
 }
@@ -414,16 +415,17 @@ fn third_is_behind() -> World {
 }
 
 /// Writes through the third node, whose write must win. Returns the reply and the second node's value.
-fn hidden(blind: bool) -> (String, String) {
+fn shadowed_write(bug: Option<Wrong>) -> (String, String) {
     let mut world = third_is_behind();
-    world.peers[2].plane.has_injected_bugs = blind;
+    plant(bug);
     let reply = world.run(2, &["SET", "k", "v2"]);
+    plant(None);
     (reply, world.peers[1].own("k"))
 }
 
 #[test]
 fn a_later_write_wins_despite_clock_skew() {
-    let (reply, shown) = hidden(false);
+    let (reply, shown) = shadowed_write(None);
     assert_eq!(
         (reply.as_str(), shown.as_str()),
         ("+OK\r\n", "$2\r\nv2\r\n")
@@ -456,7 +458,7 @@ fn a_write_with_an_unknown_outcome_is_not_restamped() {
 /// Negative control: a coordinator that counts a shadowed write acknowledges a value that no reader sees.
 #[test]
 fn counting_a_shadowed_write_is_detected() {
-    let (reply, shown) = hidden(true);
+    let (reply, shown) = shadowed_write(Some(Wrong::ShadowedWriteCounts));
     assert_eq!(
         (reply.as_str(), shown.as_str()),
         ("+OK\r\n", "$2\r\nv1\r\n")
@@ -709,7 +711,7 @@ fn a_local_read_delays_no_write() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
     let peer = &mut world.peers[0];
-    peer.node.wholeness.lose().expect("no file");
+    peer.node.rebuild_state().lose().expect("no file");
     peer.session.quorum.r = Some(1);
     let (mut pending, mut output) = (PendingReplies::default(), Vec::new());
     peer.execute(&["GET", "k"], Some(&mut pending), &mut output);

@@ -13,6 +13,7 @@ use crate::replication::codec::operations::{Acknowledged, stamps};
 use crate::replication::link::in_flight::{Answered, ReplyBytes};
 use crate::replication::pipeline::Settled;
 use crate::store::log::{append_delta, append_record_head};
+use crate::types::planted::{Wrong, plant};
 
 fn numbers(replies: &[String]) -> Vec<i64> {
     let number = |reply: &String| {
@@ -108,7 +109,7 @@ fn a_held_acknowledgement_of_a_shadowed_write_requests_a_group() {
     let plane = &mut world.peers[0].plane;
     let acknowledged = Acknowledged {
         committed: 1,
-        hidden: vec![1],
+        shadowed: vec![1],
         notices: vec![(PartitionId(0), Epoch::NONE)],
         ..Acknowledged::default()
     };
@@ -144,11 +145,11 @@ fn records_and_deltas_of_a_new_seat_carry_its_epoch() {
 
 /// Counterexample G4: the new seat has missed a write that the dead seat and the third owner acknowledged. Returns the
 /// replies to two increments, before or after the partition sync.
-fn heir(exchanged: bool, blind: bool) -> [String; 2] {
+fn heir(exchanged: bool, bug: Option<Wrong>) -> [String; 2] {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, third] = world.owners(&key);
-    world.peers[heir].plane.has_injected_bugs = blind;
+    plant(bug);
     world.cut.insert((0, heir));
     assert_eq!(world.run(0, &["INCR", &key]), ":1\r\n");
     world.isolate(0);
@@ -163,28 +164,29 @@ fn heir(exchanged: bool, blind: bool) -> [String; 2] {
     } else {
         [heir, third]
     };
-    [
-        world.run(first, &["INCR", &key]),
-        world.run(second, &["INCR", &key]),
-    ]
+    let replies = [first, second].map(|node| world.run(node, &["INCR", &key]));
+    plant(None);
+    replies
 }
 
 #[test]
 fn a_new_seat_reads_before_it_writes() {
-    assert_eq!(heir(false, false), [":2\r\n", ":3\r\n"]);
-    assert_eq!(heir(true, false), [":2\r\n", ":3\r\n"]);
+    assert_eq!(heir(false, None), [":2\r\n", ":3\r\n"]);
+    assert_eq!(heir(true, None), [":2\r\n", ":3\r\n"]);
 }
 
 /// Negative control: an unseated owner that writes without reading returns a duplicate number.
 #[test]
 fn an_unseated_owner_that_does_not_read_is_found() {
     assert_eq!(
-        heir(true, true),
+        heir(true, Some(Wrong::WriteSkipsSeatCheck)),
         [":2\r\n", ":3\r\n"],
         "seated it need not read"
     );
     assert_eq!(
-        heir(false, true).first().map(String::as_str),
+        heir(false, Some(Wrong::WriteSkipsSeatCheck))
+            .first()
+            .map(String::as_str),
         Some(":1\r\n")
     );
 }

@@ -248,7 +248,11 @@ fn a_claim_that_misses_a_majority_does_not_count() {
 fn an_owner_that_has_lost_its_data_does_not_vote() {
     needs_rule(Wrong::StrongCountsRebuilding, |it, [a, b, c]| {
         it.world.isolate(c);
-        it.world.peers[b].node.wholeness.lose().expect("no file");
+        it.world.peers[b]
+            .node
+            .rebuild_state()
+            .lose()
+            .expect("no file");
         let has_read = it.get(a) == MISSING;
         it.must(a, executor(1), it.lock());
         assert_eq!(it.step(a, executor(1), it.prepare()).is_success(), has_read);

@@ -213,11 +213,11 @@ fn a_restamp_wakes_no_other_waiter() {
     peer.execute(&["SET", "other", "2"], Some(&mut second), &mut Vec::new());
     peer.plane.flush(&mut peer.write_batch);
     let (a, b) = (wait(peer, &mut first), wait(peer, &mut second));
-    for (committed, hidden) in [(1, vec![1]), (1, Vec::new())] {
+    for (committed, shadowed) in [(1, vec![1]), (1, Vec::new())] {
         let mut ack = Vec::new();
         let taken = operations::Acknowledged {
             committed,
-            hidden,
+            shadowed,
             ..Default::default()
         };
         operations::put_ack(&header, &mut ack, &taken);

@@ -48,7 +48,7 @@ impl Confirmations {
     /// Plans the requests for a run that has ended. `None`: some key cannot be confirmed now.
     pub(crate) fn plan(plane: &DataPlane, read_set: &ReadSet) -> Option<Self> {
         let node = &plane.node;
-        if !node.wholeness.may_vote() || read_set.has_expired(node.clock.wall()) {
+        if !node.rebuild_state().may_vote() || read_set.has_expired(node.clock.wall()) {
             return None;
         }
         let (mut plan, mut confirmers) = (Self::default(), BTreeMap::new());

@@ -77,7 +77,7 @@ impl<'a> Seat<'a> {
                 if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
                     debug_assert!(
                         !self.terms.is_strong || self.routing.alone || one.confirmation.is_pending,
-                        "a strong read waits for a majority to confirm the epoch"
+                        "invariant 16: a strong read waits for a majority to confirm the epoch"
                     );
                 }
                 if *confirms && !one.has_asked_replicas {
@@ -328,7 +328,7 @@ impl<'a> Seat<'a> {
         if !is_planted(Wrong::StrongCommitsInOnePhase) {
             debug_assert!(
                 !self.terms.is_strong || self.routing.alone,
-                "only decided writes enter a strong record"
+                "invariant 16: only decided writes enter a strong record"
             );
         }
         load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;

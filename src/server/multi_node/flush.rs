@@ -51,7 +51,7 @@ async fn in_two_rounds(sub: &mut Subrequests<'_>, databases: Vec<Database>) -> R
     let routing = sub.worker.node.shared_routing();
     if !is_planted(Wrong::FlushNeedsNoQuorum) && !routing.alone {
         let policies = sub.worker.node.keyspace.policies.load();
-        FlushQuorum::of(&routing, &policies, sub.session.quorum).check(&routing, &answered)?;
+        FlushQuorum::new(&routing, &policies, sub.session.quorum).check(&routing, &answered)?;
     }
     let marker = joined(&fixed);
     let markers = rpc::Markers(Flush { databases, marker }.markers());

@@ -105,7 +105,7 @@ impl<'a> Requests<'a> {
         let mut asks = Vec::new();
         each(&mut self.reader, |frame| {
             if let Some(from) = self.from {
-                worker.node.pulses.heard_at(from, frame.header.hlc);
+                worker.node.heartbeats().heard_at(from, frame.header.hlc);
             }
             self.served
                 .received(&mut plane, frame, &mut write_batch, &mut asks)

@@ -49,7 +49,7 @@ pub(in crate::server) async fn flush(
             return Err(TOO_LATE.to_owned());
         }
         let (began, members) = (node.clock.now(), worker.refreshed().members().up);
-        let quorum = FlushQuorum::of(&node.routing(), &node.keyspace.policies.load(), asked);
+        let quorum = FlushQuorum::new(&node.routing(), &node.keyspace.policies.load(), asked);
         let refusal = quorum.check(&node.routing(), &members).err();
         let (error, extension) = if let Some(error) = refusal {
             (error, Duration::ZERO)

@@ -361,7 +361,7 @@ impl<D: Disk> Log<D> {
     /// [`Spent::unlink`] without the lock, then [`Log::unlinked`] with it.
     pub fn spent(&self, through: u64) -> Option<Spent<D>> {
         let (number, _) = *self.sealed.front()?;
-        debug_assert!(
+        assert!(
             number < self.current.header.segment,
             "invariant 4: the segment in use is never deleted"
         );

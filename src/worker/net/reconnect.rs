@@ -31,7 +31,7 @@ fn sign(node: &Node, id: NodeId) -> Sign {
     Sign {
         reachable: index.is_some_and(|index| routing.is_reachable(index)),
         life: index
-            .and_then(|index| node.pulses.minted(index))
+            .and_then(|index| node.heartbeats().incarnation(index))
             .map(|(life, _)| life),
         path: index.and_then(|index| routing.condition(index).via),
     }

@@ -17,7 +17,7 @@ use crate::node::keyspace::partition::Partition;
 use crate::node::keyspace::{Keyspace, Place};
 use crate::record::Collection;
 use crate::record::collection::Arrival;
-use crate::types::{Database, WallMs};
+use crate::types::{Database, KeyRef, WallMs};
 
 /// How long a scan runs before it yields to the worker's other tasks. The lock is released after each chunk.
 const TURN: Duration = Duration::from_micros(500);
@@ -58,9 +58,9 @@ impl Keyspace {
     pub fn drop_idle_sieves(&self, now: WallMs) {
         let all = self.incremental_deletes.0.lock().clone();
         for name @ (database, key) in &all {
-            let place = self.place(key);
-            let mut partition = self.lock(place.partition);
-            match collection(&mut partition, (*database, place, key)) {
+            let key_ref = self.locate(*database, key);
+            let mut partition = self.lock(key_ref.partition);
+            match collection(&mut partition, key_ref) {
                 Some(ours) if ours.sieve_idle_ms(now, None) > Some(ABANDONED_MS) => {
                     free(ours.take_sieve());
                 }
@@ -75,10 +75,10 @@ impl Keyspace {
 impl Node {
     /// Runs a key's pending scan to its end.
     pub(in crate::node) async fn sift(&self, database: Database, key: &[u8]) {
-        let (keyspace, place) = (&*self.keyspace, self.keyspace.place(key));
-        let (of, lock) = ((database, place, key), || keyspace.lock(place.partition));
-        let sift = || sift(keyspace, &mut lock(), of, self.clock.wall());
-        if !collection(&mut lock(), of).is_some_and(|ours| ours.has_sieve()) {
+        let (keyspace, key_ref) = (&*self.keyspace, self.keyspace.locate(database, key));
+        let lock = || keyspace.lock(key_ref.partition);
+        let sift = || sift(keyspace, &mut lock(), key_ref, self.clock.wall());
+        if !collection(&mut lock(), key_ref).is_some_and(|ours| ours.has_sieve()) {
             return;
         }
         if !sift() {
@@ -110,31 +110,32 @@ impl Locked<'_> {
         (place, key): (Place, &[u8]),
         mut try_it: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<T> {
-        let (keyspace, now, of) = (self.keyspace, self.now, (self.database, place, key));
-        let ours = collection(self.partition_mut(place.partition), of);
+        let (keyspace, now) = (self.keyspace, self.now);
+        let key_ref = place.in_database(self.database).with_key(key);
+        let ours = collection(self.partition_mut(place.partition), key_ref);
         if let Some(another) = ours.and_then(Collection::take_sieve) {
             free(another);
         }
         try_it(self).or_else(|| {
-            while sift(keyspace, self.partition_mut(place.partition), of, now) {}
+            while sift(keyspace, self.partition_mut(place.partition), key_ref, now) {}
             try_it(self)
         })
     }
 }
 
-/// A key, and where it lives.
-type Named<'k> = (Database, Place, &'k [u8]);
-
 /// Scans one chunk. Returns false if nothing was left to scan.
-fn sift(keyspace: &Keyspace, partition: &mut Partition, of: Named<'_>, now: WallMs) -> bool {
-    let ours = collection(partition, of).filter(|ours| ours.has_sieve());
+fn sift(keyspace: &Keyspace, partition: &mut Partition, key_ref: KeyRef<'_>, now: WallMs) -> bool {
+    let ours = collection(partition, key_ref).filter(|ours| ours.has_sieve());
     ours.is_some_and(|ours| ours.sift(now, &keyspace.actors.read()))
 }
 
-fn collection<'p>(
-    partition: &'p mut Partition,
-    (database, place, key): Named<'_>,
-) -> Option<&'p mut Collection> {
-    let number = partition.space(database)?.number_of(place.token, key)?;
+fn collection<'p>(partition: &'p mut Partition, key_ref: KeyRef<'_>) -> Option<&'p mut Collection> {
+    let KeyRef {
+        database,
+        token,
+        key,
+        ..
+    } = key_ref;
+    let number = partition.space(database)?.number_of(token, key)?;
     partition.space_mut(database).collections.get_mut(number)
 }

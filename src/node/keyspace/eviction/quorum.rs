@@ -135,5 +135,5 @@ impl RemovalQuorum {
 
 /// After a stall, the routing table is stale until the control task has run.
 fn is_awake(node: &Node) -> bool {
-    !node.pulses.has_stood_still(node.mono_us())
+    !node.heartbeats().has_stalled(node.mono_us())
 }

@@ -383,10 +383,10 @@ impl<'a> Evictor<'a> {
     /// The longest time for which a reachable peer has owed an answer. Its outage may have begun unnoticed.
     fn silence_ms(&self) -> u64 {
         let peers = (1..self.routing.nodes.len() as u16).map(NodeIndex);
-        let pulses = peers
+        let contacts = peers
             .filter(|it| self.routing.is_reachable(*it))
-            .map(|it| self.node.pulses.of(it));
-        let owed = pulses.filter(|(asked_us, heard_us)| asked_us > heard_us);
+            .map(|it| self.node.heartbeats().last_contact(it));
+        let owed = contacts.filter(|(asked_us, heard_us)| asked_us > heard_us);
         let silences =
             owed.map(|(asked_us, _)| self.node.mono_us().saturating_sub(asked_us) / 1_000);
         silences

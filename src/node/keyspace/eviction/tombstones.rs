@@ -13,7 +13,7 @@ use crate::node::transaction::{Key, LedgerView};
 use crate::protocol::transaction::LockId;
 use crate::record::Record;
 use crate::types::planted::{Wrong, inject};
-use crate::types::{Database, Hlc, PartitionId, WallMs};
+use crate::types::{Database, Hlc, KeyLocation, PartitionId, WallMs};
 use crate::version::Floor;
 
 /// What a node risks by dropping a tombstone.
@@ -124,8 +124,7 @@ pub(crate) fn drop_tombstone(
     let fate = forget_one(
         partition.space_mut(database),
         write_batch,
-        (id, database, token),
-        &key.name,
+        KeyLocation::new(id, database, token).with_key(&key.name),
         goes,
     );
     let is_dropped = matches!(fate, Fate::Forgotten);

@@ -110,6 +110,11 @@ impl GcRule<'_> {
         if injected_bugs::forgets(have_all_heard) {
             return true;
         }
-        is_covered && floors.has_ended_everywhere(tombstone, now)
+        let may_drop = is_covered && floors.has_ended_everywhere(tombstone, now);
+        assert!(
+            !may_drop || tombstone.dots().all(|dot| self.floor.covers(dot)),
+            "invariant 12: GC drops a tombstone only at or below the floor"
+        );
+        may_drop
     }
 }

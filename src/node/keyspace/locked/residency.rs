@@ -116,10 +116,10 @@ impl Locked<'_> {
         database: Database,
         key: &[u8],
     ) -> Result<(), Refusal> {
-        let place = self.keyspace.place(key);
+        let key_ref = self.keyspace.locate(database, key);
         let durable = node.durable.as_ref().ok_or(CodecError::Unreadable)?;
-        let partition = self.partition_mut(place.partition);
-        Ok(durable.read_in_place(partition, (place, database, key))?)
+        let partition = self.partition_mut(key_ref.partition);
+        Ok(durable.read_in_place(partition, key_ref)?)
     }
 
     fn want(&mut self, (place, key): (Place, &[u8]), lack: Lack) {

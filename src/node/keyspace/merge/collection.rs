@@ -353,8 +353,8 @@ impl Locked<'_> {
             return Ok(unchanged);
         }
         if let Some(dead) = &stale_ttl {
-            let at = (place.partition, database, place.token);
-            self.stage.forgotten(at, key, dead);
+            self.stage
+                .forgotten(place.in_database(database).with_key(key), dead);
         }
         if is_beside {
             self.stage.own(EntryKind::BESIDE, &[]);

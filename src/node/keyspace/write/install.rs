@@ -159,8 +159,8 @@ impl Write<'_> {
     fn note(&self, write_batch: &mut WriteBatch, entry: &Entry, change: i8) {
         let (Place { partition, token }, database) = (self.place, self.database);
         if let Some(record) = entry.shared().filter(|it| it.len() > AHEAD_BYTES) {
-            let place = (partition, database, token);
-            return write_batch.shared(place, self.key, record, change, self.hlc);
+            let key_ref = self.place.in_database(database).with_key(self.key);
+            return write_batch.shared(key_ref, record, change, self.hlc);
         }
         let record = entry.record();
         write_batch.record(

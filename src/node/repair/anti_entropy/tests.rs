@@ -283,7 +283,7 @@ fn cost_of_a_write() {
             let keys: [_; TOGETHER] = std::array::from_fn(|at| {
                 (keys.map_or(first + at, |_| chance.below(KEYS)) as u128).to_le_bytes()
             });
-            keyspace.glance(keys.iter().map(|key| (Database(0), keyspace.place(key))));
+            keyspace.prefetch(keys.iter().map(|key| (Database(0), keyspace.place(key))));
             for key in &keys {
                 locked.lock_one(key);
                 locked

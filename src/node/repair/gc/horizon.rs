@@ -60,7 +60,7 @@ impl Floors {
     pub(in crate::node) fn may_be_collected(&self, dead: &Record, now: WallMs) -> bool {
         let are_notes_spent =
             || !self.is_alone() && self.have_all_heard() && dead.last_deadline().is_some();
-        (!dead.has_seen_runs() || are_notes_spent()) && self.is_stable(dead, now)
+        (!dead.has_annotations() || are_notes_spent()) && self.is_stable(dead, now)
     }
 
     /// Whether a record is only the TTL of a deleted collection, which another owner may have collected. That owner's

@@ -332,7 +332,7 @@ fn ring(node: &Node, routing: &RoutingTable) -> Ring {
     Ring {
         partitions: routing.routes.len() as u64,
         owned: count(&|route| route.mine),
-        lacking: node.wholeness.lacking(routing).len() as u64,
+        lacking: node.rebuild_state().lacking(routing).len() as u64,
         unowned: count(&|route| up(route) == 0),
         below_quorum: count(&|route| (1..quorum.min(route.owners.len())).contains(&up(route))),
     }

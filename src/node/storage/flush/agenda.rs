@@ -66,7 +66,7 @@ impl Event {
                     .dots()
                     .map(|dot| Self::FloorCovers(dot.actor, dot.hlc)),
             )
-            .chain(record.has_seen_runs().then_some(Self::AllHaveHeard))
+            .chain(record.has_annotations().then_some(Self::AllHaveHeard))
     }
 
     fn is_same_kind(self, other: Self) -> bool {

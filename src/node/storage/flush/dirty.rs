@@ -12,7 +12,6 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 
 use super::agenda::{Agenda, Event};
-use super::flusher::Absent;
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::cells::{cell_change, head_change, index_change, sort_cells};
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES};
@@ -21,7 +20,7 @@ use crate::record::{self, Peek};
 use crate::store::key::{append_record_value, record_key};
 use crate::store::table::{Content, entry};
 use crate::store::tree::{Change, Value, ValueChange};
-use crate::types::{ColdSort as _, Database, PartitionId, Token};
+use crate::types::{ColdSort as _, Database, KeyLocation, OwnedKey, PartitionId, Token};
 
 /// The pause between two checks of whether a large record is still in use.
 const UNSHARED_PAUSE: Duration = Duration::from_millis(10);
@@ -60,7 +59,7 @@ struct LargeRecord {
 pub(in crate::node::storage) struct Collected {
     /// Tags the collected entries, so that the cache keeps them until this flush ends.
     pub(super) epoch: u8,
-    pub(super) absent: Vec<Absent>,
+    pub(super) absent: Vec<OwnedKey>,
     /// What the records wait for, in the partitions that the sweep must visit.
     pub(super) agendas: Vec<(PartitionId, Agenda)>,
     pub(super) dirty_bytes: i64,
@@ -96,7 +95,7 @@ pub(in crate::node::storage) struct Taken {
     /// Large records by their key in the tree. `changes` has no values for them.
     shared: BTreeMap<Vec<u8>, LargeRecord>,
     cells: Vec<TakenCells>,
-    absent: Vec<Absent>,
+    absent: Vec<OwnedKey>,
     agenda: Agenda,
     dirty_bytes: usize,
     work: usize,
@@ -218,7 +217,7 @@ impl DiskEngine {
                 break;
             }
             let from = if database == first { from } else { Token(0) };
-            let page = (cursor.id, database, from);
+            let page = KeyLocation::new(cursor.id, database, from);
             cursor.next = match self.take_page(space, page, collected.epoch, &mut taken) {
                 Some(token) => Some((database, token)),
                 None => database.0.checked_add(1).map(|it| (Database(it), Token(0))),
@@ -239,59 +238,63 @@ impl DiskEngine {
     fn take_page(
         &self,
         space: &mut Space,
-        (id, database, from): (PartitionId, Database, Token),
+        from: KeyLocation,
         epoch: u8,
         taken: &mut Taken,
     ) -> Option<Token> {
         let agenda = &mut taken.agenda;
         agenda.extend(std::mem::take(&mut space.stale).then_some(Event::NextScan));
         taken.work += PAGE_WORK;
-        space.table.collect_dirty_page(from, epoch, |token, found| {
-            let key = found.key();
-            let name = record_key((id, database, token), key, &self.name_key);
-            taken.dirty_bytes += found.bytes();
-            taken.work += 1 + found.bytes() / BYTES_PER_WORK;
-            agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
-            if found.is(entry::ABSENT) {
-                taken.absent.push((id, database, token, key.into()));
-                taken.changes.push((name, None));
-            } else if let Ok(Peek::Collection(number)) = record::peek(found.record()) {
-                let Some(collection) = space.collections.get_mut(number) else {
-                    return;
-                };
-                taken.dirty_bytes += collection.take_dirty();
-                agenda.extend(collection.indexed().map(Event::CollectionExpires));
-                let fields = collection.field_deadlines();
-                agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
-                self.applier.cells.store(true, Ordering::Relaxed);
-                let mut indexed = collection.take_indexed();
-                indexed.extend(collection.take_deadline_entries());
-                taken.changes.push(head_change(collection, &name, key));
-                let (generation, changed) = (collection.generation(), collection.take_changed());
-                taken.work += changed.len();
-                taken.cells.push(TakenCells {
-                    name,
-                    generation,
-                    changed,
-                    indexed,
-                });
-            } else {
-                agenda.extend(Event::of_record(found.record()));
-                if let Some(record) = found.shared().cloned() {
-                    let large = LargeRecord {
-                        database,
-                        token,
-                        key: key.into(),
-                        record,
+        space
+            .table
+            .collect_dirty_page(from.token, epoch, |token, found| {
+                let key = found.key();
+                let key_ref = KeyLocation { token, ..from }.with_key(key);
+                let name = record_key(key_ref, &self.name_key);
+                taken.dirty_bytes += found.bytes();
+                taken.work += 1 + found.bytes() / BYTES_PER_WORK;
+                agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
+                if found.is(entry::ABSENT) {
+                    taken.absent.push(key_ref.into());
+                    taken.changes.push((name, None));
+                } else if let Ok(Peek::Collection(number)) = record::peek(found.record()) {
+                    let Some(collection) = space.collections.get_mut(number) else {
+                        return;
                     };
-                    taken.shared.insert(name.clone(), large);
-                    return taken.changes.push((name, None));
+                    taken.dirty_bytes += collection.take_dirty();
+                    agenda.extend(collection.indexed().map(Event::CollectionExpires));
+                    let fields = collection.field_deadlines();
+                    agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
+                    self.applier.cells.store(true, Ordering::Relaxed);
+                    let mut indexed = collection.take_indexed();
+                    indexed.extend(collection.take_deadline_entries());
+                    taken.changes.push(head_change(collection, &name, key));
+                    let (generation, changed) =
+                        (collection.generation(), collection.take_changed());
+                    taken.work += changed.len();
+                    taken.cells.push(TakenCells {
+                        name,
+                        generation,
+                        changed,
+                        indexed,
+                    });
+                } else {
+                    agenda.extend(Event::of_record(found.record()));
+                    if let Some(record) = found.shared().cloned() {
+                        let large = LargeRecord {
+                            database: from.database,
+                            token,
+                            key: key.into(),
+                            record,
+                        };
+                        taken.shared.insert(name.clone(), large);
+                        return taken.changes.push((name, None));
+                    }
+                    let mut value = Vec::with_capacity(found.record().len());
+                    append_record_value(&mut value, key, found.record());
+                    taken.changes.push((name, Some(value)));
                 }
-                let mut value = Vec::with_capacity(found.record().len());
-                append_record_value(&mut value, key, found.record());
-                taken.changes.push((name, Some(value)));
-            }
-        })
+            })
     }
 }
 

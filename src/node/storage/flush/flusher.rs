@@ -17,7 +17,7 @@ use super::sweep::{DeadCells, Walk};
 use crate::node::storage::DiskEngine;
 use crate::protocol::disk_limit::Admission;
 use crate::store::tree::TreeSizes;
-use crate::types::{Database, PartitionId, Token, WallMs};
+use crate::types::{PartitionId, WallMs};
 
 /// With this many unmerged runs in the tree, the flusher waits for compaction if memory allows. The tree also has a
 /// hard limit, at which writers wait.
@@ -68,9 +68,6 @@ pub(in crate::node::storage) struct Applier {
     /// The keys of the released partitions that the tree still has.
     pub(super) released_keys: AtomicU64,
 }
-
-/// A flushed "absent" marker, to be removed from the memtable once the tree has dropped the key.
-pub(in crate::node::storage) type Absent = (PartitionId, Database, Token, Box<[u8]>);
 
 impl Applier {
     pub(in crate::node::storage) fn new(partitions: u16, sweep: bool, cells: bool) -> Self {

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::dirty::Collected;
-use super::flusher::Absent;
 use super::retained::Retained;
 use crate::node::storage::disk_full::NO_ROOM;
 use crate::node::storage::metadata::meta;
@@ -13,8 +12,8 @@ use crate::store::disk::is_out_of_room;
 use crate::store::log::Synced;
 use crate::store::table::entry;
 use crate::store::tree::{Change, Value, ValueChange};
-use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, OwnedKey};
 
 /// The pause between two checks of whether the collected records are in the log.
 const LOGGED_PAUSE: Duration = Duration::from_millis(2);
@@ -103,7 +102,7 @@ impl DiskEngine {
         let sweep = self.plan_sweep(flush.collected.agendas, has_changes);
         self.put_meta(flush.sealed, flush.metadata, sweep)?;
         self.keyspace.floors.set_flushed(self.stored_floors());
-        debug_assert_eq!(
+        assert_eq!(
             applier.epoch.load(Ordering::Acquire),
             flush.collected.epoch,
             "invariant 5: collected records stay pinned until their flush ends"
@@ -208,8 +207,14 @@ impl DiskEngine {
     }
 
     /// Removes the "absent" markers of keys that the tree has now dropped.
-    fn forget_absent(&self, absent: Vec<Absent>) {
-        for (id, database, token, key) in absent {
+    fn forget_absent(&self, absent: Vec<OwnedKey>) {
+        for OwnedKey {
+            partition: id,
+            database,
+            token,
+            key,
+        } in absent
+        {
             let mut partition = self.keyspace.lock(id);
             // Invalidates reads of the tree that began before this flush.
             partition.evictions += 1;

@@ -28,7 +28,7 @@ use crate::store::key::{
 };
 use crate::store::table::{Entry, entry};
 use crate::store::tree::{Tree, TreeError};
-use crate::types::PartitionId;
+use crate::types::{KeyLocation, PartitionId};
 use crate::version::Floor;
 
 /// The records in a step that finds nothing. There are up to ten steps a second.
@@ -398,7 +398,7 @@ impl DiskEngine {
         (place, key): (&RecordKey<'_>, &[u8]),
         expiry: Event,
     ) {
-        if self.loader.load_head(&self.keyspace, place.database, key) {
+        if self.loader.load_header(&self.keyspace, place.database, key) {
             met.finds += 1;
         } else if is_dirty(&self.keyspace.lock(place.partition), (place, key)) {
             return met.agenda.add(Event::NextFlush);
@@ -493,9 +493,9 @@ impl DiskEngine {
             let is_dropped = self.drop_key(met, &mut partition, named, hashed.as_deref());
             if is_dropped {
                 let new_batch = || self.keyspace.write_batch(true);
-                let at = (place.partition, place.database, place.token);
+                let location = KeyLocation::new(place.partition, place.database, place.token);
                 let write_batch = met.forgotten.get_or_insert_with(new_batch);
-                write_batch.forgotten(at, key, &decoded);
+                write_batch.forgotten(location.with_key(key), &decoded);
                 self.keyspace.sums.forgotten.fetch_add(1, Ordering::Relaxed);
             }
             return;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use super::loader::Extent;
-use super::point_read::Reading;
+use super::loader::{Extent, TreeReader};
+use super::point_read::PendingRead;
 use crate::node::storage::cells::whole_record;
-use crate::store::tree::Tree;
+use crate::store::key::record_key;
 
 /// A scan pays off from this many keys.
 pub(super) const KEYS_MIN: usize = 32;
@@ -22,20 +22,21 @@ pub(super) struct Scan {
     /// The size of the installed records.
     pub(super) bytes: usize,
     /// The keys that need a point read: collections, absent or unreadable keys, and those beyond the scan's limits.
-    pub(super) left: Vec<Reading>,
+    pub(super) left: Vec<PendingRead>,
 }
 
 /// Installs the records that it finds within `bytes_max` of the first key, except collections. Blocks.
 pub(super) fn scan(
-    readings: Vec<Reading>,
-    tree: &dyn Tree,
-    name_key: &[u8; 16],
+    reads: Vec<PendingRead>,
+    TreeReader { tree, name_key }: TreeReader<'_>,
     bytes_max: usize,
 ) -> Scan {
-    let is_cold = |reading: &Reading| !matches!(reading.extent, Extent::More(..));
-    let (cold, mut left): (Vec<_>, Vec<_>) = readings.into_iter().partition(is_cold);
-    let named = cold.into_iter().map(|it| (it.tree_key(name_key), it));
-    let mut wanted: BTreeMap<Vec<u8>, Reading> = named.collect();
+    let is_cold = |read: &PendingRead| !matches!(read.extent, Extent::More(..));
+    let (cold, mut left): (Vec<_>, Vec<_>) = reads.into_iter().partition(is_cold);
+    let named = cold
+        .into_iter()
+        .map(|it| (record_key(it.target.to_ref(), name_key), it));
+    let mut wanted: BTreeMap<Vec<u8>, PendingRead> = named.collect();
     let (Some(first), Some(last)) = (wanted.keys().next(), wanted.keys().next_back()) else {
         return Scan { bytes: 0, left };
     };
@@ -44,10 +45,10 @@ pub(super) fn scan(
     let mut found = Vec::with_capacity(wanted.len());
     // After an error, the point reads report which keys are unreadable.
     let _ = tree.visit(&from, Some(&to), &mut |name, value| {
-        if let Some(reading) = wanted.remove(name) {
-            match whole_record((name, &reading.name.key), value) {
-                Some(record) => found.push((reading, record)),
-                None => left.push(reading),
+        if let Some(read) = wanted.remove(name) {
+            match whole_record((name, &read.target.key), value) {
+                Some(record) => found.push((read, record)),
+                None => left.push(read),
             }
         }
         entries_left -= 1;
@@ -58,7 +59,7 @@ pub(super) fn scan(
         ControlFlow::Continue(())
     });
     left.extend(wanted.into_values());
-    let install = |(reading, record): (Reading, _)| reading.install_scanned(record);
+    let install = |(read, record): (PendingRead, _)| read.install_scanned(record);
     let bytes = found.into_iter().map(install).sum();
     Scan { bytes, left }
 }

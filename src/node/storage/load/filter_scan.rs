@@ -81,21 +81,25 @@ impl DiskEngine {
         self.tree
             .visit(&scan.from, Some(&end), &mut |name, value| {
                 (entries, bytes) = (entries + 1, bytes + value.len());
-                let Some(at) = parse_record_key(name) else {
+                let Some(parsed) = parse_record_key(name) else {
                     return ControlFlow::Continue(());
                 };
                 if entries >= STEP_ENTRIES || bytes >= STEP_BYTES {
                     // The filter holds tokens, so skip this token's other entries, such as a collection's elements.
-                    found.push((at.database, at.token));
-                    next = Some(token_range(scan.partition, at.database, at.token, at.token).1);
+                    found.push((parsed.database, parsed.token));
+                    next = Some(
+                        token_range(scan.partition, parsed.database, parsed.token, parsed.token).1,
+                    );
                     return ControlFlow::Break(());
                 }
                 // Leave out records that FLUSHDB has deleted.
-                let is_flushed =
-                    |(_, record)| surviving_flushdb(&self.keyspace, at.database, record).is_none();
-                if at.rest.is_empty() && !parse_record_value(at.name, value).is_some_and(is_flushed)
+                let is_flushed = |(_, record)| {
+                    surviving_flushdb(&self.keyspace, parsed.database, record).is_none()
+                };
+                if parsed.rest.is_empty()
+                    && !parse_record_value(parsed.name, value).is_some_and(is_flushed)
                 {
-                    found.push((at.database, at.token));
+                    found.push((parsed.database, parsed.token));
                 }
                 ControlFlow::Continue(())
             })?;

@@ -8,20 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::dense_read::{ENTRIES_PER_KEY_MAX, KEYS_MIN};
 use super::loader::BATCH_BYTES;
 use crate::node::Node;
+use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::{Cells, Known};
-use crate::node::keyspace::{Keyspace, Place};
 use crate::node::storage::DiskEngine;
 use crate::record::Kind;
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{Database, KeyRef, OwnedKey};
 
 /// A batch is full at this many keys and elements. Other clients' loads wait behind it.
 const ITEMS_MAX: usize = 256;
 
 /// How often the same part of a queue may be searched again for cold keys.
 const REPEATS_MAX: u8 = 3;
-
-/// A key, in the order of the LSM tree.
-type OrderedKey = (PartitionId, Database, Token, Box<[u8]>);
 
 /// What a batch needs of one key.
 #[derive(Debug, Default)]
@@ -66,7 +63,9 @@ impl Searches {
 #[derive(Debug)]
 pub(crate) struct LoadBatch<'k> {
     keyspace: &'k Keyspace,
-    keys: BTreeMap<OrderedKey, Need>,
+    /// In the order of the LSM tree.
+    keys: BTreeMap<OwnedKey, Need>,
+    /// The keys and elements that `add` has added. The batch is full at [`ITEMS_MAX`].
     items: usize,
     /// False if clients wait. A scan also passes the LSM tree's delete markers, and nothing bounds their number.
     may_scan: bool,
@@ -101,9 +100,9 @@ impl<'k> LoadBatch<'k> {
         if self.is_full() {
             return;
         }
-        let place = self.keyspace.place(key);
-        let partition = self.keyspace.lock(place.partition);
-        let partly = match partition.look(database, place.token, key) {
+        let key_ref = self.keyspace.locate(database, key);
+        let partition = self.keyspace.lock(key_ref.partition);
+        let partly = match partition.look_up(key_ref) {
             Known::Cold => None,
             Known::Partly(collection) if !collection.is_doubtful() => Some(collection),
             _ => return,
@@ -116,18 +115,17 @@ impl<'k> LoadBatch<'k> {
         }
         drop(partition);
         self.items += lacking.len().max(1);
-        self.need(place, database, key).cells.append(&mut lacking);
+        self.need(key_ref).cells.append(&mut lacking);
     }
 
     /// Adds a key that a command waits for.
     fn require(&mut self, database: Database, key: &[u8]) {
-        let place = self.keyspace.place(key);
-        self.need(place, database, key).is_required = true;
+        let key_ref = self.keyspace.locate(database, key);
+        self.need(key_ref).is_required = true;
     }
 
-    fn need(&mut self, place: Place, database: Database, key: &[u8]) -> &mut Need {
-        let name = (place.partition, database, place.token, key.into());
-        self.keys.entry(name).or_default()
+    fn need(&mut self, key_ref: KeyRef<'_>) -> &mut Need {
+        self.keys.entry(key_ref.into()).or_default()
     }
 
     /// Whether the keys lie so close together in the LSM tree that one scan should read them. Tokens are uniform, so
@@ -137,28 +135,23 @@ impl<'k> LoadBatch<'k> {
             return false;
         }
         let mut keys = self.keys.keys();
-        let (Some((id, database, from, _)), Some((last_id, last_database, to, _))) =
-            (keys.next(), keys.next_back())
-        else {
+        let (Some(first), Some(last)) = (keys.next(), keys.next_back()) else {
             return false;
         };
-        if (id, database) != (last_id, last_database) {
+        if (first.partition, first.database) != (last.partition, last.database) {
             return false;
         }
         let all = self
             .keyspace
-            .lock(*id)
-            .space(*database)
+            .lock(first.partition)
+            .space(first.database)
             .map_or(0, |it| it.keys);
-        let between = (u128::from(to.0 - from.0) * u128::from(all)) >> u64::BITS;
+        let between = (u128::from(last.token.0 - first.token.0) * u128::from(all)) >> u64::BITS;
         between <= (self.keys.len() * ENTRIES_PER_KEY_MAX) as u128
     }
 
-    pub(super) fn into_keys(self) -> impl Iterator<Item = (Place, Database, Box<[u8]>, Need)> {
-        let keys = self.keys.into_iter();
-        keys.map(|((partition, database, token, key), need)| {
-            (Place { partition, token }, database, key, need)
-        })
+    pub(super) fn into_keys(self) -> impl Iterator<Item = (OwnedKey, Need)> {
+        self.keys.into_iter()
     }
 }
 

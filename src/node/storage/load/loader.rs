@@ -22,16 +22,16 @@ use tokio::sync::oneshot;
 use super::dense_read;
 use super::load_batch::{LoadBatch, Need};
 use super::partial_load::PartialTarget;
-use super::point_read::{Reading, take_placeholder, unreadable};
+use super::point_read::{PendingRead, take_placeholder, unreadable_marker};
 use super::readers::Readers;
+use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::collection::slab::serial;
 use crate::node::keyspace::partition::{Cells, Known, Partition, Space};
-use crate::node::keyspace::{Keyspace, Place};
 use crate::record::collection::Lack;
 use crate::record::{self, CodecError};
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{Database, KeyRef, OwnedKey, PartitionId};
 
 /// Once a batch has loaded this much, it skips the keys that no command waits for yet.
 pub(super) const BATCH_BYTES: usize = 4 << 20;
@@ -41,34 +41,21 @@ const UNREADABLE_S: u32 = 1;
 
 pub(in crate::node::storage) type Job = Box<dyn FnOnce() + Send>;
 
-/// Identifies a key among those being read. The token decides nearly every comparison.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::node::storage) struct Name {
-    token: Token,
-    pub(super) database: Database,
-    pub(super) key: SmallVec<[u8; 32]>,
-}
-
-impl Name {
-    fn of((place, database, key): Named<'_>) -> Self {
-        Self {
-            token: place.token,
-            database,
-            key: SmallVec::from_slice(key),
-        }
-    }
-}
-
-/// A key that is being read.
+/// The commands that wait for one key.
 #[derive(Default)]
 pub(in crate::node::storage) struct Waiting {
-    /// The number of the current read. An earlier read has lost its placeholder, so its result may be stale.
-    pub(super) reading: u64,
+    /// The number of the key's current read. An earlier read has lost its placeholder, so its result may be stale.
+    pub(super) read_number: u64,
+    /// They are woken when that read ends or is dropped, and then check the key again.
     pub(in crate::node::storage) waiters: SmallVec<[oneshot::Sender<()>; 1]>,
 }
 
-/// A key that could not be read, and the second at which it was tried.
-type Unreadable = (u32, Place, Database, Vec<u8>);
+/// A key whose memtable entry is an "unreadable" marker.
+struct UnreadableKey {
+    key: OwnedKey,
+    /// When its read failed, by `Keyspace::use_clock`.
+    failed_s: u32,
+}
 
 /// The pause between retries on a collection with unreadable cells, until it is evicted.
 pub(super) const READ_ERROR_PAUSE: Duration = Duration::from_millis(10);
@@ -76,11 +63,14 @@ pub(super) const READ_ERROR_PAUSE: Duration = Duration::from_millis(10);
 /// The state that all loads share.
 #[derive(Default)]
 pub(in crate::node::storage) struct Loads {
-    /// The waiters for each key. This lock is taken after the partition's.
-    pub(in crate::node::storage) waiting: Mutex<BTreeMap<Name, Waiting>>,
-    pub(in crate::node::storage) unreadable: Mutex<VecDeque<Unreadable>>,
-    /// Partly loaded collections whose remaining cells are unreadable.
-    pub(super) flawed: Mutex<Vec<FailedPartial>>,
+    /// The keys that are being read. Each has one current read, which removes the entry when it ends. This lock is
+    /// taken after the partition's.
+    pub(in crate::node::storage) waiting: Mutex<BTreeMap<OwnedKey, Waiting>>,
+    /// The keys that are marked unreadable, oldest first. Each stays here until its marker expires.
+    unreadable: Mutex<VecDeque<UnreadableKey>>,
+    /// Partly loaded collections whose remaining cells could not be read. Each is evicted and marked unreadable once
+    /// its changes are flushed.
+    pub(super) failed_partials: Mutex<Vec<OwnedKey>>,
     /// Partitions whose filter of cold keys is due to be built.
     pub(super) scans: Mutex<VecDeque<PartitionId>>,
     /// While a command holds the cache, the size of the memtable above which loads are refused. Otherwise 0.
@@ -93,18 +83,32 @@ pub(in crate::node::storage) struct Loads {
 impl Loads {
     /// Whether a cold key of this locked partition is being read.
     pub(super) fn has_placeholder_in(&self, partition: &Partition) -> bool {
-        let is_loading = |it: &Name| {
-            matches!(
-                partition.look(it.database, it.token, &it.key),
-                Known::Loading
-            )
-        };
+        let is_loading = |key: &OwnedKey| matches!(partition.look_up(key.to_ref()), Known::Loading);
         self.waiting.lock().keys().any(is_loading)
+    }
+
+    /// Schedules the expiry of a key's "unreadable" marker.
+    pub(super) fn record_unreadable(&self, keyspace: &Keyspace, key: OwnedKey) {
+        let failed_s = keyspace.use_clock.load(Relaxed);
+        self.unreadable
+            .lock()
+            .push_back(UnreadableKey { key, failed_s });
+    }
+
+    /// Takes the oldest unreadable key, if it may be read again.
+    fn pop_expired(&self, now_s: u32) -> Option<OwnedKey> {
+        let is_due =
+            |oldest: &mut UnreadableKey| now_s.wrapping_sub(oldest.failed_s) > UNREADABLE_S;
+        Some(self.unreadable.lock().pop_front_if(is_due)?.key)
     }
 }
 
-/// A partly loaded collection that must be evicted because of a read error.
-pub(in crate::node::storage) type FailedPartial = (Place, Database, Vec<u8>);
+/// The LSM tree, with the secret that shortens the names of long keys in it.
+#[derive(Clone, Copy)]
+pub(in crate::node::storage) struct TreeReader<'t> {
+    pub(super) tree: &'t dyn Tree,
+    pub(super) name_key: &'t [u8; 16],
+}
 
 /// How much of a key to read.
 pub(in crate::node::storage) enum Extent {
@@ -119,19 +123,18 @@ pub(in crate::node::storage) enum Extent {
 impl Extent {
     /// Combines what the last command needed of a key with what the batch needs. Returns `None` if nothing is needed or
     /// the key is already being read.
-    fn take(
-        partition: &mut Partition,
-        (place, database, key): Named<'_>,
-        mut need: Need,
-    ) -> Option<Self> {
-        let mut wanted = partition.space_mut(database).wanted.remove(key);
+    fn take(partition: &mut Partition, key_ref: KeyRef<'_>, mut need: Need) -> Option<Self> {
+        let mut wanted = partition
+            .space_mut(key_ref.database)
+            .wanted
+            .remove(key_ref.key);
         match &mut wanted {
             Some(Lack::Cells(cells)) => cells.append(&mut need.cells),
             None if !need.is_required => wanted = Some(Lack::Cells(need.cells)),
             _ => {}
         }
-        Some(match (partition.look(database, place.token, key), wanted) {
-            (Known::Partly(part), wanted) => Self::More(PartialTarget::of(part), wanted?),
+        Some(match (partition.look_up(key_ref), wanted) {
+            (Known::Partly(part), wanted) => Self::More(PartialTarget::new(part), wanted?),
             (Known::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
             (Known::Cold, None | Some(Lack::All)) => Self::Whole,
             // It was evicted meanwhile. The command requests its range again once the header is loaded.
@@ -141,17 +144,15 @@ impl Extent {
     }
 }
 
-/// A key, and where it lives.
-pub(in crate::node::storage) type Named<'k> = (Place, Database, &'k [u8]);
-
 /// Turns loads into jobs for the reader threads.
 pub(in crate::node::storage) struct Loader {
     readers: Arc<Readers>,
     pub(in crate::node::storage) loads: Arc<Loads>,
     tree: Arc<dyn Tree>,
+    /// See [`TreeReader`].
     name_key: [u8; 16],
-    /// The number of reads started.
-    readings: AtomicU64,
+    /// The number of the next read. No two reads have the same.
+    next_read_number: AtomicU64,
 }
 
 impl Drop for Loader {
@@ -171,7 +172,7 @@ impl Loader {
             loads: Arc::default(),
             tree,
             name_key,
-            readings: AtomicU64::new(0),
+            next_read_number: AtomicU64::new(0),
         })
     }
 
@@ -181,23 +182,23 @@ impl Loader {
         keyspace: &Arc<Keyspace>,
         batch: LoadBatch<'_>,
     ) {
-        let (mut receivers, mut readings) = (Vec::new(), Vec::new());
-        let loaded = Arc::default();
+        let (mut receivers, mut reads) = (Vec::new(), Vec::new());
+        let batch_bytes = Arc::default();
         let (is_dense, job_keys) = (batch.is_dense(), self.readers.job_keys());
-        for (place, database, key, need) in batch.into_keys() {
-            if let Some((receiver, reading)) = self.join(keyspace, (place, database, &key), need) {
+        for (key, need) in batch.into_keys() {
+            if let Some((receiver, read)) = self.join(keyspace, key.to_ref(), need) {
                 receivers.push(receiver);
-                readings.extend(reading);
+                reads.extend(read);
             }
-            if readings.len() == job_keys && !is_dense {
-                let job = self.job(std::mem::take(&mut readings), Arc::clone(&loaded));
+            if reads.len() == job_keys && !is_dense {
+                let job = self.job(std::mem::take(&mut reads), Arc::clone(&batch_bytes));
                 self.submit(job).await;
             }
         }
-        if is_dense && readings.len() >= dense_read::KEYS_MIN {
-            self.submit(self.scanning_job(readings)).await;
-        } else if !readings.is_empty() {
-            self.submit(self.job(readings, loaded)).await;
+        if is_dense && reads.len() >= dense_read::KEYS_MIN {
+            self.submit(self.scanning_job(reads)).await;
+        } else if !reads.is_empty() {
+            self.submit(self.job(reads, batch_bytes)).await;
         }
         // Wait for the last key first, so that this task is not woken for each key.
         for receiver in receivers.into_iter().rev() {
@@ -214,40 +215,42 @@ impl Loader {
         database: Database,
         key: &[u8],
     ) -> Option<(oneshot::Receiver<()>, Option<Job>)> {
-        let of = (keyspace.place(key), database, key);
-        let (receiver, reading) = self.join(keyspace, of, Need::REQUIRED)?;
-        let job = reading.map(|reading| self.job(vec![reading], Arc::default()));
+        let key_ref = keyspace.locate(database, key);
+        let (receiver, read) = self.join(keyspace, key_ref, Need::REQUIRED)?;
+        let job = read.map(|read| self.job(vec![read], Arc::default()));
         Some((receiver, job))
     }
 
+    /// Adds a waiter for a key, and registers a read unless one is running. Returns `None` if the key is in memory.
     fn join(
         &self,
         keyspace: &Arc<Keyspace>,
-        of @ (place, database, key): Named<'_>,
+        key_ref: KeyRef<'_>,
         need: Need,
-    ) -> Option<(oneshot::Receiver<()>, Option<Reading>)> {
-        let mut partition = keyspace.lock(place.partition);
+    ) -> Option<(oneshot::Receiver<()>, Option<PendingRead>)> {
+        let mut partition = keyspace.lock(key_ref.partition);
         let is_required = need.is_required;
-        let extent = Extent::take(&mut partition, of, need);
-        let known = partition.look(database, place.token, key);
+        let extent = Extent::take(&mut partition, key_ref, need);
+        let known = partition.look_up(key_ref);
         if matches!(known, Known::Here(_) | Known::Absent) {
             return None;
         }
-        let (name, is_cold) = (Name::of(of), matches!(known, Known::Cold));
-        let mut waiting = self.loads.waiting.lock();
+        let (key, is_cold) = (OwnedKey::from(key_ref), matches!(known, Known::Cold));
+        let mut all_waiting = self.loads.waiting.lock();
         // A running read may not cover all that this caller needs, so each waiter checks again afterwards.
-        let (one, reading) = match extent.filter(|_| is_cold || !waiting.contains_key(&name)) {
+        let (waiting, read) = match extent.filter(|_| is_cold || !all_waiting.contains_key(&key)) {
             Some(extent) => {
-                let one = waiting.entry(name).or_default();
-                let mut reading = self.reading(keyspace, &mut partition, (of, one), extent);
-                reading.is_required = is_required;
-                (one, Some(reading))
+                let waiting = all_waiting.entry(key).or_default();
+                let mut read =
+                    self.register_read(keyspace, &mut partition, key_ref, waiting, extent);
+                read.is_required = is_required;
+                (waiting, Some(read))
             }
-            None => (waiting.get_mut(&name)?, None),
+            None => (all_waiting.get_mut(&key)?, None),
         };
         let (sender, receiver) = oneshot::channel();
-        one.waiters.push(sender);
-        Some((receiver, reading))
+        waiting.waiters.push(sender);
+        Some((receiver, read))
     }
 
     /// Starts loading a key without waiting. Does nothing if the job queue is full.
@@ -265,24 +268,24 @@ impl Loader {
 
     /// Loads a cold key on the calling thread, so that the sweep never fills the clients' queue. Of a large collection,
     /// it reads only the header if that suffices. Returns false if the key is not cold. Blocks, but holds no lock.
-    pub(in crate::node::storage) fn load_head(
+    pub(in crate::node::storage) fn load_header(
         &self,
         keyspace: &Arc<Keyspace>,
         database: Database,
         key: &[u8],
     ) -> bool {
-        let of @ (place, ..) = (keyspace.place(key), database, key);
-        let mut partition = keyspace.lock(place.partition);
-        if !matches!(partition.look(database, place.token, key), Known::Cold) {
+        let key_ref = keyspace.locate(database, key);
+        let mut partition = keyspace.lock(key_ref.partition);
+        if !matches!(partition.look_up(key_ref), Known::Cold) {
             return false;
         }
-        let mut waiting = self.loads.waiting.lock();
-        let one = waiting.entry(Name::of(of)).or_default();
+        let mut all_waiting = self.loads.waiting.lock();
+        let waiting = all_waiting.entry(key_ref.into()).or_default();
         let extent = Extent::Cells(Cells::new(), serial());
-        let reading = self.reading(keyspace, &mut partition, (of, one), extent);
-        drop(waiting);
+        let read = self.register_read(keyspace, &mut partition, key_ref, waiting, extent);
+        drop(all_waiting);
         drop(partition);
-        reading.read(&*self.tree, &self.name_key);
+        read.run(self.tree_reader());
         true
     }
 
@@ -291,64 +294,62 @@ impl Loader {
         &self,
         keyspace: &Keyspace,
         partition: &mut Partition,
-        of: Named<'_>,
+        key_ref: KeyRef<'_>,
     ) -> Result<(), CodecError> {
-        let (place, database, key) = of;
+        let KeyRef {
+            database,
+            token,
+            key,
+            ..
+        } = key_ref;
         // A background read of this key waits for our lock. Without its placeholder, it discards its result.
-        if take_placeholder(partition.space_mut(database), place.token, key) {
+        if take_placeholder(partition.space_mut(database), token, key) {
             return Ok(());
         }
-        let Some(extent) = Extent::take(partition, of, Need::REQUIRED) else {
+        let Some(extent) = Extent::take(partition, key_ref, Need::REQUIRED) else {
             return Ok(());
         };
-        let read = self
+        let result = self
             .loads
-            .read(keyspace, (&*self.tree, &self.name_key), of, extent);
-        read.put(keyspace, partition.space_mut(database), of)
+            .read(keyspace, self.tree_reader(), key_ref, extent);
+        result.install(keyspace, partition.space_mut(database), key_ref)
     }
 
-    pub(super) fn take_unreadable(&self) -> Vec<FailedPartial> {
-        std::mem::take(&mut self.loads.flawed.lock())
+    fn tree_reader(&self) -> TreeReader<'_> {
+        TreeReader {
+            tree: &*self.tree,
+            name_key: &self.name_key,
+        }
+    }
+
+    pub(super) fn take_failed_partials(&self) -> Vec<OwnedKey> {
+        std::mem::take(&mut self.loads.failed_partials.lock())
     }
 
     /// Requeues collections that cannot be evicted yet.
-    pub(super) fn requeue_unreadable(&self, mut flawed: Vec<FailedPartial>) {
-        self.loads.flawed.lock().append(&mut flawed);
+    pub(super) fn requeue_failed_partials(&self, mut keys: Vec<OwnedKey>) {
+        self.loads.failed_partials.lock().append(&mut keys);
     }
 
     /// Marks a key as unreadable for a short time. The key must not be in the memtable.
-    pub(super) fn refuse(
-        &self,
-        keyspace: &Keyspace,
-        space: &mut Space,
-        (at, of, key): FailedPartial,
-    ) {
-        let entry = unreadable(&key);
-        keyspace.add_sums(entry.bytes() as isize, 0);
-        space.table.insert(at.token, entry);
-        let now = keyspace.use_clock.load(Relaxed);
-        self.loads.unreadable.lock().push_back((now, at, of, key));
+    pub(super) fn mark_unreadable(&self, keyspace: &Keyspace, space: &mut Space, owned: OwnedKey) {
+        let marker = unreadable_marker(&owned.key);
+        keyspace.add_sums(marker.bytes() as isize, 0);
+        space.table.insert(owned.token, marker);
+        self.loads.record_unreadable(keyspace, owned);
     }
 
     /// Removes old "unreadable" markers, so that the next command on such a key reads the tree again.
-    pub(in crate::node::storage) fn ask_again(&self, keyspace: &Keyspace) {
-        let now = keyspace.use_clock.load(Relaxed);
-        loop {
-            let (place, database, key) = {
-                let mut unreadable = self.loads.unreadable.lock();
-                let is_due = |(at, ..): &Unreadable| now.wrapping_sub(*at) > UNREADABLE_S;
-                match unreadable.pop_front_if(|one| is_due(one)) {
-                    Some((_, place, database, key)) => (place, database, key),
-                    None => return,
-                }
-            };
-            let mut partition = keyspace.lock(place.partition);
-            let table = &mut partition.space_mut(database).table;
-            let found = table.get(place.token, &key);
+    pub(in crate::node::storage) fn expire_unreadable(&self, keyspace: &Keyspace) {
+        let now_s = keyspace.use_clock.load(Relaxed);
+        while let Some(expired) = self.loads.pop_expired(now_s) {
+            let mut partition = keyspace.lock(expired.partition);
+            let table = &mut partition.space_mut(expired.database).table;
+            let found = table.get(expired.token, &expired.key);
             if found.is_some_and(|found| found.record() == record::UNREADABLE)
-                && let Some(gone) = table.remove(place.token, &key)
+                && let Some(marker) = table.remove(expired.token, &expired.key)
             {
-                keyspace.add_sums(-(gone.bytes() as isize), 0);
+                keyspace.add_sums(-(marker.bytes() as isize), 0);
                 partition.drop_filter();
                 keyspace.may_be_cold.store(true, Release);
             }
@@ -383,9 +384,9 @@ impl Loader {
             match self.try_submit(job) {
                 Ok(()) => return,
                 // Without reader threads, the caller runs the job.
-                Err(mpsc::TrySendError::Disconnected(back)) => return back(),
-                Err(mpsc::TrySendError::Full(back)) => {
-                    job = back;
+                Err(mpsc::TrySendError::Disconnected(unsent)) => return unsent(),
+                Err(mpsc::TrySendError::Full(unsent)) => {
+                    job = unsent;
                     crate::env::clock::sleep(Duration::from_millis(1)).await;
                 }
             }
@@ -393,63 +394,65 @@ impl Loader {
     }
 
     /// Registers a new current read of a key, and inserts a placeholder if the key is cold.
-    fn reading(
+    fn register_read(
         &self,
         keyspace: &Arc<Keyspace>,
         partition: &mut Partition,
-        ((place, database, key), waiting): (Named<'_>, &mut Waiting),
+        key_ref: KeyRef<'_>,
+        waiting: &mut Waiting,
         extent: Extent,
-    ) -> Reading {
-        let is_here = matches!(extent, Extent::More(..));
-        if !is_here {
-            let table = &mut partition.space_mut(database).table;
-            table.insert(place.token, Entry::marker(key, entry::LOADING));
+    ) -> PendingRead {
+        let is_cold = !matches!(extent, Extent::More(..));
+        if is_cold {
+            let table = &mut partition.space_mut(key_ref.database).table;
+            table.insert(key_ref.token, Entry::marker(key_ref.key, entry::LOADING));
         }
-        waiting.reading = self.readings.fetch_add(1, Relaxed);
-        Reading {
+        waiting.read_number = self.next_read_number.fetch_add(1, Relaxed);
+        PendingRead {
             keyspace: Arc::downgrade(keyspace),
             loads: Arc::clone(&self.loads),
-            number: waiting.reading,
-            place,
-            name: Name::of((place, database, key)),
-            ended: is_here,
+            number: waiting.read_number,
+            target: key_ref.into(),
+            has_placeholder: is_cold,
             is_required: true,
             extent,
         }
     }
 
-    /// A job that reads these keys. `loaded` counts the bytes of their batch.
-    fn job(&self, readings: Vec<Reading>, loaded: Arc<AtomicUsize>) -> Job {
+    /// A job that reads these keys. `batch_bytes` counts the bytes of their batch.
+    fn job(&self, reads: Vec<PendingRead>, batch_bytes: Arc<AtomicUsize>) -> Job {
         let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
         let readers = Arc::clone(&self.readers);
         Box::new(move || {
-            readers.measure(readings.len(), || {
-                read_each(readings, (&*tree, &name_key), &loaded)
-            });
+            let reader = TreeReader {
+                tree: &*tree,
+                name_key: &name_key,
+            };
+            readers.measure(reads.len(), || read_each(reads, reader, &batch_bytes));
         })
     }
 
     /// A job that reads a whole batch of neighbouring keys.
-    fn scanning_job(&self, readings: Vec<Reading>) -> Job {
+    fn scanning_job(&self, reads: Vec<PendingRead>) -> Job {
         let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
         Box::new(move || {
-            let scan = dense_read::scan(readings, &*tree, &name_key, BATCH_BYTES);
-            read_each(scan.left, (&*tree, &name_key), &scan.bytes.into());
+            let reader = TreeReader {
+                tree: &*tree,
+                name_key: &name_key,
+            };
+            let scan = dense_read::scan(reads, reader, BATCH_BYTES);
+            read_each(scan.left, reader, &scan.bytes.into());
         })
     }
 }
 
-/// Reads keys one by one, and returns their bytes. `loaded` counts those of their batch. Blocks.
-fn read_each(
-    readings: Vec<Reading>,
-    (tree, name_key): (&dyn Tree, &[u8; 16]),
-    loaded: &AtomicUsize,
-) -> usize {
-    let is_wanted = |it: &Reading| it.is_required || loaded.load(Relaxed) < BATCH_BYTES;
+/// Reads keys one by one, and returns their bytes. `batch_bytes` counts those of their batch. Blocks.
+fn read_each(reads: Vec<PendingRead>, reader: TreeReader<'_>, batch_bytes: &AtomicUsize) -> usize {
+    let is_wanted = |it: &PendingRead| it.is_required || batch_bytes.load(Relaxed) < BATCH_BYTES;
     let mut total = 0;
-    for reading in readings.into_iter().filter(is_wanted) {
-        let bytes = reading.read(tree, name_key);
-        loaded.fetch_add(bytes, Relaxed);
+    for read in reads.into_iter().filter(is_wanted) {
+        let bytes = read.run(reader);
+        batch_bytes.fetch_add(bytes, Relaxed);
         total += bytes;
     }
     total

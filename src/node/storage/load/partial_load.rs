@@ -5,8 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
-use super::loader::Named;
-use super::point_read::{enter, in_place_of_collection};
+use super::loader::TreeReader;
+use super::point_read::{in_place_of_collection, insert_entry};
 use super::range_read::Part;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::{Known, Partition, Space};
@@ -16,8 +16,8 @@ use crate::node::storage::cells::{self, DecodeContext, Found};
 use crate::record::collection::Lack;
 use crate::record::{CodecError, Collection};
 use crate::store::table::entry;
-use crate::store::tree::{Tree, TreeError};
-use crate::types::{Database, Token};
+use crate::store::tree::TreeError;
+use crate::types::KeyRef;
 use crate::version::History;
 
 /// Identifies the partly loaded collection that a read is for.
@@ -29,7 +29,7 @@ pub(in crate::node::storage) struct PartialTarget {
 }
 
 impl PartialTarget {
-    pub(in crate::node::storage) fn of(collection: &Collection) -> Self {
+    pub(in crate::node::storage) fn new(collection: &Collection) -> Self {
         Self {
             serial: collection.serial(),
             generation: collection.generation(),
@@ -48,14 +48,14 @@ pub(in crate::node::storage) enum More {
 impl More {
     /// Reads the cells that `lack` describes. Blocks.
     pub(in crate::node::storage) fn read(
-        (tree, name_key): (&dyn Tree, &[u8; 16]),
+        TreeReader { tree, name_key }: TreeReader<'_>,
         (name, key): (&[u8], &[u8]),
-        coming: PartialTarget,
+        target: PartialTarget,
         lack: Lack,
         decoding: DecodeContext<'_>,
     ) -> Result<Self, TreeError> {
-        let named = Collection::new(History::default(), coming.generation, *decoding.element_key);
-        if let Some(part) = Part::read(tree, (name, &named), lack, name_key)? {
+        let empty = Collection::new(History::default(), target.generation, *decoding.element_key);
+        if let Some(part) = Part::read(tree, (name, &empty), lack, name_key)? {
             return Ok(Self::Part(part));
         }
         Ok(match cells::read(tree, name, key, decoding)? {
@@ -65,21 +65,23 @@ impl More {
     }
 
     /// Adds the cells to their collection, if it is still in memory. Fails if the tree no longer has the collection.
-    pub(in crate::node::storage) fn put(
+    pub(in crate::node::storage) fn install(
         self,
         keyspace: &Keyspace,
         space: &mut Space,
-        (database, token): (Database, Token),
-        (key, PartialTarget { serial, .. }): (&[u8], PartialTarget),
+        key_ref: KeyRef<'_>,
+        PartialTarget { serial, .. }: PartialTarget,
     ) -> Result<(), CodecError> {
         match self {
             Self::Nothing => return Err(CodecError::Unreadable),
             Self::Whole(whole) => {
-                complete(keyspace, space, (database, token), (key, serial), whole);
+                complete(keyspace, space, key_ref, serial, whole);
             }
             Self::Part(part) => {
-                let number = same(space, (token, key), serial);
-                if let Some(collection) = number.and_then(|at| space.collections.get_mut(at)) {
+                let number = partial_index(space, key_ref, serial);
+                if let Some(collection) =
+                    number.and_then(|number| space.collections.get_mut(number))
+                {
                     let actors = keyspace.actors.read().clone();
                     if let Err(error) = part.put_into(collection, &actors) {
                         // The full read that follows fails too, and refuses the key.
@@ -96,22 +98,25 @@ impl More {
 
 /// The slab index of the partly loaded collection, if it still has this serial number. If it was written, evicted and
 /// loaded again meanwhile, the read is stale. A `serial` of `None` matches any.
-fn same(space: &Space, (token, key): (Token, &[u8]), serial: Option<u64>) -> Option<u32> {
-    let number = space.number_of(token, key)?;
+fn partial_index(space: &Space, key_ref: KeyRef<'_>, serial: Option<u64>) -> Option<u32> {
+    let number = space.number_of(key_ref.token, key_ref.key)?;
     let collection = space.collections.get(number)?;
-    let is_it = serial.is_none() || collection.serial() == serial;
-    (collection.is_partial() && is_it).then_some(number)
+    let is_same_load = serial.is_none() || collection.serial() == serial;
+    (collection.is_partial() && is_same_load).then_some(number)
 }
 
 /// Adds all remaining cells to a partly loaded collection, except those that a FLUSHDB has deleted.
 pub(in crate::node::storage) fn complete(
     keyspace: &Keyspace,
     space: &mut Space,
-    (database, token): (Database, Token),
-    (key, serial): (&[u8], Option<u64>),
+    key_ref: KeyRef<'_>,
+    serial: Option<u64>,
     whole: Box<Collection>,
 ) {
-    let number = same(space, (token, key), serial);
+    let KeyRef {
+        database, token, ..
+    } = key_ref;
+    let number = partial_index(space, key_ref, serial);
     let Some(collection) = number.and_then(|number| space.collections.get_mut(number)) else {
         return;
     };
@@ -131,7 +136,7 @@ pub(in crate::node::storage) fn complete(
     });
     drop(actors);
     if collection.is_plain() {
-        return end(keyspace, space, (token, key), number);
+        return replace_with_record(keyspace, space, key_ref, number);
     }
     space.hashes.enter(token, collection);
     keyspace.add_sums(collection.settle_bytes() as isize - before, 0);
@@ -139,7 +144,13 @@ pub(in crate::node::storage) fn complete(
 
 /// Replaces a collection that a FLUSHDB has emptied with a plain record. The caller has removed it from the Merkle
 /// tree.
-fn end(keyspace: &Keyspace, space: &mut Space, (token, key): (Token, &[u8]), number: Option<u32>) {
+fn replace_with_record(
+    keyspace: &Keyspace,
+    space: &mut Space,
+    key_ref: KeyRef<'_>,
+    number: Option<u32>,
+) {
+    let KeyRef { token, key, .. } = key_ref;
     let collection = number.and_then(|number| space.collections.remove(number));
     let Some((collection, mark)) = collection.zip(space.table.remove(token, key)) else {
         return;
@@ -153,15 +164,15 @@ fn end(keyspace: &Keyspace, space: &mut Space, (token, key): (Token, &[u8]), num
         -((collection.settled_bytes() + mark.bytes()) as isize),
         -((collection.dirty_bytes() + dirty) as isize),
     );
-    if let Some(at) = collection.indexed() {
-        space.expiring.remove(&(at, token));
+    if let Some(expiry) = collection.indexed() {
+        space.expiring.remove(&(expiry, token));
     }
     let left = in_place_of_collection(keyspace, space, key, &collection.into_plain());
     space.keys = space
         .keys
         .saturating_sub(u64::from(!left.is(entry::COUNTED)));
     space.hashes.toggle(token, left.record());
-    enter(keyspace, space, token, left);
+    insert_entry(keyspace, space, token, left);
 }
 
 impl DiskEngine {
@@ -169,37 +180,44 @@ impl DiskEngine {
     pub(in crate::node) fn read_in_place(
         &self,
         partition: &mut Partition,
-        of: Named<'_>,
+        key_ref: KeyRef<'_>,
     ) -> Result<(), CodecError> {
-        self.loader.read_in_place(&self.keyspace, partition, of)
+        self.loader
+            .read_in_place(&self.keyspace, partition, key_ref)
     }
 
     /// Replaces collections that have unreadable cells with an "unreadable" marker, once their changes are flushed.
     /// Commands on them then fail instead of waiting.
-    pub(in crate::node::storage) fn refuse_unreadable(&self) {
+    pub(in crate::node::storage) fn evict_failed_partials(&self) {
         let mut dirty = Vec::new();
-        for flawed in self.loader.take_unreadable() {
-            let (place, database, key) = &flawed;
-            let mut partition = self.keyspace.lock(place.partition);
+        for failed in self.loader.take_failed_partials() {
+            let key_ref = failed.to_ref();
+            let KeyRef {
+                database,
+                token,
+                key,
+                ..
+            } = key_ref;
+            let mut partition = self.keyspace.lock(key_ref.partition);
             let epoch = self.applier.epoch.load(Ordering::Acquire);
-            let known = partition.look(*database, place.token, key);
+            let known = partition.look_up(key_ref);
             if !matches!(known, Known::Partly(_)) {
                 continue;
             }
-            let found = partition.space(*database);
-            let found = found.and_then(|space| space.table.get(place.token, key));
+            let found = partition.space(database);
+            let found = found.and_then(|space| space.table.get(token, key));
             if !found.is_some_and(|found| is_evictable(found, epoch)) {
-                dirty.push(flawed);
+                dirty.push(failed);
                 continue;
             }
             partition.drop_filter();
-            let space = partition.space_mut(*database);
-            self.evict_key(space, place.token, key);
-            self.loader.refuse(&self.keyspace, space, flawed);
+            let space = partition.space_mut(database);
+            self.evict_key(space, token, key);
+            self.loader.mark_unreadable(&self.keyspace, space, failed);
         }
         if !dirty.is_empty() {
             self.applier.drain_soon();
-            self.loader.requeue_unreadable(dirty);
+            self.loader.requeue_failed_partials(dirty);
         }
     }
 }

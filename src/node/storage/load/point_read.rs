@@ -4,97 +4,92 @@ use std::collections::btree_map::Entry::Occupied;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use super::loader::{Extent, Loads, Name, Named, READ_ERROR_PAUSE};
+use super::loader::{Extent, Loads, READ_ERROR_PAUSE, TreeReader};
 use super::partial_load::{More, PartialTarget};
+use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::collection::slab::pack;
 use crate::node::keyspace::partition::{Known, Space};
-use crate::node::keyspace::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Change, Happened};
 use crate::node::storage::cells::{self, DecodeContext, Found, LoadMeter, surviving_flushdb};
 use crate::record::{self, CodecError, Collection, Record};
 use crate::store::key::record_key;
 use crate::store::table::{Entry, entry};
-use crate::store::tree::Tree;
-use crate::types::{Database, Token};
+use crate::types::{Database, KeyRef, OwnedKey, Token};
 use crate::version::Floor;
 
 /// A pending read of one key. If it is dropped before it runs, it removes its placeholder and wakes the other waiters,
 /// which retry.
-pub(in crate::node::storage) struct Reading {
-    pub(in crate::node::storage) keyspace: Weak<Keyspace>,
-    pub(in crate::node::storage) loads: Arc<Loads>,
+pub(in crate::node::storage) struct PendingRead {
+    pub(super) keyspace: Weak<Keyspace>,
+    pub(super) loads: Arc<Loads>,
     /// Identifies this read. Only the latest read of a key may replace its placeholder.
-    pub(in crate::node::storage) number: u64,
-    pub(in crate::node::storage) place: Place,
-    pub(in crate::node::storage) name: Name,
-    pub(in crate::node::storage) extent: Extent,
-    /// This read owns no placeholder. Any placeholder for the key belongs to another read.
-    pub(in crate::node::storage) ended: bool,
+    pub(super) number: u64,
+    pub(super) target: OwnedKey,
+    pub(super) extent: Extent,
+    /// This read has inserted a placeholder, and has yet to remove it. Otherwise any placeholder for the key belongs to
+    /// another read.
+    pub(super) has_placeholder: bool,
     /// A command waits for this key. Otherwise the read is a prefetch, and may be skipped.
     pub(super) is_required: bool,
 }
 
-impl Reading {
+impl PendingRead {
     /// Reads the key and installs it. Returns its size if it was cold, and otherwise 0. Blocks.
-    pub(in crate::node::storage) fn read(mut self, tree: &dyn Tree, name_key: &[u8; 16]) -> usize {
+    pub(super) fn run(mut self, reader: TreeReader<'_>) -> usize {
         let Some(keyspace) = self.keyspace.upgrade() else {
             return 0;
         };
-        let of = (self.place, self.name.database, &*self.name.key);
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
-        let read = self.loads.read(&keyspace, (tree, name_key), of, extent);
-        if matches!(read, Read::FailedPartial) {
+        let result = self
+            .loads
+            .read(&keyspace, reader, self.target.to_ref(), extent);
+        if matches!(result, ReadResult::FailedPartial) {
             std::thread::sleep(READ_ERROR_PAUSE);
             return 0;
         }
-        self.finish(&keyspace, read)
+        self.finish(&keyspace, result)
     }
 
-    /// The key's name in the LSM tree.
-    pub(super) fn tree_key(&self, name_key: &[u8; 16]) -> Vec<u8> {
-        let place = (self.place.partition, self.name.database, self.place.token);
-        record_key(place, &self.name.key, name_key)
-    }
-
-    /// Like [`Self::read`], with the record from a scan that began after this read had its placeholder.
+    /// Like [`Self::run`], with the record from a scan that began after this read had its placeholder.
     pub(super) fn install_scanned(self, record: Vec<u8>) -> usize {
         let Some(keyspace) = self.keyspace.upgrade() else {
             return 0;
         };
         keyspace.sums.cold_reads.fetch_add(1, Relaxed);
-        self.finish(&keyspace, Read::Key(Some(Found::Record(record))))
+        self.finish(&keyspace, ReadResult::Key(Some(Found::Record(record))))
     }
 
     /// Installs the result. A simulated machine does that after a delay.
-    fn finish(self, keyspace: &Arc<Keyspace>, read: Read) -> usize {
+    fn finish(self, keyspace: &Arc<Keyspace>, result: ReadResult) -> usize {
         #[cfg(feature = "simulation")]
         if self.loads.is_simulated.load(Relaxed) {
             let keyspace = Arc::clone(keyspace);
             crate::node::storage::simulated::run_later(Box::new(move || {
-                self.install(&keyspace, read);
+                self.install(&keyspace, result);
             }));
             return 0;
         }
-        self.install(keyspace, read)
+        self.install(keyspace, result)
     }
 
-    fn install(mut self, keyspace: &Keyspace, read: Read) -> usize {
-        let of @ (place, database, key) = (self.place, self.name.database, &*self.name.key);
-        let mut partition = keyspace.lock(place.partition);
+    fn install(mut self, keyspace: &Keyspace, result: ReadResult) -> usize {
+        let key_ref = self.target.to_ref();
+        let KeyRef { database, key, .. } = key_ref;
+        let mut partition = keyspace.lock(key_ref.partition);
         let space = partition.space_mut(database);
-        let was_here = std::mem::replace(&mut self.ended, true);
-        if was_here || self.take_placeholder(space) {
+        let was_cold = std::mem::take(&mut self.has_placeholder);
+        if !was_cold || self.take_placeholder(space) {
             // The error can be ignored, because each waiter checks the key again.
-            let _ = read.put(keyspace, space, of);
+            let _ = result.install(keyspace, space, key_ref);
             observer::tell(|| Happened::To(database, key.into(), Change::Merged));
         }
-        match partition.look(database, place.token, key) {
-            Known::Here(found) if !was_here => found.bytes(),
-            Known::Partly(collection) if !was_here => collection.settled_bytes(),
+        match partition.look_up(key_ref) {
+            Known::Here(found) if was_cold => found.bytes(),
+            Known::Partly(collection) if was_cold => collection.settled_bytes(),
             Known::Absent => {
                 let keys = partition.keys();
                 if partition.cold.note_miss(keys) {
-                    self.loads.scans.lock().push_back(place.partition);
+                    self.loads.scans.lock().push_back(key_ref.partition);
                 }
                 0
             }
@@ -105,14 +100,14 @@ impl Reading {
     /// Removes this read's placeholder. Returns false if it is already gone.
     fn take_placeholder(&self, space: &mut Space) -> bool {
         let waiting = self.loads.waiting.lock();
-        let latest = waiting.get(&self.name);
-        latest.is_some_and(|latest| latest.reading == self.number)
-            && take_placeholder(space, self.place.token, &self.name.key)
+        let latest = waiting.get(&self.target);
+        latest.is_some_and(|latest| latest.read_number == self.number)
+            && take_placeholder(space, self.target.token, &self.target.key)
     }
 }
 
 /// The result of a read from the tree.
-pub(in crate::node::storage) enum Read {
+pub(in crate::node::storage) enum ReadResult {
     /// The value of a cold key, if the tree has one.
     Key(Option<Found>),
     /// Reading a cold key failed, or memory has no room for it.
@@ -128,16 +123,15 @@ impl Loads {
     pub(in crate::node::storage) fn read(
         &self,
         keyspace: &Keyspace,
-        (tree, name_key): (&dyn Tree, &[u8; 16]),
-        (place, database, key): Named<'_>,
+        reader: TreeReader<'_>,
+        key_ref: KeyRef<'_>,
         extent: Extent,
-    ) -> Read {
+    ) -> ReadResult {
+        let TreeReader { tree, name_key } = reader;
+        let KeyRef { database, key, .. } = key_ref;
         let refuse = || {
-            let at = keyspace.use_clock.load(Relaxed);
-            self.unreadable
-                .lock()
-                .push_back((at, place, database, key.to_vec()));
-            Read::Unreadable
+            self.record_unreadable(keyspace, key_ref.into());
+            ReadResult::Unreadable
         };
         let ceiling = self.ceiling_bytes.load(Relaxed) as i64;
         if ceiling > 0
@@ -147,28 +141,34 @@ impl Loads {
         {
             return refuse();
         }
-        let name = record_key((place.partition, database, place.token), key, name_key);
+        let name = record_key(key_ref, name_key);
         let actors = keyspace.actors.read().clone();
         let decoding = DecodeContext {
             element_key: keyspace.element_key(),
             actors: &actors,
         };
         let read = match extent {
-            Extent::More(coming, lack) => {
-                let read = More::read((tree, name_key), (&name, key), coming, lack, decoding);
+            Extent::More(target, lack) => {
+                let read = More::read(reader, (&name, key), target, lack, decoding);
                 return read.map_or_else(
                     |error| {
                         tracing::error!(%error, "failed to read collection elements from the LSM tree");
-                        self.flawed.lock().push((place, database, key.to_vec()));
-                        Read::FailedPartial
+                        self.failed_partials.lock().push(key_ref.into());
+                        ReadResult::FailedPartial
                     },
-                    |more| Read::More(coming, more),
+                    |more| ReadResult::More(target, more),
                 );
             }
             Extent::Cells(wanted, serial) => {
                 let marker = keyspace.flushed_by(database, Floor::clone);
-                let of = (name.as_slice(), key);
-                cells::read_some(tree, of, (&wanted, name_key), (&marker, serial), decoding)
+                let names = (name.as_slice(), key);
+                cells::read_some(
+                    tree,
+                    names,
+                    (&wanted, name_key),
+                    (&marker, serial),
+                    decoding,
+                )
             }
             Extent::Whole => cells::read(tree, &name, key, decoding),
         };
@@ -180,26 +180,26 @@ impl Loads {
                 keyspace.sums.unreadable.fetch_add(is_damage.into(), Relaxed);
                 refuse()
             },
-            Read::Key,
+            ReadResult::Key,
         )
     }
 }
 
-impl Read {
+impl ReadResult {
     /// Installs the result in the memtable. Fails if a partly loaded collection gained nothing from the read.
-    pub(in crate::node::storage) fn put(
+    pub(in crate::node::storage) fn install(
         self,
         keyspace: &Keyspace,
         space: &mut Space,
-        (place, database, key): Named<'_>,
+        key_ref: KeyRef<'_>,
     ) -> Result<(), CodecError> {
-        let at = (database, place.token);
+        let key = key_ref.key;
         let entry = match self {
             Self::FailedPartial => return Err(CodecError::Unreadable),
-            Self::More(coming, more) => return more.put(keyspace, space, at, (key, coming)),
-            Self::Unreadable => unreadable(key),
+            Self::More(target, more) => return more.install(keyspace, space, key_ref, target),
+            Self::Unreadable => unreadable_marker(key),
             Self::Key(found) => {
-                if install_found(keyspace, space, at, key, found) {
+                if install_found(keyspace, space, key_ref, found) {
                     return Ok(());
                 }
                 let mut marker = Entry::marker(key, entry::ABSENT);
@@ -208,21 +208,21 @@ impl Read {
             }
         };
         keyspace.add_sums(entry.bytes() as isize, 0);
-        space.table.insert(place.token, entry);
+        space.table.insert(key_ref.token, entry);
         Ok(())
     }
 }
 
-impl Drop for Reading {
+impl Drop for PendingRead {
     fn drop(&mut self) {
-        if !self.ended
+        if self.has_placeholder
             && let Some(keyspace) = self.keyspace.upgrade()
         {
-            let mut partition = keyspace.lock(self.place.partition);
-            self.take_placeholder(partition.space_mut(self.name.database));
+            let mut partition = keyspace.lock(self.target.partition);
+            self.take_placeholder(partition.space_mut(self.target.database));
         }
-        let waiting = match self.loads.waiting.lock().entry(self.name.clone()) {
-            Occupied(latest) if latest.get().reading == self.number => latest.remove(),
+        let waiting = match self.loads.waiting.lock().entry(self.target.clone()) {
+            Occupied(latest) if latest.get().read_number == self.number => latest.remove(),
             _ => return,
         };
         for waiter in waiting.waiters {
@@ -240,7 +240,7 @@ pub(super) fn take_placeholder(space: &mut Space, token: Token, key: &[u8]) -> b
 }
 
 /// The marker entry for a key whose read failed.
-pub(in crate::node::storage) fn unreadable(key: &[u8]) -> Entry {
+pub(in crate::node::storage) fn unreadable_marker(key: &[u8]) -> Entry {
     let record = record::UNREADABLE;
     Entry::new(key, 0, record.len(), |to| to.copy_from_slice(record))
 }
@@ -249,10 +249,15 @@ pub(in crate::node::storage) fn unreadable(key: &[u8]) -> Entry {
 pub(super) fn install_found(
     keyspace: &Keyspace,
     space: &mut Space,
-    (database, token): (Database, Token),
-    key: &[u8],
+    key_ref: KeyRef<'_>,
     found: Option<Found>,
 ) -> bool {
+    let KeyRef {
+        database,
+        token,
+        key,
+        ..
+    } = key_ref;
     let entry = match found {
         Some(Found::Record(bytes)) => surviving_flushdb(keyspace, database, &bytes)
             .map(|left| cold_entry(keyspace, key, &left)),
@@ -274,12 +279,12 @@ pub(super) fn install_found(
     let Some(entry) = entry else {
         return false;
     };
-    enter(keyspace, space, token, entry);
+    insert_entry(keyspace, space, token, entry);
     true
 }
 
 /// Inserts an entry whose key is not in the memtable.
-pub(in crate::node::storage) fn enter(
+pub(in crate::node::storage) fn insert_entry(
     keyspace: &Keyspace,
     space: &mut Space,
     token: Token,
@@ -332,8 +337,8 @@ fn cold_collection(
 ) -> Entry {
     let deadline = collection.deadline(|| keyspace.actors.read().clone());
     collection.index(deadline);
-    if let Some(at) = deadline {
-        space.expiring.insert((at, token));
+    if let Some(expiry) = deadline {
+        space.expiring.insert((expiry, token));
     }
     keyspace.add_sums(collection.settle_bytes() as isize, 0);
     space.hashes.met(token, &mut collection);

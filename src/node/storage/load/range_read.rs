@@ -39,22 +39,22 @@ impl Part {
     /// `name_key` is the hash key with which long names are shortened in the tree.
     pub(in crate::node::storage) fn read(
         tree: &dyn Tree,
-        of: StoredCollection<'_>,
+        stored: StoredCollection<'_>,
         lack: Lack,
         name_key: &[u8; 16],
     ) -> Result<Option<Self>, TreeError> {
         let (names, marks) = match lack {
             Lack::All => return Ok(None),
-            Lack::Stretch(lacking) => return read_stretch(tree, of, lacking).map(Some),
+            Lack::Stretch(lacking) => return read_stretch(tree, stored, lacking).map(Some),
             Lack::Cells(names) => (names, None),
             Lack::Scores(span) => {
                 let mut names = Vec::new();
                 let take = |score, member: &[u8]| names.push((indexed_kind(score), member.into()));
-                let marks = read_scores(tree, of, span, take)?;
+                let marks = read_scores(tree, stored, span, take)?;
                 (names, Some(marks))
             }
         };
-        let cells = read_cells(tree, of, &names, name_key)?;
+        let cells = read_cells(tree, stored, &names, name_key)?;
         Ok(Some(Self::Cells(cells, marks)))
     }
 
@@ -66,16 +66,16 @@ impl Part {
     ) -> Result<(), TreeError> {
         match self {
             Self::Cells(cells, marks) => {
-                for (of, bytes) in cells {
-                    learn(collection, &of, bytes.as_deref(), actors)?;
+                for (cell, bytes) in cells {
+                    learn(collection, &cell, bytes.as_deref(), actors)?;
                 }
                 if let Some((from, to)) = marks {
                     collection.learned_scores(from, to);
                 }
                 Ok(())
             }
-            Self::Stretch(at, cells) => collection
-                .learn_stretch(at, &cells, actors)
+            Self::Stretch(range, cells) => collection
+                .learn_stretch(range, &cells, actors)
                 .map_err(unknown),
         }
     }
@@ -89,7 +89,8 @@ fn read_scores(
     span: Span,
     mut take: impl FnMut(u64, &[u8]),
 ) -> Result<(Mark, Mark), TreeError> {
-    let at = |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
+    let name_at =
+        |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
     let (mut count, mut last, mut stop) = (0, None, None);
     let (mut meter, mut memory_check) = (LoadMeter::new(NO_COPY), Ok(()));
     let mut visit = |entry: &[u8], value: &[u8]| {
@@ -117,10 +118,10 @@ fn read_scores(
         ControlFlow::Continue(())
     };
     if span.is_back {
-        tree.visit_back(&at(&Mark::FIRST), &at(&span.to), &mut visit)?;
+        tree.visit_back(&name_at(&Mark::FIRST), &name_at(&span.to), &mut visit)?;
         memory_check.map(|()| (stop.unwrap_or(Mark::FIRST), span.to))
     } else {
-        tree.visit(&at(&span.from), Some(&at(&Mark::END)), &mut visit)?;
+        tree.visit(&name_at(&span.from), Some(&name_at(&Mark::END)), &mut visit)?;
         memory_check.map(|()| (span.from, stop.unwrap_or(Mark::END)))
     }
 }

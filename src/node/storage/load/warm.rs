@@ -14,7 +14,7 @@ use crate::node::storage::cells::{DecodeContext, Found, Gathered, head_of};
 use crate::record::Collection;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range};
 use crate::store::tree::TreeError;
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{KeyLocation, OwnedKey, PartitionId};
 
 /// Attempts per partition. An attempt fails if keys leave the memtable meanwhile.
 const WARM_TRIES: usize = 5;
@@ -135,13 +135,13 @@ impl DiskEngine {
         if self.over_bound() || partition.evictions != evictions {
             return false;
         }
-        for (database, token, key, found) in batch.keys.drain(..) {
-            let space = partition.space_mut(database);
-            let at = (database, token);
-            if space.table.get(token, &key).is_none() {
-                install_found(&self.keyspace, space, at, &key, Some(found));
+        for (owned, found) in batch.keys.drain(..) {
+            let key_ref = owned.to_ref();
+            let space = partition.space_mut(key_ref.database);
+            if space.table.get(key_ref.token, key_ref.key).is_none() {
+                install_found(&self.keyspace, space, key_ref, Some(found));
             } else if let Found::Collection(whole) = found {
-                complete(&self.keyspace, space, at, (&key, None), whole);
+                complete(&self.keyspace, space, key_ref, None, whole);
             }
         }
         true
@@ -151,7 +151,7 @@ impl DiskEngine {
 /// Keys read from the tree, to be installed together.
 #[derive(Default)]
 struct Batch {
-    keys: Vec<(Database, Token, Vec<u8>, Found)>,
+    keys: Vec<(OwnedKey, Found)>,
     bytes: usize,
     /// The collection whose cells are being read.
     open: Option<Open>,
@@ -159,7 +159,7 @@ struct Batch {
 
 struct Open {
     name: Vec<u8>,
-    place: (Database, Token, Vec<u8>),
+    key: OwnedKey,
     gathered: Gathered,
 }
 
@@ -182,25 +182,25 @@ impl Batch {
         let Some((key, bytes)) = parse_record_value(parsed.name, value) else {
             return Ok(());
         };
-        let (database, token, key) = (parsed.database, parsed.token, key.to_vec());
+        let location = KeyLocation::new(parsed.partition, parsed.database, parsed.token);
+        let key = OwnedKey::from(location.with_key(key));
         if let Some(head) = head_of(bytes)? {
             self.open = Some(Open {
                 name: name.to_vec(),
-                place: (database, token, key),
+                key,
                 gathered: Gathered::new(head, decoding),
             });
         } else {
             let found = Found::Record(bytes.to_vec());
-            self.keys.push((database, token, key, found));
+            self.keys.push((key, found));
         }
         Ok(())
     }
 
     fn end(&mut self) {
         if let Some(open) = self.open.take() {
-            let (database, token, key) = open.place;
             let found = Found::Collection(open.gathered.finish());
-            self.keys.push((database, token, key, found));
+            self.keys.push((open.key, found));
         }
     }
 }

@@ -132,7 +132,7 @@ impl DiskEngine {
             }
             sleep(STEP).await;
         }
-        debug_assert!(
+        assert!(
             moment.is_logged(),
             "invariant 13: a floor follows the writes that it covers"
         );

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use crate::env::files;
-use crate::node::Wholeness;
+use crate::node::RebuildState;
 use crate::node::storage::data_dir::{NEW_TREE, TREE, open_tree};
 use crate::node::storage::{DiskEngine, OpenError, Storage};
 use crate::record::collection::stored::Head;
@@ -108,7 +108,7 @@ pub(in crate::node::storage) fn invalidate_indexes(tree: &dyn Tree) -> Result<()
 
 /// Replaces the old tree with the one that [`salvage`] has built.
 pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
-    Wholeness::mark(directory)?;
+    RebuildState::mark(directory)?;
     let Storage {
         lock,
         log,

@@ -37,11 +37,8 @@ use crate::record::{self, Collection, Patch, Peek};
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind, EntryRef, Pieces};
 use crate::store::table::{Entry, entry};
 use crate::store::tree::{Tree, TreeError};
-use crate::types::{Database, Hlc, PartitionId, Token};
+use crate::types::{Database, Hlc, KeyLocation, PartitionId};
 use crate::version::{ActorTable, Floor};
-
-/// Where a key lives.
-type Named = (PartitionId, Database, Token);
 
 /// The node's constants that a replay needs. See `DurableConfig`.
 #[derive(Clone, Copy)]
@@ -163,7 +160,12 @@ impl Replay {
                 record,
             } => {
                 if partition.0 < self.partitions {
-                    self.record(partition, database, token, key, record, change);
+                    self.record(
+                        KeyLocation::new(partition, database, token),
+                        key,
+                        record,
+                        change,
+                    );
                 }
             }
             Body::Opaque(bytes) if entry.kind == EntryKind::DELTA => match DeltaRef::parse(bytes) {
@@ -230,22 +232,19 @@ impl Replay {
             element_key: &self.element_key,
             actors: &self.actors,
         };
-        for spaces in self.spaces.values_mut() {
+        for (partition, spaces) in &mut self.spaces {
             if let Some(space) = spaces.get_mut(&database) {
-                flush(space, (database, marker), decoding);
+                flush(space, *partition, database, marker, decoding);
             }
         }
     }
 
-    fn record(
-        &mut self,
-        partition: PartitionId,
-        database: Database,
-        token: Token,
-        key: &[u8],
-        bytes: &[u8],
-        change: i8,
-    ) {
+    fn record(&mut self, location: KeyLocation, key: &[u8], bytes: &[u8], change: i8) {
+        let KeyLocation {
+            partition,
+            database,
+            token,
+        } = location;
         if self.is_lost(bytes) {
             return;
         }
@@ -255,11 +254,10 @@ impl Replay {
         };
         let bytes = &*left;
         self.counts.change(partition, database, i64::from(change));
-        let place = (partition, database, token);
-        self.load_before_replay(place, key, is_after(bytes, self.last));
+        self.load_before_replay(location, key, is_after(bytes, self.last));
         let is_state = !self.beside;
         let floors = MergeFloors::new(&self.known, partition, self.precedes_loss, is_state);
-        let space = space_of(&mut self.spaces, place);
+        let space = space_of(&mut self.spaces, location);
         let found = space.table.get(token, key).map(Entry::record);
         let plain = match (found.map(record::peek), record::peek(bytes)) {
             (Some(Ok(Peek::Collection(_) | Peek::Packed)), _) => false,
@@ -268,7 +266,7 @@ impl Replay {
         };
         if !plain {
             match record::decode(bytes) {
-                Ok(record) => self.arrive(place, key, record.into()),
+                Ok(record) => self.arrive(location, key, record.into()),
                 Err(_) => self.is_later = true,
             }
             return;
@@ -293,8 +291,9 @@ impl Replay {
             key,
             delta,
         } = *delta;
+        let location = KeyLocation::new(partition, database, token);
         if Patch::is(delta) {
-            return self.patch((partition, database, token), key, delta, change);
+            return self.patch(location, key, delta, change);
         }
         let Ok(delta) = Delta::decode(delta) else {
             self.is_later = true;
@@ -310,43 +309,50 @@ impl Replay {
             return;
         }
         self.counts.change(partition, database, i64::from(change));
-        self.arrive((partition, database, token), key, delta.into());
+        self.arrive(location, key, delta.into());
     }
 
     /// Merges a collection's record or delta with the key's replayed state, or else with its state in the tree.
-    fn arrive(&mut self, place: Named, key: &[u8], mut arrival: Arrival) {
+    fn arrive(&mut self, location: KeyLocation, key: &[u8], mut arrival: Arrival) {
         // It was logged as received, without the FLUSHDB marker applied.
-        arrival.strip(self.marker(place.1));
-        self.load_before_replay(place, key, false);
-        let (number, mut collection) = self.lend(place, key);
+        arrival.strip(self.marker(location.database));
+        self.load_before_replay(location, key, false);
+        let (number, mut collection) = self.lend(location, key);
         let is_state = arrival.whole && !self.beside;
-        let floors = MergeFloors::new(&self.known, place.0, self.precedes_loss, is_state);
+        let floors = MergeFloors::new(
+            &self.known,
+            location.partition,
+            self.precedes_loss,
+            is_state,
+        );
         let replaced = collection.is_partial() && arrival.replaces(&collection, floors.replayed);
         if replaced {
             // Avoid loading cells that would only be dropped.
             drop(collection.empty(self.sampler.bits()));
         }
-        self.read_for(place, key, &mut collection, &arrival);
-        let marker = self.marker(place.1);
+        self.read_for(location, key, &mut collection, &arrival);
+        let marker = self.marker(location.database);
         if !collection.is_above(marker) {
             collection.strip(marker, &self.actors);
         }
         collection.merge(floors.replayed, arrival, floors.entry, &self.actors);
-        let space = space_of(&mut self.spaces, place);
+        let space = space_of(&mut self.spaces, location);
         space.stale |= replaced;
         put_back(
             space,
-            (place.1, place.2, key),
+            location.with_key(key),
             (number, collection),
             &self.actors,
         );
     }
 
     /// Borrows the key's collection with its slab index, or converts its record to a collection.
-    fn lend(&mut self, place: Named, key: &[u8]) -> (Option<u32>, Box<Collection>) {
-        let space = space_of(&mut self.spaces, place);
-        let found = space.table.get(place.2, key).map(Entry::record);
-        if let Some(lent) = found.and_then(|at| space.collections.lend_of(at, &self.element_key)) {
+    fn lend(&mut self, location: KeyLocation, key: &[u8]) -> (Option<u32>, Box<Collection>) {
+        let space = space_of(&mut self.spaces, location);
+        let found = space.table.get(location.token, key).map(Entry::record);
+        if let Some(lent) =
+            found.and_then(|record| space.collections.lend_of(record, &self.element_key))
+        {
             return lent;
         }
         let record = found.and_then(|bytes| record::decode(bytes).ok());
@@ -365,7 +371,11 @@ impl Replay {
 /// The replayed state of one database in one partition, created on demand.
 fn space_of(
     spaces: &mut BTreeMap<PartitionId, BTreeMap<Database, Space>>,
-    (partition, database, _): Named,
+    KeyLocation {
+        partition,
+        database,
+        ..
+    }: KeyLocation,
 ) -> &mut Space {
     let of_partition = spaces.entry(partition).or_default();
     of_partition.entry(database).or_default()

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::env::rng;
-use crate::node::Wholeness;
+use crate::node::RebuildState;
 use crate::node::storage::data_dir::TREE;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::{OpenError, Storage};
@@ -115,7 +115,7 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
     if checked.is_whole() {
         return Ok(None);
     }
-    Wholeness::mark(directory)?;
+    RebuildState::mark(directory)?;
     // Skip the segments that were already deleted, even if the tree has lost their records.
     let first = checked.log.segments.first().map_or(0, |it| it.segment);
     let applied = checked
@@ -177,7 +177,7 @@ pub(in crate::node::storage) fn open_or_replace(
 ) -> Result<Storage, OpenError> {
     match open_patiently(&mut open) {
         Err(OpenError::Tree(TreeError::Damaged(reason) | TreeError::Unreadable(reason), _)) => {
-            Wholeness::mark(directory)?;
+            RebuildState::mark(directory)?;
             let aside = name_aside(TREE, |name| directory.join(name).exists());
             let aside = directory.join(aside);
             std::fs::rename(directory.join(TREE), &aside)?;

@@ -322,7 +322,7 @@ impl Begun {
                 break index;
             }
         };
-        debug_assert!(
+        assert!(
             actor.0 as usize + 1 == actors.len() || is_reused,
             "invariant 6: each run has a new actor"
         );

@@ -217,14 +217,10 @@ fn g6_a_read_overtaken_by_a_synchronous_load_installs_nothing() {
         begun.and_then(|(_, job)| job).expect("nobody reads it")
     };
     let late = begin();
-    let of = (
-        store.keyspace.place(key.as_bytes()),
-        Database(0),
-        key.as_bytes(),
-    );
+    let key_ref = store.keyspace.locate(Database(0), key.as_bytes());
     let read = store
         .durable
-        .read_in_place(&mut store.keyspace.lock(of.0.partition), of);
+        .read_in_place(&mut store.keyspace.lock(key_ref.partition), key_ref);
     assert!(read.is_ok() && !store.is_loading(key));
     let next = begin();
     late();

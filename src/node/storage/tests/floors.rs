@@ -154,8 +154,11 @@ fn a_loss_is_logged_under_the_new_actor() {
     assert!(node.keyspace.has_forgotten());
     node.renew_actor();
     let present = node.keyspace.actor();
-    let wanted = node.wholeness.advance(&node.routing()).expect("a file");
-    assert!(wanted.is_empty() && !node.wholeness.is_partial());
+    let wanted = node
+        .rebuild_state()
+        .advance(&node.routing())
+        .expect("a file");
+    assert!(wanted.is_empty() && !node.rebuild_state().is_partial());
     stop(node);
     let node = open();
     let floor = Arc::clone(&node.keyspace.lock(PartitionId(0)).floor);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::unreadable::{FaultyTree, Halfway, Meanwhile};
 use super::*;
-use crate::node::Wholeness;
+use crate::node::RebuildState;
 use crate::node::storage::{adopt, read_through, salvage};
 
 const KEYS: usize = 2_000;
@@ -56,10 +56,10 @@ fn a_rebuild_keeps_the_readable_records() {
     drop(storage);
     // The process was killed before it adopted the new tree, so the copy is repeated.
     let storage = opened(path);
-    assert!(!path.join("tree.new").exists() && !Wholeness::is_marked(path));
+    assert!(!path.join("tree.new").exists() && !RebuildState::is_marked(path));
     assert!(salvage(path, &storage).expect("there is room"));
     let storage = adopt(path, storage).expect("it moves");
-    assert!(path.join("tree.damaged").exists() && Wholeness::is_marked(path));
+    assert!(path.join("tree.damaged").exists() && RebuildState::is_marked(path));
     assert!(!salvage(path, &storage).expect("readable"), "it is whole");
     drop(storage);
     let store = Store::open(&DurableConfig {
@@ -91,7 +91,7 @@ fn a_read_error_makes_the_next_start_verify_the_tree() {
     assert!(note.exists());
     store.stop();
     let storage = read_through(path, opened(path)).expect("readable");
-    assert!(!note.exists() && !Wholeness::is_marked(path));
+    assert!(!note.exists() && !RebuildState::is_marked(path));
     drop(storage);
 }
 

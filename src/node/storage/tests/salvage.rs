@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::node::Wholeness;
+use crate::node::RebuildState;
 use crate::node::storage::{mend, open_directory};
 use crate::store::tree::TreeError;
 use crate::types::Actor;
@@ -12,7 +12,7 @@ use crate::types::Actor;
 fn of_several(directory: &Path) -> DurableConfig {
     DurableConfig {
         alone: false,
-        whole: !Wholeness::is_marked(directory),
+        whole: !RebuildState::is_marked(directory),
         ..config(directory)
     }
 }
@@ -38,7 +38,7 @@ fn accept(directory: &Path) {
     assert!(refused.is_err_and(|error| error.is_damage()));
     let storage = open_directory(directory).expect("opens");
     let mended = mend(directory, &storage).expect("mends");
-    assert!(mended.is_some() && Wholeness::is_marked(directory));
+    assert!(mended.is_some() && RebuildState::is_marked(directory));
     assert!(
         mend(directory, &storage).expect("whole").is_none(),
         "once is enough"
@@ -149,7 +149,7 @@ fn a_transient_open_error_does_not_set_the_tree_aside() {
             .expect("readable")
             .is_some()
     );
-    assert!(!Wholeness::is_marked(path));
+    assert!(!RebuildState::is_marked(path));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::node::keyspace::blocked::Waiter;
 use crate::node::keyspace::events::Event;
 use crate::node::keyspace::large_values::{Ahead, OmittedRecords};
 use crate::node::keyspace::write::patch::LONG_BYTES;
-use crate::node::replication::outbox::{Fanout, Named};
+use crate::node::replication::outbox::Fanout;
 use crate::node::transaction::{Captured, Draft};
 use crate::protocol::pubsub::Push;
 use crate::record::{self, Record};
@@ -22,7 +22,7 @@ use crate::store::log::{
     EntryKind, append_delta, append_opaque, append_record, append_record_head,
 };
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, Writes};
+use crate::types::{ActorIndex, Database, Hlc, KeyRef, PartitionId, Token, Writes};
 
 /// A pipeline batch ends after the command that exceeds this size. The node's totals, the log and the peer links catch
 /// up only when the batch ends.
@@ -205,7 +205,7 @@ impl WriteBatch {
         change: i8,
         at: Hlc,
     ) {
-        let named = Named {
+        let named = KeyRef {
             partition,
             database,
             token,
@@ -234,18 +234,17 @@ impl WriteBatch {
     #[cold]
     pub(in crate::node) fn shared(
         &mut self,
-        (partition, database, token): (PartitionId, Database, Token),
-        key: &[u8],
+        named: KeyRef<'_>,
         record: &Bytes,
         change: i8,
         at: Hlc,
     ) {
-        let named = Named {
+        let KeyRef {
             partition,
             database,
             token,
             key,
-        };
+        } = named;
         if let Some(captured) = &mut self.captured {
             return captured.push(database, token, key, Shape::Record(record), at);
         }
@@ -268,11 +267,11 @@ impl WriteBatch {
 
     /// Adds a long string as a patch of its previous version. Returns false if the full record is needed.
     #[cold]
-    fn patched(&mut self, named: Named<'_>, record: &[u8], change: i8, at: Hlc) -> bool {
-        let place = (named.partition, named.database, named.token);
+    fn patched(&mut self, named: KeyRef<'_>, record: &[u8], change: i8, at: Hlc) -> bool {
+        let location = named.location();
         let fanout = self.fanout.as_mut().filter(|fanout| fanout.on);
         let sent = fanout.as_ref().map(|fanout| fanout.view.number);
-        let Some(Patched { bytes, is_sent }) = self.parts.note(place, record, sent) else {
+        let Some(Patched { bytes, is_sent }) = self.parts.note(location, record, sent) else {
             return false;
         };
         self.writes += 1;
@@ -282,7 +281,13 @@ impl WriteBatch {
             None => {}
         }
         if self.logged {
-            append_delta(&mut self.log, flags(change), place, named.key, &bytes);
+            append_delta(
+                &mut self.log,
+                flags(change),
+                location.into_tuple(),
+                named.key,
+                &bytes,
+            );
             self.noted((named.partition, named.database), change, at);
         }
         true
@@ -291,12 +296,13 @@ impl WriteBatch {
     /// Logs that this node has dropped the versions of a dead record. The entry is the record's history without them,
     /// so it removes nothing else, in whatever order the groups are logged. Other nodes do not get it.
     #[cold]
-    pub(in crate::node) fn forgotten(
-        &mut self,
-        (partition, database, token): (PartitionId, Database, Token),
-        key: &[u8],
-        dead: &Record,
-    ) {
+    pub(in crate::node) fn forgotten(&mut self, key_ref: KeyRef<'_>, dead: &Record) {
+        let KeyRef {
+            partition,
+            database,
+            token,
+            key,
+        } = key_ref;
         if is_planted(Wrong::ReplayRevivesForgotten) {
             return;
         }
@@ -337,7 +343,7 @@ impl WriteBatch {
         self.notices.written(database, key, at);
         self.writes += 1;
         if let Some(fanout) = &mut self.fanout {
-            let named = Named {
+            let named = KeyRef {
                 partition,
                 database,
                 token,

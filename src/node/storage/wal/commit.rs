@@ -121,7 +121,7 @@ impl Node {
     /// Records a data loss. Until it is rebuilt, the node reports the loss, is not authoritative and has no floors.
     pub fn note_loss(&self) {
         self.keyspace.drop_floors();
-        if let Err(error) = self.wholeness.lose() {
+        if let Err(error) = self.rebuild_state().lose() {
             tracing::error!(%error, "failed to persist the data-loss marker; shutting down");
             self.shut_down(false);
         }
@@ -405,7 +405,7 @@ impl Node {
     /// The Merkle hashes that another owner has requested. Partitions that are being rebuilt have none.
     pub fn hashes(&self, rows: &[Row]) -> Vec<u64> {
         let databases = self.config.load().client.databases;
-        let lacks = |partition| self.wholeness.lacks(partition);
+        let lacks = |partition| self.rebuild_state().lacks(partition);
         self.keyspace.hashes(rows, databases, lacks)
     }
 

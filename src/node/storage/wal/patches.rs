@@ -10,14 +10,11 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::record::{self, Patch, Piece};
-use crate::types::{Database, PartitionId, Token};
+use crate::types::KeyLocation;
 use crate::version::Dot;
 
 /// The most long strings that a worker tracks. Each takes under 100 bytes.
 const KNOWN_MAX: usize = 4_096;
-
-/// Where a key lives.
-type Named = (PartitionId, Database, Token);
 
 /// A version that this worker has batched.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +34,7 @@ struct Changed {
 /// The long strings that a worker has batched recently, and the ranges that the current write changes.
 #[derive(Debug, Default)]
 pub struct Parts {
-    known: BTreeMap<Named, StagedVersion>,
+    known: BTreeMap<KeyLocation, StagedVersion>,
     changed: Option<Changed>,
     /// The keyspace's reset count at the last check.
     resets: u64,
@@ -53,15 +50,22 @@ pub(super) struct Patched {
 impl Parts {
     /// Tracks a long record that is being batched, and sent under routing table `sent`. Returns a patch if this worker
     /// also batched its base version.
-    pub(super) fn note(&mut self, of: Named, record: &[u8], sent: Option<u64>) -> Option<Patched> {
+    pub(super) fn note(
+        &mut self,
+        location: KeyLocation,
+        record: &[u8],
+        sent: Option<u64>,
+    ) -> Option<Patched> {
         let new = record::plain(record).ok()??;
         let (version, value) = (new.version.dot, new.version.value?);
-        if self.known.len() == KNOWN_MAX && !self.known.contains_key(&of) {
+        if self.known.len() == KNOWN_MAX && !self.known.contains_key(&location) {
             // Tokens are hashes, so the next key is a random one.
-            let (&victim, _) = self.known.range(of..).chain(&self.known).next()?;
+            let (&victim, _) = self.known.range(location..).chain(&self.known).next()?;
             self.known.remove(&victim);
         }
-        let before = self.known.insert(of, StagedVersion { version, sent })?;
+        let before = self
+            .known
+            .insert(location, StagedVersion { version, sent })?;
         let changed = self.changed.take().filter(|it| it.base == before.version)?;
         let pieces: SmallVec<[Piece<'_>; 1]> = changed
             .ranges
@@ -75,15 +79,24 @@ impl Parts {
     }
 
     /// Records that a batched version has now been sent under this routing table.
-    pub(in crate::node) fn note_sent(&mut self, of: Named, version: Dot, table: u64) {
-        if let Some(known) = self.known.get_mut(&of).filter(|it| it.version == version) {
+    pub(in crate::node) fn note_sent(&mut self, location: KeyLocation, version: Dot, table: u64) {
+        if let Some(known) = self
+            .known
+            .get_mut(&location)
+            .filter(|it| it.version == version)
+        {
             known.sent = Some(table);
         }
     }
 
-    pub(in crate::node) fn has_sent(&self, of: Named, version: Dot, table: u64) -> bool {
+    pub(in crate::node) fn has_sent(
+        &self,
+        location: KeyLocation,
+        version: Dot,
+        table: u64,
+    ) -> bool {
         self.known
-            .get(&of)
+            .get(&location)
             .is_some_and(|it| it.version == version && it.sent == Some(table))
     }
 
@@ -95,7 +108,7 @@ impl Parts {
         }
         let ranges = pieces
             .iter()
-            .map(|&(at, bytes)| at..at + bytes.len())
+            .map(|&(offset, bytes)| offset..offset + bytes.len())
             .collect();
         (self.changed, self.resets) = (Some(Changed { base, ranges }), resets);
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::field_index::FIELD_DEADLINE_MAX;
 use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Element};
-use crate::record::counter::{Versions, included};
+use crate::record::counter::{Versions, sum_notes};
 use crate::record::{Counts, Kind, Version};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
@@ -90,7 +90,7 @@ impl Collection {
             value: Some(value),
             counts: Counts {
                 run: None,
-                seen: included(Kind::Hash, &before, mint.dot),
+                seen: sum_notes(Kind::Hash, &before, mint.dot),
             },
         });
         versions.sort_by_key(Version::order);

@@ -17,7 +17,7 @@ use crate::datatypes::ordered::Item;
 use crate::record::codec::general;
 use crate::record::collection::expiry::{field_index, field_ttl};
 use crate::record::collection::{ElementKey, Value};
-use crate::record::counter::{Run, added_up, winner};
+use crate::record::counter::{Run, summed_values, winner};
 use crate::record::{Counts, Kind, Version, stream};
 use crate::types::{Hlc, WallMs};
 use crate::version::wire::put_varint;
@@ -153,7 +153,7 @@ impl Element {
         actors: &ActorTable,
     ) -> Option<Self> {
         let is_counted = versions.iter().any(|version| !version.counts.is_none());
-        let sums = is_counted.then(|| added_up(kind, &versions, actors));
+        let sums = is_counted.then(|| summed_values(kind, &versions, actors));
         let shown = winner(sums.as_ref().unwrap_or(&versions), actors)?;
         let value = Value::from_bytes(kind, shown.value.as_deref().unwrap_or_default());
         let mut element = Self::new(prefix, name.into(), shown.dot, value);

@@ -64,7 +64,7 @@ impl Collection {
         let element = element.created_at(created);
         let stood = match self.place((kind, false), element, gone) {
             Some(old) if old.is_counted() => {
-                self.note_seen((kind, name), &old.versions(), mint, &settled());
+                self.add_overwrite_notes((kind, name), &old.versions(), mint, &settled());
                 Stood::Counter
             }
             Some(_) => Stood::Value,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Value};
-use crate::record::counter::{Increment, IntentTags, fold_runs, noted};
+use crate::record::counter::{Increment, IntentTags, fold_runs, overwrite_notes};
 use crate::record::{Kind, Version};
 use crate::types::Hlc;
 use crate::version::{ActorTable, Dot, Floor, Mint};
@@ -23,20 +23,20 @@ pub(crate) struct RunRules<'a> {
 
 impl Collection {
     /// Adds notes on other actors' runs to a value that has just replaced a counter.
-    pub(super) fn note_seen(
+    pub(super) fn add_overwrite_notes(
         &mut self,
         (kind, name): (Kind, &[u8]),
         old: &[Version],
         by: Mint,
         floor: &Floor,
     ) {
-        let seen = noted(kind, old, &self.clock, by.dot, floor);
-        if seen.is_empty() {
+        let notes = overwrite_notes(kind, old, &self.clock, by.dot, floor);
+        if notes.is_empty() {
             return;
         }
         let mut versions = self.versions(kind, name);
         for version in &mut versions {
-            version.counts.seen.clone_from(&seen);
+            version.counts.seen.clone_from(&notes);
         }
         self.set_cell(kind, name, versions, &ActorTable::default());
     }
@@ -78,10 +78,10 @@ impl Collection {
         let deadline = self.field_deadline(name).filter(|_| kind == Kind::Hash);
         let increment = Increment {
             kind,
-            to: to.with_bytes(Bytes::copy_from_slice),
+            result: to.with_bytes(Bytes::copy_from_slice),
             mint,
             clock: &self.clock,
-            begins: false,
+            restarts: false,
             settled: rules.settled,
             split_at: rules.split_at,
             tags: rules.tags,

@@ -171,7 +171,7 @@ impl<'a> Seat<'a> {
         if let Some(answer) = one.merged.take() {
             debug_assert!(
                 answer.is_success() && one.awaited.is_none(),
-                "an intent stays until its deltas have W"
+                "invariant 14: an intent stays until its deltas have W"
             );
             if let Err(refusal) = self.drop_intent(&mut keys, partition) {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");

@@ -10,7 +10,7 @@ type Few<T> = SmallVec<[T; 32]>;
 
 impl Directory {
     /// Prefetches the memory that [`Self::get`] will read for each (memtable, token) pair.
-    pub fn glance<'t>(keys: impl Iterator<Item = (&'t Self, Token)>) {
+    pub fn prefetch<'t>(keys: impl Iterator<Item = (&'t Self, Token)>) {
         let mut pages: Few<(&Page, Token)> = Few::new();
         for (table, token) in keys {
             if let Some(page) = table.pages.get(table.page_number(token)) {

@@ -11,7 +11,7 @@ use crate::node::keyspace::partition::Space;
 use crate::node::storage::cells::DecodeContext;
 use crate::record;
 use crate::store::table::{Content, Entry, entry};
-use crate::types::{Database, Token};
+use crate::types::{Database, KeyLocation, KeyRef, PartitionId, Token};
 use crate::version::{ActorTable, Floor};
 
 /// Inserts a dirty record whose key is not in the memtable.
@@ -33,10 +33,16 @@ pub(super) fn content(bytes: &[u8]) -> Content<impl FnOnce(&mut [u8])> {
 /// Returns a borrowed collection to the memtable, as a plain record if it has no elements left.
 pub(super) fn put_back(
     space: &mut Space,
-    (database, token, key): (Database, Token, &[u8]),
+    key_ref: KeyRef<'_>,
     (number, mut collection): Lent,
     actors: &ActorTable,
 ) {
+    let KeyRef {
+        database,
+        token,
+        key,
+        ..
+    } = key_ref;
     let (bytes, state) = if collection.is_plain() {
         if let Some(number) = number {
             space.collections.remove(number);
@@ -83,7 +89,9 @@ pub(super) fn put_back(
 /// Removes everything that a FLUSHDB marker covers.
 pub(super) fn flush(
     space: &mut Space,
-    (database, marker): (Database, &Floor),
+    partition: PartitionId,
+    database: Database,
+    marker: &Floor,
     decoding: DecodeContext<'_>,
 ) {
     let DecodeContext {
@@ -92,14 +100,14 @@ pub(super) fn flush(
     } = decoding;
     let (mut records, mut collections) = (Vec::new(), Vec::new());
     space.table.retain(|token, entry| {
-        let of = || (token, entry.key().to_vec());
+        let name = || (token, entry.key().to_vec());
         if let Some(found) = space.collections.remove_of(entry.record(), element_key) {
-            collections.push((of(), found));
+            collections.push((name(), found));
             return false;
         }
         match record::unflushed(entry.record(), marker) {
             Some(Cow::Borrowed(_)) => return true,
-            Some(Cow::Owned(left)) => records.push((of(), left)),
+            Some(Cow::Owned(left)) => records.push((name(), left)),
             None => {}
         }
         false
@@ -119,6 +127,7 @@ pub(super) fn flush(
             // Only a full load can show which of the unloaded cells the marker covers.
             collection.doubt();
         }
-        put_back(space, (database, token, &key), (None, collection), actors);
+        let key_ref = KeyLocation::new(partition, database, token).with_key(&key);
+        put_back(space, key_ref, (None, collection), actors);
     }
 }

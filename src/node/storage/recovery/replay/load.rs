@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::install::{put, put_back};
-use super::{Named, Replay, space_of};
+use super::{Replay, space_of};
 use crate::node::keyspace::collection::slab::serial;
 use crate::node::keyspace::partition::Cells;
 use crate::node::storage::cells::{self, DecodeContext, Found, learn, read_cells};
@@ -14,6 +14,7 @@ use crate::record::collection::Arrival;
 use crate::record::{self, Collection};
 use crate::store::key::record_key;
 use crate::store::tree::TreeError;
+use crate::types::KeyLocation;
 
 /// Retries for transient read errors.
 const READ_TRIES: u32 = 5;
@@ -25,25 +26,32 @@ impl Replay {
     /// `is_after` means that the entry is newer than everything in the tree. It then includes the key's earlier state,
     /// so no read is needed. The exception is a peer's record that was logged as received: local data may survive
     /// beside it.
-    pub(super) fn load_before_replay(&mut self, place: Named, key: &[u8], is_after: bool) {
+    pub(super) fn load_before_replay(&mut self, location: KeyLocation, key: &[u8], is_after: bool) {
         if is_after && !self.beside {
             return;
         }
-        let (partition, database, token) = place;
-        let there = self.spaces.get(&partition).and_then(|of| of.get(&database));
+        let KeyLocation {
+            partition,
+            database,
+            token,
+        } = location;
+        let there = self
+            .spaces
+            .get(&partition)
+            .and_then(|spaces| spaces.get(&database));
         let is_there = there.is_some_and(|space| space.table.get(token, key).is_some());
         if is_there || self.given_up.contains(&partition) {
             return;
         }
-        match self.in_tree(place, key) {
+        match self.in_tree(location, key) {
             Some(Found::Collection(found)) => {
                 self.cells = true;
-                let space = space_of(&mut self.spaces, place);
-                put_back(space, (database, token, key), (None, found), &self.actors);
+                let space = space_of(&mut self.spaces, location);
+                put_back(space, location.with_key(key), (None, found), &self.actors);
             }
             Some(Found::Record(bytes)) if !is_after => {
                 if let Some(left) = record::unflushed(&bytes, self.marker(database)) {
-                    put(space_of(&mut self.spaces, place), token, key, &left);
+                    put(space_of(&mut self.spaces, location), token, key, &left);
                 }
             }
             _ => {}
@@ -51,10 +59,10 @@ impl Replay {
     }
 
     /// Reads a key from the tree. For a large collection, reads only the header.
-    pub(super) fn in_tree(&self, place: Named, key: &[u8]) -> Option<Found> {
-        let (name, none) = (self.name_of(place, key), Cells::new());
+    pub(super) fn in_tree(&self, location: KeyLocation, key: &[u8]) -> Option<Found> {
+        let (name, none) = (self.name_of(location, key), Cells::new());
         let read = retry_read(|| {
-            let since = (self.marker(place.1), serial());
+            let since = (self.marker(location.database), serial());
             let wanted = (&none, &self.name_key);
             cells::read_some(&*self.tree, (&name, key), wanted, since, self.decoding())
         });
@@ -67,7 +75,7 @@ impl Replay {
     /// Loads the cells of a partly loaded collection that are needed to merge `arrival`.
     pub(super) fn read_for(
         &self,
-        place: Named,
+        location: KeyLocation,
         key: &[u8],
         collection: &mut Collection,
         arrival: &Arrival,
@@ -75,7 +83,7 @@ impl Replay {
         if !collection.is_partial() {
             return;
         }
-        let name = self.name_of(place, key);
+        let name = self.name_of(location, key);
         let read = if arrival.whole || collection.is_doubtful() {
             let read = retry_read(|| cells::read(&*self.tree, &name, key, self.decoding()));
             read.map(|found| {
@@ -89,8 +97,8 @@ impl Replay {
             let lacking: Cells = lacking
                 .map(|cell| (cell.kind, cell.element.as_ref().into()))
                 .collect();
-            let of = (name.as_slice(), &*collection);
-            let read = retry_read(|| read_cells(&*self.tree, of, &lacking, &self.name_key));
+            let stored = (name.as_slice(), &*collection);
+            let read = retry_read(|| read_cells(&*self.tree, stored, &lacking, &self.name_key));
             read.and_then(|cells| {
                 let mut cells = cells.iter();
                 cells.try_for_each(|(cell, bytes)| {
@@ -108,8 +116,8 @@ impl Replay {
         let _ = self.read_error.set(error);
     }
 
-    fn name_of(&self, place: Named, key: &[u8]) -> Vec<u8> {
-        record_key(place, key, &self.name_key)
+    fn name_of(&self, location: KeyLocation, key: &[u8]) -> Vec<u8> {
+        record_key(location.with_key(key), &self.name_key)
     }
 
     fn decoding(&self) -> DecodeContext<'_> {

@@ -1,28 +1,33 @@
 //! Replays partial writes of long strings (`node::keyspace::write::patch`).
 
-use super::{Named, Replay};
+use super::Replay;
 use crate::node::keyspace::write::patch::Outline;
 use crate::node::storage::cells::Found;
 use crate::record::{self, Collection, Kind, Patch};
 use crate::store::table::entry::Splice;
+use crate::types::KeyLocation;
 use crate::version::Dot;
 
 impl Replay {
     /// Applies a logged patch. Its base version is earlier in the log or in the tree, unless it was overwritten,
     /// deleted by FLUSHDB or lost with part of the log.
-    pub(super) fn patch(&mut self, place: Named, key: &[u8], patch: &[u8], change: i8) {
+    pub(super) fn patch(&mut self, location: KeyLocation, key: &[u8], patch: &[u8], change: i8) {
         let Ok(patch) = Patch::decode(patch) else {
             self.is_later = true;
             return;
         };
-        let (partition, database, token) = place;
+        let KeyLocation {
+            partition,
+            database,
+            token,
+        } = location;
         let marker = self.flushed.get(usize::from(database.0));
         if marker.is_some_and(|marker| marker.covers(patch.made)) {
             return;
         }
         // Edit in place, because one string may have thousands of patches.
         let spaces = self.spaces.get_mut(&partition);
-        let space = spaces.and_then(|of| of.get_mut(&database));
+        let space = spaces.and_then(|spaces| spaces.get_mut(&database));
         if let Some(found) = space.and_then(|space| space.table.get_mut(token, key, true))
             && let Some(old) = Outline::of(found.record())
             && let Some(new) = old.after(&patch)
@@ -36,16 +41,23 @@ impl Replay {
             self.counts.change(partition, database, i64::from(change));
             return;
         }
-        if let Some(value) = self.value_of(place, key, patch.changed) {
+        if let Some(value) = self.value_of(location, key, patch.changed) {
             let whole = patch.apply(&value);
-            self.record(partition, database, token, key, &whole, change);
+            self.record(location, key, &whole, change);
         }
     }
 
     /// The value of a version, from the replayed state or else from the tree.
-    fn value_of(&self, place: Named, key: &[u8], version: Dot) -> Option<Vec<u8>> {
-        let (partition, database, token) = place;
-        let space = self.spaces.get(&partition).and_then(|of| of.get(&database));
+    fn value_of(&self, location: KeyLocation, key: &[u8], version: Dot) -> Option<Vec<u8>> {
+        let KeyLocation {
+            partition,
+            database,
+            token,
+        } = location;
+        let space = self
+            .spaces
+            .get(&partition)
+            .and_then(|spaces| spaces.get(&database));
         let found = space.and_then(|space| space.table.get(token, key));
         if let (Some(space), Some(found)) = (space, found) {
             return match space.collections.of(found.record(), &self.element_key) {
@@ -56,7 +68,7 @@ impl Replay {
         if self.given_up.contains(&partition) {
             return None;
         }
-        match self.in_tree(place, key)? {
+        match self.in_tree(location, key)? {
             Found::Record(bytes) => in_record(&bytes, version),
             Found::Collection(found) => in_collection(&found, version),
         }

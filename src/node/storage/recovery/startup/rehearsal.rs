@@ -19,7 +19,7 @@ use crate::node::storage::recovery::replay::{Constants, Replay};
 use crate::record::{self, Cell, Record};
 use crate::store::key::{parse_record_key, parse_record_value, partition_range, record_key};
 use crate::store::table::entry;
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{Database, KeyLocation, PartitionId, Token};
 use crate::version::{ActorTable, Floor};
 
 /// A key of one partition.
@@ -60,7 +60,8 @@ impl Holder<'_> {
             if !self.reads_tree {
                 return Ok(None);
             }
-            let name = record_key((self.id, *database, *token), key, &self.engine.name_key);
+            let location = KeyLocation::new(self.id, *database, *token);
+            let name = record_key(location.with_key(key), &self.engine.name_key);
             let decoding = DecodeContext {
                 element_key,
                 actors: self.actors,

@@ -1,0 +1,112 @@
+//! Earlier names of public methods.
+
+use crate::config::Config;
+use crate::datatypes::ordered::{Item, Ordered};
+use crate::node::control::heartbeats::Heartbeats;
+use crate::node::keyspace::Keyspace;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::{Node, Place, Policy};
+use crate::record::{Collection, Kind};
+use crate::replication::DataPlane;
+use crate::store::table::Directory;
+use crate::types::{Actor, Database, Hlc, Token};
+
+#[doc(hidden)]
+impl Node {
+    pub fn say_settings(&self, before: &Config, now: &Config) -> Option<u64> {
+        self.enqueue_settings(before, now)
+    }
+
+    pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
+        self.enqueue_policy(prefix, policy)
+    }
+}
+
+#[doc(hidden)]
+impl Heartbeats {
+    pub fn lives(&self, peer: NodeIndex, actor: Actor, hlc: Hlc) {
+        self.record_incarnation(peer, actor, hlc);
+    }
+
+    pub fn named(&self, peer: NodeIndex, actor: Actor) {
+        self.record_member_entry(peer, actor);
+    }
+
+    pub fn former(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
+        self.former_incarnation(peer)
+    }
+
+    pub fn minted(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
+        self.incarnation(peer)
+    }
+
+    pub fn expect(&self, due_us: u64) {
+        self.set_stall_deadline(due_us);
+    }
+
+    pub fn has_stood_still(&self, now_us: u64) -> bool {
+        self.has_stalled(now_us)
+    }
+
+    pub fn of(&self, peer: NodeIndex) -> (u64, u64) {
+        self.last_contact(peer)
+    }
+}
+
+#[doc(hidden)]
+impl DataPlane {
+    pub fn let_count(&mut self) {
+        self.count_held_acks();
+    }
+}
+
+#[doc(hidden)]
+impl Keyspace {
+    pub fn glance(&self, keys: impl Iterator<Item = (Database, Place)>) {
+        self.prefetch(keys);
+    }
+
+    pub fn glance_within(
+        &self,
+        location: (Database, Place),
+        key: &[u8],
+        visit: impl FnOnce(&Collection),
+    ) {
+        self.prefetch_within(location, key, visit);
+    }
+}
+
+#[doc(hidden)]
+impl Collection {
+    pub fn is_far(&self) -> bool {
+        self.exceeds_cpu_cache()
+    }
+
+    pub fn glance<'n>(
+        &self,
+        kind: Kind,
+        names: impl Iterator<Item = &'n [u8]>,
+        scores: impl Iterator<Item = f64>,
+    ) {
+        self.prefetch(kind, names, scores);
+    }
+}
+
+#[doc(hidden)]
+impl<T: Item> Ordered<T> {
+    pub fn glance(
+        &self,
+        prefixes: impl Iterator<Item = u64>,
+        will_remove: bool,
+        found: impl FnMut(&T),
+    ) {
+        self.prefetch(prefixes, will_remove, found);
+    }
+}
+
+#[doc(hidden)]
+impl Directory {
+    pub fn glance<'t>(keys: impl Iterator<Item = (&'t Self, Token)>) {
+        Self::prefetch(keys);
+    }
+}
