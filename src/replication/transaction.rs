@@ -34,7 +34,9 @@ use crate::protocol::seat::{Epoch, Standing};
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::flush::Flush;
 use crate::protocol::transaction::ledger::Intent;
-use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Step, Terms, UNANSWERED};
+use crate::protocol::transaction::message::{
+    Answer, BEGAN_LATE, CONTENDED, HELD, Step, Terms, UNANSWERED,
+};
 use crate::protocol::transaction::one_round::Proposal;
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
@@ -289,7 +291,7 @@ impl Participant {
             return Some(Ok(Answer::retry(SEAT_MOVING)));
         }
         if self.deadline_us.is_some_and(|at| at < node.mono_us()) {
-            return Some(Ok(Answer::retry(UNANSWERED)));
+            return Some(Ok(Answer::retry(BEGAN_LATE)));
         }
         let refusal = match &self.step {
             Step::Lock { .. }

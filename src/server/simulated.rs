@@ -83,11 +83,12 @@ where
     let worker = begin(Arc::clone(&node), 0, Arc::clone(&spread));
     let has_threads = !inboxes.is_empty();
     for (number, inbox) in (1..).zip(inboxes) {
-        threads::start(|| {
+        threads::start(Some(node.id), || {
             serve_inbox(begin(Arc::clone(&node), number, Arc::clone(&spread)), inbox);
         });
     }
     let port = Listener::Simulated(listen(&peer_address));
+    in_turn.rotate_left(usize::from(threads::ARE_LINKS_CROSSED.get()));
     let workers = Workers {
         in_turn,
         large: None,
@@ -95,7 +96,7 @@ where
     };
     let start_control = || part(&node, workers, entered, Some(port));
     if has_threads {
-        threads::start(start_control);
+        threads::start(None, start_control);
     } else {
         start_control();
     }

@@ -61,6 +61,14 @@ pub fn with_one_partition<T>(run: impl FnOnce() -> T) -> T {
     outcome
 }
 
+/// Gives the nodes that `run` simulates a second worker, which serves the requests of peers.
+pub fn with_peer_worker<T>(run: impl FnOnce() -> T) -> T {
+    threads::ARE_LINKS_CROSSED.set(true);
+    let outcome = run();
+    threads::ARE_LINKS_CROSSED.set(false);
+    outcome
+}
+
 /// Lets the seats of the next scripts on this thread gather and spread every few seconds, whatever the load.
 pub fn set_restless_seats(are_restless: bool) {
     HAS_RESTLESS_SEATS.set(are_restless);
@@ -102,7 +110,7 @@ pub(super) fn set_zones(zones: Option<u8>) {
 /// Completes the settings of a node that starts.
 pub(super) fn configure(host: Host, config: &mut Config) {
     config.peer.relay = RELAYS.get();
-    if HAS_TWO_WORKERS.get() {
+    if HAS_TWO_WORKERS.get() || threads::ARE_LINKS_CROSSED.get() {
         config.node.workers = 2;
     }
     if HAS_ONE_PARTITION.get() {
@@ -161,6 +169,14 @@ impl Cluster {
     /// On nodes with several workers, stalls the control task and each worker but the first at random, for up to `ms`.
     pub fn stall_threads(&self, ms: u64) {
         threads::set_stall_max_ms(ms);
+    }
+
+    /// Keeps a node's [worker for peers](with_peer_worker) busy for `ms`, as the merge of a large collection does. The
+    /// node still answers probes. The work begins within 400 ms.
+    pub fn occupy_worker(&self, node: Host, ms: u64) {
+        if let Some(node) = self.at(node, |machine| machine.node()).flatten() {
+            threads::add_long_work(node.id, ms);
+        }
     }
 
     /// For `ms`, lets a node run only for this many milliseconds of every 100, as a CPU quota does.

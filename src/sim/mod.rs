@@ -48,6 +48,7 @@ pub use application::{
 pub use cache::{Cache, Subscription};
 pub use conditions::{
     deployment, override_settings, script_in_memory, set_restless_seats, with_one_partition,
+    with_peer_worker,
 };
 pub use direct::{Outcome, simulate};
 pub use load::{Pace, Samples, load};

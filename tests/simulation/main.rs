@@ -31,6 +31,7 @@ mod late_writes;
 mod local_writes;
 mod long_strings;
 mod long_transactions;
+mod long_work;
 mod lost_writes;
 mod merges;
 mod no_quorum;

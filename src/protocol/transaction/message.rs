@@ -394,6 +394,10 @@ pub(crate) const HELD: &str =
 pub(crate) const UNANSWERED: &str =
     "TRYAGAIN a node of the transaction did not answer in time; nothing was written";
 
+/// A seat's answer instead of [`UNANSWERED`] if it was too busy to begin a step in time. The executor then tries longer.
+pub(crate) const BEGAN_LATE: &str =
+    "TRYAGAIN a node of the transaction was busy for too long; nothing was written";
+
 impl Answer {
     pub(crate) const DONE: Self = Self::Done {
         replies: Vec::new(),

@@ -24,7 +24,8 @@ use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure}
 use crate::protocol::transaction::effect::{Effect, Text};
 use crate::protocol::transaction::lease::Lease;
 use crate::protocol::transaction::message::{
-    Answer, Answers, CONTENDED, HELD, Parts, Snapshot, Step, Steps, Terms, Want,
+    Answer, Answers, BEGAN_LATE, CONTENDED, HELD, Parts, Snapshot, Step, Steps, Terms, UNANSWERED,
+    Want,
 };
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
 use crate::replication::{rpc, travel_ms};
@@ -61,7 +62,7 @@ const LONG_ATTEMPT: Duration = Duration::from_millis(100);
 /// The worst reason for which a step of an attempt has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Setback {
-    /// None has failed, or only in a way that a healthy cluster explains: a conflict, or too brief a wait.
+    /// None has failed, or only in a way that a healthy cluster explains: a conflict, long work, or too brief a wait.
     Harmless,
     /// A running transaction holds a lock.
     Held,
@@ -534,6 +535,10 @@ impl Attempt {
                 Answer::Retry { error } if error.as_str() == HELD => {
                     CONTENDED.clone_into(error);
                     Setback::Held
+                }
+                Answer::Retry { error } if error.as_str() == BEGAN_LATE => {
+                    UNANSWERED.clone_into(error);
+                    Setback::Harmless
                 }
                 Answer::Retry { error } if error.as_str() == CONTENDED && !locks => {
                     Setback::Harmless

@@ -10,8 +10,8 @@ use crate::env::clock::sleep;
 use crate::env::task;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
-use crate::replication::PendingReplies;
 use crate::replication::transaction::{ColdKeys, Participant, StepContext, Wait};
+use crate::replication::{OVERTIME_MAX, PendingReplies};
 use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
@@ -44,7 +44,8 @@ pub(super) async fn carry_out(
     Relayed { deadline_us, id }: Relayed,
 ) -> Answers {
     let node = &worker.node;
-    let deadline = node.clock.now() + Duration::from_millis(terms.wait_ms);
+    let mut deadline = node.clock.now() + Duration::from_millis(terms.wait_ms);
+    let limit = deadline + OVERTIME_MAX;
     let all = steps.into_iter();
     let mut all: Vec<Participant> = all
         .map(|(at, step)| Participant::new(at, step, deadline_us))
@@ -106,6 +107,10 @@ pub(super) async fn carry_out(
         }
         if !pending.is_empty() {
             worker.settle(&mut pending, deadline).await;
+            // A busy replica may have used up the time of a step that takes several rounds.
+            deadline = pending
+                .retry_until()
+                .map_or(deadline, |until| until.clamp(deadline, limit));
         }
         waits |= pending.retries();
         Participant::settle(

@@ -16,7 +16,7 @@ use crate::protocol::transaction::Verdict;
 use crate::protocol::transaction::deltas::Deltas;
 use crate::protocol::transaction::ledger::Field;
 use crate::protocol::transaction::message::{
-    Answer, CONTENDED, Replies, Step, Terms, UNANSWERED, UNSEATED,
+    Answer, BEGAN_LATE, CONTENDED, Replies, Step, Terms, UNANSWERED, UNSEATED,
 };
 use crate::protocol::transaction::one_round::{CommitRecord, Opening, Proposal, RecordedWrites};
 use crate::replication::route::Router;
@@ -194,7 +194,7 @@ impl<'a> Seat<'a> {
             };
             // Checked after the dry run, so that no timestamp follows the deadline.
             let stored = if deadline_us.is_some_and(|at| at < self.node.mono_us()) {
-                Err(Answer::retry(UNANSWERED))
+                Err(Answer::retry(BEGAN_LATE))
             } else {
                 let stored = self
                     .term(keys, partition)

@@ -1,0 +1,76 @@
+//! Requests that meet a node whose worker is busy for longer than the request timeout, as with a large collection.
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::{Cluster, script, with_peer_worker};
+
+use super::scenarios::key_of;
+
+const WORK_MS: u64 = 5_500;
+
+/// `near` has its seat on node 0, which the clients use, and `far` on node 1.
+const REQUESTS: [&str; 7] = [
+    "INCR near",
+    "INCR far",
+    "GET far",
+    "MGET near far",
+    "MULTI; INCR far; INCR far:2; EXEC",
+    "MULTI; INCR near; INCR far; EXEC",
+    "COPY far near REPLACE",
+];
+
+/// Sends a request to node 0 while other nodes are busy. Returns the errors, and whether it has waited for the work.
+async fn ask_beside_work(cluster: &Cluster, busy: &[u8], request: &str) -> (Vec<String>, bool) {
+    let [near, far] = [0, 1].map(|seat| key_of(cluster, |owners| owners[0] == seat));
+    let request = request
+        .replace("near", &format!("{{{near}}}"))
+        .replace("far", &format!("{{{far}}}"));
+    for node in busy {
+        cluster.occupy_worker(*node, WORK_MS);
+    }
+    cluster.wait_ms(500).await;
+    let began_ms = simulated_ms();
+    let commands: Vec<&str> = request.split("; ").collect();
+    let mut replies = cluster.ask_all(0, &commands).await;
+    let waited_ms = simulated_ms() - began_ms;
+    cluster
+        .wait_ms((WORK_MS + 500).saturating_sub(waited_ms))
+        .await;
+    replies.retain(|it| it != "OK" && it != "QUEUED" && it.contains(char::is_uppercase));
+    (replies, waited_ms > WORK_MS / 2)
+}
+
+fn no_request_fails(is_strong: bool) {
+    let run = move |cluster: Cluster| async move {
+        // The founder keeps its seats for a moment.
+        cluster.wait_ms(6_000).await;
+        if is_strong {
+            assert_eq!(cluster.ask(0, "POLICY SET \"\" STRONG").await, "OK");
+        }
+        let (mut failures, mut waits) = (Vec::new(), 0);
+        for busy in [&[1][..], &[1, 2]] {
+            for request in REQUESTS {
+                let (errors, has_waited) = ask_beside_work(&cluster, busy, request).await;
+                failures.extend(errors.iter().map(|it| format!("{busy:?} {request}: {it}")));
+                waits += usize::from(has_waited);
+            }
+        }
+        assert!(
+            waits >= REQUESTS.len(),
+            "only {waits} requests met the work"
+        );
+        failures
+    };
+    assert_eq!(with_peer_worker(|| script(3, run)), [""; 0]);
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn requests_on_ordinary_keys_outlast_the_long_work_of_other_nodes() {
+    no_request_fails(false);
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn requests_on_strong_keys_outlast_the_long_work_of_other_nodes() {
+    no_request_fails(true);
+}
