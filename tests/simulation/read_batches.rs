@@ -48,6 +48,24 @@ fn a_read_that_falls_back_sees_no_later_write_of_its_pipeline() {
     });
 }
 
+/// Regression: MGET ran again for one key, and a later read of its other key kept the older reply.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_read_that_runs_again_takes_the_later_reads_of_all_its_keys_along() {
+    script(3, |cluster| async move {
+        let stale = stale_key(&cluster).await;
+        let other = key_of(&cluster, |it| it[..2] == [READER, 1]);
+        let commands = [format!("MGET {stale} {other}"), format!("GET {other}")];
+        let write = async {
+            cluster.wait_ms(10).await;
+            assert_eq!(cluster.ask(READER, &format!("SET {other} 1")).await, "OK");
+        };
+        let commands = commands.each_ref().map(String::as_str);
+        let (replies, ()) = tokio::join!(cluster.ask_all(READER, &commands), write);
+        assert_eq!(replies, ["[new, 1]", "1"]);
+    });
+}
+
 /// KEYS reads a partition at one owner only if a second one has the same Merkle root.
 #[test]
 #[ignore = "CI: a few seconds"]

@@ -261,7 +261,15 @@ impl ReadBatch {
         }
         for command in &self.commands {
             let (mut read, mut database) = (Read::new(Writes::Global, true), Database(0));
-            for key in self.keys.iter().take(command.keys_end).skip(keys_from) {
+            let keys = self.keys.iter().take(command.keys_end).skip(keys_from);
+            let mut places = keys.clone().map(|key| key.leaf.place);
+            if places
+                .any(|it| self.doubted.contains(&it.token) || unsettled.contains(&it.partition))
+            {
+                // A second run reads all keys again, also those that are confirmed.
+                unsettled.extend(keys.clone().map(|key| key.leaf.place.partition));
+            }
+            for key in keys {
                 let Leaf { place, .. } = key.leaf;
                 let name = self.names.get(name_from..key.name_end).unwrap_or_default();
                 (name_from, database) = (key.name_end, key.leaf.database);
@@ -278,7 +286,6 @@ impl ReadBatch {
                     if digest.is_none() {
                         unknown.insert(place.token);
                     }
-                    unsettled.insert(place.partition);
                     read.add(
                         plane,
                         &item(digest.unwrap_or(UNKNOWN_DIGEST)),
