@@ -87,7 +87,7 @@ impl Sent {
                 if let Some(first) = partitions.first().filter(|_| write || is_exec)
                     && !order.is_in_zone(*first)
                 {
-                    plane.refused_by_seat(*first);
+                    plane.refused_by_seat(*first, self.to);
                 }
                 if !write && self.precedes_returned_write(plane, order) {
                     return Some(Settled::Again);

@@ -19,8 +19,16 @@ const REROUTE_US: u64 = 1_000_000;
 pub(crate) struct Refusals(BTreeMap<PartitionId, (usize, u64)>);
 
 impl DataPlane {
-    /// Records that the presumed seat refused a write.
-    pub(in crate::replication) fn refused_by_seat(&mut self, partition: PartitionId) {
+    /// Records that a presumed seat refused a write. Its further refusals do not count, or an even number of them
+    /// would give it the next turn too.
+    pub(in crate::replication) fn refused_by_seat(
+        &mut self,
+        partition: PartitionId,
+        by: NodeIndex,
+    ) {
+        if self.coordinator(partition) != Some(by) {
+            return;
+        }
         let now_us = self.node.mono_us();
         self.refusals.0.retain(|_, (_, until)| *until > now_us);
         let entry = self.refusals.0.entry(partition);

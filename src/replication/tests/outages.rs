@@ -276,7 +276,10 @@ fn rerouting_skips_drained_and_warming_owners() {
             known.warms = warms.is_some_and(is_this);
         }
         let turns = (0..4).map(|_| {
-            plane.refused_by_seat(partition);
+            let by = plane.coordinator(partition).expect("somebody");
+            // Regression: the two requests of a pipeline went back to the node that had refused them.
+            plane.refused_by_seat(partition, by);
+            plane.refused_by_seat(partition, by);
             plane.coordinator(partition).expect("somebody")
         });
         turns.collect::<BTreeSet<_>>()
