@@ -76,7 +76,26 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 
 /// The part of a key that determines its slot: the bytes between the first `{` and the next `}`, if there are any, and
 /// otherwise the entire key.
+#[inline]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
+    // Up to this length, testing eight bytes at a time takes fewer instructions than a call of `memchr`.
+    const SHORT_BYTES: usize = 48;
+    let is_untagged = |last| !has_brace(last) && !key.as_chunks().0.iter().any(has_brace);
+    if key.len() <= SHORT_BYTES && key.last_chunk().is_some_and(is_untagged) {
+        return key;
+    }
+    find_hash_tag(key)
+}
+
+/// Whether one of the bytes is `{`.
+#[inline]
+fn has_brace(bytes: &[u8; 8]) -> bool {
+    let repeated = |byte| u64::from_le_bytes([byte; 8]);
+    let differences = u64::from_le_bytes(*bytes) ^ repeated(b'{');
+    differences.wrapping_sub(repeated(1)) & !differences & repeated(0x80) != 0
+}
+
+fn find_hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else {
         return key;
     };
@@ -109,6 +128,21 @@ mod tests {
                 (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ b)]
             });
             assert_eq!(crc16(&bytes[..end]), slow);
+        }
+    }
+
+    #[test]
+    fn a_tag_is_found_at_every_offset_and_length() {
+        for length in 3..60 {
+            for filler in [b'a', b'z', b'|', 0, 0xFB] {
+                let plain = vec![filler; length];
+                assert_eq!(hash_tag(&plain), plain);
+                for open in 0..length - 2 {
+                    let mut key = plain.clone();
+                    key[open..open + 3].copy_from_slice(b"{t}");
+                    assert_eq!(hash_tag(&key), b"t");
+                }
+            }
         }
     }
 

@@ -388,7 +388,8 @@ fn wait_for(keyspace: &Keyspace, id: PartitionId) -> Result<MutexGuard<'_, Parti
 }
 
 /// The entry of a resident key with a record, live or dead.
-#[inline]
+#[inline(always)]
+#[allow(clippy::inline_always, reason = "every read calls it")]
 fn find<'g>(
     guards: &'g mut [(PartitionId, MutexGuard<'_, Partition>)],
     database: Database,
