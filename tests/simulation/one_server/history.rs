@@ -17,6 +17,9 @@ const REFUSALS: [&str; 8] = [
     "NOSCRIPT",
 ];
 
+/// The refusal of a node that became full after it had queued the commands.
+const FULL_AT_EXEC: &str = "EXECABORT Transaction discarded because of: OOM";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     /// It took effect once, before the reply.
@@ -38,7 +41,7 @@ impl Ending {
             && let Some(cause) = replies.into_iter().find(is_refusal)
         {
             Self::Refused(cause)
-        } else if is_refusal(&last) {
+        } else if is_refusal(&last) || last.is_error(FULL_AT_EXEC) {
             Self::Refused(last)
         } else if last.is_error("NOQUORUM") {
             Self::Unknown(last.to_string())
