@@ -35,6 +35,8 @@ pub struct DataPlane {
     pub(super) flush_due: Vec<NodeIndex>,
     /// The limit on in-flight bytes per peer. Requests that would add more are refused.
     pub(super) in_flight_bytes_max: usize,
+    /// The worker serves large requests. On other workers, a few long messages do not count towards the limit.
+    pub(crate) is_bulk: bool,
     /// Copy of the table of actors, by index.
     pub(super) actors: Vec<Actor>,
     pub(crate) waiting: Vec<Waiting>,
@@ -81,6 +83,7 @@ impl DataPlane {
             links: Vec::new(),
             flush_due: Vec::new(),
             in_flight_bytes_max,
+            is_bulk: false,
             actors: Vec::new(),
             waiting: Vec::new(),
             spare_lists: Vec::new(),
@@ -281,8 +284,10 @@ impl DataPlane {
 
     #[inline]
     pub(super) fn is_full(&self, to: NodeIndex) -> bool {
-        let link = self.link_of(to);
-        link.is_some_and(|link| link.is_full(self.in_flight_bytes_max))
+        let (link, limit) = (self.link_of(to), self.in_flight_bytes_max);
+        link.is_some_and(|link| {
+            link.is_full(limit) && (self.is_bulk || link.is_full(limit + link.long_message_bytes()))
+        })
     }
 
     /// Takes the answer to a digest read. If `last` is set, an unanswered read is abandoned.

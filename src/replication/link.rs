@@ -265,6 +265,21 @@ impl Link {
         self.writes.retained_bytes > most || self.is_behind(most)
     }
 
+    /// The bytes of the first few long messages in flight. A short command on a whole collection causes such messages,
+    /// and a healthy peer takes seconds for each.
+    #[cold]
+    pub(super) fn long_message_bytes(&self) -> usize {
+        const LONG_BYTES: usize = 4 << 20;
+        /// One commit can take three: the proposal, the intent and the deltas.
+        const MESSAGES_MAX: usize = 4;
+        let groups = self.writes.retained.iter().map(|group| group.ops.bytes());
+        let lengths = groups.chain(self.commands.waiting_lengths());
+        lengths
+            .filter(|it| *it > LONG_BYTES)
+            .take(MESSAGES_MAX)
+            .sum()
+    }
+
     /// Like `is_full`, but ignores operations: one large batch can exceed the limit even if the peer is fast.
     pub(super) fn is_behind(&self, most: usize) -> bool {
         let asked = self.commands.waiting_bytes() + self.reads.waiting_bytes();

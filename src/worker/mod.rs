@@ -119,9 +119,10 @@ impl Worker {
         } else {
             LINK_IN_FLIGHT_MAX
         };
-        let plane = RefCell::new(DataPlane::new(Arc::clone(&node), in_flight_bytes_max));
+        let mut plane = DataPlane::new(Arc::clone(&node), in_flight_bytes_max);
+        plane.is_bulk = spread.is_large(number);
         Rc::new(Self {
-            plane,
+            plane: RefCell::new(plane),
             invited: RefCell::default(),
             wires: RefCell::default(),
             disk_waiting: RefCell::default(),

@@ -227,6 +227,14 @@ impl<T> Requests<T> {
         self.waiting_bytes
     }
 
+    /// The length of each unanswered request.
+    pub(in crate::replication) fn waiting_lengths(&self) -> impl Iterator<Item = usize> {
+        self.slots.iter().filter_map(|slot| match slot {
+            Slot::Waiting { bytes, .. } => Some(*bytes),
+            _ => None,
+        })
+    }
+
     /// Replaces a request's slot and returns the old one.
     #[inline]
     fn replace(&mut self, number: u64, by: Slot<T>) -> Option<Slot<T>> {

@@ -48,6 +48,20 @@ fn a_write_that_cannot_have_w_copies_is_refused_at_once() {
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
 }
 
+/// Regression: while a replica merged a collection of a million elements, all other writes failed.
+#[test]
+fn only_a_few_long_messages_leave_a_link_open() {
+    for (is_bulk, admitted) in [(false, 5), (true, 1)] {
+        let mut world = World::of_three();
+        let plane = &mut world.peers[0].plane;
+        (plane.in_flight_bytes_max, plane.is_bulk) = (1_000, is_bulk);
+        world.cut.insert((0, 1));
+        let value = "v".repeat(4 << 20);
+        let replies = (0..6).map(|_| world.run(0, &["SET", "long", &value]));
+        assert_eq!(replies.filter(|it| it == "+OK\r\n").count(), admitted);
+    }
+}
+
 #[test]
 fn writes_are_refused_when_a_peers_link_is_full() {
     let mut world = World::of_three();
