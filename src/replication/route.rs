@@ -133,6 +133,7 @@ impl<'a> Router<'a> {
     /// Acts on a path. A request that is about to start can still be held up by its pipeline, or by missing replicas.
     #[inline]
     fn follow(&mut self, path: Path, session: &Session, request: &Request<'_>) -> Routed {
+        tracing::trace!(?path, places = ?self.command.places, "routing a request");
         let starts = matches!(path, Path::InPlace | Path::Forward(_) | Path::AwaitOwner);
         if starts && !self.passes_fence(session, request) {
             return Routed::Again;

@@ -35,6 +35,7 @@ pub(super) fn cut_replies(
         return None;
     }
     let kept = withheld.first_in(output)?;
+    tracing::trace!(replies = %output.get(kept..)?.escape_ascii(), "withholding an error");
     output.truncate(kept);
     Some(fault.map_or(Duration::ZERO, |_| CLOSE_DELAY))
 }

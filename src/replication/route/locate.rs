@@ -244,6 +244,9 @@ impl Chooser<'_> {
                 places.partitions.push(partition);
             }
         }
+        if places.partitions.len() > 1 && places.is_remote() && !places.must_split {
+            places.must_split = self.plane.reroutes_across_seats(&places.partitions);
+        }
     }
 
     /// Whether a write at `to` could precede the second run of a read of another key with its hash tag. A seat's own

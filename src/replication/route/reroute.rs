@@ -37,6 +37,17 @@ impl DataPlane {
         *until = (*until).max(now_us + REROUTE_US / 2);
     }
 
+    /// Whether these partitions have several seats, although a refusal may have given them one coordinator. That node
+    /// would hand a request on all of them back.
+    pub(in crate::replication) fn reroutes_across_seats(&self, partitions: &[PartitionId]) -> bool {
+        let mut seats = partitions.iter().map(|at| self.seat(*at));
+        let first = seats.next().flatten();
+        partitions
+            .iter()
+            .any(|at| self.coordinator(*at) != self.seat(*at))
+            && seats.any(|seat| seat != first)
+    }
+
     /// The node to send a write to: the presumed seat, or each owner in turn after a refusal. Skips drained owners,
     /// which coordinate nothing and may stop at any time, and warming or impaired ones, which may be too slow.
     pub(in crate::replication) fn coordinator(&self, partition: PartitionId) -> Option<NodeIndex> {

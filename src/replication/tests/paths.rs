@@ -27,6 +27,12 @@ fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
                 ..seats::ask(situation == "relayed")
             });
         }
+        // Node 1 then gets the writes for node 2 too.
+        "rerouted" => {
+            for partition in peer.node.keyspace.partition_ids() {
+                peer.plane.refused_by_seat(partition, index(0, 2));
+            }
+        }
         "consumer" => peer.session.consumer_writes = 1,
         "woken" => peer.session.again = true,
         "old peer" => routing.capabilities = Capabilities::default(),
@@ -49,6 +55,7 @@ fn path_of(example: &str) -> String {
     let (situation, pipeline) = example.split_once("] ").unwrap_or(("[", example));
     let (mut world, situation) = (World::seated(), &situation[1..]);
     let pipeline = pipeline
+        .replace("third", &world.key_of(2))
         .replace("there", &world.key_of(1))
         .replace("here", &world.key_of(0));
     let mut requests: Vec<Vec<&str>> = pipeline
@@ -112,6 +119,19 @@ fn a_retried_read_moves_to_the_seat_and_then_to_a_transaction() {
         ("Forward", "[compared] GET strong:{there}"),
         ("Split(Transaction)", "[compared] GET strong:{here}"),
         ("Split(Transaction)", "[refused] GET strong:{there}"),
+    ]);
+}
+
+/// Regression: each node in turn handed the request back, until it timed out.
+#[test]
+fn a_request_on_two_seats_is_not_rerouted_to_one_node() {
+    check(&[
+        ("Forward", "[rerouted] MSET third 1 third 2"),
+        ("Split(Subrequests)", "[rerouted] MSET there 1 third 2"),
+        (
+            "Split(Transaction)",
+            "[rerouted] MULTI; GET there; GET third; EXEC",
+        ),
     ]);
 }
 

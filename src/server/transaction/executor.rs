@@ -278,6 +278,12 @@ async fn run(
         let mut attempt = Attempt::new(Rc::clone(worker), terms, request_timeout_ms);
         let outcome = attempt.run(&mut jobs, &mut approach).await;
         node.transactions.attempts.end(terms.owner.id);
+        tracing::trace!(
+            ?outcome,
+            ?approach,
+            left = jobs.len(),
+            "an attempt has ended"
+        );
         error = match outcome {
             Outcome::Committed(_) => return,
             Outcome::Refused(_) | Outcome::Restart(_)
