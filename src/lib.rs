@@ -20,6 +20,7 @@ pub mod metrics;
 // Pure data types and their operations.
 pub mod datatypes;
 pub mod glob;
+mod json;
 pub mod rdb;
 pub mod resp;
 

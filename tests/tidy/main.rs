@@ -22,6 +22,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("config", &["types", "tls", "glob", "resp"]),
     // Pure data types and their operations.
     ("glob", &[]),
+    ("json", &[]),
     ("datatypes", &["types", "resp"]),
     ("rdb", &["types", "datatypes", "resp"]),
     ("version", &["types"]),
@@ -226,6 +227,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PURE: &[&str] = &[
     "types",
     "glob",
+    "json",
     "rdb",
     "datatypes",
     "resp",

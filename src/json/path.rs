@@ -1,0 +1,139 @@
+//! Paths in Redis's two dialects. Both have one grammar, which is not RFC 9535.
+//!
+//! A path that starts with `$` is a `JSONPath`, and commands reply for each of its matches. Any other is a *legacy*
+//! path. It is read as if it started with `$.`, and commands reply for one match.
+
+mod parser;
+mod regex;
+mod select;
+
+use super::{Budget, JsonError, Value};
+
+/// A parsed path.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Path {
+    segments: Vec<Segment>,
+    is_legacy: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct Segment {
+    /// After `..`: the selector also applies to all descendants.
+    is_recursive: bool,
+    selector: Selector,
+}
+
+/// Chooses among the children of a value.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Selector {
+    Names(Vec<String>),
+    Indexes(Vec<i64>),
+    Slice {
+        start: Option<i64>,
+        end: Option<i64>,
+        step: usize,
+    },
+    All,
+    Filter(Filter),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Filter(Box<Test>);
+
+#[derive(Clone, Debug, PartialEq)]
+enum Test {
+    Any(Vec<Test>),
+    All(Vec<Test>),
+    Not(Box<Test>),
+    Exists(Operand),
+    Compare(Operand, Operator, Operand),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Operand {
+    Literal(Value),
+    /// A path from `@`.
+    Current(Vec<Segment>),
+    /// A path from `$`.
+    Root(Vec<Segment>),
+}
+
+/// `!=` is the negation of `Equal`, so it also holds for a missing operand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    Equal,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    Matches,
+}
+
+impl Path {
+    pub(crate) fn parse(text: &str) -> Result<Self, JsonError> {
+        Ok(Self {
+            segments: parser::parse(&Self::normalize(text))?,
+            is_legacy: is_legacy(text),
+        })
+    }
+
+    /// A path of either dialect with `$` at its start, as errors show it.
+    pub(crate) fn normalize(text: &str) -> String {
+        match text {
+            "." => "$".to_owned(),
+            _ if !is_legacy(text) => text.to_owned(),
+            _ if text.starts_with('.') => format!("${text}"),
+            _ => format!("$.{text}"),
+        }
+    }
+
+    pub(crate) fn is_legacy(&self) -> bool {
+        self.is_legacy
+    }
+
+    pub(crate) fn is_root(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// Whether the path has at most one match in any document.
+    pub(crate) fn is_static(&self) -> bool {
+        self.segments.iter().all(|segment| {
+            !segment.is_recursive
+                && match &segment.selector {
+                    Selector::Names(names) => names.len() == 1,
+                    Selector::Indexes(indexes) => indexes.len() == 1,
+                    _ => false,
+                }
+        })
+    }
+
+    /// The matches, in Redis's order: `..` lists the children of a value before their descendants.
+    pub(crate) fn select<'v>(
+        &self,
+        document: &'v Value,
+        budget: &mut Budget,
+    ) -> Result<Vec<&'v Value>, JsonError> {
+        select::select(&self.segments, document, budget)
+    }
+
+    pub(super) fn selectors(&self) -> impl DoubleEndedIterator<Item = &Selector> {
+        self.segments.iter().map(|segment| &segment.selector)
+    }
+}
+
+impl Selector {
+    /// The position that an index names in an array of this length. A negative index counts from the end.
+    pub(super) fn position(index: i64, length: usize) -> Option<usize> {
+        let index = if index < 0 {
+            index + length as i64
+        } else {
+            index
+        };
+        usize::try_from(index).ok().filter(|it| *it < length)
+    }
+}
+
+/// A legacy path may start with a name such as `$ref`.
+fn is_legacy(text: &str) -> bool {
+    !(text == "$" || text.starts_with("$.") || text.starts_with("$["))
+}
