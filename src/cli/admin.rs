@@ -7,6 +7,7 @@ mod cleanup;
 mod command;
 mod copies;
 mod doctor;
+mod documents;
 mod export;
 mod functions;
 mod import;

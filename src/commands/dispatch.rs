@@ -154,7 +154,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             if transaction::is_exec(command) {
                 error = transaction::abort(session, &error);
             }
-            return Err(self.refuse(session, (Some(command), argv), &error, out));
+            return Err(self.refuse_at_entry(session, (command, argv), &error, out));
         }
         if (session.handle.is_cluster_client || self.node.isolation.disconnects(&session.handle))
             && let Some(diversion) = cluster::redirect(self.node, session, (command, argv))
@@ -162,14 +162,17 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             return Err(match diversion {
                 cluster::Diversion::Wait => Ended::Hold,
                 cluster::Diversion::Refuse(why) => {
-                    self.refuse(session, (Some(command), argv), &why, out)
+                    self.refuse_at_entry(session, (command, argv), &why, out)
                 }
             });
         }
-        if (command.is(Trait::NeedsRedis8) || command.is(Trait::AuditedInBulk))
-            && let Err(error) = admit_rare(self.node, session, command, argv)
+        if command.is_any([
+            Trait::NeedsRedis8,
+            Trait::NeedsDocuments,
+            Trait::AuditedInBulk,
+        ]) && let Err(error) = admit_rare(self.node, session, command, argv)
         {
-            return Err(self.refuse(session, (Some(command), argv), &error, out));
+            return Err(self.refuse_at_entry(session, (command, argv), &error, out));
         }
         if self.elsewhere.is_some()
             && !scripting::missing_scripts(&self.node.scripts, command, argv).is_empty()
@@ -197,6 +200,21 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             return Err(Ended::Replied);
         }
         Ok(command)
+    }
+
+    /// Refuses a request that was not admitted. A command that is not offered is unknown, whatever else is wrong.
+    #[cold]
+    fn refuse_at_entry(
+        &self,
+        session: &mut Session,
+        (command, argv): (&Command, Argv<'_>),
+        error: &CommandError,
+        out: &mut Vec<u8>,
+    ) -> Ended {
+        if command.is_offered(self.node) {
+            return self.refuse(session, (Some(command), argv), error, out);
+        }
+        self.refuse(session, (None, argv), &unknown::unknown_command(argv), out)
     }
 
     /// Validates and routes a request, and runs it if the router chooses this node.
@@ -376,7 +394,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
-/// The steps of admission that few commands need. The others skip both with one test of their traits.
+/// The steps of admission that few commands need. The others skip them with one test of their traits.
 #[inline(never)]
 fn admit_rare(
     node: &Node,
@@ -386,6 +404,13 @@ fn admit_rare(
 ) -> Result<(), CommandError> {
     if command.is(Trait::NeedsRedis8) {
         node.routing().require(Capability::Redis8Commands)?;
+    }
+    // The client's node has decided for a forwarded request. This node may hear of the setting later.
+    if command.is(Trait::NeedsDocuments) && !session.is_reported {
+        if !node.has_documents() {
+            return Err(unknown::unknown_command(argv));
+        }
+        node.routing().require(Capability::Documents)?;
     }
     if command.is(Trait::AuditedInBulk) {
         audit::begin_bulk(node, session, command, argv);

@@ -5,7 +5,7 @@ pub mod compatibility;
 use std::fmt::Write as _;
 
 use super::registry::{Command, Registry};
-use super::spec::{CommandSpec, Group};
+use super::spec::{CommandSpec, Group, MODULES};
 use crate::types::ColdSort as _;
 
 const GROUPS: [Group; 15] = [
@@ -54,13 +54,14 @@ pub fn markdown() -> String {
             let _ = writeln!(page, "\n```text\n{syntax}\n```\n\n{summary}");
         }
     }
-    for group in GROUPS {
+    let modules = MODULES.iter().map(|module| module.group);
+    for group in GROUPS.map(Group::name).into_iter().chain(modules) {
         let _ = write!(
             page,
-            "\n## {}\n\n| Command | Since | Description |\n|---|---|---|\n",
-            group.name()
+            "\n## {group}\n\n| Command | Since | Description |\n|---|---|---|\n"
         );
-        let mut commands: Vec<_> = all.iter().filter(|it| it.spec.group == group).collect();
+        let in_group = all.iter().filter(|it| it.spec.group_name() == group);
+        let mut commands: Vec<_> = in_group.collect();
         commands.cold_sort_by(|a, b| a.full_name.cmp(&b.full_name));
         for command in commands {
             let (name, spec) = (name(command), command.spec);

@@ -25,6 +25,7 @@ mod geo;
 mod growth;
 mod hash;
 mod hyperloglog;
+mod json;
 mod latency_totals;
 mod list;
 mod notifications;
@@ -45,7 +46,7 @@ mod transaction;
 pub(crate) mod unread;
 mod zset;
 
-pub(crate) use causal::{Exported, export_key};
+pub(crate) use causal::{DumpString, Exported, export_key};
 pub use context::{Context, Flow, Outcome, Wait};
 pub(crate) use dispatch::{
     BatchRequest, admit_to_batch, end_caching, find_followers, report_calls, report_end,
@@ -112,6 +113,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     ring::COMMANDS,
     transaction::COMMANDS,
     scripting::COMMANDS,
+    json::COMMANDS,
 ];
 
 /// The placeholder handler of a container command. Dispatch rejects unknown subcommands before it is reached.

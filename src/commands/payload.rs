@@ -17,6 +17,8 @@ pub(super) enum Value {
     Stream(rdb::stream::Stream),
     /// Fields and values, and the deadline of each field.
     ExpiringHash(Texts, Vec<Option<WallMs>>),
+    /// A string that came as the value of the JSON module.
+    Document(Vec<u8>),
     Other(Restored),
 }
 
@@ -41,6 +43,7 @@ impl Value {
     fn of(value: rdb::Value) -> Self {
         match value {
             rdb::Value::Plain(value) => Self::Other(value),
+            rdb::Value::Document(stored) => Self::Document(stored),
             rdb::Value::Stream(value) => Self::Stream(value),
             rdb::Value::ExpiringHash(fields, deadlines) => Self::ExpiringHash(fields, deadlines),
         }
@@ -49,7 +52,7 @@ impl Value {
     /// The size of a collection's elements. 0 for a string or a stream.
     fn elements_bytes(&self) -> usize {
         match self {
-            Self::Stream(_) | Self::Other(Restored::String(_)) => 0,
+            Self::Stream(_) | Self::Document(_) | Self::Other(Restored::String(_)) => 0,
             Self::ExpiringHash(texts, _)
             | Self::Other(
                 Restored::List(texts)
@@ -75,6 +78,9 @@ impl Value {
                 let fields = fields.pairs().zip(deadlines);
                 let fields = fields.map(|((field, value), at)| (field, value, *at));
                 keys.put_hash(key, fields, expiry)
+            }
+            Self::Document(stored) => {
+                keys.set(key, stored, expiry.map_or(Deadline::Never, Deadline::At))
             }
             Self::Other(value) => put(keys, key, value, expiry),
         }

@@ -9,6 +9,7 @@ pub use self::keys::Keys;
 use self::name::Head;
 use super::FAMILIES;
 use super::spec::{CommandSpec, Flag, KeySpec, Run, Trait};
+use crate::node::Node;
 
 /// A registered command: its spec, and precomputed properties that dispatch needs on every call.
 pub struct Command {
@@ -61,6 +62,18 @@ impl Command {
     #[inline]
     pub(crate) fn is(&self, wanted: Trait) -> bool {
         self.traits & (1 << wanted as u8) != 0
+    }
+
+    /// Tests several traits with one instruction.
+    #[inline]
+    pub(crate) fn is_any<const N: usize>(&self, wanted: [Trait; N]) -> bool {
+        self.traits & wanted.iter().fold(0, |all, it| all | (1 << *it as u8)) != 0
+    }
+
+    /// Whether clients of this node see the command. If not, it is unknown to dispatch, scripts and COMMAND.
+    #[inline]
+    pub(crate) fn is_offered(&self, node: &Node) -> bool {
+        !self.is(Trait::NeedsDocuments) || node.has_documents()
     }
 
     /// A faster [`CommandSpec::has`].

@@ -5,6 +5,7 @@ mod acl;
 mod arg;
 mod cells;
 mod dependence;
+mod module;
 mod plan;
 mod traits;
 
@@ -12,6 +13,7 @@ pub use acl::Acl;
 pub use arg::{Arg, ArgKind};
 pub use cells::{Asking, Cells};
 pub use dependence::Dependence;
+pub(super) use module::MODULES;
 pub use plan::{Broadcast, Join, Plan, Scan};
 pub use traits::Trait;
 

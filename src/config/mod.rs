@@ -210,6 +210,8 @@ pub struct ClusterConfig {
     pub request_timeout_ms: u64,
     /// Which writes of unknown outcome are repeated.
     pub(crate) repeat_writes: RepeatWrites,
+    /// Offer the JSON commands.
+    pub(crate) documents: bool,
 }
 
 /// `[repair]`
@@ -319,6 +321,7 @@ impl Default for ClusterConfig {
             bootstrap_expect: 0,
             request_timeout_ms: 1_000,
             repeat_writes: RepeatWrites::Safe,
+            documents: true,
         }
     }
 }

@@ -31,6 +31,8 @@ impl Control {
         } else if begins {
             self.publish_facts(self.node.first_facts());
             self.activate_at_once();
+        } else {
+            self.node.await_settings();
         }
     }
 

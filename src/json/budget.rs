@@ -46,7 +46,7 @@ impl Budget {
     }
 
     /// Spends one step, and more for a long text.
-    pub(super) fn spend_on_text(&mut self, bytes: usize) -> Result<(), JsonError> {
+    pub(crate) fn spend_on_text(&mut self, bytes: usize) -> Result<(), JsonError> {
         self.spend(1 + bytes / BYTES_PER_STEP)
     }
 
@@ -60,6 +60,12 @@ impl Budget {
             self.checked_bytes = self.allocated_bytes;
         }
         Ok(())
+    }
+
+    /// Charges the time and the memory for building so many bytes.
+    pub(crate) fn charge_bytes(&mut self, bytes: usize) -> Result<(), JsonError> {
+        self.spend_on_text(bytes)?;
+        self.allocate(bytes)
     }
 
     /// Notes that all counted allocations have been freed.

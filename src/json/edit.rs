@@ -190,13 +190,3 @@ pub(crate) fn delete(
 ) -> Result<usize, JsonError> {
     Ok(Matches::find(document, path, budget)?.remove_below(document))
 }
-
-/// JSON.CLEAR. Returns how many values it has changed.
-pub(crate) fn clear(
-    document: &mut Value,
-    path: &Path,
-    budget: &mut Budget,
-) -> Result<usize, JsonError> {
-    let cleared = each(document, path, budget, |found, _| Ok(values::clear(found)))?;
-    Ok(cleared.into_iter().filter(|it| *it).count())
-}

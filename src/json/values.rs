@@ -125,8 +125,7 @@ pub(crate) fn append_text(
     suffix: &str,
     budget: &mut Budget,
 ) -> Result<usize, JsonError> {
-    budget.spend_on_text(suffix.len())?;
-    budget.allocate(suffix.len())?;
+    budget.charge_bytes(suffix.len())?;
     text.push_str(suffix);
     Ok(text.len())
 }
@@ -175,18 +174,17 @@ pub(crate) fn pop(
     Ok(Some(array.remove(index)))
 }
 
-/// Keeps the elements from `start` to `stop`, both included, and returns how many it has removed.
+/// Keeps the elements from `start` to `stop`, both included, and returns the new length.
 pub(crate) fn trim(
     array: &mut Vec<Value>,
     (start, stop): (i64, i64),
     budget: &mut Budget,
 ) -> Result<usize, JsonError> {
-    let before = array.len();
-    budget.spend(before / MOVES_PER_STEP)?;
+    budget.spend(array.len() / MOVES_PER_STEP)?;
     let start = from_start(start, array).max(0) as usize;
     array.truncate(nearest(stop, array).map_or(0, |stop| stop + 1));
     array.drain(..start.min(array.len()));
-    Ok(before - array.len())
+    Ok(array.len())
 }
 
 /// Finds a value from `start` to just before `stop`. A `stop` of 0 is the end. An integer equals no float.
@@ -210,7 +208,7 @@ pub(crate) fn position(
 }
 
 /// Empties an array or an object, or sets a number to 0. Returns whether the value has changed.
-pub(super) fn clear(value: &mut Value) -> bool {
+pub(crate) fn clear(value: &mut Value) -> bool {
     match value {
         Value::Array(elements) if !elements.is_empty() => elements.clear(),
         Value::Object(members) if !members.is_empty() => members.clear(),
@@ -234,9 +232,7 @@ pub(super) fn merge(
         Value::Object(members) => members,
         _ => Map::new(),
     };
-    let own_bytes = own_bytes(patch);
-    budget.spend_on_text(own_bytes)?;
-    budget.allocate(own_bytes)?;
+    budget.charge_bytes(own_bytes(patch))?;
     let mut removes = false;
     for (name, change) in changes {
         if change.is_null() {

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::values::children;
 use super::{Budget, JsonError, MARKER, NESTING_MAX, TEXT_BYTES_MAX, VALUES_MAX, Value};
 
 /// The options of JSON.GET. The default is compact.
@@ -24,9 +25,8 @@ pub(crate) fn to_compact(value: &Value) -> Vec<u8> {
 
 /// The stored form of a document. It fails unless [`super::parse`] can read the text again.
 pub(crate) fn to_stored(document: &Value) -> Result<Vec<u8>, JsonError> {
-    if count_values(document, 0)? > VALUES_MAX {
-        return Err(JsonError::TooManyValues);
-    }
+    let mut size = Size::default();
+    size.add(document, 0)?;
     let mut out = MARKER.to_vec();
     append_compact(&mut out, document);
     if out.len() - MARKER.len() > TEXT_BYTES_MAX {
@@ -35,12 +35,33 @@ pub(crate) fn to_stored(document: &Value) -> Result<Vec<u8>, JsonError> {
     Ok(out)
 }
 
-fn count_values(value: &Value, nesting: usize) -> Result<usize, JsonError> {
-    if nesting == NESTING_MAX && (value.is_array() || value.is_object()) {
-        return Err(JsonError::TooDeep);
+/// Checks the limits before a text is built, which an edit can make far longer than any that is allowed.
+#[derive(Default)]
+struct Size {
+    values: usize,
+    /// The bytes of strings and names, without their escapes.
+    text_bytes: usize,
+}
+
+impl Size {
+    fn add(&mut self, value: &Value, nesting: usize) -> Result<(), JsonError> {
+        self.values += 1;
+        self.text_bytes += match value {
+            Value::Array(_) | Value::Object(_) if nesting == NESTING_MAX => {
+                return Err(JsonError::TooDeep);
+            }
+            Value::Object(members) => members.keys().map(String::len).sum(),
+            Value::String(text) => text.len(),
+            _ => 0,
+        };
+        if self.values > VALUES_MAX {
+            return Err(JsonError::TooManyValues);
+        }
+        if self.text_bytes > TEXT_BYTES_MAX {
+            return Err(JsonError::TooLong);
+        }
+        children(value).try_for_each(|child| self.add(child, nesting + 1))
     }
-    super::values::children(value)
-        .try_fold(1, |sum, child| Ok(sum + count_values(child, nesting + 1)?))
 }
 
 fn append_compact(out: &mut Vec<u8>, value: &Value) {
@@ -173,8 +194,7 @@ impl<'a> Writer<'a> {
     /// Pays first, because the client chooses the length.
     fn whitespace(&mut self, text: &[u8]) -> Result<(), JsonError> {
         if !text.is_empty() {
-            self.budget.spend_on_text(text.len())?;
-            self.budget.allocate(text.len())?;
+            self.budget.charge_bytes(text.len())?;
             self.out.extend_from_slice(text);
             self.paid_bytes += text.len();
         }
@@ -183,7 +203,6 @@ impl<'a> Writer<'a> {
 
     fn pay(&mut self) -> Result<(), JsonError> {
         let bytes = self.out.len() - std::mem::replace(&mut self.paid_bytes, self.out.len());
-        self.budget.spend_on_text(bytes)?;
-        self.budget.allocate(bytes)
+        self.budget.charge_bytes(bytes)
     }
 }

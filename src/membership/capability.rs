@@ -96,6 +96,8 @@ pub(crate) enum Capability {
     StickySeat = 55,
     /// Publishers that register with a quorum, and polls that ask about silent nodes.
     Registration = 56,
+    /// The JSON and search commands.
+    Documents = 59,
 }
 
 impl Capability {
@@ -139,6 +141,7 @@ impl Capability {
         Self::SparseExcerpts,
         Self::StickySeat,
         Self::Registration,
+        Self::Documents,
     ];
 
     /// The name that operators see.
@@ -182,6 +185,7 @@ impl Capability {
             Self::SparseExcerpts => "sparse-excerpts",
             Self::StickySeat => "sticky-seat",
             Self::Registration => "registration",
+            Self::Documents => "documents",
         }
     }
 

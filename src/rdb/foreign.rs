@@ -18,7 +18,7 @@ use super::value::{Decoded, Dialect};
 use crate::datatypes::string::MAX_LENGTH;
 
 const MODULE_1: u8 = 6;
-const MODULE_2: u8 = 7;
+pub(super) const MODULE_2: u8 = 7;
 const ARRAY: u8 = 28;
 const BITMAP: u8 = 33;
 const EXPIRING_SET_LISTPACK: u8 = 34;
@@ -34,14 +34,13 @@ pub(super) const KEY_METADATA: u8 = 243;
 
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// Handles a type that is no string, collection or stream.
+/// Handles a type that is no string, collection, stream or module value.
 pub(super) fn skip_value<'a>(
     kind: u8,
     dialect: Dialect,
     input: &mut impl Input<'a>,
 ) -> Option<Decoded> {
     let (name, skipped) = match (kind, dialect) {
-        (MODULE_2, _) => return skip_module(input).map(Decoded::Skipped),
         (ARRAY, Dialect::Redis) => ("the type array", skip_array(input)),
         (BITMAP, Dialect::Redis) => ("Roaring bitmaps", skip_number_and_string(input)),
         (EXPIRING_SET_LISTPACK | EXPIRING_SET, Dialect::Redis) => {
@@ -89,16 +88,19 @@ fn read_resp_length<'a>(mark: u8, input: &mut impl Input<'a>) -> Option<usize> {
     }
 }
 
-/// Passes over a module's value or its auxiliary data, and names the module's type.
+/// Passes over a module's auxiliary data, and names the module's type.
 pub(super) fn skip_module<'a>(input: &mut impl Input<'a>) -> Option<String> {
     let id = read_number(input)?;
-    skip_module_items(input)?;
+    skip_module_items(input).map(|()| module_name(id))
+}
+
+pub(super) fn module_name(id: u64) -> String {
     let letter = |place: u64| LETTERS.get((id >> (58 - 6 * place) & 63) as usize);
     let name: String = (0..9)
         .filter_map(letter)
         .map(|it| char::from(*it))
         .collect();
-    Some(format!("the module type {name}"))
+    format!("the module type {name}")
 }
 
 /// Passes over what follows [`KEY_METADATA`].
@@ -110,7 +112,7 @@ pub(super) fn skip_key_metadata<'a>(input: &mut impl Input<'a>) -> Option<()> {
     Some(())
 }
 
-fn skip_module_items<'a>(input: &mut impl Input<'a>) -> Option<()> {
+pub(super) fn skip_module_items<'a>(input: &mut impl Input<'a>) -> Option<()> {
     loop {
         match read_number(input)? {
             0 => return Some(()),

@@ -18,6 +18,7 @@
 
 pub mod collection;
 pub mod crc64;
+mod document;
 pub(crate) mod file;
 mod foreign;
 mod input;
@@ -36,6 +37,7 @@ use std::io::Read;
 
 pub use collection::{dump_hash, dump_list, dump_set, dump_sorted_set};
 pub(crate) use collection::{dump_hash_with_deadlines, dump_unpacked};
+pub(crate) use document::{UNREAD_DOCUMENT, dump_string_or_document};
 pub use texts::Texts;
 pub(crate) use value::{PayloadError, Value};
 

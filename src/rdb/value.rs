@@ -3,7 +3,8 @@
 use super::collection::Templates;
 use super::input::{Input, MayGrow, Metered};
 use super::{
-    RestoreError, Restored, Texts, collection, crc64, foreign, split_footer, stream, string,
+    RestoreError, Restored, Texts, collection, crc64, document, foreign, split_footer, stream,
+    string,
 };
 use crate::types::WallMs;
 
@@ -32,6 +33,8 @@ pub(crate) enum Value {
     ExpiringHash(Texts, Vec<Option<WallMs>>),
     /// Only the last piece of a stream has its counters and groups.
     Stream(stream::Stream),
+    /// A JSON document in its stored form, with the marker.
+    Document(Vec<u8>),
 }
 
 /// Why a payload is refused. The text is the whole error reply.
@@ -76,6 +79,8 @@ pub(super) fn read<'a>(
         templates.read_hash(kind, input, pieces)?
     } else if stream::is_stream(kind, dialect) {
         Value::Stream(stream::read(kind, input, pieces)?)
+    } else if kind == foreign::MODULE_2 {
+        return document::read_module_value(input);
     } else {
         return foreign::skip_value(kind, dialect, input);
     };
@@ -195,7 +200,10 @@ impl Value {
                 | Restored::Hash(texts)
                 | Restored::SortedSet(texts, _),
             ) => texts.is_empty(),
-            Self::Plain(Restored::String(_)) | Self::ExpiringHash(..) | Self::Stream(_) => false,
+            Self::Plain(Restored::String(_))
+            | Self::ExpiringHash(..)
+            | Self::Stream(_)
+            | Self::Document(_) => false,
         }
     }
 }

@@ -109,6 +109,8 @@ pub(crate) struct SnapshotOptions {
     pub(crate) wants_no_keys: bool,
     /// It prefers a scan of the keys to an error, if the cluster cannot take a snapshot.
     pub(crate) takes_scan: bool,
+    /// It wants JSON documents as strings, for a server without the module.
+    pub(crate) wants_no_documents: bool,
 }
 
 /// The search on other members for scripts that the next request names.

@@ -20,6 +20,7 @@ mod deadlines;
 mod deletes;
 mod disk_limit;
 mod disk_limit_types;
+mod documents;
 mod eviction;
 mod flushes;
 mod forgetting;

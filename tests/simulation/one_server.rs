@@ -64,6 +64,9 @@ const RECOVERY_MAX_MS: u64 = 90_000;
 /// A client that is later than this for a burst leaves it out.
 const BURST_MS: u64 = 300;
 
+/// One seed in so many uses JSON documents. A draw would change the runs of all seeds that are kept as regressions.
+const DOCUMENTS_EVERY: u64 = 16;
+
 thread_local! {
     static FEATURES: Cell<Option<Features>> = const { Cell::new(None) };
 }
@@ -489,7 +492,12 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
     let mut dice = Dice(Sampler::seeded(seed ^ 0x01e5));
     let features = Features::draw(&mut dice);
     seed_thread(Some(seed));
-    let workload = Workload::draw(features, Dice(Sampler::seeded(dice.0.bits())));
+    let has_documents = seed % DOCUMENTS_EVERY == 4;
+    let workload = Workload::draw(
+        features,
+        Dice(Sampler::seeded(dice.0.bits())),
+        has_documents,
+    );
     let log = vec![format!("{features:?}"), workload.describe()];
     FEATURES.set(Some(features));
     override_settings(Some(|config| FEATURES.get().unwrap().configure(config)));

@@ -16,6 +16,7 @@ mod common;
 mod compat;
 mod crash;
 mod demo;
+mod documents;
 mod hostile;
 mod models;
 mod peer_port;

@@ -10,6 +10,8 @@
 mod commands;
 #[path = "../../fuzz/fuzz_targets/context.rs"]
 mod context;
+#[path = "../../fuzz/fuzz_targets/json.rs"]
+mod json;
 #[path = "../../fuzz/fuzz_targets/log_segment.rs"]
 mod log_segment;
 #[path = "../../fuzz/fuzz_targets/peer_frame.rs"]
@@ -33,6 +35,7 @@ fn every_fuzz_target_passes_on_its_corpus() {
         let check = match name {
             "commands" => commands::check,
             "context" => context::check,
+            "json" => json::check,
             "log_segment" => log_segment::check,
             "peer_frame" => peer_frame::check,
             "record" => record::check,

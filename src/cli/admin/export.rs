@@ -33,6 +33,9 @@ pub(in crate::cli) struct ExportArgs {
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
+    /// Write JSON documents as strings, so that a server without the JSON module can load the file.
+    #[arg(long)]
+    json_as_strings: bool,
 }
 
 /// Exports the cluster of the node at `address`. Returns a summary, and whether the cluster failed to take a snapshot.
@@ -54,6 +57,10 @@ pub(super) fn export(
     let mut client = access.connect_first(address)?;
     // An older node refuses this, and scans anyway.
     client.call(&["REPLCONF", "dynamo-scan", "1"])?;
+    if args.json_as_strings {
+        // An older node refuses this, and has no documents.
+        client.call(&["REPLCONF", "dynamo-json-as-strings", "1"])?;
+    }
     let replica = Replica::request_snapshot(client)?;
     let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
     let mut options = File::options();
@@ -74,7 +81,7 @@ pub(super) fn export(
 fn save(mut replica: Replica, file: &File) -> anyhow::Result<(Value, bool)> {
     let (mut progress, mut out, bytes) = (Progress::start(), BufWriter::new(file), Cell::new(0));
     let (mut keys, mut libraries, mut siblings, mut has_field_deadlines) = (0, 0, 0, false);
-    let (mut is_instant, mut refusal) = (false, None::<String>);
+    let (mut is_instant, mut refusal, mut has_documents) = (false, None::<String>, false);
     let copy = |part: &[u8]| {
         bytes.set(bytes.get() + part.len() as u64);
         out.write_all(part)
@@ -89,6 +96,7 @@ fn save(mut replica: Replica, file: &File) -> anyhow::Result<(Value, bool)> {
             Item::Piece(piece) => {
                 keys += u64::from(piece.is_last);
                 has_field_deadlines |= matches!(piece.value, rdb::Value::ExpiringHash(..));
+                has_documents |= matches!(piece.value, rdb::Value::Document(_));
             }
             Item::Library(_) => libraries += 1,
             Item::Aux(name, count) if name == SIBLINGS_FIELD.as_bytes() => {
@@ -115,6 +123,12 @@ fn save(mut replica: Replica, file: &File) -> anyhow::Result<(Value, bool)> {
     out.flush()?;
     if has_field_deadlines {
         note("some hash fields have TTLs, so only Redis 7.4 or later loads this file");
+    }
+    if has_documents {
+        note(
+            "some keys are JSON documents, so only a server with the JSON module, such as Redis 8, loads this file; \
+             for any other, export with --json-as-strings",
+        );
     }
     if !is_instant {
         let reason = refusal

@@ -32,8 +32,9 @@ use self::cluster::{Cluster, Link};
 use self::deadlines::Postponed;
 use self::load::Loader;
 use self::source::Source;
-use self::translate::Translator;
+use self::translate::{SourceJson, Translator};
 use super::Access;
+use super::documents::warn_of_dapr;
 use super::location::{Input, Location, ReadAhead, after_scheme};
 use super::progress::{Observed, Progress, note, size, summary};
 use crate::node::status::redis_files::record_import;
@@ -141,6 +142,14 @@ pub(super) fn import(
         );
     }
     imported?;
+    match (translator.json, cluster.abilities.has_json()) {
+        (SourceJson::Absent, true) if !args.finish => warn_of_dapr("source"),
+        (SourceJson::Used, false) => note(
+            "the JSON documents are plain strings until the cluster has the JSON commands; run \
+             `CONFIG SET cluster.documents yes`",
+        ),
+        _ => {}
+    }
     let report = &translator.report;
     let summary = summary(&[
         ("keys", report.keys),
@@ -166,6 +175,9 @@ fn import_source(
         None => follow::finish_killed(cluster, &mut translator.report)?,
         Some(url) if url.contains("://") && after_scheme(url).is_none() => {
             let source = Source::new(url, args, cluster)?;
+            if source.has_json {
+                translator.json = SourceJson::Offered;
+            }
             if args.follow {
                 follow::follow(source, cluster, translator, args.flush)?;
             } else {

@@ -4,6 +4,7 @@
 use anyhow::{Context as _, ensure};
 
 use super::Access;
+use super::documents::has_json;
 use super::url::Url;
 use crate::cli::client::{Client, TlsArgs};
 use crate::config::Inherited;
@@ -134,6 +135,10 @@ impl OldServer {
                 };
                 self.add("loadmodule", &name.map(Value::plain).unwrap_or_default());
             }
+        }
+        // A managed server may hide its modules.
+        if has_json(client)? {
+            self.add("loadmodule", "ReJSON");
         }
         Ok(())
     }

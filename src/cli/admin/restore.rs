@@ -18,6 +18,7 @@ use self::sender::Sender;
 use super::Access;
 use super::archive::Chain;
 use super::copies::{self, Copies};
+use super::documents::{has_json, warn_of_dapr};
 use super::location::Location;
 use super::progress::{Progress, note, size};
 use super::series::{self, Series};
@@ -153,6 +154,10 @@ pub(super) fn restore(
     // Otherwise after the keys, so that the activation brings them to all owners.
     let activated = activated.unwrap_or_else(|| apply(client, Difference::is_new_strong_policy));
     apply(client, |it| it.kind == Kind::Setting)?;
+    let had_json = found.settings.get("cluster.documents");
+    if had_json.is_none_or(|it| it == "no") && has_json(client)? {
+        warn_of_dapr("backup");
+    }
     // Last, because a user's rules may end this connection's own permissions.
     apply(client, |it| it.kind == Kind::User)?;
     outcome.differences = differences.0;

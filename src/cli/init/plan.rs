@@ -70,6 +70,7 @@ impl Plan {
             Some(old) => plan.inherit(old, &password)?,
             None => plan.config.client.password = password,
         }
+        let is_without_json = !plan.config.cluster.documents;
         let preset = match purpose {
             Purpose::ReplaceRedis => REPLACE_REDIS,
             Purpose::Sharded => SHARDED,
@@ -81,6 +82,13 @@ impl Plan {
             "the shipped presets are valid: {errors:?}"
         );
         plan.override_settings(&args.set)?;
+        if is_without_json && !plan.config.cluster.documents {
+            plan.notes.push(
+                "No JSON module of the old server is known, so the JSON commands are off: Dapr changes its stored \
+                 format when it sees them. To turn them on, add --set cluster.documents=true."
+                    .to_owned(),
+            );
+        }
         plan.arrange_eviction(purpose, &args.cache)?;
         let cluster = &mut plan.config.cluster;
         let copies = usize::from(cluster.n) * usize::from(cluster.partitions);
@@ -290,7 +298,7 @@ fn carried(old: &Config) -> Vec<String> {
         .iter()
         .filter(|it| it.get(old) != it.get(&defaults));
     let described = changed.filter_map(|setting| match setting.name {
-        "client.password" => None,
+        "client.password" | "cluster.documents" => None,
         "client.users" => {
             let names = old
                 .client

@@ -24,6 +24,7 @@ pub(crate) use self::manage::passwords_of;
 pub(super) use self::manage::set_default_password;
 pub(super) use self::table::COMMANDS;
 use super::server::categories;
+use super::spec::MODULES;
 use super::{Acl, Registry};
 use crate::acl::{Catalog, Editor, Listed, User, is_password_rule, words};
 use crate::config::Config;
@@ -33,12 +34,12 @@ pub(crate) fn catalog() -> &'static Catalog {
     static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
         let commands = Registry::get().all().iter().map(|command| Listed {
             name: command.full_name.clone(),
-            categories: categories(command).into_iter().map(Acl::name).collect(),
+            categories: categories(command),
         });
         let names = Acl::ALL.iter().map(|category| category.name());
         Catalog {
             commands: commands.collect(),
-            categories: names.collect(),
+            categories: names.chain(MODULES.iter().map(|it| it.category)).collect(),
             is_foreign: foreign::is_foreign,
         }
     });

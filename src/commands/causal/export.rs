@@ -17,7 +17,8 @@ pub(crate) struct Exported {
 }
 
 pub(super) fn dumpkey(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let Some(key) = export_key(&mut context.keys, Args::new(argv, 1).bytes()?)? else {
+    let name = Args::new(argv, 1).bytes()?;
+    let Some(key) = export_key(&mut context.keys, name, rdb::dump_string)? else {
         context.reply.null();
         return Ok(Flow::Done);
     };
@@ -30,12 +31,19 @@ pub(super) fn dumpkey(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
+/// Encodes a string. It decides whether a document has the type of Redis's module.
+pub(crate) type DumpString = fn(&[u8]) -> Vec<u8>;
+
 /// `None`: the key does not exist.
-pub(crate) fn export_key(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Exported>, Refusal> {
+pub(crate) fn export_key(
+    keys: &mut Locked<'_>,
+    key: &[u8],
+    dump_string: DumpString,
+) -> Result<Option<Exported>, Refusal> {
     let is_string = keys.kind(key)? == Some(Kind::String);
     let payload = if is_string {
         // Unlike DUMP, this shows the winner under every policy.
-        keys.peek(key)?.map(|shown| rdb::dump_string(shown.value))
+        keys.peek(key)?.map(|shown| dump_string(shown.value))
     } else {
         payload::dump_for(payload::Target::File, keys, key)?
     };

@@ -7,7 +7,7 @@ mod quorum;
 mod table;
 mod versions;
 
-pub(crate) use export::{Exported, export_key};
+pub(crate) use export::{DumpString, Exported, export_key};
 pub(super) use table::COMMANDS;
 
 #[cfg(test)]

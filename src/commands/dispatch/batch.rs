@@ -257,6 +257,8 @@ impl Rule<'_> {
             // The copies lack the versions of what earlier requests have written.
             && (command.spec.group != Group::Dynamo || command.is(Trait::Restores) && !is_exec)
             && (!command.is(Trait::NeedsRedis8) || node.routing().supports(Capability::Redis8Commands))
+            && (!command.is(Trait::NeedsDocuments)
+                || node.has_documents() && node.routing().supports(Capability::Documents))
             && (command.spec.group != Group::Stream || check_stream_capability(node).is_ok())
             && if is_script(command) {
                 is_runnable_script()

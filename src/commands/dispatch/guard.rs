@@ -38,6 +38,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         let refusal = if self.node.users.is_disabled(argv) {
             Some((None, unknown_command(argv)))
         } else if let Ok(command) = lookup::look_up(argv)
+            && command.is_offered(self.node)
             && lookup::check(session, command, argv).is_ok()
             && let Err(mut error) = admit(self.node, session, (command, argv), is_within_rate)
         {

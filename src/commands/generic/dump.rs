@@ -1,18 +1,29 @@
 //! DUMP and RESTORE, in Redis's own format.
 
+use super::type_name;
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome, check_stream_capability, payload};
 use crate::membership::Capability;
 use crate::resp::Argv;
 use crate::types::WallMs;
+use crate::{json, rdb};
 
+const NO_DOCUMENTS: CommandError =
+    CommandError::text("ERR Bad data format: a JSON document needs the setting cluster.documents");
 const BAD_IDLE: CommandError = CommandError::text("ERR Invalid IDLETIME value, must be >= 0");
 const BAD_FREQUENCY: CommandError =
     CommandError::text("ERR Invalid FREQ value, must be >= 0 and <= 255");
 
 pub(super) fn dump(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     context.check_sources(argv.get(1))?;
-    match payload::dump(&mut context.keys, argv.get(1).unwrap_or_default())? {
+    let key = argv.get(1).unwrap_or_default();
+    let payload = if type_name(context, key)? == Some(json::TYPE_NAME) {
+        let shown = context.keys.get(key)?;
+        shown.map(|it| rdb::dump_string_or_document(it.value))
+    } else {
+        payload::dump(&mut context.keys, key)?
+    };
+    match payload {
         None => context.reply.null(),
         Some(payload) => context.reply.bulk(&payload),
     }
@@ -54,7 +65,8 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         payload::Value::ExpiringHash(..) => {
             context.node.routing().require(Capability::FieldExpiry)?;
         }
-        payload::Value::Other(_) => {}
+        payload::Value::Document(_) if !context.node.has_documents() => return Err(NO_DOCUMENTS),
+        payload::Value::Document(_) | payload::Value::Other(_) => {}
     }
     let deadline = if ttl == 0 {
         None

@@ -3,7 +3,9 @@
 use crate::commands::args::{Args, integer};
 use crate::commands::collection::looked_up;
 use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait};
-use crate::node::Deadline;
+use crate::json;
+use crate::node::{Deadline, Refusal};
+use crate::record::Kind;
 use crate::resp::Argv;
 use crate::types::Database;
 
@@ -44,11 +46,22 @@ pub(super) fn touch(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn type_of(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let kind = context.keys.kind(argv.get(1).unwrap_or_default())?;
-    context
-        .reply
-        .simple(kind.map_or("none", |kind| kind.name()));
+    let name = type_name(context, argv.get(1).unwrap_or_default())?;
+    context.reply.simple(name.unwrap_or("none"));
     Ok(Flow::Done)
+}
+
+/// The type that clients see, or `None` for a missing key.
+pub(in crate::commands) fn type_name(
+    context: &mut Context<'_>,
+    key: &[u8],
+) -> Result<Option<&'static str>, Refusal> {
+    Ok(match context.keys.kind(key)? {
+        Some(Kind::String) if context.node.has_documents() && context.keys.is_document(key)? => {
+            Some(json::TYPE_NAME)
+        }
+        kind => kind.map(Kind::name),
+    })
 }
 
 pub(super) fn rename(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

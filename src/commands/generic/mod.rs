@@ -13,7 +13,7 @@ mod tests;
 mod wait;
 pub mod walks;
 
-pub(super) use existing::destination;
+pub(super) use existing::{destination, type_name};
 pub(super) use table_expiry::{COMMANDS as EXPIRY, CONDITION};
 pub(super) use table_keys::COMMANDS as KEYS;
 pub(super) use table_value::COMMANDS as VALUES;

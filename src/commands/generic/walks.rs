@@ -7,6 +7,7 @@ use crate::commands::collection::cursor;
 use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
+use crate::json;
 use crate::node::{Locked, Node, Scanner, Select, WriteBatch, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, Reply, gathered_bytes_max};
@@ -194,10 +195,15 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             found,
         } => {
             let wanted = STEP_KEYS.min(*count);
-            let step = locked.scan_of(*cursor, wanted, durable, &mine);
+            let (select, kind) = selection(node, kind.as_deref());
+            let mut scanner = Scanner {
+                locked,
+                durable,
+                mine: &mine,
+            };
+            let step = scanner.step(select, *cursor, wanted);
             let fits = |(key, shown): &(Vec<u8>, Kind)| {
                 let pattern = pattern.as_ref();
-                let kind = kind.as_ref();
                 pattern.is_none_or(|pattern| fits(pattern, key))
                     && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(shown.name().as_bytes()))
             };
@@ -225,6 +231,16 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
         }
     }
     true
+}
+
+/// What SCAN selects for its option TYPE, and the type that the selected keys must have besides.
+fn selection<'k>(node: &Node, kind: Option<&'k [u8]>) -> (Select<'static>, Option<&'k [u8]>) {
+    let is = |name: &str| kind.is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+    let are_documents = is(json::TYPE_NAME);
+    if (are_documents || is(Kind::String.name())) && node.has_documents() {
+        return (Select::Strings { are_documents }, None);
+    }
+    (Select::Live, kind)
 }
 
 /// Writes the reply of SCAN or CONFLICTS. Returns false if the scan needs another step first.

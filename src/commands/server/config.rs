@@ -10,6 +10,7 @@ use crate::config;
 use crate::config::settings::{SETTINGS, find};
 use crate::env::descriptors;
 use crate::glob;
+use crate::membership::Capability;
 use crate::resp::Argv;
 use crate::types::ColdSort as _;
 
@@ -179,6 +180,9 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         loaded.map_err(|problem| format!("ERR CONFIG SET failed - {problem}"))?;
     }
     let before = context.node.config.load_full();
+    if config.cluster.documents && !before.cluster.documents {
+        context.node.routing().require(Capability::Documents)?;
+    }
     let clients = config.client.max_clients;
     if clients != before.client.max_clients {
         descriptors::make_room(clients).map_err(too_many_clients)?;

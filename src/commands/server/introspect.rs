@@ -6,10 +6,11 @@ use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::{Acl, Arg, ArgKind, Flag, KeySpec};
 use crate::commands::{CommandError, Context, Flow, Outcome, help, is_script};
 use crate::glob;
+use crate::node::Node;
 use crate::resp::{Argv, Reply};
 
-/// Categories as Redis derives them: from the flags, then those of the table.
-pub(in crate::commands) fn categories(command: &Command) -> Vec<Acl> {
+/// The names of the categories, as Redis derives them: from the flags, then those of the table and of a module.
+pub(in crate::commands) fn categories(command: &Command) -> Vec<&'static str> {
     let spec = command.spec;
     let mut all = Vec::new();
     let mut add = |wanted: bool, category: Acl| {
@@ -34,7 +35,14 @@ pub(in crate::commands) fn categories(command: &Command) -> Vec<Acl> {
     add(spec.has(Flag::Admin), Acl::Dangerous);
     add(spec.has(Flag::Fast), Acl::Fast);
     add(!spec.has(Flag::Fast), Acl::Slow);
-    all
+    let of_module = spec.module().map(|it| it.category);
+    all.into_iter().map(Acl::name).chain(of_module).collect()
+}
+
+/// The commands that clients of this node see, without subcommands.
+fn top_level(node: &Node) -> Vec<&'static Command> {
+    let all = Registry::get().top_level();
+    all.filter(|command| command.is_offered(node)).collect()
 }
 
 fn describe(command: &Command, reply: &mut Reply<'_>) {
@@ -64,7 +72,7 @@ fn describe(command: &Command, reply: &mut Reply<'_>) {
     reply.set(categories.len());
     categories
         .iter()
-        .for_each(|category| reply.simple(category.name()));
+        .for_each(|category| reply.simple(category));
     reply.set(spec.tips.len());
     spec.tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
     key_specs(spec, reply);
@@ -86,7 +94,7 @@ fn subcommands(command: &Command) -> Vec<&'static Command> {
 }
 
 pub(super) fn command(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let all: Vec<_> = Registry::get().top_level().collect();
+    let all = top_level(context.node);
     context.reply.array(all.len());
     all.iter()
         .for_each(|command| describe(command, &mut context.reply));
@@ -94,22 +102,21 @@ pub(super) fn command(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn command_count(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    context
-        .reply
-        .integer(Registry::get().top_level().count() as i64);
+    context.reply.integer(top_level(context.node).len() as i64);
     Ok(Flow::Done)
 }
 
 /// Finds a command by a name such as `get` or `client|id`.
-fn by_full_name(name: &[u8]) -> Option<&'static Command> {
+fn by_full_name(node: &Node, name: &[u8]) -> Option<&'static Command> {
     let registry = Registry::get();
-    match name.iter().position(|byte| *byte == b'|') {
+    let found = match name.iter().position(|byte| *byte == b'|') {
         None => registry.find(name),
         Some(bar) => {
             let container = registry.find(name.get(..bar)?)?;
             registry.find_subcommand(container, name.get(bar + 1..)?)
         }
-    }
+    };
+    found.filter(|command| command.is_offered(node))
 }
 
 pub(super) fn command_info(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -120,7 +127,7 @@ pub(super) fn command_info(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     context.reply.measured(|reply| {
         reply.array(names.len());
         for name in names.iter() {
-            match by_full_name(name) {
+            match by_full_name(context.node, name) {
                 Some(command) => describe(command, reply),
                 None => reply.null(),
             }
@@ -133,6 +140,7 @@ pub(super) fn command_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     let registry = Registry::get();
     let mut args = Args::new(argv, 2);
     let mut found: Vec<&Command> = registry.all().iter().collect();
+    found.retain(|command| command.is_offered(context.node));
     if args.left() == 3 && args.take("FILTERBY") {
         if args.take("MODULE") {
             found.clear();
@@ -141,7 +149,7 @@ pub(super) fn command_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
             found.retain(|command| {
                 categories(command)
                     .iter()
-                    .any(|of| of.name().as_bytes().eq_ignore_ascii_case(&category))
+                    .any(|of| of.as_bytes().eq_ignore_ascii_case(&category))
             });
         } else if args.take("PATTERN") {
             let pattern = args.bytes()?;
@@ -164,9 +172,10 @@ pub(super) fn command_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
 pub(super) fn command_docs(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let names = argv.from(2);
     let found: Vec<&Command> = if names.is_empty() {
-        Registry::get().top_level().collect()
+        top_level(context.node)
     } else {
-        names.iter().filter_map(by_full_name).collect()
+        let find = |name| by_full_name(context.node, name);
+        names.iter().filter_map(find).collect()
     };
     context.reply.measured(|reply| {
         reply.map(found.len());
@@ -184,7 +193,7 @@ fn document(command: &Command, reply: &mut Reply<'_>) {
     for (name, value) in [
         ("summary", spec.summary),
         ("since", spec.since),
-        ("group", spec.group.name()),
+        ("group", spec.group_name()),
         ("complexity", spec.complexity),
     ] {
         reply.bulk(name.as_bytes());

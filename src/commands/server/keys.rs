@@ -4,6 +4,7 @@
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::{CommandSpec, Flag, KeySpec};
 use crate::commands::{CommandError, Context, Flow, Outcome, Trait};
+use crate::node::Node;
 use crate::resp::{Argv, Reply};
 
 /// The usage flags of a STORE destination.
@@ -183,11 +184,15 @@ fn find_keys(kind: &str, parts: &[(&str, i64)], reply: &mut Reply<'_>) {
     }
 }
 
-fn keys_of(argv: Argv<'_>) -> Result<(&'static Command, Vec<&[u8]>), CommandError> {
+fn keys_of<'a>(
+    node: &Node,
+    argv: Argv<'a>,
+) -> Result<(&'static Command, Vec<&'a [u8]>), CommandError> {
     let registry = Registry::get();
     let invalid = CommandError::text("ERR Invalid command specified");
     let mut command = registry
         .find(argv.get(0).unwrap_or_default())
+        .filter(|command| command.is_offered(node))
         .ok_or_else(|| invalid.clone())?;
     if let Some(sub) = argv.get(1).filter(|_| !command.subcommands.is_empty()) {
         command = registry.find_subcommand(command, sub).ok_or(invalid)?;
@@ -216,7 +221,7 @@ fn keys_of(argv: Argv<'_>) -> Result<(&'static Command, Vec<&[u8]>), CommandErro
 }
 
 pub(super) fn command_getkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (_, keys) = keys_of(argv.from(2))?;
+    let (_, keys) = keys_of(context.node, argv.from(2))?;
     context.reply.array(keys.len());
     keys.iter().for_each(|key| context.reply.bulk(key));
     Ok(Flow::Done)
@@ -224,7 +229,7 @@ pub(super) fn command_getkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
 
 pub(super) fn command_getkeysandflags(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let argv = argv.from(2);
-    let (command, keys) = keys_of(argv)?;
+    let (command, keys) = keys_of(context.node, argv)?;
     context.reply.array(keys.len());
     for (number, key) in keys.iter().enumerate() {
         let usage = usage_of(command.spec, number, argv);

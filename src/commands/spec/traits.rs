@@ -102,4 +102,6 @@ pub enum Trait {
     BeginsTransaction,
     /// Has no effect, and its reply depends only on its arguments. So it does not end a batch of pipelined requests.
     Stateless,
+    /// Exists for clients only while `cluster.documents` is on and every member has the capability.
+    NeedsDocuments,
 }

@@ -12,7 +12,7 @@ use crate::types::{EventClasses, Printable};
 
 /// Directives that an application can miss, and what becomes of them.
 const CONSEQUENCES: &[(&[&str], &str)] = &[
-    (&["loadmodule"], "dynamo has no modules"),
+    (&["loadmodule"], "dynamo lacks this module"),
     (
         &["rename-command"],
         "the command keeps its name; an ACL rule can deny it",
@@ -89,8 +89,10 @@ impl Inherited {
     ) -> Result<Self, LoadError> {
         let mut inherited = Self::default();
         let mut unused: Vec<&str> = Vec::new();
+        // An application that looks for JSON must find what it found before.
+        inherited.config.cluster.documents = directives.iter().any(loads_json);
         let (users, others): (Vec<_>, Vec<_>) = directives.iter().partition(|it| it.name == "user");
-        for directive in others {
+        for directive in others.into_iter().filter(|it| !loads_json(it)) {
             let (place, name) = (&directive.place, directive.name.as_str());
             let guards_access = matches!(name, "requirepass" | "aclfile");
             let is_inherited = guards_access
@@ -244,6 +246,15 @@ impl Inherited {
         let lines: Vec<&str> = others.chain([line.as_str()]).collect();
         self.config.client.users = lines.join("\n");
     }
+}
+
+/// Whether a directive loads a JSON module, as `rejson.so` or `libjson.so`.
+fn loads_json(directive: &Directive) -> bool {
+    let file = directive
+        .arguments
+        .first()
+        .and_then(|it| it.rsplit('/').next());
+    directive.name == "loadmodule" && file.is_some_and(|it| it.to_lowercase().contains("json"))
 }
 
 fn directive(place: &str, words: &[String]) -> Option<Directive> {

@@ -156,6 +156,18 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "cluster.documents",
+        default: "true",
+        allowed: YES_NO,
+        doc: "Offer the JSON commands. A cluster or node from before 0.6.0 keeps this off until CONFIG SET turns it \
+              on, because Dapr changes its stored format when it sees them.",
+        mutable: true,
+        shared: true,
+        get: |c| yes_no(c.cluster.documents),
+        put: |c, text| truth(text).map(|on| c.cluster.documents = on),
+        ..PLAIN
+    },
+    Setting {
         name: "storage.engine",
         default: "\"fjall\"",
         allowed: "fjall or memory",

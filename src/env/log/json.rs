@@ -27,10 +27,10 @@ pub(super) fn line_with_target(level: &str, target: &str, message: &str) -> Opti
         // Writing to a string does not fail.
         let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
         let object = serde_json::json!({
-            "timestamp": timestamp,
             "level": level,
             "message": message,
             "target": target,
+            "timestamp": timestamp,
         });
         format!("{object}\n")
     })

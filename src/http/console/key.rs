@@ -13,6 +13,7 @@ use super::failure::{Failure, Part};
 use super::keys::{Summary, summaries};
 use super::params::{Params, url};
 use super::text::Text;
+use crate::commands::ring::report::is_string_type;
 use crate::commands::ring::report::{Explained, LocalRecord, Unanswered, reports};
 use crate::resp::Value;
 use crate::types::Hlc;
@@ -173,7 +174,7 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Key, 
         .pop()
         .unwrap_or_default();
     if let Some(kind) = summary.r#type.as_deref() {
-        let is_string = kind == "string";
+        let is_string = is_string_type(kind);
         let is_short = summary.length <= Some(VALUE_BYTES_MAX as u64);
         if !(is_string && has_versions && (is_short || report.siblings() > 1)) {
             report.contents = Some(Part::from(
@@ -268,7 +269,7 @@ async fn inspect(client: &mut Client, key: &[u8]) -> Result<Key, Failure> {
 /// The size of a string with all its siblings, for a user who may not ask the replicas. 0 for any other key.
 async fn string_size(client: &mut Client, key: &[u8]) -> u64 {
     match client.call("TYPE", &[key]).await {
-        Ok(Value::Simple(kind)) if kind == "string" => {
+        Ok(Value::Simple(kind)) if is_string_type(&kind) => {
             client.ask("MEMORY USAGE", &[key]).await.unwrap_or(0)
         }
         _ => 0,

@@ -24,7 +24,7 @@ use super::activation::{Activation, strong_facts};
 use super::last_backup::LastBackup;
 use crate::config::Config;
 use crate::config::settings::{SETTINGS, Setting};
-use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
+use crate::membership::{self, Capability, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
 use crate::node::keyspace::policy::{Policies, Policy};
@@ -167,6 +167,10 @@ fn shared_settings() -> impl Iterator<Item = &'static Setting> {
 /// The setting that a new member needs before it receives a partition.
 pub(crate) const DATABASES: &str = "client.databases";
 
+/// The setting that a new member needs before its first client asks for JSON. A cluster that was created without its
+/// fact has it off, whatever the nodes' files say.
+const DOCUMENTS: &str = "cluster.documents";
+
 /// The cluster's number of databases, once this node has heard it.
 pub(crate) fn database_count(facts: &membership::Facts) -> Option<u8> {
     from_utf8(facts.get(DATABASES.as_bytes())?)
@@ -175,20 +179,22 @@ pub(crate) fn database_count(facts: &membership::Facts) -> Option<u8> {
         .ok()
 }
 
-/// The facts that a new member begins with: the strong policies, and a number of databases above the default.
+/// The facts that a new member begins with: the strong policies, `cluster.documents`, and a number of databases above
+/// the default.
 pub(crate) fn joining_facts(
     facts: &membership::Facts,
 ) -> impl Iterator<Item = (&Bytes, &membership::Fact)> {
     let has_many = database_count(facts) > Some(Database::CLASSIC_COUNT);
-    let count = facts
+    let settings = facts
         .iter()
-        .filter(move |(name, _)| has_many && **name == DATABASES);
-    count.chain(strong_facts(facts))
+        .filter(move |(name, _)| has_many && **name == DATABASES || **name == DOCUMENTS);
+    settings.chain(strong_facts(facts))
 }
 
 /// Whether the cluster's settings have arrived, beyond the [`joining_facts`].
 pub(crate) fn has_settings(facts: &membership::Facts) -> bool {
-    shared_settings().any(|it| it.name != DATABASES && facts.register(it.name.as_bytes()).is_some())
+    let mut later = shared_settings().filter(|it| ![DATABASES, DOCUMENTS].contains(&it.name));
+    later.any(|it| facts.register(it.name.as_bytes()).is_some())
 }
 
 fn fact_of(setting: &Setting, config: &Config) -> FactUpdate {
@@ -200,6 +206,21 @@ fn policy_fact(prefix: &[u8], text: String) -> FactUpdate {
 }
 
 impl Node {
+    /// Whether clients see documents and their commands: `cluster.documents` is on, and no known member is too old.
+    ///
+    /// A member that this node has yet to learn about does not count, because Dapr asks once and keeps the answer.
+    pub(crate) fn has_documents(&self) -> bool {
+        self.config.load().cluster.documents && !self.routing().has_older(Capability::Documents)
+    }
+
+    /// Turns documents off on a node that has no facts and did not create its cluster.
+    pub(crate) fn await_settings(&self) {
+        let _one_at_a_time = self.changing.lock();
+        let mut config = Config::clone(&self.config.load());
+        config.cluster.documents = false;
+        self.apply(config);
+    }
+
     /// Checks that every member supports a namespace. The error is the reply to the client.
     pub(crate) fn require_namespace(&self, namespace: Namespace) -> Result<(), String> {
         let capability = namespace.spec().capability;
@@ -280,6 +301,7 @@ impl Node {
         let one_at_a_time = self.changing.lock();
         let before = self.config.load_full();
         let mut config = (*before).clone();
+        config.cluster.documents &= facts.register(DOCUMENTS.as_bytes()).is_some();
         for setting in shared_settings() {
             // An empty value counts too: it turns notifications off.
             let fact = facts.register(setting.name.as_bytes());
@@ -438,6 +460,21 @@ mod tests {
         merge_all(&mut facts, 3, founder.facts.take().0);
         other.learn(&facts, 7);
         assert!(other.keyspace.policies.load().is_empty());
+    }
+
+    #[test]
+    fn documents_are_off_in_a_cluster_that_was_created_without_their_setting() {
+        let (node, mut facts) = (node(), Registers::default());
+        let (documents, older): (Vec<_>, _) =
+            (node.first_facts().into_iter()).partition(|(name, _)| name == DOCUMENTS);
+        merge_all(&mut facts, 1, older);
+        node.learn(&facts, 1);
+        assert!(!node.has_documents());
+        assert_eq!(joining_facts(&facts).count(), 0);
+        merge_all(&mut facts, 2, documents);
+        node.learn(&facts, 2);
+        assert!(node.has_documents());
+        assert_eq!(joining_facts(&facts).count(), 1);
     }
 
     /// If the whole policy were ignored, GET would show one sibling, and the next write would discard the others.

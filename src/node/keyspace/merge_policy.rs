@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Keyspace;
 use super::locked::{Locked, Refusal};
 use crate::datatypes::string::parse_integer;
+use crate::json;
 use crate::node::keyspace::write::Trimmer;
 use crate::record::{self, Cell, Counts, Kind, Peek, Record, Version};
 use crate::types::WallMs;
@@ -111,6 +112,7 @@ impl Keyspace {
             Some(runner) => runner.run(&function, key, &values),
             None => Err("cannot run before the node has started".to_owned()),
         };
+        let merged = merged.map(|value| value.map(|value| keep_marker(&values, value)));
         merged.map_err(|reason| {
             Refusal::Unmerged(Box::new(MergeFailure {
                 versions: values.len(),
@@ -135,6 +137,16 @@ impl Keyspace {
         self.merge_siblings(key, &mut read, now)?;
         Ok(read.shown_kind(now, &self.actors.read()))
     }
+}
+
+/// Documents merge into a document. A function that decodes and encodes them drops their marker, which is whitespace.
+fn keep_marker(versions: &[Option<Bytes>], merged: Bytes) -> Bytes {
+    let mut values = versions.iter().flatten().peekable();
+    let are_documents = values.peek().is_some() && values.all(|it| it.starts_with(json::MARKER));
+    if are_documents && !merged.starts_with(json::MARKER) {
+        return json::with_marker(&merged).into();
+    }
+    merged
 }
 
 impl Locked<'_> {

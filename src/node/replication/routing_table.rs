@@ -309,19 +309,28 @@ impl RoutingTable {
         self.supports(Capability::Retirement)
     }
 
+    /// Whether a member is known to lack a capability.
+    pub(crate) fn has_older(&self, capability: Capability) -> bool {
+        !self.supports(capability) && self.older_members(capability).next().is_some()
+    }
+
+    fn older_members(&self, capability: Capability) -> impl Iterator<Item = &str> {
+        // A node without a name is in a layout, and its member entry has not arrived yet.
+        let present = self
+            .nodes
+            .iter()
+            .filter(|it| !it.gone && !it.name.is_empty());
+        let older = present.filter(move |known| !known.capabilities.contains(capability));
+        older.map(|known| known.name.as_str())
+    }
+
     /// Checks that every member supports a capability. The error is the reply to the client; it names the nodes to
     /// upgrade.
     pub(crate) fn require(&self, capability: Capability) -> Result<(), String> {
         if self.supports(capability) {
             return Ok(());
         }
-        // A node without a name is in a layout, and its member entry has not arrived yet.
-        let present = self
-            .nodes
-            .iter()
-            .filter(|it| !it.gone && !it.name.is_empty());
-        let older = present.filter(|known| !known.capabilities.contains(capability));
-        let names: Vec<&str> = older.map(|known| known.name.as_str()).collect();
+        let names: Vec<&str> = self.older_members(capability).collect();
         if names.is_empty() {
             return Err(UNKNOWN_MEMBERS.to_owned());
         }

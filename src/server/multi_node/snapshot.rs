@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Subrequests, With, without_errors};
-use crate::commands::{Exported, export_key};
+use crate::commands::{DumpString, Exported, export_key};
 use crate::env::clock::sleep;
 use crate::env::{rng, task};
 use crate::membership::Capability;
@@ -18,6 +18,7 @@ use crate::node::backup::{Collector, Frame, NO_INSTANT, Position, SavedKey, with
 use crate::rdb::file::{
     END_MARK_BYTES, ERROR_FIELD, FileWriter, INSTANT_FIELD, SCAN_FIELD, SIBLINGS_FIELD,
 };
+use crate::rdb::{self, Restored};
 use crate::resp::{Value, request};
 use crate::server::snapshot::{next_page, take};
 use crate::session::ReplyMode;
@@ -42,6 +43,7 @@ struct Snapshot {
     file: FileWriter,
     keys_with_siblings: u64,
     batch: usize,
+    has_documents: bool,
 }
 
 /// Sends the file. The connection ends with it, as in Redis. Returns the result for the audit log.
@@ -65,6 +67,7 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) -> Result<(), String> {
         file: FileWriter::new(),
         keys_with_siblings: 0,
         batch: FIRST_BATCH,
+        has_documents: sub.worker.node.has_documents() && !sub.session.snapshot.wants_no_documents,
     };
     let (written, client) = (
         write_all(sub, &mut snapshot, instant).await,
@@ -139,6 +142,11 @@ async fn write_frozen(
         .file
         .aux(INSTANT_FIELD, time.0.to_string().as_bytes());
     let mut collector = Collector::default();
+    let dump_string: DumpString = if snapshot.has_documents {
+        rdb::dump_string_or_document
+    } else {
+        rdb::dump_string
+    };
     while let Some(page) = next_page(&sub.worker, sub.session.handle.id).await? {
         if sub.socket.is_gone || sub.session.handle.killed.load(Ordering::Acquire) {
             return Err("the connection was closed".to_owned());
@@ -154,11 +162,11 @@ async fn write_frozen(
         // A large collection would stall the other clients of this worker.
         let exported = if keys.iter().any(|key| key.records.len() > 1) {
             let (done, result) = tokio::sync::oneshot::channel();
-            let job = move || drop(done.send(convert(&keyspace, time, keys)));
+            let job = move || drop(done.send(convert(&keyspace, time, keys, dump_string)));
             task::thread("export", job).map_err(|error| error.to_string())?;
             result.await.map_err(|error| error.to_string())?
         } else {
-            convert(&keyspace, time, keys)
+            convert(&keyspace, time, keys, dump_string)
         };
         for (at, key) in exported? {
             let added = snapshot
@@ -183,6 +191,7 @@ fn convert(
     real: &Keyspace,
     time: WallMs,
     keys: Vec<SavedKey>,
+    dump_string: DumpString,
 ) -> Result<Vec<(Position, Exported)>, String> {
     let mut records = Vec::with_capacity(keys.len());
     for mut key in keys {
@@ -193,7 +202,8 @@ fn convert(
         let mut all = Vec::with_capacity(records.len());
         for (at, _) in &records {
             keys.database = at.database;
-            let exported = export_key(keys, &at.key).map_err(|error| error.to_string())?;
+            let exported =
+                export_key(keys, &at.key, dump_string).map_err(|error| error.to_string())?;
             all.extend(exported.map(|it| (at.clone(), it)));
         }
         Ok(all)
@@ -247,6 +257,12 @@ async fn write_keys(
         };
         let deadline = u64::try_from(*deadline).ok().map(WallMs);
         let name = (sub.session.database, *key);
+        // DUMPKEY gives a document as a string.
+        let document = match snapshot.has_documents.then(|| rdb::restore(payload)) {
+            Some(Ok(Restored::String(stored))) => Some(rdb::dump_string_or_document(&stored)),
+            _ => None,
+        };
+        let payload = document.as_ref().unwrap_or(payload);
         let added = snapshot.file.key(name, payload, deadline);
         added.ok_or(UNEXPECTED)?;
         snapshot.keys_with_siblings += u64::from(*has_siblings == 1);

@@ -71,9 +71,10 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn draw(features: Features, mut dice: Dice) -> Self {
+    pub(super) fn draw(features: Features, mut dice: Dice, has_documents: bool) -> Self {
         let mut sections = read_sections();
         let generic = sections.remove("any").unwrap();
+        let documents = sections.remove("json").unwrap();
         // One command of the file cannot create enough consumers for a sparse excerpt.
         sections.get_mut("consumer group").unwrap().push(Template {
             mark: Some('+'),
@@ -91,7 +92,10 @@ impl Workload {
         for _ in 0..dice.pick(&[1, 1, 2]) {
             let first = key_count;
             key_count += dice.pick(&[2, 2, 3]);
-            let kind = dice.pick(&kinds);
+            let mut kind = dice.pick(&kinds);
+            if has_documents && first == 0 {
+                kind = &documents;
+            }
             templates.extend(subset(kind, first..key_count, &features, &mut dice));
             // Clients are woken together only if several wait for one key.
             if dice.one_in(2) {
@@ -222,7 +226,18 @@ impl Workload {
         let (before, rest) = word.split_once('$').unwrap_or((word, ""));
         let (name, after) = rest.split_at(rest.find('-').unwrap_or(rest.len()));
         let text = match name {
-            "" => return word.to_owned(),
+            // A JSON path.
+            _ if !name.starts_with(char::is_alphabetic) => return word.to_owned(),
+            "doc" | "long" => {
+                let (n, padding) = (
+                    next(&mut self.numbers),
+                    if name == "long" { 17_000 } else { 0 },
+                );
+                let s = "x".repeat(padding);
+                format!(r#"{{"n":{n},"s":"{s}","b":true,"l":[{n}],"o":{{"n":0}}}}"#)
+            }
+            "patch" => format!(r#"{{"x":{},"b":null}}"#, next(&mut self.numbers)),
+            "text" => format!(r#""v{}""#, next(&mut self.values)),
             "v" => format!("v{}", next(&mut self.values)),
             "old" => format!("v{}", self.values.saturating_sub(self.dice.below(RECENT))),
             "auto" if !self.features.has_faults => "*".to_owned(),

@@ -51,7 +51,8 @@ fn sections() -> Vec<(String, Vec<String>)> {
 fn words(command: &str) -> Words {
     let command = command.replace('@', TAG);
     let (head, tail) = command.split_once(" ...").unwrap_or((&command, ""));
-    let all = format!("{head}{}", tail.repeat(REPEATS));
+    let (repeated, end) = tail.split_once(" ...").unwrap_or((tail, ""));
+    let all = format!("{head}{}{end}", repeated.repeat(REPEATS));
     all.split(' ').map(|word| word.replace('~', " ")).collect()
 }
 

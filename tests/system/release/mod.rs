@@ -7,6 +7,7 @@
 mod backups;
 mod cluster;
 mod data;
+mod documents;
 mod field_expiry;
 mod interface;
 mod one_partition;

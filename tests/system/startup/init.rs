@@ -172,6 +172,20 @@ fn a_redis_conf_is_carried_over_and_the_rest_is_named() {
 }
 
 #[test]
+fn json_is_on_only_if_the_old_server_had_it() {
+    for (conf, flags, is_on) in [
+        ("port 1", "", false),
+        ("loadmodule /json/search.so", "", false),
+        ("port 1", " --set cluster.documents=true", true),
+        ("loadmodule /lib/rejson.so", "", true),
+    ] {
+        let (_, file, report) = convert(conf, flags);
+        assert_eq!(!file.contains("\ndocuments = false"), is_on, "{conf}");
+        assert_eq!(!report.contains("cluster.documents"), is_on, "{report}");
+    }
+}
+
+#[test]
 fn a_server_that_evicts_gives_a_cluster_that_evicts() {
     let evicting = "maxmemory 100mb\nmaxmemory-policy volatile-lfu\n";
     for (conf, flags, eviction, megabytes, prefixes) in [

@@ -18,7 +18,7 @@ use super::journal::{Journal, Position};
 use super::load::Loader;
 use super::replica::{Replica, Start};
 use super::source::Source;
-use super::translate::Translator;
+use super::translate::{SourceJson, Translator};
 use crate::cli::admin::progress::{Progress, note, size};
 use crate::cli::signals::Signals;
 use crate::env::{Clock, task};
@@ -82,6 +82,8 @@ pub(super) fn follow<'a>(
         journal.link.ensure_empty("--follow")?;
         Contents::Empty
     };
+    // The earlier import may have left the documents for its end.
+    let may_lack_documents = source.has_json && translator.report.skipped > 0;
     let mut follower = Follower {
         source,
         applier: Applier {
@@ -95,6 +97,12 @@ pub(super) fn follow<'a>(
     };
     follower.run()?;
     follower.applier.journal.verify()?;
+    // The source takes no more writes, so its documents are final.
+    let mut loader = Loader::new(cluster, follower.applier.translator, false);
+    if may_lack_documents || loader.has_unread_documents() {
+        follower.source.copy_documents(&mut loader);
+    }
+    loader.finish()?;
     note(match follower.applier.translator.report.skipped {
         0 => "caught up: the cluster has every write of the source",
         _ => "caught up, but the cluster lacks what was skipped",
@@ -228,9 +236,11 @@ impl Follower<'_> {
             ) = (Contents::Disposable, None, None);
             self.applier.translator.postponed = Postponed::default();
             self.applier.translator.report = Report::default();
+            self.applier.translator.json = self.applier.translator.json.min(SourceJson::Used);
             self.source
                 .report_missing_shards(&mut self.applier.translator.report);
             let mut loader = Loader::new(self.applier.cluster, self.applier.translator, false);
+            loader.is_from_server = true;
             let database = loader.snapshot(snapshot, length)?;
             loader.finish().map(|()| database)
         })

@@ -10,9 +10,10 @@ use anyhow::bail;
 
 use super::batch::{Batch, describe, quoted};
 use super::cluster::{Cluster, Link};
-use super::translate::Translator;
+use super::translate::{SourceJson, Translator};
 use super::{Report, aof};
 use crate::cli::admin::progress::{Observed, Progress, note, size};
+use crate::rdb::UNREAD_DOCUMENT;
 use crate::rdb::file::{ERROR_FIELD, Item, Piece, read_file};
 use crate::types::{Printable, slot_of};
 
@@ -35,6 +36,8 @@ pub(super) struct Loader<'a, 't> {
     progress: Progress,
     /// The bytes that will have been read after the current snapshot, if its length is known.
     total: Option<u64>,
+    /// The source is a running server, which can be asked for the documents that its snapshot has in an unknown format.
+    pub(super) is_from_server: bool,
 }
 
 impl<'a, 't> Loader<'a, 't> {
@@ -54,11 +57,25 @@ impl<'a, 't> Loader<'a, 't> {
             scratched: BTreeSet::new(),
             progress: Progress::start(),
             total: None,
+            is_from_server: false,
         }
     }
 
     pub(super) fn report(&mut self) -> &mut Report {
         &mut self.translator.report
+    }
+
+    pub(super) fn has_unread_documents(&self) -> bool {
+        self.translator.json == SourceJson::Unread
+    }
+
+    /// Runs `copy`, which fetches the unread documents. Until it succeeds, they count as one skipped item.
+    pub(super) fn fetch_documents(&mut self, copy: impl FnOnce(&mut Self) -> anyhow::Result<()>) {
+        self.report().skipped -= u64::from(self.has_unread_documents());
+        self.translator.json = SourceJson::Used;
+        if let Err(error) = copy(self) {
+            self.report().skip("JSON documents", &format!("{error:#}"));
+        }
     }
 
     /// Loads an entire snapshot. Returns the database that is selected at the start of the changes after it.
@@ -117,6 +134,27 @@ impl<'a, 't> Loader<'a, 't> {
                 if !is_whole || lane.next.is_full() || lane.transaction.commands.is_full() {
                     lane.advance(&mut translator.report)?;
                 }
+            }
+            Item::SkippedKey {
+                what: UNREAD_DOCUMENT,
+                ..
+            } if self.is_from_server => {
+                if std::mem::replace(&mut translator.json, SourceJson::Unread) != SourceJson::Unread
+                {
+                    report.skipped += 1;
+                    note("the JSON documents are copied with JSON.GET at the end");
+                }
+            }
+            Item::SkippedKey {
+                database,
+                key,
+                what: what @ UNREAD_DOCUMENT,
+            } => {
+                translator.json = SourceJson::Used;
+                report.skip(
+                    &format!("the key {} of database {database}", quoted(key)),
+                    &format!("dynamo does not support {what}; import from the running server"),
+                );
             }
             Item::SkippedKey {
                 database,

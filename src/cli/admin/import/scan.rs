@@ -14,6 +14,7 @@ use super::source::info_number;
 use crate::cli::admin::progress::note;
 use crate::cli::client::Client;
 use crate::env::Clock;
+use crate::json;
 use crate::rdb::file::{Item, Piece};
 use crate::rdb::{self, PayloadError};
 use crate::resp::{ErrorCode, Value};
@@ -37,30 +38,8 @@ pub(super) fn copy(mut client: Client, loader: &mut Loader<'_, '_>) -> anyhow::R
     // Since Redis 7.2, this keeps DUMP from changing the order of eviction. Other servers refuse it.
     client.call(&["CLIENT", "NO-TOUCH", "ON"])?;
     let evicted_before = evicted_keys(&mut client)?;
-    let keyspace = info(&mut client, "keyspace")?;
-    let keyspace = String::from_utf8_lossy(keyspace.as_bulk().unwrap_or_default());
-    let number = |line: &str| {
-        line.strip_prefix("db")?
-            .split_once(':')?
-            .0
-            .parse::<u64>()
-            .ok()
-    };
-    let others = keyspace.lines().filter_map(number).filter(|it| *it != 0);
-    let mut scan = Scan {
-        client,
-        database: 0,
-        has_absolute_ttls: None,
-        vanished: 0,
-    };
-    // Many managed servers have one database, and no SELECT.
-    scan.keys(loader)?;
-    for database in others {
-        let selected = scan.client.ask(&["SELECT", &database.to_string()]);
-        selected.context("the source has refused SELECT")?;
-        scan.database = database;
-        scan.keys(loader)?;
-    }
+    let mut scan = Scan::new(client, Reading::Payloads);
+    scan.databases(loader)?;
     match scan.client.call(&["FUNCTION", "DUMP"])? {
         Value::Bulk(payload) => {
             for code in rdb::restore_libraries(&payload)? {
@@ -86,6 +65,17 @@ pub(super) fn copy(mut client: Client, loader: &mut Loader<'_, '_>) -> anyhow::R
         );
     }
     Ok(())
+}
+
+/// Copies the JSON documents of all databases as text, which every version of the module gives.
+pub(super) fn copy_documents(
+    mut client: Client,
+    loader: &mut Loader<'_, '_>,
+) -> anyhow::Result<()> {
+    client.set_timeouts(REPLY_TIMEOUT)?;
+    // In RESP3, some versions of the module wrap the document in an array.
+    client.call(&["HELLO", "2"])?;
+    Scan::new(client, Reading::Documents).databases(loader)
 }
 
 fn info(client: &mut Client, section: &str) -> anyhow::Result<Value> {
@@ -126,8 +116,18 @@ impl Sample {
     }
 }
 
+/// Which keys a scan reads, and how.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    /// All keys, with DUMP.
+    Payloads,
+    /// JSON documents, with JSON.GET.
+    Documents,
+}
+
 struct Scan {
     client: Client,
+    reading: Reading,
     database: u64,
     /// Whether PEXPIRETIME works, once that is known. Redis has it since 7.0.
     has_absolute_ttls: Option<bool>,
@@ -136,10 +136,44 @@ struct Scan {
 }
 
 impl Scan {
+    fn new(client: Client, reading: Reading) -> Self {
+        Self {
+            client,
+            reading,
+            database: 0,
+            has_absolute_ttls: None,
+            vanished: 0,
+        }
+    }
+
+    fn databases(&mut self, loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
+        let keyspace = info(&mut self.client, "keyspace")?;
+        let keyspace = String::from_utf8_lossy(keyspace.as_bulk().unwrap_or_default());
+        let number = |line: &str| {
+            line.strip_prefix("db")?
+                .split_once(':')?
+                .0
+                .parse::<u64>()
+                .ok()
+        };
+        // Many managed servers have one database, and no SELECT.
+        self.keys(loader)?;
+        for database in keyspace.lines().filter_map(number).filter(|it| *it != 0) {
+            let selected = self.client.ask(&["SELECT", &database.to_string()]);
+            selected.context("the source has refused SELECT")?;
+            self.database = database;
+            self.keys(loader)?;
+        }
+        Ok(())
+    }
+
     fn keys(&mut self, loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
         let (mut cursor, mut sample) = (b"0".to_vec(), Sample::default());
         loop {
-            let step: [&[u8]; 4] = [b"SCAN", &cursor, b"COUNT", KEYS_PER_STEP];
+            let mut step: Vec<&[u8]> = vec![b"SCAN", &cursor, b"COUNT", KEYS_PER_STEP];
+            if self.reading == Reading::Documents {
+                step.extend([b"TYPE".as_slice(), json::TYPE_NAME.as_bytes()]);
+            }
             let reply = self
                 .client
                 .ask(&step)
@@ -177,7 +211,10 @@ impl Scan {
         for key in keys {
             // Redis evicts at the start of a command, so none follows the last payload.
             batch.push(&[ttl_command.as_bytes(), key]);
-            batch.push(&[b"DUMP", key]);
+            match self.reading {
+                Reading::Payloads => batch.push(&[b"DUMP", key]),
+                Reading::Documents => batch.push(&[b"JSON.GET", key, b"."]),
+            }
         }
         self.client.send(batch.bytes())?;
         let failed = |key: &[u8]| format!("cannot read the key {} from the source", quoted(key));
@@ -219,6 +256,9 @@ impl Scan {
         if !matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE")) {
             return Ok(is_denied(error));
         }
+        if self.reading == Reading::Documents {
+            return Ok(ErrorCode::of(error) != ErrorCode::UnknownCommand);
+        }
         let probe = self.client.call(&["DUMP", "dynamo-import:probe"])?;
         Ok(!matches!(probe, Value::Error(text) if text.starts_with("ERR")))
     }
@@ -232,7 +272,11 @@ impl Scan {
     ) -> anyhow::Result<()> {
         let database = self.database;
         loader.report().bytes += payload.len() as u64;
-        let pieces = match rdb::Value::pieces_of_payload(payload) {
+        let decoded = match self.reading {
+            Reading::Payloads => rdb::Value::pieces_of_payload(payload),
+            Reading::Documents => Ok(vec![rdb::Value::Document(json::with_marker(payload))]),
+        };
+        let pieces = match decoded {
             Err(PayloadError::Unsupported(what)) => {
                 return loader.take(Item::SkippedKey {
                     database,

@@ -9,6 +9,7 @@ use super::replica::{Refused, Replica, Start};
 use super::shards::{Shards, ensure_settled};
 use super::{ImportArgs, Report, scan};
 use crate::cli::admin::Access;
+use crate::cli::admin::documents::has_json;
 use crate::cli::admin::old_server::Profile;
 use crate::cli::admin::progress::note;
 use crate::cli::admin::url::Url;
@@ -27,6 +28,7 @@ pub(super) struct Source {
     why_one_shard: Option<&'static str>,
     /// Another dynamo cluster. Each of its nodes exports all keys, but its INFO counts only its own.
     is_dynamo: bool,
+    pub(super) has_json: bool,
 }
 
 impl Source {
@@ -48,6 +50,7 @@ impl Source {
             shards: None,
             why_one_shard: None,
             is_dynamo: false,
+            has_json: false,
         };
         let mut client = source.connect()?;
         let status = client.call(&["RING", "STATUS"])?;
@@ -63,6 +66,7 @@ impl Source {
                 "an import copies no users or settings: {difference}"
             ));
         }
+        source.has_json = has_json(&mut client)?;
         // Every user may send HELLO, but Redis has it only since 6.0.
         let hello = client.call(&["HELLO", "3"])?;
         let says =
@@ -153,6 +157,25 @@ impl Source {
     }
 
     fn copy_server(
+        &self,
+        address: &str,
+        must_scan: bool,
+        loader: &mut Loader<'_, '_>,
+    ) -> anyhow::Result<()> {
+        loader.is_from_server = true;
+        self.copy_keys(address, must_scan, loader)?;
+        if loader.has_unread_documents() {
+            loader.fetch_documents(|it| scan::copy_documents(self.connect_to(address)?, it));
+        }
+        Ok(())
+    }
+
+    /// Copies all JSON documents of the server that the URL names.
+    pub(super) fn copy_documents(&self, loader: &mut Loader<'_, '_>) {
+        loader.fetch_documents(|it| scan::copy_documents(self.connect()?, it));
+    }
+
+    fn copy_keys(
         &self,
         address: &str,
         must_scan: bool,

@@ -14,6 +14,7 @@ use super::Report;
 use super::batch::{Batch, quoted};
 use super::deadlines::{self, Postponed};
 use crate::env::Clock;
+use crate::json;
 use crate::rdb::file::Piece;
 use crate::rdb::stream::{self, Producers, Stream};
 use crate::rdb::{Restored, Texts, Value, dump_unpacked};
@@ -30,6 +31,23 @@ pub(super) struct Abilities {
     pub(super) has_scratch_keys: bool,
     /// A seat can fail over, and the user may run the transactions that guard against that.
     pub(super) guards_collections: bool,
+}
+
+impl Abilities {
+    pub(super) fn has_json(&self) -> bool {
+        self.commands.contains(b"json.get".as_slice())
+    }
+}
+
+/// What the source has shown of JSON documents. Each state includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SourceJson {
+    Absent,
+    /// It has the commands.
+    Offered,
+    Used,
+    /// Some are in a format that only the source can read, so the import has yet to fetch them with JSON.GET.
+    Unread,
 }
 
 /// Whether an expiry time belongs to a key or to a hash field.
@@ -49,6 +67,7 @@ pub(super) struct Translator {
     /// The elements in the earlier pieces of the current list.
     list_length: usize,
     pub(super) postponed: Postponed,
+    pub(super) json: SourceJson,
     pub(super) report: Report,
 }
 
@@ -60,6 +79,7 @@ impl Translator {
             began: Clock::System.wall(),
             list_length: 0,
             postponed: Postponed::default(),
+            json: SourceJson::Absent,
             report: Report::default(),
         }
     }
@@ -109,6 +129,12 @@ impl Translator {
             }
             other => (other, Batch::default()),
         };
+        // An export may have written a document as a string.
+        if let Value::Plain(Restored::String(stored)) | Value::Document(stored) = &value
+            && json::document_text(stored).is_some()
+        {
+            self.json = self.json.max(SourceJson::Used);
+        }
         if piece.is_first {
             self.list_length = 0;
             replace(key, &value, deadline.as_deref(), batch);
@@ -160,7 +186,9 @@ impl Translator {
                 let words = pairs.flat_map(|(score, member)| [score.as_bytes(), member]);
                 push_all(&[b"ZADD", key], &words.collect(), batch);
             }
-            Value::Plain(Restored::String(text)) => batch.push(&[b"SET", key, text]),
+            Value::Plain(Restored::String(text)) | Value::Document(text) => {
+                batch.push(&[b"SET", key, text])
+            }
             Value::Stream(stream) => {
                 // IDs must ascend, so a second attempt adds nothing.
                 for (id, words) in &stream.entries {
@@ -181,7 +209,7 @@ impl Translator {
     /// Whether a copy of this piece on a crashed seat would do harm when it merges with the retried one.
     pub(super) fn needs_two_phases(&self, piece: &Piece<'_>) -> bool {
         match piece.value {
-            Value::Plain(Restored::String(_)) => false,
+            Value::Plain(Restored::String(_)) | Value::Document(_) => false,
             // The appended elements would be doubled.
             Value::Plain(Restored::List(_)) | Value::Stream(_) if !piece.is_first => true,
             // Elements that are removed meanwhile would return.
@@ -192,8 +220,10 @@ impl Translator {
 
 fn replace(key: &[u8], value: &Value, deadline: Option<&[u8]>, batch: &mut Batch) {
     let payload = match (value, deadline) {
-        (Value::Plain(Restored::String(text)), None) => return batch.push(&[b"SET", key, text]),
-        (Value::Plain(Restored::String(text)), Some(at)) => {
+        (Value::Plain(Restored::String(text)) | Value::Document(text), None) => {
+            return batch.push(&[b"SET", key, text]);
+        }
+        (Value::Plain(Restored::String(text)) | Value::Document(text), Some(at)) => {
             return batch.push(&[b"SET", key, text, b"PXAT", at]);
         }
         (Value::Plain(value), _) => dump_unpacked(value),

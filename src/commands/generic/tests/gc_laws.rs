@@ -5,7 +5,7 @@
 //! 2. Restarts during an outage change no read.
 //! 3. If every write leaves its key with a TTL, no key lives for ever.
 //!
-//! `GC_SEEDS` sets the number of histories, and `GC_FROM` the first seed. `GC_STEP=9` keeps to that seed's type.
+//! `GC_SEEDS` sets the number of histories, and `GC_FROM` the first seed. `GC_STEP=10` keeps to that seed's type.
 
 mod cluster;
 mod collections;
@@ -72,7 +72,7 @@ fn ends(_read: &str, steps: &[Step]) -> Result<(), String> {
 fn counterexamples(law: Law, history: fn(u64) -> History) -> impl Iterator<Item = History> {
     let number =
         |name, default| std::env::var(name).map_or(default, |it| it.parse().expect("a number"));
-    let (first, seeds): (u64, u64) = (number("GC_FROM", 0), number("GC_SEEDS", 180));
+    let (first, seeds): (u64, u64) = (number("GC_FROM", 0), number("GC_SEEDS", 200));
     let step = number("GC_STEP", 1);
     (0..seeds)
         .map(move |index| first + index * step)

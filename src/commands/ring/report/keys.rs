@@ -60,3 +60,8 @@ pub(crate) fn length_command(kind: &str) -> &'static str {
         _ => "STRLEN",
     }
 }
+
+/// Whether the string commands read a key of this type, as TYPE names it.
+pub(crate) fn is_string_type(kind: &str) -> bool {
+    ["string", crate::json::TYPE_NAME].contains(&kind)
+}

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 pub(crate) use self::codec::{Field, IfAny, reports};
 pub(crate) use self::diagnosis::{Diagnosis, Reported, Settings};
-pub(crate) use self::keys::{KeyCount, KeyCounts, hottest, length_command};
+pub(crate) use self::keys::{KeyCount, KeyCounts, hottest, is_string_type, length_command};
 pub(crate) use self::replies::{Replies, Unanswered, add_unanswered};
 pub(crate) use self::usage::{Usage, info_field};
 use crate::resp::{Reply, Value};

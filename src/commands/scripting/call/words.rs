@@ -10,7 +10,8 @@ use crate::resp::{Argv, ArgvBuilder};
 pub(super) fn looked_up(node: &Node, argv: Argv<'_>) -> Result<&'static Command, CommandError> {
     let registry = Registry::get();
     let command = argv.get(0).and_then(|name| registry.find(name));
-    let Some(mut command) = command.filter(|_| !node.users.is_disabled(argv)) else {
+    let command = command.filter(|it| it.is_offered(node) && !node.users.is_disabled(argv));
+    let Some(mut command) = command else {
         return Err(CommandError::text(
             "ERR Unknown Redis command called from script",
         ));

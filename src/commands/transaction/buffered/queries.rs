@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::commands::acl::key_filter;
 use crate::commands::dispatch::Ended;
+use crate::commands::generic::type_name;
 use crate::commands::{Command, Context, KeySpec, Plan, SWAPDB_ON_CLUSTER, Scan, Semantics};
 use crate::glob;
 use crate::node::transaction::{Copies, Text};
@@ -60,6 +61,10 @@ pub(super) fn answer(
     {
         known.retain(|key, _| user.sees(key));
     }
+    let created = match plan {
+        Plan::Scan(Scan::Page) => created_with_types(context, &known),
+        _ => Vec::new(),
+    };
     let reply = &mut context.reply;
     match plan {
         _ if answer.starts_with(b"-") => reply.raw(answer),
@@ -77,7 +82,7 @@ pub(super) fn answer(
             names.extend(existing(&known).filter(|name| glob::matches(pattern, name)));
             write_names(reply, &names);
         }
-        Plan::Scan(Scan::Page) => scan(reply, argv, answer, &known),
+        Plan::Scan(Scan::Page) => scan(reply, argv, answer, &known, &created),
         Plan::Scan(Scan::Random) => {
             let drawn = bulks(answer).pop().filter(|name| !is_gone(&known, name));
             match drawn.or_else(|| existing(&known).next()) {
@@ -90,9 +95,28 @@ pub(super) fn answer(
     Some(Ended::Replied)
 }
 
+/// The keys that the transaction has created, each with the name of its type.
+fn created_with_types<'k>(
+    context: &mut Context<'_>,
+    known: &'k KeyStates,
+) -> Vec<(&'k [u8], &'static str)> {
+    let created = known.iter().filter(|(_, (existed, _))| !existed);
+    let with_type = created.filter_map(|(name, _)| {
+        context.keys.forget_places();
+        Some((&**name, type_name(context, name).ok()??))
+    });
+    with_type.collect()
+}
+
 /// Writes a SCAN page without the keys that the transaction has deleted. The last page also lists the keys that it has
 /// created.
-fn scan(reply: &mut Reply<'_>, argv: Argv<'_>, answer: &[u8], known: &KeyStates) {
+fn scan(
+    reply: &mut Reply<'_>,
+    argv: Argv<'_>,
+    answer: &[u8],
+    known: &KeyStates,
+    created: &[(&[u8], &str)],
+) {
     let mut names = bulks(answer);
     let cursor = if names.is_empty() {
         b"0"
@@ -108,11 +132,8 @@ fn scan(reply: &mut Reply<'_>, argv: Argv<'_>, answer: &[u8], known: &KeyStates)
         argv.get(at? + 1)
     };
     let (pattern, kind) = (option(b"MATCH"), option(b"TYPE"));
-    for (name, (existed, now)) in known.iter().filter(|_| cursor == b"0") {
-        let has_kind =
-            |now: Kind| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(now.name().as_bytes()));
-        if !existed
-            && now.is_some_and(has_kind)
+    for &(name, type_name) in created.iter().filter(|_| cursor == b"0") {
+        if kind.is_none_or(|kind| kind.eq_ignore_ascii_case(type_name.as_bytes()))
             && pattern.is_none_or(|pattern| glob::matches(pattern, name))
         {
             names.push(name);

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use super::figures::{count, counted, millis, or_unknown};
 use super::keys::{figures, missing};
 use super::{ROWS_MAX, notice, omitted, pages, table};
+use crate::commands::ring::report::is_string_type;
 use crate::http::console::contents::{Contents, Group, Row};
 use crate::http::console::failure::Part;
 use crate::http::console::key::Key;
@@ -69,7 +70,7 @@ fn page(report: &Key, kind: &str, contents: &Contents) -> Markup {
         }
     };
     let shown = match kind {
-        "string" => "Up to 64 KiB".to_owned(),
+        _ if is_string_type(kind) => "Up to 64 KiB".to_owned(),
         _ => counted(contents.rows.len() as u64, "element"),
     };
     html! {

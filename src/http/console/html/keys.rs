@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use super::conflicts::link;
 use super::figures::{UNKNOWN, bytes, count, counted, millis, or_unknown};
 use super::{Page, notice, pages, pill, table};
+use crate::commands::ring::report::is_string_type;
 use crate::http::console::keys::{Keys, Listed, Summary};
 use crate::http::console::params::url;
 use crate::http::console::tree::Tree;
@@ -109,7 +110,7 @@ pub(super) fn missing(error: Option<&str>) -> Markup {
 pub(super) fn figures(summary: &Summary) -> [String; 3] {
     let length = match (summary.length, summary.r#type.as_deref()) {
         (None, _) => UNKNOWN.to_owned(),
-        (Some(length), Some("string")) => counted(length, "byte"),
+        (Some(length), Some(kind)) if is_string_type(kind) => counted(length, "byte"),
         (Some(length), Some("hash")) => counted(length, "field"),
         (Some(length), Some("set" | "zset")) => counted(length, "member"),
         (Some(length), _) => counted(length, "item"),

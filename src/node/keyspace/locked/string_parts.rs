@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::{Locked, Refusal};
+use crate::json::MARKER;
 use crate::node::transaction::{Key, StringExcerpt};
 use crate::types::WallMs;
 
@@ -62,6 +63,16 @@ impl Locked<'_> {
             return Ok(excerpt.len());
         }
         Ok(self.peek(key)?.map_or(0, |shown| shown.value.len()))
+    }
+
+    /// Whether a string has the marker of a JSON document. It fails like [`Self::peek`].
+    pub(crate) fn is_document(&mut self, key: &[u8]) -> Result<bool, Refusal> {
+        if let Some((excerpt, _)) = self.string_excerpt(key) {
+            return Ok(*StringView::Excerpt(excerpt).read(0..MARKER.len()) == *MARKER);
+        }
+        Ok(self
+            .peek(key)?
+            .is_some_and(|it| it.value.starts_with(MARKER)))
     }
 
     /// The excerpt that a transaction's copy of this key stands for, and the key's expiry time.

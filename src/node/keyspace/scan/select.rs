@@ -1,5 +1,6 @@
 //! Which keys a scan returns.
 
+use crate::json::MARKER;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Space;
 use crate::record::collection::stored::Head;
@@ -15,13 +16,15 @@ pub(crate) enum Select<'a> {
     Live,
     /// Keys with this prefix that have siblings.
     Conflicts(&'a [u8]),
+    /// The strings that are JSON documents, or those that are not.
+    Strings { are_documents: bool },
 }
 
 impl Select<'_> {
     /// The entries that one step may examine, however few keys it is asked for.
     pub(super) fn min_examined(self) -> usize {
         match self {
-            Self::Live => 1_000,
+            Self::Live | Self::Strings { .. } => 1_000,
             // Most entries are rejected by their header.
             Self::Conflicts(_) => 10_000,
         }
@@ -48,6 +51,11 @@ impl Select<'_> {
         match self {
             Self::Live => collection.shown_kind(now, || keyspace.actors.read().clone()),
             Self::Conflicts(_) => conflict_among(keyspace, collection.single(), now),
+            Self::Strings { .. } => {
+                let shown = collection.shown_kind(now, || keyspace.actors.read().clone());
+                shown.filter(|kind| *kind == Kind::String)?;
+                self.of_strings(keyspace, key, strings_of(collection.single())?, now)
+            }
         }
     }
 
@@ -70,18 +78,50 @@ impl Select<'_> {
         match self {
             Self::Live => head.shown_kind(now, || keyspace.actors.read().clone()),
             Self::Conflicts(_) => conflict_among(keyspace, &head.single, now),
+            Self::Strings { .. } => {
+                let shown = head.shown_kind(now, || keyspace.actors.read().clone());
+                shown.filter(|kind| *kind == Kind::String)?;
+                self.of_strings(keyspace, key, strings_of(&head.single)?, now)
+            }
         }
     }
 
     /// A key that does not decode is listed as a string. A client that copies all keys then gets an error for it, instead
     /// of missing it.
     fn of_undecodable(self) -> Option<Kind> {
-        matches!(self, Self::Live).then_some(Kind::String)
+        self.of_value(b"")
+            .filter(|_| !matches!(self, Self::Conflicts(_)))
+    }
+
+    fn of_value(self, value: &[u8]) -> Option<Kind> {
+        match self {
+            Self::Strings { are_documents } if are_documents != value.starts_with(MARKER) => None,
+            _ => Some(Kind::String),
+        }
+    }
+
+    /// Judges a key that shows a string by its winner. A merge function gives a document if all siblings are documents.
+    fn of_strings(
+        self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        record: Record,
+        now: WallMs,
+    ) -> Option<Kind> {
+        let is_merged = keyspace.merge_function(key, &record, now).is_some();
+        let read = record.into_read();
+        let deciding = if is_merged {
+            let values = read.live_siblings(now).filter_map(|it| it.value.as_deref());
+            values.min_by_key(|value| value.starts_with(MARKER))
+        } else {
+            read.winner(&keyspace.actors.read())?.value.as_deref()
+        };
+        self.of_value(deciding?)
     }
 
     fn admits(self, key: &[u8]) -> bool {
         match self {
-            Self::Live => true,
+            Self::Live | Self::Strings { .. } => true,
             Self::Conflicts(prefix) => key.starts_with(prefix),
         }
     }
@@ -96,10 +136,10 @@ impl Select<'_> {
             return self.of_undecodable();
         };
         match (self, peeked) {
-            (Self::Live, Peek::Simple(Simple { expiry, value, .. })) => {
-                (value.is_some() && expiry.is_none_or(|at| now < at)).then_some(Kind::String)
+            (Self::Live | Self::Strings { .. }, Peek::Simple(Simple { expiry, value, .. })) => {
+                self.of_value(value.filter(|_| expiry.is_none_or(|at| now < at))?)
             }
-            (Self::Live, _) => {
+            (Self::Live | Self::Strings { .. }, _) => {
                 let Ok(decoded) = record::decode(bytes) else {
                     return self.of_undecodable();
                 };
@@ -107,7 +147,12 @@ impl Select<'_> {
                 let merged = keyspace
                     .merge_function(key, &decoded, now)
                     .map(|_| Kind::String);
-                merged.or_else(|| decoded.shown_kind(now, &keyspace.actors.read()))
+                let shown = merged.or_else(|| decoded.shown_kind(now, &keyspace.actors.read()));
+                match (self, shown?) {
+                    (Self::Live, kind) => Some(kind),
+                    (_, Kind::String) => self.of_strings(keyspace, key, decoded, now),
+                    _ => None,
+                }
             }
             (Self::Conflicts(_), Peek::Simple(_)) => None,
             (Self::Conflicts(_), _) if record::plain_dot(bytes).is_some() => None,
@@ -117,10 +162,16 @@ impl Select<'_> {
 }
 
 /// A collection can have strings beside it, after concurrent writes of different types.
-fn conflict_among(keyspace: &Keyspace, cells: &[Cell], now: WallMs) -> Option<Kind> {
+fn strings_of(cells: &[Cell]) -> Option<Record> {
     let strings = cells.iter().find(|cell| cell.kind == Kind::String)?;
-    let record = Record::from_parts(History::default(), vec![strings.clone()]);
-    conflict_in(keyspace, record, now)
+    Some(Record::from_parts(
+        History::default(),
+        vec![strings.clone()],
+    ))
+}
+
+fn conflict_among(keyspace: &Keyspace, cells: &[Cell], now: WallMs) -> Option<Kind> {
+    conflict_in(keyspace, strings_of(cells)?, now)
 }
 
 /// Counters and `HyperLogLogs` merge by themselves, so their versions are no conflict.

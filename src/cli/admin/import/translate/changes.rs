@@ -3,7 +3,7 @@
 //! Most pass unchanged. Deadlines become absolute and are postponed. A command is replicated only if it took effect, so
 //! its conditions are dropped.
 
-use super::{Owner, Translator};
+use super::{Owner, SourceJson, Translator};
 use crate::cli::admin::import::batch::{Batch, describe};
 use crate::env::Clock;
 use crate::rdb::Value;
@@ -81,6 +81,11 @@ impl Translator {
             (b"select", [word]) => return Step::Select(number(word).unwrap_or(u64::MAX)),
             (b"multi", _) => return Step::Multi,
             (b"exec", _) => return Step::Exec,
+            // The import copies these documents at its end.
+            _ if name.starts_with(b"json.") && self.json == SourceJson::Unread => {
+                return Step::Wrote;
+            }
+            _ if name.starts_with(b"json.") => self.json = SourceJson::Used,
             (b"swapdb", _) => return Step::CopyAgain,
             (b"flushall", _) => return Step::Flush(vec![b"FLUSHALL"]),
             (b"function" | b"script", _) => return Step::Code(repeatable(words)),

@@ -4,7 +4,7 @@ use super::cluster::{REPLICAS, Step};
 use crate::env::rng::Sampler;
 
 /// A read, and the writes of one type. `#` stands for the number of the step.
-const TYPES: [(&str, &[&str]); 9] = [
+const TYPES: [(&str, &[&str]); 10] = [
     (
         "GET k",
         &[
@@ -52,6 +52,17 @@ const TYPES: [(&str, &[&str]); 9] = [
         &["RPUSH k #", "LPUSH k #", "LPOP k", "LSET k 0 #"],
     ),
     ("XRANGE k - +", &["XADD k * f #", "XTRIM k MAXLEN 1"]),
+    (
+        "JSON.GET k",
+        &[
+            "JSON.SET k $ [#]",
+            "JSON.MERGE k $ [#,0]",
+            "JSON.ARRAPPEND k $ #",
+            "JSON.NUMINCRBY k $[0] 1",
+            "JSON.DEL k $[0]",
+            "JSON.DEL k",
+        ],
+    ),
 ];
 const ANY_TYPE: [&str; 5] = [
     "DEL k",

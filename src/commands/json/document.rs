@@ -1,0 +1,148 @@
+//! Loads and stores the document of a key, and reads the path of a call.
+
+use crate::commands::args::Args;
+use crate::commands::{CommandError, Context};
+use crate::json::{self, Budget, JsonError, Path, Value};
+use crate::node::status::headroom::check_copy;
+use crate::node::{Deadline, Locked, Refusal};
+use crate::resp::{Argv, Reply};
+
+pub(super) const NO_KEY: CommandError =
+    CommandError::text("ERR could not perform this operation on a key that doesn't exist");
+
+impl From<JsonError> for CommandError {
+    fn from(error: JsonError) -> Self {
+        error.to_string().into()
+    }
+}
+
+/// The budget of one command.
+pub(super) fn new_budget() -> Budget {
+    Budget::new(|bytes| check_copy(bytes).is_ok())
+}
+
+/// A path, with its text for errors.
+pub(super) struct PathArg<'a> {
+    pub(super) text: &'a str,
+    pub(super) path: Path,
+}
+
+impl<'a> PathArg<'a> {
+    /// Without an argument, the path is the legacy root, also in RESP3.
+    pub(super) fn parse(argument: Option<&'a [u8]>) -> Result<Self, CommandError> {
+        let text = str::from_utf8(argument.unwrap_or(b"."))
+            .map_err(|_| CommandError::text("ERR the path is not UTF-8"))?;
+        let path = Path::parse(text)?;
+        Ok(Self { text, path })
+    }
+
+    /// The optional path at this position, after which no argument may follow.
+    pub(super) fn last(argv: Argv<'a>, position: usize) -> Result<Self, CommandError> {
+        Args::new(argv, position + 1).finish()?;
+        Self::parse(argv.get(position))
+    }
+
+    /// The error for a legacy path without a match.
+    pub(super) fn missing(&self) -> CommandError {
+        format!("ERR Path '{}' does not exist", Path::normalize(self.text)).into()
+    }
+
+    /// The error for a legacy path without a match of the wanted type. `kind` has its article.
+    pub(super) fn missing_or_not(&self, kind: &str) -> CommandError {
+        format!("ERR Path '{}' does not exist or not {kind}", self.text).into()
+    }
+}
+
+pub(super) fn wrong_type(expected: &str, found: &Value) -> CommandError {
+    let found = json::values::type_name(found);
+    format!("WRONGTYPE wrong type of path value - expected {expected} but found {found}").into()
+}
+
+/// The unchecked text of a key's document.
+pub(super) fn text<'k>(keys: &'k mut Locked<'_>, key: &[u8]) -> Result<Option<&'k [u8]>, Refusal> {
+    let shown = keys.get(key)?;
+    let text = shown.map(|it| json::document_text(it.value).ok_or(Refusal::WrongType));
+    text.transpose()
+}
+
+/// The error for a stored text that a string command or a merge function has left.
+pub(super) fn unreadable(error: JsonError) -> CommandError {
+    match error {
+        JsonError::Syntax(reason) => {
+            format!("ERR the stored document is not JSON: {reason}").into()
+        }
+        other => other.into(),
+    }
+}
+
+pub(super) fn load(
+    context: &mut Context<'_>,
+    key: &[u8],
+    budget: &mut Budget,
+) -> Result<Option<Value>, CommandError> {
+    let parsed = text(&mut context.keys, key)?.map(|text| json::parse_within(text, budget));
+    parsed.transpose().map_err(unreadable)
+}
+
+/// Whether a key has a document. Unlike [`load`], it accepts siblings, which a write of the root replaces.
+pub(super) fn exists(keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal> {
+    match keys.exists(key) {
+        Err(Refusal::Unmerged(_)) => Ok(true),
+        Ok(true) if !keys.is_document(key)? => Err(Refusal::WrongType),
+        exists => exists,
+    }
+}
+
+/// Stores a document, and emits the event of the command.
+pub(super) fn store(
+    context: &mut Context<'_>,
+    (key, document): (&[u8], Value),
+    event: &'static str,
+) -> Result<(), CommandError> {
+    let stored = json::to_stored(&document)?;
+    drop(document);
+    context.node.headroom().check_value(stored.len())?;
+    put(context, (key, &stored), event)
+}
+
+pub(super) fn put(
+    context: &mut Context<'_>,
+    (key, stored): (&[u8], &[u8]),
+    event: &'static str,
+) -> Result<(), CommandError> {
+    context.keys.set(key, stored, Deadline::Keep)?;
+    notify(context, key, event);
+    Ok(())
+}
+
+/// As in Redis, the events have the class of modules.
+pub(super) fn notify(context: &mut Context<'_>, key: &[u8], event: &'static str) {
+    context.notify(('d', event), key);
+}
+
+/// The reply to a `$` path. `None` stands for a match of the wrong type.
+pub(super) fn reply_each<T>(
+    reply: &mut Reply<'_>,
+    results: impl ExactSizeIterator<Item = Option<T>>,
+    write: impl Fn(&mut Reply<'_>, T),
+) {
+    reply.array(results.len());
+    for result in results {
+        match result {
+            Some(result) => write(reply, result),
+            None => reply.null(),
+        }
+    }
+}
+
+pub(super) fn reply_length(reply: &mut Reply<'_>, length: usize) {
+    reply.integer(length as i64);
+}
+
+pub(super) fn reply_number(reply: &mut Reply<'_>, number: &Value) {
+    match (number.as_i64(), number.as_f64()) {
+        (Some(integer), _) => reply.integer(integer),
+        (None, Some(float)) => reply.double(float),
+        (None, None) => reply.null(),
+    }
+}

@@ -1,0 +1,101 @@
+//! JSON documents, as the module type `ReJSON-RL` in version 3.
+//!
+//! ```text
+//! | 7 | module ID | 5 | the JSON text, as a string | 0 |
+//! ```
+//!
+//! Version 4 is binary and has no public description, so it is skipped like the value of any other module.
+
+use super::foreign::{MODULE_2, module_name, skip_module_items};
+use super::input::Input;
+use super::length::{self, read_number};
+use super::value::{Decoded, Value};
+use super::{Payload, dump_string, string};
+use crate::json;
+
+/// The name `ReJSON-RL` in letters of 6 bits, and the version in 10 bits.
+const MODULE_ID: u64 = 0x45e2_5238_df91_2c03;
+const VERSION_BITS: u32 = 10;
+
+const STRING_OPCODE: u8 = 5;
+const END_OPCODE: u8 = 0;
+
+/// What is skipped if a document has another version. JSON.GET can still read it from its server.
+pub(crate) const UNREAD_DOCUMENT: &str = "this version of the module type ReJSON-RL";
+
+/// The payload of a stored string: a document if it is one that Redis can load, and otherwise a string.
+pub(crate) fn dump_string_or_document(stored: &[u8]) -> Vec<u8> {
+    let Some(text) = json::document_text(stored).filter(|it| json::check(it).is_ok()) else {
+        return dump_string(stored);
+    };
+    let mut payload = Payload::new(MODULE_2);
+    length::write(&mut payload.bytes, MODULE_ID);
+    payload.bytes.push(STRING_OPCODE);
+    payload.string(text);
+    payload.bytes.push(END_OPCODE);
+    payload.seal()
+}
+
+/// Reads a document, or passes over the value of another module.
+pub(super) fn read_module_value<'a>(input: &mut impl Input<'a>) -> Option<Decoded> {
+    let id = read_number(input)?;
+    if id != MODULE_ID {
+        skip_module_items(input)?;
+        let is_document = id >> VERSION_BITS == MODULE_ID >> VERSION_BITS;
+        return Some(Decoded::Skipped(if is_document {
+            UNREAD_DOCUMENT.to_owned()
+        } else {
+            module_name(id)
+        }));
+    }
+    read_number(input).filter(|it| *it == u64::from(STRING_OPCODE))?;
+    let text = string::read(input)?;
+    read_number(input).filter(|it| *it == u64::from(END_OPCODE))?;
+    Some(match json::check(&text) {
+        Ok(()) => Decoded::Value(Value::Document(json::with_marker(&text))),
+        Err(error) => Decoded::Skipped(format!("this JSON document ({error})")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rdb::{PayloadError, Restored};
+
+    fn sealed(version: u8, items: &[u8]) -> Vec<u8> {
+        let mut payload = Payload::new(MODULE_2);
+        payload.bytes.extend(b"\x81\x45\xe2\x52\x38\xdf\x91\x2c");
+        payload.bytes.push(version);
+        payload.bytes.extend(items);
+        payload.seal()
+    }
+
+    #[test]
+    fn a_document_has_the_bytes_of_the_module() {
+        assert_eq!(module_name(MODULE_ID), "the module type ReJSON-RL");
+        let (stored, payload) = (json::with_marker(b"[1]"), sealed(3, b"\x05\x03[1]\x00"));
+        assert_eq!(dump_string_or_document(&stored), payload);
+        assert_eq!(Value::of_payload(&payload), Ok(Value::Document(stored)));
+    }
+
+    #[test]
+    fn a_text_that_redis_could_not_load_stays_a_string() {
+        for stored in [json::with_marker(b"[1"), b"[1]".to_vec()] {
+            let read = Value::of_payload(&dump_string_or_document(&stored));
+            assert_eq!(read, Ok(Value::Plain(Restored::String(stored))));
+        }
+    }
+
+    #[test]
+    fn other_versions_and_invalid_texts_are_refused_by_name() {
+        let refusal = |version, items| Value::of_payload(&sealed(version, items)).unwrap_err();
+        let unread = PayloadError::Unsupported(UNREAD_DOCUMENT.to_owned());
+        assert_eq!(refusal(4, b"\x05\x02\x01\x02\x00"), unread);
+        let invalid = refusal(3, b"\x05\x02[1\x00").to_string();
+        assert!(invalid.contains("this JSON document (EOF"), "{invalid}");
+        assert_eq!(
+            refusal(3, b"\x02\x01\x00").to_string(),
+            "ERR Bad data format"
+        );
+    }
+}
