@@ -8,8 +8,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Node, Place, Policy};
 use crate::record::{Collection, Kind};
 use crate::replication::DataPlane;
-use crate::store::table::Directory;
-use crate::types::{Actor, Database, Hlc, Token};
+use crate::types::{Actor, Database, Hlc};
 
 #[doc(hidden)]
 impl Node {
@@ -101,12 +100,5 @@ impl<T: Item> Ordered<T> {
         found: impl FnMut(&T),
     ) {
         self.prefetch(prefixes, will_remove, found);
-    }
-}
-
-#[doc(hidden)]
-impl Directory {
-    pub fn glance<'t>(keys: impl Iterator<Item = (&'t Self, Token)>) {
-        Self::prefetch(keys);
     }
 }

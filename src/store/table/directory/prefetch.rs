@@ -9,6 +9,12 @@ use crate::types::{Token, fetch, fetch_all};
 type Few<T> = SmallVec<[T; 32]>;
 
 impl Directory {
+    /// The released name of [`Self::prefetch`].
+    #[doc(hidden)]
+    pub fn glance<'t>(keys: impl Iterator<Item = (&'t Self, Token)>) {
+        Self::prefetch(keys);
+    }
+
     /// Prefetches the memory that [`Self::get`] will read for each (memtable, token) pair.
     pub fn prefetch<'t>(keys: impl Iterator<Item = (&'t Self, Token)>) {
         let mut pages: Few<(&Page, Token)> = Few::new();
