@@ -1,0 +1,66 @@
+//! Secondary indexes over hashes and JSON documents: everything of `FT.*` that needs no clock, thread or socket.
+//! `docs/internals/search.md` explains the design.
+//!
+//! **Definitions.** [`Definition::parse`] reads FT.CREATE, and [`Definition::encode`] gives the stored form.
+//! Definitions with the same [`Schema::hash`] can share one [`Index`]. [`write_info`] answers FT.INFO, and
+//! [`Definition::from_info`] reads that reply from another server.
+//!
+//! **Indexing.** The indexer builds a [`Row`] from a key's [`KeyState`] and [`Document`], without any lock. It passes
+//! the row to [`Index::update`] under the index's write lock. The index knows no clock, so the caller must update the
+//! keys that are [`Index::due`] before a query.
+//!
+//! **A query** takes these steps. Those that can take long have a callback, which cancels them by returning true.
+//!
+//! | Where | Call | Result |
+//! |---|---|---|
+//! | The client's node | [`Request::search`] or [`Request::aggregate`] | [`Request::encoded`], for the seats |
+//! | Each seat | [`Request::decode`], then [`Index::scan`] under the read lock | A [`Scan`], which holds its rows |
+//! | Each seat | [`Scan::finish`], without the lock | A [`Partial`]. [`Partial::encode`] goes back |
+//! | The client's node | [`Partial::decode`], then [`Collector::new`] | The merged hits |
+//! | The client's node | [`Collector::step`] and [`Collector::accept`], in turns | Fetched and checked documents |
+//! | The client's node | [`Collector::finish`], then [`Answer::write`] | The reply |
+//!
+//! The `Display` of a [`SearchError`] is the whole error reply. No result depends on the order in which rows were
+//! inserted, so replicas with the same keys give the same answers.
+
+mod aggregate;
+mod answer;
+mod arguments;
+mod cells;
+mod codec;
+mod collector;
+mod document;
+mod error;
+mod evaluator;
+pub mod fuzz;
+mod index;
+mod info;
+mod limits;
+mod meter;
+mod order;
+mod partial;
+mod pattern;
+mod projection;
+mod query;
+mod request;
+mod row;
+mod scan;
+mod schema;
+mod scorer;
+#[cfg(test)]
+mod tests;
+mod text;
+mod value;
+mod vector;
+
+pub(crate) use answer::Answer;
+pub(crate) use collector::{Collector, Step};
+pub(crate) use document::Document;
+pub(crate) use error::SearchError;
+pub(crate) use index::{Index, Partitions};
+pub(crate) use info::{Statistics, write_info};
+pub(crate) use partial::Partial;
+pub(crate) use request::Request;
+pub(crate) use row::{Deadline, KeyState, Row};
+pub(crate) use scan::Scan;
+pub(crate) use schema::{Definition, DropIndex, KeyType, Schema, SchemaHash};
